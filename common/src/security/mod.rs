@@ -7,6 +7,7 @@
 pub mod certificate;
 pub mod change;
 pub mod credential;
+pub mod decider;
 pub mod method;
 pub mod network;
 pub mod object;
@@ -17,8 +18,11 @@ pub mod token;
 
 pub use change::SecurityChange;
 pub use credential::Credential;
+pub use decider::{Authenticator, Authorizer, Decider};
 pub use method::Method;
 pub use network::Network;
-pub use object::{Grant, Group, RealmSecurity, Resource, Roles, Source, User, VerifyingKey, folded};
+pub use object::{
+    Grant, Group, RealmLimits, RealmSecurity, Resource, Roles, Source, User, VerifyingKey, folded,
+};
 pub use permission::{Permission, PermissionSet};
 pub use policy::{Access, Coverage, Policy};

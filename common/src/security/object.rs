@@ -1,6 +1,7 @@
 //! The parts of a realm's security.
 
 use super::credential::Credential;
+use super::decider::{Authenticator, Authorizer};
 use super::method::Method;
 use super::network::Network;
 use super::permission::PermissionSet;
@@ -25,6 +26,21 @@ pub struct RealmSecurity {
     pub sources: Vec<Source>,
     pub grants: Vec<Grant>,
     pub keys: Vec<VerifyingKey>,
+    pub authenticator: Option<Authenticator>,
+    pub authorizer: Option<Authorizer>,
+    pub limits: RealmLimits,
+}
+
+/// Limits of a realm on each node; 0 is no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RealmLimits {
+    pub sessions_max: u32,
+    pub user_sessions_max: u32,
+    /// Requests a second of all sessions.
+    pub message_rate_max: u32,
+    /// Requests a second of all sessions of one user.
+    pub user_message_rate_max: u32,
 }
 
 /// The form of the names and aliases of users, in which upper and lower case do not differ. Look a user up

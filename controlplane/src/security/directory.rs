@@ -217,6 +217,7 @@ impl Directory {
             sources: sources.map(Into::into).collect(),
             grants: join_grants(own.grants.values().chain(inherited)),
             keys: own.keys.values().map(SigningKey::public).collect(),
+            ..RealmSecurity::default()
         })
     }
 }
