@@ -75,7 +75,7 @@ impl Bench {
         let now = Instant::now();
         let mut shard = shard(config(0, 1, BootEpoch(1)), now);
         let policy = security.map(|security| Policy::new(security.clone()));
-        let policy = RealmPolicy { realm: RealmId::of("realm1"), needs_login: false, policy };
+        let policy = RealmPolicy { policy, ..RealmPolicy::none(RealmId::of("realm1")) };
         shard.feed(now, FeedDown::Policy(Arc::new(policy)));
         for slot in 0..=receivers {
             let conn = ConnId { slot, ..SENDER };
@@ -140,7 +140,7 @@ fn compare(name: &str, step: fn(&mut Bench), benches: &mut [Bench; 2], rounds: u
 fn revoke(sessions: u32) {
     let mut bench = Bench::new(None, 100, sessions);
     let policy = Some(Policy::new(Arc::new(RealmSecurity::default())));
-    let policy = RealmPolicy { realm: RealmId::of("realm1"), needs_login: false, policy };
+    let policy = RealmPolicy { policy, ..RealmPolicy::none(RealmId::of("realm1")) };
     let start = cpu_time();
     bench.shard.feed(bench.now, FeedDown::Policy(Arc::new(policy)));
     let mut longest = cpu_time() - start;

@@ -162,12 +162,12 @@ fn only_drivers_read_the_clock() {
 
 /// The message path takes no lock and writes no memory that another core writes. What cores share is the
 /// heads of the mesh queues and the sleep flags beside them, the tail of the buffer ring (with the kernel),
-/// and snapshots, which nobody writes.
+/// and snapshots, which nobody writes. Limits by address, user and realm add counters where they are set.
 #[test]
 fn cores_share_no_lock_and_no_counter() {
     forbid(|source| {
-        let shares =
-            ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs"].contains(&source.path.as_str());
+        let shares = ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs", "dataplane/src/usage.rs"]
+            .contains(&source.path.as_str());
         let test = source.is_in("dataplane/src/io/tests");
         if source.is_in("dataplane/src") && !shares && !test {
             vec!["Mutex", "RwLock", "Condvar", "OnceLock", "AtomicBool", "AtomicU", "AtomicI", "AtomicPtr"]

@@ -178,6 +178,20 @@ table! {
     LoginsBusy "signalbox_logins_total" ["result=\"busy\""] "Logins of realms with users, by result.";
     KilledUser "signalbox_sessions_killed_total" ["reason=\"user\""]
         "Sessions closed by the router, by reason.";
+    LimitedAddressConnections "signalbox_limited_total" ["reason=\"address_connections\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedAddressLogins "signalbox_limited_total" ["reason=\"address_logins\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedAddressMessages "signalbox_limited_total" ["reason=\"address_messages\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedUserSessions "signalbox_limited_total" ["reason=\"user_sessions\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedUserMessages "signalbox_limited_total" ["reason=\"user_messages\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedRealmSessions "signalbox_limited_total" ["reason=\"realm_sessions\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedRealmMessages "signalbox_limited_total" ["reason=\"realm_messages\""]
+        "Connections, sessions and requests refused by a limit of their address, user or realm.";
 }
 
 table! {

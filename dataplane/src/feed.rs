@@ -5,8 +5,8 @@ use crate::shard::Renewal;
 use bytes::Bytes;
 use common::ids::{BootEpoch, Match, NodeId, RealmId, ShardId, SnapshotVersion};
 use common::metrics::Metrics;
-use common::security::Policy;
 use common::security::order::{Order, Reply};
+use common::security::{Policy, RealmLimits, RealmSecurity};
 use common::snapshot::{Delta, Snapshot};
 use common::uplink::{Claim, Peer, RetainedTopic, RouteChange};
 use std::sync::Arc;
@@ -67,6 +67,19 @@ pub struct RealmPolicy {
     pub needs_login: bool,
     /// None: whoever has joined may do everything.
     pub policy: Option<Policy>,
+    pub limits: RealmLimits,
+}
+
+impl RealmPolicy {
+    pub fn of(security: &RealmSecurity) -> Self {
+        let policy = security.is_enabled.then(|| Policy::new(Arc::new(security.clone())));
+        Self { realm: RealmId::of(&security.realm), needs_login: true, policy, limits: security.limits }
+    }
+
+    /// That of a realm without users and rules.
+    pub fn none(realm: RealmId) -> Self {
+        Self { realm, needs_login: false, policy: None, limits: RealmLimits::default() }
+    }
 }
 
 /// From a shard to the uplink thread.

@@ -19,5 +19,6 @@ mod reload;
 pub mod secrets;
 pub mod shard;
 pub mod uplink;
+pub mod usage;
 
 pub use boot::run;

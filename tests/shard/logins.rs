@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const REALM: &str = "realm1";
 
-fn joe() -> User {
+pub fn joe() -> User {
     let kdf = Kdf::Pbkdf2 { iterations: 4_096 };
     User {
         name: "joe".into(),
@@ -25,11 +25,11 @@ fn joe() -> User {
     }
 }
 
-fn put(user: User) -> SecurityChange {
+pub fn put(user: User) -> SecurityChange {
     SecurityChange::Users { realm: REALM.into(), put: vec![user], gone: vec![] }
 }
 
-fn pair() -> Ed25519KeyPair {
+pub fn pair() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[9; 32]).unwrap()
 }
 
@@ -53,19 +53,23 @@ fn rig() -> Rig {
     rig
 }
 
-fn hello(method: &str, more: Value) -> String {
+pub fn hello(method: &str, more: Value) -> String {
     let mut details = json!({"roles": {"caller": {}}, "authid": "joe", "authmethods": [method]});
     more.as_object().unwrap().iter().for_each(|(key, value)| details[key] = value.clone());
     json!([1, REALM, details]).to_string()
 }
 
-fn hears(rig: &mut Rig, at: usize) -> Vec<Value> {
+pub fn hears(rig: &mut Rig, at: usize) -> Vec<Value> {
     messages(rig, at).iter().map(|text| serde_json::from_str(text).expect("JSON")).collect()
 }
 
 /// The connection, and the answer to AUTHENTICATE.
-fn log_in(rig: &mut Rig, hello: &str, signature: &str) -> (usize, Value) {
-    let at = connect(rig, 0, &[hello]);
+pub fn log_in(rig: &mut Rig, hello: &str, signature: &str) -> (usize, Value) {
+    log_in_at(rig, 0, hello, signature)
+}
+
+pub fn log_in_at(rig: &mut Rig, shard: usize, hello: &str, signature: &str) -> (usize, Value) {
+    let at = connect(rig, shard, &[hello]);
     rig.run();
     assert_eq!(hears(rig, at)[0][0], 4, "CHALLENGE");
     rig.receive(at, &frames(&[&json!([5, signature, {}]).to_string()]));
@@ -73,7 +77,7 @@ fn log_in(rig: &mut Rig, hello: &str, signature: &str) -> (usize, Value) {
     (at, hears(rig, at).remove(0))
 }
 
-fn asks(rig: &mut Rig, at: usize, message: &Value) -> Vec<Value> {
+pub fn asks(rig: &mut Rig, at: usize, message: &Value) -> Vec<Value> {
     rig.receive(at, &frames(&[&message.to_string()]));
     rig.run();
     hears(rig, at)

@@ -9,6 +9,7 @@ mod hall;
 mod history;
 mod http;
 mod inflating;
+mod limits;
 mod logins;
 mod meta;
 mod meta_order;

@@ -96,7 +96,7 @@ impl World {
 
     fn feed(&mut self, grants: Option<&[Grant]>) {
         let realm = RealmId::of(&self.realm);
-        let policy = RealmPolicy { realm, needs_login: false, policy: grants.map(policy_of) };
+        let policy = RealmPolicy { policy: grants.map(policy_of), ..RealmPolicy::none(realm) };
         self.rig.feed(&FeedDown::Policy(Arc::new(policy)));
     }
 

@@ -71,6 +71,19 @@ table! {
         ///
         /// Together with `timeouts.login` it bounds what strangers can hold.
         logins_pending_max: u32 = 10000, Integer(1, 1_000_000), Now;
+        /// Connections from one address, or from one network of 2^64 IPv6 addresses; 0: any number.
+        ///
+        /// Off, because all clients of a company, a phone network or a load test may share one address. It
+        /// counts the connections that were made while it was set.
+        address_connections_max: u32 = 0, Integer(0, 100_000_000), Now;
+        /// Those of them that have not joined a realm yet; 0: any number.
+        ///
+        /// Set it on a public node, so that one stranger cannot take all of `logins_pending_max`.
+        address_logins_max: u32 = 0, Integer(0, 1_000_000), Now;
+        /// Requests a second of all sessions of one address; 0: any number.
+        ///
+        /// PUBLISH, CALL, SUBSCRIBE and REGISTER count. Off, because counting makes each of them dearer.
+        address_message_rate_max: u32 = 0, Integer(0, 100_000_000), Now;
         /// Realms of the node.
         ///
         /// Every routing table has all realms.

@@ -3,6 +3,7 @@
 //! Each attempt costs a part of a minute; a successful one gives it back. Who owes more than a minute has to
 //! wait. Attempts are counted before they are checked, so many at once cannot pass the bound.
 
+use crate::usage::network;
 use common::config::Logins;
 use foldhash::fast::RandomState;
 use std::hash::BuildHasher;
@@ -59,13 +60,8 @@ impl Attempts {
     }
 
     pub fn attempt(&self, address: Option<IpAddr>, realm: &str, user: Option<&str>) -> Attempt {
-        // A client has a whole network of IPv6 addresses.
-        let network = address.map(|address| match address {
-            IpAddr::V4(address) => u128::from(address.to_bits()),
-            IpAddr::V6(address) => address.to_bits() >> 64 | 1 << 127,
-        });
         Attempt {
-            address: network.map(|network| self.hasher.hash_one(network)),
+            address: address.map(|address| self.hasher.hash_one(network(address))),
             user: user.map(|user| self.hasher.hash_one((realm, user))),
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::secrets::{ListenerTls, Secrets};
 use crate::shard::tls::TlsConfig;
+use crate::usage::Usage;
 use common::config::{Config, Http, Limits, Listener, Resume, SlowReceiver, Timeouts};
 use common::ids::{BootEpoch, ShardId};
 use common::noise::{Entropy, Terms};
@@ -21,6 +22,8 @@ pub struct ShardConfig {
     /// Number of client connections for which the process has file descriptors.
     pub descriptors: u32,
     pub limits: Limits,
+    /// The same for all shards of the node.
+    pub usage: Usage,
     pub timeouts: Timeouts,
     pub slow_receiver: SlowReceiver,
     pub resume: ResumeConfig,
@@ -54,6 +57,7 @@ impl ShardConfig {
             tls: ListenerTls::default(),
             descriptors: u32::MAX,
             limits: config.limits.clone(),
+            usage: Usage::default(),
             timeouts: config.timeouts.clone(),
             slow_receiver: config.slow_receiver.clone(),
             resume: ResumeConfig::new(&config.resume, shards, secret),

@@ -28,7 +28,7 @@ const LOOK_NS: usize = 300;
 /// What it takes to unfold a byte.
 const INFLATE_NS: usize = 2;
 
-const JOBS: [Job<Shard>; 22] = [
+const JOBS: [Job<Shard>; 23] = [
     Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
     Job {
         waits: |shard| shard.sessions.router.has_late_calls(),
@@ -89,6 +89,10 @@ const JOBS: [Job<Shard>; 22] = [
     Job {
         waits: |shard| shard.sessions.has_expired_logins(),
         go_on: |shard| shard.sessions.end_expired_logins(),
+    },
+    Job {
+        waits: |shard| shard.sessions.limited.has_uncounted(),
+        go_on: |shard| shard.sessions.count_more_sessions(),
     },
     Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
     Job {

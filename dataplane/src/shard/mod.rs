@@ -143,6 +143,11 @@ impl Machine for Shard {
             cx.core.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
+        // Behind a proxy the address comes with the first bytes.
+        let is_proxied = cx.core.config.listeners[listener].proxy_protocol;
+        if !is_proxied && !cx.clients.admit_address(&mut cx.core, conn.slot, origin) {
+            return false;
+        }
         cx.core.metrics.count(Counter::ConnectionsAccepted);
         cx.clients.insert(&cx.core, state);
         true

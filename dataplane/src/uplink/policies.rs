@@ -2,7 +2,7 @@
 
 use crate::feed::RealmPolicy;
 use common::ids::RealmId;
-use common::security::{Policy, RealmSecurity, SecurityChange};
+use common::security::SecurityChange;
 use common::uplink::Collector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,28 +53,19 @@ impl Policies {
             }
             SecurityChange::Realm(security) => {
                 self.realms.insert(security.realm.clone(), true);
-                vec![Arc::new(policy(security))]
+                vec![Arc::new(RealmPolicy::of(security))]
             }
             SecurityChange::RealmGone { realm } => {
                 self.realms.remove(realm);
-                vec![Arc::new(no_policy(realm))]
+                vec![Arc::new(RealmPolicy::none(RealmId::of(realm)))]
             }
             SecurityChange::Users { .. } => Vec::new(),
             SecurityChange::End => {
                 let gone = self.realms.iter().filter(|(_, is_named)| !**is_named);
-                let gone = gone.map(|(realm, _)| Arc::new(no_policy(realm))).collect();
+                let gone = gone.map(|(realm, _)| Arc::new(RealmPolicy::none(RealmId::of(realm)))).collect();
                 self.realms.retain(|_, is_named| *is_named);
                 gone
             }
         }
     }
-}
-
-fn policy(security: &RealmSecurity) -> RealmPolicy {
-    let policy = security.is_enabled.then(|| Policy::new(Arc::new(security.clone())));
-    RealmPolicy { realm: RealmId::of(&security.realm), needs_login: true, policy }
-}
-
-fn no_policy(realm: &str) -> RealmPolicy {
-    RealmPolicy { realm: RealmId::of(realm), needs_login: false, policy: None }
 }

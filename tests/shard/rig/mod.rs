@@ -7,15 +7,16 @@ mod wires;
 
 use common::config::Logins;
 use common::features::FeatureSet;
-use common::ids::{RealmId, RouteKind, SnapshotVersion};
+use common::ids::{RouteKind, SnapshotVersion};
 use common::metrics::{Counter, Gauge};
 use common::rules::{ANONYMOUS, Bounds, RoleRules, Rules};
-use common::security::{Policy, SecurityChange};
+use common::security::SecurityChange;
 use common::share::Share;
 use common::snapshot::{Anonymous, Realm, Source};
 use dataplane::auth::Auth;
 use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{Acknowledged, ConnId, Flow, Machine, Output, SendBuf, ShardConfig, Vitals};
+use dataplane::usage::Usage;
 pub use node::Store;
 use node::{Change, Key, Node};
 use shards::conn_of;
@@ -92,8 +93,10 @@ impl Rig {
     pub fn cluster(shards: &[usize], change: impl Fn(&mut ShardConfig)) -> Self {
         let now = Instant::now();
         let make = |(node, shards): (usize, &usize)| {
+            let usage = Usage::default();
             let config = |shard| {
                 let mut config = node::config(node, shard, *shards, SEED);
+                config.usage = usage.clone();
                 change(&mut config);
                 config
             };
@@ -216,10 +219,7 @@ impl Rig {
     /// Users and rules change on every node.
     pub fn secure(&mut self, change: &SecurityChange) {
         if let SecurityChange::Realm(security) = change {
-            let policy = security.is_enabled.then(|| Policy::new(Arc::new((**security).clone())));
-            let realm = RealmId::of(&security.realm);
-            let policy = RealmPolicy { realm, needs_login: true, policy };
-            self.feed(&FeedDown::Policy(Arc::new(policy)));
+            self.feed(&FeedDown::Policy(Arc::new(RealmPolicy::of(security))));
         }
         for node in &mut self.nodes {
             let new = || Auth::new(&Logins::default(), [1; 32], [2; 32], self.now);

@@ -134,6 +134,7 @@ impl Conns {
         core.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
         self.context_bytes -= conn.context_bytes();
         self.by_listener[usize::from(conn.listener)] -= 1;
+        self.addresses.closed(slot);
         self.seated += 1;
         (conn.deflate, conn.framer) = (None, None);
         // Counts as sending, so that the driver never gets the queue; `Resumption::carry_on` sends it.

@@ -26,7 +26,7 @@ impl Conns {
     /// Ends a successful login: the connection begins to serve its client.
     pub(crate) fn logged_in(&mut self, core: &Core, slot: u32, phase: Phase) {
         self.at(slot).phase = phase;
-        self.logins -= 1;
+        self.uncount_login(slot);
         self.set_deadline(core, slot, core.config.timeouts.ping_interval);
         self.bound_messages(core, slot);
     }

@@ -1,6 +1,7 @@
 //! The connections of a shard by slot, and the functions that queue messages to them.
 
 use crate::mesh::Owner;
+use crate::shard::conn::addresses::Addresses;
 use crate::shard::conn::bound::MessageBound;
 use crate::shard::conn::delivery::Scratch;
 use crate::shard::conn::encryption::SEAL_BYTES;
@@ -39,6 +40,7 @@ pub(crate) struct Conns {
     pub login_places: u32,
     /// Number of open connections of each listener.
     pub by_listener: Vec<u32>,
+    pub addresses: Addresses,
     /// Bytes queued for all connections.
     pub queued_bytes: usize,
     /// Bytes reserved for the compression contexts of all connections.
@@ -95,6 +97,10 @@ impl Conns {
     #[inline]
     pub fn session(&mut self, slot: u32) -> &mut Session {
         self.at(slot).session.as_mut().expect("an open connection has a session")
+    }
+
+    pub fn has_session(&self, slot: u32) -> bool {
+        matches!(self.slots.get(slot as usize), Some(Some(conn)) if conn.session.is_some())
     }
 
     /// Address of the session in a slot, to which others send answers.

@@ -70,6 +70,11 @@ impl Conns {
                     Source::Hidden => conn.origin = Origin::Hidden,
                     Source::Proxy => {}
                 }
+                let origin = conn.origin;
+                if !self.admit_address(core, slot, origin) {
+                    self.close(core, slot, 1008);
+                    return None;
+                }
                 // The header ends within `bytes`, because the bytes held before did not complete it.
                 Some(&mut bytes[header_bytes - held..])
             }

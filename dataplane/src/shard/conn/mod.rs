@@ -1,5 +1,6 @@
 //! A client connection: its framing, phase, outbound queue and, after login, its session.
 
+pub(crate) mod addresses;
 pub(crate) mod away;
 pub(crate) mod bound;
 pub(crate) mod compression;

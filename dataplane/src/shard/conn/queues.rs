@@ -197,7 +197,7 @@ impl Conns {
         let conn = self.at(slot);
         if conn.phase.is_login() {
             core.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
-            self.logins -= 1;
+            self.uncount_login(slot);
         }
     }
 
@@ -213,6 +213,7 @@ impl Conns {
         let conn = self.slots[slot as usize].take().expect("the slot is occupied");
         self.len -= 1;
         self.watches.remove(&slot);
+        self.addresses.closed(slot);
         if conn.away.is_none() {
             self.by_listener[usize::from(conn.listener)] -= 1;
         } else {

@@ -23,6 +23,14 @@ impl From<IpAddr> for Origin {
 }
 
 impl Origin {
+    /// Identifies the client for limits by address, if it has one.
+    pub(crate) fn network(self) -> Option<u128> {
+        match self {
+            Self::Ip(ip) => Some(crate::usage::network(ip)),
+            Self::Unix { .. } | Self::Hidden => None,
+        }
+    }
+
     /// Whether the client is known to run on this machine.
     pub fn is_local(self) -> bool {
         match self {

@@ -120,7 +120,7 @@ impl Shared {
     #[inline]
     fn drop_kept(&mut self, at: u32) {
         if let Some(kept) = self.calls.get_mut(at as usize).and_then(|call| call.kept.take()) {
-            self.copies.request_session(kept);
+            self.copies.give_back(kept);
         }
     }
 }
@@ -434,7 +434,7 @@ impl Dealer {
                 let mut payload = Payload::default();
                 let (uri, calling) = kept.calling(caller, &mut payload);
                 self.pass_shared(cx, proxy, uri, &calling);
-                self.shared.copies.request_session(kept);
+                self.shared.copies.give_back(kept);
             }
             Answer::Result | Answer::Error(_) => {
                 self.end_shared(cx, at);

@@ -84,7 +84,7 @@ impl Transports {
     /// Treats a new connection as HTTP. It keeps its deadline for the first request.
     pub(crate) fn begin_http(&mut self, sessions: &mut Sessions, slot: u32) {
         let cx = &mut sessions.router.cx;
-        cx.clients.logins -= 1;
+        cx.clients.uncount_login(slot);
         let conn = cx.clients.at(slot);
         conn.phase = Phase::Http;
         conn.http = Some(Http::Requests { feeds: true });

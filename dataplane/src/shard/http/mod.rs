@@ -76,7 +76,7 @@ impl SlotPool {
         Some(ConnId { slot, generation: self.generations[slot as usize] })
     }
 
-    fn request_session(&mut self, slot: u32) {
+    fn give_back(&mut self, slot: u32) {
         let generation = &mut self.generations[slot as usize];
         *generation = generation.wrapping_add(1);
         self.free.push(slot);
@@ -169,7 +169,7 @@ mod tests {
         let mut slots = SlotPool::default();
         let id = |slot, generation| Some(ConnId { slot, generation });
         assert_eq!([slots.take(2), slots.take(2), slots.take(2)], [id(0, 0), id(1, 0), None]);
-        slots.request_session(0);
+        slots.give_back(0);
         assert_eq!((slots.len(), slots.take(2)), (1, id(0, 1)));
     }
 }

@@ -71,6 +71,10 @@ impl Transports {
             cx.core.metrics.count(Counter::LimitReached);
             return None;
         };
+        if !cx.clients.admit_address(&mut cx.core, id.slot, origin) {
+            self.slot_pool.give_back(id.slot);
+            return None;
+        }
         let http = cx.core.config.http.as_mut().expect("transports exist only if HTTP is configured");
         let secret = *http.entropy.draw().first_chunk().expect("the entropy source returns 32 bytes");
         let serializer = opening.subprotocol.serializer;
@@ -364,7 +368,7 @@ impl Transports {
         if !ended.keeps_slot {
             transport.staged.recycle(&mut sessions.router.cx.core.pool);
             self.open.remove(slot);
-            self.slot_pool.request_session(slot);
+            self.slot_pool.give_back(slot);
         }
         if let Some(to) = held {
             self.respond(sessions, to, TransportAnswer::Accepted, &[]);

@@ -94,7 +94,8 @@ impl Router {
     /// Applies those settings that can change at runtime: see [`common::config::Applies::Now`].
     pub fn renew(&mut self, Renewal { config, secrets, tls }: &Renewal) {
         let own = &mut self.cx.core.config;
-        let (old, new) = (Bounds::of(&own.limits), Bounds::of(&config.limits));
+        let [old, new] =
+            [&own.limits, &config.limits].map(|it| (Bounds::of(it), it.address_message_rate_max));
         own.limits.clone_from(&config.limits);
         own.timeouts.clone_from(&config.timeouts);
         own.memory_max = config.memory.max / own.shards as u64;

@@ -13,7 +13,6 @@ pub(crate) mod realm;
 pub(crate) mod resolve;
 pub(crate) mod spread;
 
-use crate::feed::RealmPolicy;
 use crate::shard::core::Core;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::changes::Changes;
@@ -90,12 +89,6 @@ impl Routes {
         self.realms.push(Realm::new(id));
         self.index.insert(id, index);
         index
-    }
-
-    /// Takes the rules of a realm, which may come before its snapshot.
-    pub fn take_policy(&mut self, policy: &RealmPolicy) {
-        let realm = self.realm_of(policy.realm);
-        self.realms[realm as usize].needs_login = policy.needs_login;
     }
 
     /// The home shard of a route, which manages its registrations or stores its events.

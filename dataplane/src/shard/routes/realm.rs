@@ -7,6 +7,7 @@ use crate::shard::session::rules::RealmRules;
 use common::history::History;
 use common::ids::RealmId;
 use common::pattern::PatternMap;
+use common::security::RealmLimits;
 use common::snapshot::Anonymous;
 use common::uri::UriRule;
 
@@ -26,6 +27,7 @@ pub(crate) struct Realm {
     pub settings: Option<Settings>,
     /// Clients log in; see [`crate::feed::RealmPolicy`].
     pub needs_login: bool,
+    pub limits: RealmLimits,
     pub rules: RealmRules,
     pub rights: RealmRights,
     /// Increases with each change that may affect many cached routes; see [`super::Routes::version`].
@@ -46,6 +48,7 @@ impl Realm {
             id,
             settings: None,
             needs_login: false,
+            limits: RealmLimits::default(),
             rules: RealmRules::default(),
             rights: RealmRights::default(),
             version: 1,

@@ -132,6 +132,9 @@ impl Sessions {
         let Joining { id, realm, features, resumable, user, authextra, .. } = joining;
         let identity = user.unwrap_or_else(|| Rc::new(Identity::anonymous(id)));
         debug_assert!(is_wamp_id(id));
+        if !self.admit_session(slot, realm, &identity) {
+            return;
+        }
         let strict = self.router.cx.routes.realms[realm as usize]
             .settings
             .as_ref()
@@ -152,6 +155,7 @@ impl Sessions {
         self.router.broker.join(slot, (id, realm), session.identity.clone(), subscriptions_max);
         conn.session = Some(Box::new(session));
         self.index_user(slot);
+        self.restrict_if_screened(slot);
         let cx = &mut self.router.cx;
         cx.clients.logged_in(&cx.core, slot, Phase::Open);
         cx.clients.sessions += 1;

@@ -48,7 +48,10 @@ impl Sessions {
         self.router.cx.core.metrics.count(Counter::MessagesReceived);
         match phase {
             Phase::Open => {
-                let outcome = self.request(slot, &message);
+                let outcome = match self.needs_check(slot) {
+                    true => self.screened_request(slot, &message),
+                    false => self.request(slot, &message),
+                };
                 self.end_request(slot, outcome);
             }
             Phase::Login => self.login_message(slot, &message),
@@ -83,6 +86,12 @@ impl Sessions {
                 self.violation(slot, &text);
             }
         }
+    }
+
+    /// Handles a message of a session whose rules have changed or restrict it.
+    fn screened_request(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
+        self.renew_rules(slot);
+        if self.admit_request(slot, message)? { self.request(slot, message) } else { Ok(()) }
     }
 
     /// Handles a message of an established session.
@@ -219,6 +228,7 @@ impl Sessions {
         let conn = cx.clients.at(slot);
         let Some(session) = conn.session.take() else { return };
         self.forget_user(&session);
+        self.limited.forget(slot);
         let cx = &mut self.router.cx;
         let conn = cx.clients.at(slot);
         // Makes event delivery check for a session, so that this one gets no events about its own end.

@@ -4,6 +4,7 @@ pub(crate) mod authenticating;
 pub(crate) mod clients;
 pub(crate) mod endings;
 pub(crate) mod leaving;
+pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod messages;
 pub(crate) mod orders;
@@ -21,6 +22,7 @@ use crate::shard::pushback::Pushback;
 use crate::shard::router::Router;
 use crate::shard::routes::realm::Realm;
 use crate::shard::wamp::endings::EndingProgress;
+use crate::shard::wamp::limits::Limited;
 use crate::shard::wamp::login::Wanted;
 use crate::shard::wamp::orders::Orders;
 use crate::shard::wamp::users::Users;
@@ -38,6 +40,7 @@ pub(crate) struct Sessions {
     /// Sessions being ended together, in order of arrival.
     pub endings: VecDeque<EndingProgress>,
     pub users: Users,
+    pub limited: Limited,
     /// The current client has asked to resume a session.
     pub wanted: Option<Wanted>,
 }
@@ -52,6 +55,7 @@ impl Sessions {
             orders: Orders::default(),
             endings: VecDeque::new(),
             users: Users::default(),
+            limited: Limited::default(),
             wanted: None,
         }
     }
@@ -135,6 +139,8 @@ impl Sessions {
             ("logins", cx.clients.logins as usize),
             ("sessions of realms", of_realms(|realm| realm.sessions as usize)),
             ("endings in progress", self.endings.len()),
+            ("sessions with limits", self.limited.len()),
+            ("connections with limits", cx.clients.addresses.len()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),

@@ -3,7 +3,7 @@
 use crate::feed::RealmPolicy;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::context::{Request, Violation};
-use crate::shard::dealer::calls::{CallState, repeated_call};
+use crate::shard::dealer::calls::CallState;
 use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::rights::forbidden;
 use crate::shard::session::rules::is_set;
@@ -18,9 +18,13 @@ impl Sessions {
     /// Puts the permissions of a realm in force. The realm itself may come later.
     pub(crate) fn take_policy(&mut self, policy: &RealmPolicy) {
         let routes = &mut self.router.cx.routes;
-        routes.take_policy(policy);
         let index = routes.realm_of(policy.realm) as usize;
         let realm = &mut routes.realms[index];
+        realm.needs_login = policy.needs_login;
+        if std::mem::replace(&mut realm.limits, policy.limits) != policy.limits {
+            realm.rules.renew();
+            self.limited.recount(self.router.cx.clients.slots.len());
+        }
         if realm.rights.are_open() && policy.policy.is_none() {
             return;
         }
@@ -158,16 +162,10 @@ impl Sessions {
         uri: &str,
         text: &str,
     ) -> Result<bool, Violation> {
-        let more = is_set(options, "progress");
-        match self.router.dealer.state_of(slot, request) {
-            // Its caller has an error already.
-            CallState::Unfinished => self.router.dealer.drop_continuation(slot, request, more),
-            CallState::Whole => return Err(repeated_call(request)),
-            CallState::New | CallState::InParts => {
-                self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
-                self.refuse_call(slot, (request, more), uri, text)?;
-            }
+        if self.router.dealer.state_of(slot, request) != CallState::Unfinished {
+            self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
         }
+        self.refuse_call(slot, (request, is_set(options, "progress")), uri, text)?;
         Ok(false)
     }
 

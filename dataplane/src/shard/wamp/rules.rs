@@ -2,7 +2,7 @@
 
 use crate::mesh::CancelMode;
 use crate::shard::context::Violation;
-use crate::shard::dealer::calls::CallState;
+use crate::shard::dealer::calls::{CallState, repeated_call};
 use crate::shard::session::Session;
 use crate::shard::session::features::Features;
 use crate::shard::session::rules::{
@@ -36,17 +36,27 @@ impl Sessions {
     /// Applies changed rules to a session.
     pub(crate) fn renew_rules(&mut self, slot: u32) {
         let session = self.router.cx.clients.session(slot);
-        let (realm, held, role) = (session.realm, session.rules_at, session.identity.authrole.clone());
+        let (realm, held) = (session.realm, session.rules_at);
         if held == self.router.cx.routes.realms[realm as usize].rules.version {
             return;
         }
-        let (rules, version) = self.rules_of(realm, &role);
+        let identity = session.identity.clone();
+        let (rules, version) = self.rules_of(realm, &identity.authrole);
         let session = self.router.cx.clients.session(slot);
         session.apply_rules(rules, version);
         session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
         let wants_trust_level = session.features.has(Features::SUBSCRIBER_TRUST);
         self.router.cx.clients.at(slot).wants_trust_level = wants_trust_level;
         self.set_abilities(slot);
+        self.count_session(slot, realm, &identity);
+        self.restrict_if_screened(slot);
+    }
+
+    /// Takes a session off the quick path if each of its requests must be counted.
+    pub(super) fn restrict_if_screened(&mut self, slot: u32) {
+        if self.rates(slot) != [0; 3] {
+            self.router.cx.clients.session(slot).unrestricted_at = 0;
+        }
     }
 
     /// Tells broker and dealer what the session in a slot can and may do now.
@@ -115,6 +125,32 @@ impl Sessions {
         Ok(false)
     }
 
+    /// Refuses a PUBLISH, CALL, SUBSCRIBE or REGISTER.
+    pub(super) fn refuse_any(
+        &mut self,
+        slot: u32,
+        message: &Message<'_>,
+        uri: &str,
+        text: &str,
+    ) -> Result<(), Violation> {
+        match message {
+            Message::Publish { request, options, .. } => self.refuse_request(
+                slot,
+                (code::PUBLISH, *request),
+                is_set(options, "acknowledge"),
+                uri,
+                text,
+            ),
+            Message::Subscribe { request, .. } | Message::Register { request, .. } => {
+                self.refuse_request(slot, (message.code(), *request), true, uri, text)
+            }
+            Message::Call { request, options, .. } => {
+                self.refuse_call(slot, (*request, is_set(options, "progress")), uri, text)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Answers a request with an error if its client expects an answer. It has still used its id.
     pub(crate) fn refuse_request(
         &mut self,
@@ -139,12 +175,18 @@ impl Sessions {
         uri: &str,
         text: &str,
     ) -> Result<(), Violation> {
-        if self.router.dealer.state_of(slot, request) == CallState::New {
-            self.in_sequence(slot, "CALL", request)?;
-            self.router.dealer.refuse_new_call(&mut self.router.cx, slot, (request, more), uri, text);
-        } else {
-            let (cx, mode) = (&mut self.router.cx, CancelMode::KillNoWait);
-            self.router.dealer.give_up_call(cx, slot, request, mode, uri, text);
+        match self.router.dealer.state_of(slot, request) {
+            CallState::New => {
+                self.in_sequence(slot, "CALL", request)?;
+                self.router.dealer.refuse_new_call(&mut self.router.cx, slot, (request, more), uri, text);
+            }
+            CallState::InParts => {
+                let (cx, mode) = (&mut self.router.cx, CancelMode::KillNoWait);
+                self.router.dealer.give_up_call(cx, slot, request, mode, uri, text);
+            }
+            // Its caller has an error already.
+            CallState::Unfinished => self.router.dealer.drop_continuation(slot, request, more),
+            CallState::Whole => return Err(repeated_call(request)),
         }
         Ok(())
     }

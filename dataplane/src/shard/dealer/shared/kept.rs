@@ -87,7 +87,7 @@ impl CallCopies {
 
     /// Frees a copy and reuses its buffer.
     #[inline]
-    pub fn request_session(&mut self, kept: CallCopy) {
+    pub fn give_back(&mut self, kept: CallCopy) {
         self.bytes -= kept.bytes();
         let mut bytes = kept.bytes;
         if bytes.capacity() <= SPARE_BYTES_MAX && self.spare.len() < SPARE_MAX {
@@ -124,7 +124,7 @@ mod tests {
             assert_eq!((again.key, again.who, again.ppt), (7, &b"who"[..], &b""[..]));
             assert_eq!((again.from, again.payload), (Serializer::Json, calling.payload));
             assert_eq!(copies.bytes(), kept.bytes());
-            copies.request_session(kept);
+            copies.give_back(kept);
             assert_eq!((copies.bytes(), copies.spare.len()), (0, 1), "the buffer is used again");
         }
     }
@@ -138,7 +138,7 @@ mod tests {
         assert!(copies.keep("a.bc", &fits).is_none(), "too long by one byte");
         let kept: Vec<CallCopy> = std::iter::from_fn(|| copies.keep("a.b", &fits)).take(300).collect();
         assert!(copies.bytes() <= KEPT_BYTES_MAX + REROUTED_BYTES_MAX && kept.len() > 200);
-        kept.into_iter().for_each(|kept| copies.request_session(kept));
+        kept.into_iter().for_each(|kept| copies.give_back(kept));
         assert_eq!((copies.bytes(), copies.spare.len()), (0, 0), "large buffers are not");
     }
 }

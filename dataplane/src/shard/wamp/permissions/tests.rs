@@ -128,7 +128,7 @@ fn policy(needs_login: bool) -> FeedDown {
         ..RealmSecurity::default()
     };
     let policy = Some(Policy::new(Arc::new(security)));
-    FeedDown::Policy(Arc::new(RealmPolicy { realm: RealmId::of(REALM), needs_login, policy }))
+    FeedDown::Policy(Arc::new(RealmPolicy { needs_login, policy, ..RealmPolicy::none(RealmId::of(REALM)) }))
 }
 
 #[test]
