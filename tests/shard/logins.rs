@@ -29,8 +29,19 @@ pub fn put(user: User) -> SecurityChange {
     SecurityChange::Users { realm: REALM.into(), put: vec![user], gone: vec![] }
 }
 
-pub fn pair() -> Ed25519KeyPair {
+fn pair() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[9; 32]).unwrap()
+}
+
+fn ticket(user: &str, lasts_ms: u64) -> String {
+    let claims = Claims {
+        subject: user.into(),
+        audience: REALM.into(),
+        issued_ms: LOGINS_MS,
+        expires_ms: LOGINS_MS + lasts_ms,
+        ..Claims::default()
+    };
+    token::sign(&pair(), "k", &claims)
 }
 
 fn rig() -> Rig {
@@ -45,7 +56,7 @@ fn rig() -> Rig {
     rig.secure(&SecurityChange::Realm(Box::new(RealmSecurity {
         realm: REALM.into(),
         allows_connections: true,
-        methods: vec![Method::Password, Method::Ticket, Method::WampCra],
+        methods: vec![Method::Password, Method::Ticket, Method::WampCra, Method::Cookie],
         keys: vec![key],
         ..RealmSecurity::default()
     })));
@@ -185,14 +196,7 @@ fn a_live_session_gets_the_new_groups_of_its_user() {
 #[test]
 fn a_session_ends_with_its_ticket() {
     let mut rig = rig();
-    let claims = Claims {
-        subject: "joe".into(),
-        audience: REALM.into(),
-        issued_ms: LOGINS_MS,
-        expires_ms: LOGINS_MS + 9_000,
-        ..Claims::default()
-    };
-    let (at, welcome) = log_in(&mut rig, &hello("ticket", json!({})), &token::sign(&pair(), "k", &claims));
+    let (at, welcome) = log_in(&mut rig, &hello("ticket", json!({})), &ticket("joe", 9_000));
     assert_eq!(welcome[0], 2, "{welcome}");
     rig.pass(Duration::from_secs(5));
     rig.run();
@@ -202,4 +206,54 @@ fn a_session_ends_with_its_ticket() {
     let goodbye = &hears(&mut rig, at)[0];
     assert!(goodbye[1]["message"].as_str().unwrap().contains("expired"), "{goodbye}");
     rig.close(at);
+}
+
+#[test]
+fn a_session_goes_on_with_a_later_ticket_of_its_own_user() {
+    let mut rig = rig();
+    rig.secure(&put(User { name: "anna".into(), ..joe() }));
+    let (at, _) = log_in(&mut rig, &hello("ticket", json!({})), &ticket("joe", 5_000));
+    let renew = |ticket: String| json!([48, 1, {}, "wamp.session.renew_token", [ticket]]);
+    for wrong in [ticket("anna", 20_000), ticket("joe", 0), "secret".to_owned()] {
+        assert_eq!(asks(&mut rig, at, &renew(wrong))[0][4], "wamp.error.authentication_failed");
+    }
+    assert_eq!(asks(&mut rig, at, &renew(ticket("joe", 20_000)))[0][0], 50);
+    for codes in [vec![], vec![6]] {
+        rig.pass(Duration::from_secs(12));
+        rig.run();
+        assert_eq!(hears(&mut rig, at).iter().map(|message| message[0].clone()).collect::<Vec<_>>(), codes);
+    }
+    rig.close(at);
+    rig.check_empty();
+}
+
+#[test]
+fn a_ticket_in_a_header_needs_no_challenge_unless_a_foreign_page_sent_it() {
+    let mut rig = rig();
+    let (valid, expired) = (ticket("joe", 9_000), ticket("joe", 0));
+    let cookie = format!("Cookie: a=b; signalbox_ticket_realm1={valid}");
+    for (headers, methods, expected) in [
+        (cookie.clone(), json!(["cookie"]), r#""authmethod":"cookie""#),
+        (format!("{cookie}\r\nOrigin: https://a.example"), json!(["cookie"]), r#""authmethod":"cookie""#),
+        (format!("{cookie}\r\nOrigin: https://b.example"), json!(["cookie"]), "no_matching_auth_method"),
+        (cookie.replace("realm1", "realm2"), json!(["cookie"]), "no_matching_auth_method"),
+        (cookie.replace(&valid, &expired), json!(["cookie"]), "authentication_failed"),
+        (cookie.replace(&valid, &expired), json!(["cookie", "password"]), r#"[4,"password""#),
+        (format!("Authorization: Bearer {valid}"), json!(["ticket"]), r#""authmethod":"ticket""#),
+    ] {
+        let at = rig.connect(0, 1).expect("there is room");
+        let upgrade = format!(
+            "GET /ws HTTP/1.1\r\nHost: a.example\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+             Sec-WebSocket-Protocol: wamp.2.json\r\n{headers}\r\n\r\n"
+        );
+        let hello = hello("", json!({ "authmethods": methods }));
+        let frame = [0x81, 0x80 | hello.len() as u8, 0, 0, 0, 0];
+        rig.receive(at, &[upgrade.as_bytes(), &frame, hello.as_bytes()].concat());
+        rig.run();
+        let got = String::from_utf8_lossy(&rig.links[at].got);
+        assert!(got.contains(expected), "{headers}: {got}");
+    }
+    rig.close_all();
+    rig.check_empty();
 }

@@ -13,7 +13,7 @@ pub struct Manner {
     pub is_1_1: bool,
     /// Pages of this origin may read the answer.
     pub origin: Option<Box<str>>,
-    /// They may do so even if the request had cookies, which the router ignores.
+    /// They may do so even if the request had cookies.
     pub credentials: bool,
 }
 

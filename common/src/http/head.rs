@@ -1,8 +1,9 @@
 //! The head of a request.
 
 use super::problem::Problem;
-use super::target::{Method, Target};
+use super::target::{Action, Method, Target};
 use crate::limits::UPGRADE_HEADERS_MAX;
+use crate::transport::Credentials;
 use crate::transport::request::{has_token, is_host, tokens};
 use crate::wamp::Serializer;
 
@@ -83,6 +84,8 @@ pub struct Head {
     pub content: Content,
     /// The client awaits an interim answer before it sends the body.
     pub expects_continue: bool,
+    /// Only of a request that opens a transport.
+    pub credentials: Option<Box<Credentials>>,
 }
 
 /// Reads a whole head: `bytes` end with its empty line.
@@ -110,9 +113,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Head, Problem> {
     if !host_is_right {
         return Err(Problem::Malformed("Host is missing or is not a host and port"));
     }
+    let target = Target::parse(request.path.unwrap_or_default());
+    let opening = target.filter(|target| target.action == Action::Open);
     Ok(Head {
         method,
-        target: Target::parse(request.path.unwrap_or_default()),
+        target,
+        credentials: opening.and_then(|_| Credentials::read(request.headers)),
         keep_alive: !fields.closes && (is_1_1 || fields.keeps_alive),
         is_1_1,
         origin: fields.origin()?,

@@ -4,6 +4,7 @@
 //! and from its own buffer when they are not.
 
 pub mod batch;
+mod credentials;
 pub mod deflate;
 mod frame;
 mod framer;
@@ -15,6 +16,7 @@ pub mod upgrade;
 pub mod websocket;
 mod write;
 
+pub use credentials::Credentials;
 pub use frame::{Frame, FrameError, FrameKind, Framing, HEADER_BYTES_MAX, Role};
 pub use framer::Framer;
 pub use subprotocol::Subprotocol;

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use sha1::{Digest, Sha1};
 
+use super::credentials::Credentials;
 use super::deflate;
 use super::request::{admits, has_token, is_host, path_of, tokens};
 use super::subprotocol::Subprotocol;
@@ -43,6 +44,7 @@ pub struct Upgrade {
     pub accept: String,
     /// Bytes of the request head; what follows belongs to the WebSocket.
     pub head_bytes: usize,
+    pub credentials: Option<Box<Credentials>>,
 }
 
 /// Why an upgrade was refused: an HTTP answer to send before closing.
@@ -143,7 +145,8 @@ pub fn parse_request<'p>(
         true => None,
         false => Some(offer.subprotocol.ok_or(UpgradeError::Subprotocol)?),
     };
-    Ok(Some(Upgrade { subprotocol, deflate: offer.deflate, accept, head_bytes }))
+    let credentials = Credentials::read(request.headers);
+    Ok(Some(Upgrade { subprotocol, deflate: offer.deflate, accept, head_bytes, credentials }))
 }
 
 /// Method, version and target. The query is not part of the path.
@@ -617,7 +620,13 @@ mod tests {
         let mut answer = Vec::new();
         let accept = accept_value(BASE64.encode([7; 16]).as_bytes());
         write_accept(
-            &Upgrade { subprotocol: Some(Serializer::Json.into()), deflate: None, accept, head_bytes: 0 },
+            &Upgrade {
+                subprotocol: Some(Serializer::Json.into()),
+                deflate: None,
+                accept,
+                head_bytes: 0,
+                credentials: None,
+            },
             &mut answer,
         );
         let answer = String::from_utf8(answer).unwrap();

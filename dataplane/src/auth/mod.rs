@@ -17,6 +17,7 @@ mod scram;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod tokens;
 pub mod values;
 
 use crate::shard::ConnId;
@@ -30,7 +31,7 @@ use common::ids::ShardId;
 use common::noise::Entropy;
 use common::security::credential::Kdf;
 use common::security::object::folded;
-use common::security::token::{self, Claims, TokenError, is_token};
+use common::security::token::is_token;
 use common::security::{Credential, Method, RealmSecurity, SecurityChange, User, certificate};
 use common::wamp::{OwnedValue, Serializer};
 use directory::{Directory, Usual};
@@ -112,6 +113,7 @@ impl Auth {
         let Request { shard, conn, step } = request;
         let outcome = match step {
             Step::Hello(hello) => self.hello(now, *hello),
+            Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
             Step::Authenticate(challenge, proof) => {
                 let attempt = self.attempt(&challenge.hello);
                 if !self.attempts.begin(now.at, attempt) {
@@ -195,11 +197,22 @@ impl Auth {
             _ => false,
         };
         let others = methods.clone().filter(|method| !is_rare(method)).chain(methods.clone().filter(is_rare));
+        // A cookie that has expired must not keep its client from the next method.
+        let mut has_bad_header = false;
+        let mut by_header = |method| {
+            let outcome = self.by_header(now, &hello, method)?;
+            let has_failed = matches!(outcome, Outcome::Refused(Refusal::Failed));
+            has_bad_header |= has_failed;
+            (!has_failed).then_some(outcome)
+        };
         let outcome = methods
-            .filter_map(|method| seat.begin(&hello, method, user.as_ref(), true))
+            .filter_map(|method| {
+                by_header(method).or_else(|| seat.begin(&hello, method, user.as_ref(), true))
+            })
             .chain(others.filter_map(|method| seat.begin(&hello, method, None, false)))
-            .next()
-            .unwrap_or(Outcome::Refused(Refusal::NoMethod));
+            .next();
+        let refusal = if has_bad_header { Refusal::Failed } else { Refusal::NoMethod };
+        let outcome = outcome.unwrap_or(Outcome::Refused(refusal));
         if matches!(outcome, Outcome::Refused(Refusal::Failed)) {
             self.attempts.begin(now.at, attempt);
         }
@@ -240,20 +253,8 @@ impl Auth {
         let user = self.known_user(challenge);
         let mut authextra = Vec::new();
         let is_right = match (task, method) {
-            (Task::Secret, Method::Jwt) => return self.bearer(now, hello, &proof.signature),
-            (Task::Secret, Method::Ticket) => {
-                let ticket = self.token(now, hello, &proof.signature).ok();
-                let ticket = ticket.filter(|ticket| ticket.issuer.is_empty());
-                return match (ticket, user) {
-                    (Some(ticket), Some(user))
-                        if folded(&ticket.subject) == user.name
-                            && ticket.issued_ms >= user.tickets_since_ms
-                            && !user.revoked_tickets.contains(&ticket.issued_ms) =>
-                    {
-                        expiring(admit(hello, *method, user, authextra), ticket.expires_ms)
-                    }
-                    _ => Outcome::Refused(Refusal::Failed),
-                };
+            (Task::Secret, Method::Jwt | Method::Ticket) => {
+                return self.by_token(now, hello, *method, &proof.signature);
             }
             (Task::Secret, _) => false,
             (Task::WampCra { text }, _) => {
@@ -276,45 +277,6 @@ impl Auth {
             Some(user) => admit(hello, *method, user, authextra),
             None => Outcome::Refused(Refusal::Failed),
         }
-    }
-
-    fn token(&self, now: Now, hello: &Hello, text: &str) -> Result<Claims, TokenError> {
-        let (_, security) = self.directory.realm(&hello.realm).ok_or(TokenError::Key)?;
-        let claims = token::verify(text, &security.keys, &hello.realm, now.unix_ms);
-        if let Err(error) = &claims {
-            tracing::debug!(realm = hello.realm, %error, "refused a token");
-        }
-        claims
-    }
-
-    /// Admits who has a token of another issuer. Its user need not be known here, but may not be disabled.
-    fn bearer(&self, now: Now, hello: &Hello, text: &str) -> Outcome {
-        let claims = self.token(now, hello, text).ok().filter(|claims| !claims.issuer.is_empty());
-        let realm = self.directory.realm(&hello.realm);
-        let Some((claims, (_, security))) = claims.zip(realm) else {
-            return Outcome::Refused(Refusal::Failed);
-        };
-        let known = self.directory.user(security, &claims.subject);
-        let name = folded(&claims.subject);
-        let is_other = hello.authid.as_ref().is_some_and(|authid| folded(authid) != name);
-        if is_other || known.as_ref().is_some_and(|user| user.is_disabled) || !is_name(&name) {
-            return Outcome::Refused(Refusal::Failed);
-        }
-        let mut user = known.unwrap_or_else(|| User { name, ..User::default() });
-        let is_told = claims.groups.is_some();
-        user.groups = claims.groups.unwrap_or(user.groups);
-        // HELLO did not say, or not truly, whose sources count.
-        let is_allowed = sources::allows(security, Method::Jwt, (&user.name, &user.groups), hello.client.ip);
-        if !security.allows_connections || !is_allowed {
-            return Outcome::Refused(Refusal::Failed);
-        }
-        let mut outcome = admit(hello, Method::Jwt, user, Vec::new());
-        if let Outcome::Welcome(admitted) = &mut outcome
-            && let Some(user) = admitted.user.as_mut().filter(|_| is_told)
-        {
-            user.source = GroupSource::Token;
-        }
-        expiring(outcome, claims.expires_ms)
     }
 }
 
@@ -348,7 +310,11 @@ impl Seat<'_> {
             let is_allowed = sources::allows(self.security, method, (&user.name, &user.groups), ip);
             return is_allowed.then(|| admit(hello, method, user, Vec::new()));
         }
-        if !sources::allows(self.security, method, (name, groups), ip) {
+        let allows = |method| sources::allows(self.security, method, (name, groups), ip);
+        let takes_token = matches!(method, Method::Ticket | Method::Jwt)
+            && self.security.keys.iter().any(|key| !key.issuer.is_empty())
+            && allows(Method::Jwt);
+        if !takes_token && !allows(method) {
             return None;
         }
         let password = || match user {
@@ -367,13 +333,10 @@ impl Seat<'_> {
             Method::Password => password().map(|_| (none(), Task::Secret))?,
             Method::Ticket => {
                 let has_tickets = self.security.keys.iter().any(|key| key.issuer.is_empty());
-                let is_possible = user.is_some() && has_tickets || password().is_some();
+                let is_possible = takes_token || user.is_some() && has_tickets || password().is_some();
                 is_possible.then(|| (none(), Task::Secret))?
             }
-            Method::Jwt => {
-                let has_issuer = self.security.keys.iter().any(|key| !key.issuer.is_empty());
-                has_issuer.then(|| (none(), Task::Secret))?
-            }
+            Method::Jwt => takes_token.then(|| (none(), Task::Secret))?,
             Method::WampCra => self.cra(hello, &password()?)?,
             Method::WampScram | Method::Scram => {
                 let dialect =
@@ -391,7 +354,7 @@ impl Seat<'_> {
             }
             Method::Anonymous | Method::Tls | Method::Cookie => return None,
         };
-        let client = Client { certificate: None, ..hello.client.clone() };
+        let client = Client { certificate: None, credentials: None, ..hello.client.clone() };
         let hello = Hello { methods: Vec::new(), client, ..hello.clone() };
         let challenge = Box::new(Challenge { hello, method, task });
         Some(Outcome::Challenge { extra, challenge })
@@ -471,26 +434,23 @@ fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, 
         authextra.push(("meta".to_owned(), meta));
     }
     let authrole = role_of(&groups).to_owned();
-    let provider = if method == Method::Jwt { "token" } else { PROVIDER };
     let (groups, all_groups) = (groups.into(), all_groups.into());
-    let user =
-        AdmittedUser { authid, authrole, method, provider, groups, all_groups, source, expires_ms: None };
+    let user = AdmittedUser {
+        authid,
+        authrole,
+        method,
+        provider: PROVIDER,
+        groups,
+        all_groups,
+        source,
+        expires_ms: None,
+    };
     Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
 }
 
 /// The role that stands for these groups.
 pub fn role_of(groups: &[String]) -> &str {
     groups.first().map_or(USER, String::as_str)
-}
-
-/// The session ends at this time.
-fn expiring(mut outcome: Outcome, at_ms: u64) -> Outcome {
-    if let Outcome::Welcome(admitted) = &mut outcome
-        && let Some(user) = &mut admitted.user
-    {
-        user.expires_ms = Some(at_ms);
-    }
-    outcome
 }
 
 impl Hashing {

@@ -3,6 +3,7 @@
 use crate::shard::ConnId;
 use common::ids::{RealmId, ShardId};
 use common::security::Method;
+use common::transport::Credentials;
 use common::wamp::OwnedValue;
 use std::fmt;
 use std::net::IpAddr;
@@ -21,6 +22,8 @@ pub enum Step {
     Hello(Box<Hello>),
     /// The challenge that the connection kept, and the answer. A challenge comes back once.
     Authenticate(Box<Challenge>, Proof),
+    /// A session shows a later ticket or token of its user.
+    Renew(Box<Hello>, Proof),
 }
 
 /// HELLO and what is known of its sender.
@@ -50,6 +53,7 @@ pub struct Client {
     pub exporter: Option<[u8; 32]>,
     /// The certificate (DER) that the client has proved to hold.
     pub certificate: Option<Vec<u8>>,
+    pub credentials: Option<Box<Credentials>>,
 }
 
 /// AUTHENTICATE.
@@ -99,9 +103,17 @@ pub struct Answer {
 
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    Challenge { extra: OwnedValue, challenge: Box<Challenge> },
+    Challenge {
+        extra: OwnedValue,
+        challenge: Box<Challenge>,
+    },
     Welcome(Box<Admitted>),
     Refused(Refusal),
+    /// The answer to [`Step::Renew`]; no user if the token does not count.
+    Renewed {
+        session: u64,
+        user: Option<Box<AdmittedUser>>,
+    },
 }
 
 /// Who has logged in.

@@ -51,6 +51,7 @@ impl Conns {
     /// Stops counting a connection as a pending login.
     pub(crate) fn uncount_login(&mut self, slot: u32) {
         self.logins -= 1;
+        self.credentials.remove(&slot);
         self.addresses.logins.remove(&slot);
     }
 }

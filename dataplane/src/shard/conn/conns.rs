@@ -18,7 +18,7 @@ use crate::shard::session::Session;
 use common::ids::ShardId;
 use common::log_limiter::LogLimiter;
 use common::metrics::Counter;
-use common::transport::{FrameKind, HEADER_BYTES_MAX, write_header};
+use common::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, write_header};
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
 use common::wamp::{OwnedValue, Payload, Serializer};
@@ -41,6 +41,8 @@ pub(crate) struct Conns {
     /// Number of open connections of each listener.
     pub by_listener: Vec<u32>,
     pub addresses: Addresses,
+    /// Cookies and tokens of the HTTP requests with which pending logins came, by slot.
+    pub credentials: BTreeMap<u32, Box<Credentials>>,
     /// Bytes queued for all connections.
     pub queued_bytes: usize,
     /// Bytes reserved for the compression contexts of all connections.

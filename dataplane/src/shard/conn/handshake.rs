@@ -9,7 +9,7 @@ use common::http;
 use common::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX, UPGRADE_BYTES_MAX};
 use common::metrics::Counter;
 use common::transport::proxy::{self, Source};
-use common::transport::{Framer, Framing, Role, rawsocket, upgrade};
+use common::transport::{Credentials, Framer, Framing, Role, rawsocket, upgrade};
 use common::wamp::Serializer;
 use std::borrow::Cow;
 
@@ -149,6 +149,7 @@ impl Conns {
                 let mut answer = Vec::new();
                 upgrade::write_accept(&request, &mut answer);
                 self.push_bytes(core, slot, &answer);
+                self.keep_credentials(core, slot, request.credentials);
                 let spoken = request.subprotocol.unwrap_or(Serializer::Json.into());
                 self.set_framing(slot, spoken.framing(), spoken.serializer);
                 self.set_up_compression(core, slot, request.deflate);
@@ -160,6 +161,14 @@ impl Conns {
             }
         }
         Opened::Nothing
+    }
+
+    /// Keeps the credentials of a request for its login, unless a foreign page made the browser send them.
+    pub(crate) fn keep_credentials(&mut self, core: &Core, slot: u32, sent: Option<Box<Credentials>>) {
+        let listener = self.at(slot).listener_config(core);
+        if let Some(credentials) = sent.filter(|sent| sent.are_trusted(|origin| listener.names(origin))) {
+            self.credentials.insert(slot, credentials);
+        }
     }
 
     fn refuse_upgrade(&mut self, core: &mut Core, slot: u32, error: upgrade::UpgradeError) {

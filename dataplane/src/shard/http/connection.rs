@@ -15,6 +15,7 @@ use common::http::{
 };
 use common::ids::{ShardId, ShardSet};
 use common::metrics::Counter;
+use common::transport::Credentials;
 use common::wamp::Serializer;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub(crate) struct HttpConnection {
     asked: Option<(Kind, TransportId)>,
     /// The connection is sending messages of that transport.
     carrying: bool,
+    /// Those of the current request, if it opens a transport.
+    credentials: Option<Box<Credentials>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +68,7 @@ impl Default for HttpConnection {
             manner: Manner::CLOSING,
             asked: None,
             carrying: false,
+            credentials: None,
         }
     }
 }
@@ -189,6 +193,7 @@ impl Transports {
         let connection = self.connection(slot);
         connection.reader.expect(head.length, bytes_max)?;
         connection.step = Step::Body(target, head.content);
+        connection.credentials.clone_from(&head.credentials);
         if head.expects_continue && !head.length.is_none() {
             let mut out = Vec::new();
             answer::go_on(&mut out);
@@ -254,6 +259,7 @@ impl Transports {
     }
 
     fn open_for(&mut self, sessions: &mut Sessions, slot: u32, kind: Kind, body: &[u8]) {
+        let credentials = self.connection(slot).credentials.take();
         let opening = match http::parse_open(kind, body) {
             Ok(opening) => opening,
             Err(problem) => return self.refuse_with(sessions, slot, problem, true),
@@ -261,6 +267,8 @@ impl Transports {
         match self.open_transport(sessions, slot, kind, opening) {
             None => self.refuse_with(sessions, slot, Problem::Unavailable, true),
             Some(id) => {
+                let cx = &mut sessions.router.cx;
+                cx.clients.keep_credentials(&cx.core, id.slot, credentials);
                 let body = http::opened(opening, id);
                 self.answer(sessions, slot, "200 OK", media_type(Serializer::Json), body.as_bytes());
             }

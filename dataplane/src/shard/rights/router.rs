@@ -26,7 +26,10 @@ pub(crate) fn is_control(procedure: &str) -> bool {
 /// Whether a meta procedure only concerns the session that calls it. What a testament publishes is checked by
 /// itself.
 fn is_own(procedure: &str) -> bool {
-    matches!(procedure, "wamp.session.add_testament" | "wamp.session.flush_testaments")
+    matches!(
+        procedure,
+        "wamp.session.add_testament" | "wamp.session.flush_testaments" | "wamp.session.renew_token"
+    )
 }
 
 pub(super) fn allows(access: &Access, permission: Permission, uri: &str) -> bool {

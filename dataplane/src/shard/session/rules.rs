@@ -159,6 +159,7 @@ fn error_of(feature: &str) -> &'static str {
 fn api_of(uri: &str) -> Option<Feature> {
     match uri.strip_prefix("wamp.")?.split_once('.')? {
         ("session", "add_testament" | "flush_testaments") => Some(Feature::TestamentMetaApi),
+        ("session", "renew_token") => None,
         ("session", _) => Some(Feature::SessionMetaApi),
         ("subscription", "get_events") => Some(Feature::EventHistory),
         ("registration", _) => Some(Feature::RegistrationMetaApi),

@@ -78,6 +78,7 @@ impl Sessions {
         }
         let [authid, authrole, nonce, channel_binding] = texts.map(|(_, text)| text);
         let cx = &mut self.router.cx;
+        let credentials = cx.clients.credentials.remove(&slot);
         let conn = cx.clients.at(slot);
         let is_local = conn.origin.is_local();
         let anonymous = cx.routes.realms[joining.realm as usize].settings.as_ref().map(|of| of.anonymous);
@@ -90,7 +91,7 @@ impl Sessions {
             pubkey: text(&extra, "pubkey").and_then(|key| unhex(&key)?.try_into().ok()),
             nonce,
             channel_binding,
-            client: client(conn.origin, conn.tls_identity()),
+            client: Client { credentials, ..client(conn.origin, conn.tls_identity()) },
             admits_anonymous: match anonymous {
                 Some(Anonymous::Anybody) => true,
                 Some(Anonymous::Loopback) => is_local,
@@ -101,7 +102,7 @@ impl Sessions {
         self.request_login(slot, Step::Hello(Box::new(hello)));
     }
 
-    fn request_login(&mut self, slot: u32, step: Step) {
+    pub(super) fn request_login(&mut self, slot: u32, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.core.me, cx.clients.at(slot).id);
         cx.core.logins.push_back(Request { shard, conn, step });
@@ -130,6 +131,9 @@ impl Sessions {
     pub(crate) fn take_login(&mut self, answer: Answer) {
         let Answer { conn: id, outcome } = answer;
         let cx = &mut self.router.cx;
+        if cx.clients.get(id).is_some_and(|conn| conn.phase == Phase::Open) {
+            return self.take_renewal(id.slot, outcome);
+        }
         let Some(conn) = cx.clients.get(id).filter(|conn| conn.phase == Phase::Login) else { return };
         let Some(login) = conn.login.as_mut().filter(|login| login.challenge.is_none()) else { return };
         match outcome {
@@ -148,6 +152,8 @@ impl Sessions {
                 self.admit_user(id.slot, *login, *admitted);
             }
             Outcome::Refused(refusal) => self.refuse_login(id.slot, refusal),
+            // It is for an earlier session of this connection.
+            Outcome::Renewed { .. } => {}
         }
     }
 
@@ -194,7 +200,7 @@ impl Sessions {
     }
 }
 
-fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
+pub(super) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
     let ip = match origin {
         Origin::Ip(ip) => Some(ip),
         Origin::Unix { .. } => Some(Ipv4Addr::LOCALHOST.into()),
@@ -203,7 +209,7 @@ fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
     let Some(TlsIdentity { certificates, exporter, .. }) = tls else {
         return Client { ip, ..Client::default() };
     };
-    Client { ip, exporter, certificate: certificates.into_iter().next() }
+    Client { ip, exporter, certificate: certificates.into_iter().next(), ..Client::default() }
 }
 
 #[cfg(test)]

@@ -141,6 +141,7 @@ impl Sessions {
             ("endings in progress", self.endings.len()),
             ("sessions with limits", self.limited.len()),
             ("connections with limits", cx.clients.addresses.len()),
+            ("credentials of pending logins", cx.clients.credentials.len()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),

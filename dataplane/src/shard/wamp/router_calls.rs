@@ -46,6 +46,9 @@ impl Sessions {
                 Meta::answer_value(&mut self.router, calling.caller, None, &Part::default());
                 return Ok(None);
             }
+            "wamp.session.renew_token" => {
+                return self.renew_login(calling.caller, &given).map(|()| Some(Route::Nowhere));
+            }
             "wamp.subscription.get_events" => Some(Meta::events_query(&mut self.router, slot, &given)?),
             _ => question(procedure, me, self.router.cx.routes.realms[realm as usize].id, &given)?,
         };

@@ -1,11 +1,18 @@
 //! Sessions of users: they end with their user or their token, and follow a change of its groups.
 
-use crate::auth::values::UserChanges;
+use crate::auth::values::{Hello, Outcome, Proof, Step, UserChanges};
+use crate::mesh::Caller;
+use crate::shard::meta::Meta;
+use crate::shard::meta::procedures::{Arguments, Refused, refuse};
+use crate::shard::meta::query::Part;
+use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
+use crate::shard::wamp::authenticating::client;
 use crate::shard::wamp::endings::GOODBYE_TIME;
 use common::metrics::Counter;
+use common::security::Method;
 use common::uri::wamp;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +27,8 @@ pub(crate) struct Users {
     expiries: BTreeSet<(u64, u64)>,
     /// Changes that sessions still have to follow.
     changes: VecDeque<Following>,
+    /// Calls of `wamp.session.renew_token` whose token is being checked, by session.
+    renewals: BTreeMap<u64, Caller>,
 }
 
 /// How far the sessions have followed some changes.
@@ -50,6 +59,7 @@ impl Sessions {
         if let Some(user) = &session.identity.user {
             let key = self.user_key(session.realm, &session.identity.authid);
             self.router.cx.clients.users.remove(&(key, session.id));
+            self.users.renewals.remove(&session.id);
             if let Some(at) = user.expires_ms {
                 self.users.expiries.remove(&(at, session.id));
             }
@@ -106,13 +116,70 @@ impl Sessions {
     }
 
     fn set_groups(&mut self, slot: u32, groups: &Arc<[String]>) {
+        let identity = self.router.cx.clients.session(slot).identity.with_groups(groups);
+        self.set_identity(slot, Rc::new(identity));
+    }
+
+    fn set_identity(&mut self, slot: u32, identity: Rc<Identity>) {
         let session = self.router.cx.clients.session(slot);
-        let identity = Rc::new(session.identity.with_groups(groups));
         session.identity = identity.clone();
         // The rules of its role are made again before the next message.
         (session.rules_at, session.unrestricted_at) = (0, 0);
         self.router.broker.set_identity(slot, identity);
         self.groups_changed(slot);
+    }
+
+    /// Handles a call of `wamp.session.renew_token`: has its token checked like that of a login.
+    pub(super) fn renew_login(&mut self, caller: Caller, given: &Arguments) -> Result<(), Refused> {
+        let signature = given.text(0, "a ticket or token")?.to_owned();
+        let (cx, slot) = (&mut self.router.cx, caller.owner.slot);
+        let client = client(cx.clients.at(slot).origin, None);
+        let session = cx.clients.session(slot);
+        let Some(user) = session.identity.user.as_ref().filter(|user| user.expires_ms.is_some()) else {
+            return refuse(wamp::INVALID_ARGUMENT, "this session did not log in with a ticket or token");
+        };
+        if self.users.renewals.contains_key(&session.id) {
+            return refuse(wamp::UNAVAILABLE, "another token of this session is being checked");
+        }
+        let settings = cx.routes.realms[session.realm as usize].settings.as_ref();
+        let hello = Hello {
+            realm: settings.map_or_else(String::new, |settings| settings.name.to_string()),
+            session: session.id,
+            authid: Some(session.identity.authid.to_string()),
+            authrole: (!user.all_groups.is_empty()).then(|| session.identity.authrole.to_string()),
+            methods: Method::named(user.authmethod).into_iter().collect(),
+            client,
+            ..Hello::default()
+        };
+        self.users.renewals.insert(session.id, caller);
+        self.request_login(slot, Step::Renew(Box::new(hello), Proof { signature, ..Proof::default() }));
+        Ok(())
+    }
+
+    /// Gives a session the time and the groups of its new token, and answers its call.
+    pub(super) fn take_renewal(&mut self, slot: u32, outcome: Outcome) {
+        let session = self.router.cx.clients.session(slot);
+        let id = session.id;
+        let renewed = match outcome {
+            Outcome::Renewed { session: other, .. } if other != id => return,
+            Outcome::Renewed { user, .. } => user
+                .filter(|user| *user.authid == *session.identity.authid)
+                .ok_or((wamp::AUTHENTICATION_FAILED, "this is no valid token of the session's user")),
+            _ => Err((wamp::UNAVAILABLE, "too many logins wait")),
+        };
+        let Some(caller) = self.users.renewals.remove(&id) else { return };
+        let user = match renewed {
+            Ok(user) => *user,
+            Err((uri, text)) => {
+                return self.router.dealer.answer_error(&mut self.router.cx, caller, uri, text);
+            }
+        };
+        if let Some(before) = session.identity.user.as_ref().and_then(|user| user.expires_ms) {
+            self.users.expiries.remove(&(before, id));
+        }
+        self.users.expiries.extend(user.expires_ms.map(|at| (at, id)));
+        self.set_identity(slot, Rc::new(Identity::of_user(user)));
+        Meta::answer_value(&mut self.router, caller, None, &Part::default());
     }
 
     /// When the next login expires.

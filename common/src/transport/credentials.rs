@@ -1,0 +1,98 @@
+//! Credentials in the headers of the HTTP request with which a client connects.
+
+use super::request::authority_at;
+use std::fmt;
+
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Credentials {
+    /// The values of `Cookie` and `Authorization`; empty if there is none.
+    pub cookie: String,
+    pub authorization: String,
+    /// The page that a browser sent them for, unless it is of the host that it asks.
+    foreign_origin: Option<Vec<u8>>,
+}
+
+impl Credentials {
+    /// `None` if the request has none.
+    pub(crate) fn read(headers: &[httparse::Header<'_>]) -> Option<Box<Self>> {
+        let values = |name: &'static str| {
+            headers.iter().filter(move |it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
+        };
+        // A proxy that speaks HTTP/2 to the browser may pass on each cookie by itself.
+        let cookie = values("cookie").map(String::from_utf8_lossy).collect::<Vec<_>>().join("; ");
+        let authorization = String::from_utf8_lossy(values("authorization").next().unwrap_or_default());
+        if cookie.is_empty() && authorization.is_empty() {
+            return None;
+        }
+        let is_own = |origin: &[u8]| {
+            let both = authority_at(origin).zip(values("host").next());
+            both.is_some_and(|(at, host)| origin[at..].eq_ignore_ascii_case(host))
+        };
+        let foreign_origin = values("origin").find(|origin| !is_own(origin)).map(<[u8]>::to_vec);
+        Some(Box::new(Self { cookie, authorization: authorization.into_owned(), foreign_origin }))
+    }
+
+    /// Whether they count. A browser adds them to the requests of any page, so one of another origin must be
+    /// one that `is_named` knows.
+    pub fn are_trusted(&self, is_named: impl Fn(&[u8]) -> bool) -> bool {
+        self.foreign_origin.as_deref().is_none_or(is_named)
+    }
+
+    /// The value of the cookie that holds a ticket for this realm.
+    pub fn ticket(&self, realm: &str) -> Option<&str> {
+        let is_ticket =
+            |name: &str| matches!(name.strip_suffix(realm), Some("signalbox_ticket_" | "bondy_ticket_"));
+        let mut cookies = self.cookie.split(';').filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.find(|(name, _)| is_ticket(name)).map(|(_, value)| value.trim_matches('"'))
+    }
+
+    /// The bearer token (RFC 6750, 2.1).
+    pub fn bearer(&self) -> Option<&str> {
+        let (scheme, token) = self.authorization.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    }
+}
+
+/// Does not show the secrets.
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(headers: &[(&str, &str)]) -> Option<Box<Credentials>> {
+        let headers = headers.iter().map(|&(name, value)| httparse::Header { name, value: value.as_bytes() });
+        Credentials::read(&headers.collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn tickets_are_found_by_realm_among_other_cookies() {
+        assert_eq!(read(&[("Host", "a")]), None);
+        let found = read(&[
+            ("Cookie", "x; signalbox_ticket_ab=1;xsignalbox_ticket_c=3"),
+            ("cookie", "bondy_ticket_b=\"2=\""),
+            ("Authorization", "bearer  t"),
+        ]);
+        let found = found.unwrap();
+        assert_eq!(["ab", "b", "c"].map(|realm| found.ticket(realm)), [Some("1"), Some("2="), None]);
+        assert_eq!(found.bearer(), Some("t"));
+    }
+
+    #[test]
+    fn pages_of_other_origins_must_be_named() {
+        for (origin, is_trusted) in [
+            ("https://A.example", true),
+            ("https://named.example", true),
+            ("https://a.example:8443", false),
+            ("https://a.example.other.example", false),
+            ("null", false),
+        ] {
+            let found = read(&[("Host", "a.example"), ("Origin", origin), ("Cookie", "a=b")]).unwrap();
+            assert_eq!(found.are_trusted(|it| it == b"https://named.example"), is_trusted, "{origin}");
+        }
+    }
+}

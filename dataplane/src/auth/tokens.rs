@@ -1,0 +1,98 @@
+//! Logins by a ticket of this cluster or a token of another issuer.
+
+use super::values::{GroupSource, Hello, Outcome, Refusal};
+use super::{Auth, Now, admit, is_name, sources};
+use common::security::token::{self, Claims};
+use common::security::{Method, RealmSecurity, User, folded};
+
+impl Auth {
+    /// Checks a ticket or token. Most clients know no method `jwt`, so `ticket` and `cookie` take both.
+    pub(super) fn by_token(&self, now: Now, hello: &Hello, method: Method, text: &str) -> Outcome {
+        let realm = self.directory.realm(&hello.realm).filter(|(_, security)| security.allows_connections);
+        let Some((_, security)) = realm else { return Outcome::Refused(Refusal::Failed) };
+        match token::verify(text, &security.keys, &hello.realm, now.unix_ms) {
+            Ok(claims) if !claims.issuer.is_empty() => self.bearer(security, hello, method, claims),
+            Ok(claims) if method != Method::Jwt => self.ticket(security, hello, method, &claims),
+            Ok(_) => Outcome::Refused(Refusal::Failed),
+            Err(error) => {
+                tracing::debug!(realm = hello.realm, %error, "refused a token");
+                Outcome::Refused(Refusal::Failed)
+            }
+        }
+    }
+
+    /// Checks what the client's HTTP request had for this method; `None` if it had nothing.
+    pub(super) fn by_header(&self, now: Now, hello: &Hello, method: Method) -> Option<Outcome> {
+        let credentials = hello.client.credentials.as_ref()?;
+        let text = match method {
+            Method::Cookie => credentials.ticket(&hello.realm),
+            Method::Jwt | Method::Ticket => credentials.bearer(),
+            _ => None,
+        };
+        Some(self.by_token(now, hello, method, text?))
+    }
+
+    /// Checks the token with which a session wants to go on. `hello` has the method of its login.
+    pub(super) fn renew_login(&mut self, now: Now, hello: &Hello, text: &str) -> Outcome {
+        let attempt = self.attempt(hello);
+        let method = hello.methods.first().filter(|_| self.attempts.begin(now.at, attempt));
+        let user = match method.map(|method| self.settle(attempt, self.by_token(now, hello, *method, text))) {
+            Some(Outcome::Welcome(admitted)) => admitted.user.map(Box::new),
+            _ => None,
+        };
+        Outcome::Renewed { session: hello.session, user }
+    }
+
+    fn ticket(&self, security: &RealmSecurity, hello: &Hello, method: Method, ticket: &Claims) -> Outcome {
+        let is_valid = |user: &User| {
+            folded(&ticket.subject) == user.name
+                && !user.is_disabled
+                && ticket.issued_ms >= user.tickets_since_ms
+                && !user.revoked_tickets.contains(&ticket.issued_ms)
+                && sources::allows(security, method, (&user.name, &user.groups), hello.client.ip)
+        };
+        match self.directory.user(security, hello.authid.as_ref().unwrap_or(&ticket.subject)).filter(is_valid)
+        {
+            Some(user) => expiring(admit(hello, method, user, Vec::new()), ticket.expires_ms),
+            None => Outcome::Refused(Refusal::Failed),
+        }
+    }
+
+    /// Admits the bearer of another issuer's token. Its user need not be known here, but may not be disabled.
+    fn bearer(&self, security: &RealmSecurity, hello: &Hello, method: Method, claims: Claims) -> Outcome {
+        let known = self.directory.user(security, &claims.subject);
+        let name = folded(&claims.subject);
+        let is_other = hello.authid.as_ref().is_some_and(|authid| folded(authid) != name);
+        if is_other || known.as_ref().is_some_and(|user| user.is_disabled) || !is_name(&name) {
+            return Outcome::Refused(Refusal::Failed);
+        }
+        let mut user = known.unwrap_or_else(|| User { name, ..User::default() });
+        let is_told = claims.groups.is_some();
+        user.groups = claims.groups.unwrap_or(user.groups);
+        // HELLO did not say, or not truly, whose sources count.
+        let is_allowed = sources::allows(security, Method::Jwt, (&user.name, &user.groups), hello.client.ip);
+        if !is_allowed || method == Method::Cookie && !security.methods.contains(&method) {
+            return Outcome::Refused(Refusal::Failed);
+        }
+        let mut outcome = admit(hello, method, user, Vec::new());
+        if let Outcome::Welcome(admitted) = &mut outcome
+            && let Some(user) = &mut admitted.user
+        {
+            user.provider = "token";
+            if is_told {
+                user.source = GroupSource::Token;
+            }
+        }
+        expiring(outcome, claims.expires_ms)
+    }
+}
+
+/// The session ends at this time.
+fn expiring(mut outcome: Outcome, at_ms: u64) -> Outcome {
+    if let Outcome::Welcome(admitted) = &mut outcome
+        && let Some(user) = &mut admitted.user
+    {
+        user.expires_ms = Some(at_ms);
+    }
+    outcome
+}
