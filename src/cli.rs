@@ -1,5 +1,6 @@
 //! The command line, and loading the configuration.
 
+mod realm_settings;
 mod secret;
 mod security;
 
@@ -192,6 +193,8 @@ pub enum RealmCommand {
         #[arg(long, conflicts_with = "methods")]
         off: bool,
     },
+    #[command(flatten)]
+    Setting(realm_settings::SettingCommand),
     /// Remove a realm that was added; its sessions are closed
     Remove { name: String },
 }

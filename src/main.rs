@@ -72,6 +72,7 @@ impl Cli {
                     RealmCommand::Secure { name, methods, off } => {
                         commands::order(&config, &cli::realm_secure(&name, &methods, off))
                     }
+                    RealmCommand::Setting(setting) => commands::order(&config, &setting.order()),
                     RealmCommand::Remove { name } => commands::realm_remove(&config, &name),
                 })
             }

@@ -369,3 +369,32 @@ fn a_cluster_has_one_administration() {
     assert_eq!(run(&nodes[1], &["session", "kill", id]), "sessions ended: 1\n");
     assert_eq!(client.goodbye()[2], "wamp.close.killed");
 }
+
+#[test]
+fn commands_set_deciders_and_limits() {
+    let node = Node::start();
+    let get = || request(&node, &operator(&node), "GET", "/realms/realm1/security", &Value::Null).1;
+    run(&node, &["realm", "limits", "realm1", "--sessions-max", "7", "--user-sessions-max", "2"]);
+    assert_eq!(get()["limits"]["sessions_max"], 7);
+    Client::join(&node, Wire::PLAIN).register("com.still.open");
+    run(&node, &["realm", "authenticator", "realm1", "com.login", "--methods", "wampcra"]);
+    run(&node, &["realm", "authorizer", "realm1", "com.may", "--roles", "all", "--in-realm", "auth"]);
+    assert_eq!(get()["authenticator"]["authmethods"], json!(["wampcra"]));
+    assert_eq!(get()["authorizer"]["realm"], "auth");
+    run(&node, &["realm", "clear-decisions", "realm1"]);
+    assert_eq!(request(&node, &operator(&node), "DELETE", "/realms/realm1/decisions", &Value::Null).0, 200);
+    run(&node, &["realm", "authorizer", "realm1", "--off"]);
+    assert_eq!(get()["authorizer"], Value::Null);
+}
+
+#[test]
+fn ending_the_sessions_of_a_user_voids_its_tickets() {
+    let node = Node::start();
+    run(&node, &["user", "add", "ann", "--no-password"]);
+    let ticket = run(&node, &["ticket", "issue", "ann"]);
+    let call = json!({ "procedure": "signalbox.ticket.verify", "args": ["realm1", ticket.trim()] });
+    let is_valid = || request(&node, &operator(&node), "POST", "/call", &call).1["valid"] == true;
+    assert!(is_valid());
+    run(&node, &["session", "kill", "--user", "ann"]);
+    assert!(!is_valid());
+}

@@ -42,6 +42,7 @@ const ROUTES: &[(&str, MethodFilter, &str, Given)] = &[
     ("/realms/{realm}/security_enabled", GET, "realm.security.is_enabled", Given::Nothing),
     ("/realms/{realm}/security_enabled", PUT, "realm.security.enable", Given::Nothing),
     ("/realms/{realm}/security_enabled", DELETE, "realm.security.disable", Given::Nothing),
+    ("/realms/{realm}/decisions", DELETE, "realm.decisions.clear", Given::Nothing),
     ("/realms/{realm}/users", GET, "user.list", Given::Keywords),
     ("/realms/{realm}/users", POST, "user.add", Given::Body),
     ("/realms/{realm}/users/{user}", GET, "user.get", Given::Nothing),

@@ -2,6 +2,7 @@
 
 use crate::admin::orders::{Given, invalid, unknown, value};
 use crate::io::driver::Handle;
+use crate::security::refusal::Refusal;
 use common::security::Network;
 use common::security::order::{Asker, Order, Reply};
 use serde_json::{Value, json};
@@ -113,7 +114,10 @@ async fn kill(handle: &Handle, given: &Given) -> Result<Value, Reply> {
             Ok(json!({ "ended": 1 }))
         }
         (None, Some(user), None) => {
+            // Tickets go first, or a client that reconnects at once would be back by its cookie.
+            let revoked = revoke_tickets(handle, given, user).await;
             let answer = ask(handle, realm, "kill_by_authid", json!([user]), words).await?;
+            revoked?;
             Ok(json!({ "ended": answer["value"].as_array().map_or(0, Vec::len) }))
         }
         (None, None, Some(_)) => {
@@ -131,6 +135,18 @@ async fn kill(handle: &Handle, given: &Given) -> Result<Value, Reply> {
             Ok(json!({ "ended": ended }))
         }
         _ => Err(invalid("name the sessions by one of session (an id), user and address")),
+    }
+}
+
+/// A user that is not stored has no tickets.
+async fn revoke_tickets(handle: &Handle, given: &Given, user: &str) -> Result<(), Reply> {
+    let (asker, procedure) = (given.asker.clone(), "ticket.revoke_all".to_owned());
+    let args = json!([given.realm, user]).to_string();
+    match handle.order(Order { asker, procedure, args, kwargs: String::new() }).await {
+        Reply::Failed { uri, text } if uri != Refusal::not_found("").uri => {
+            Err(Reply::failed(&uri, format!("the sessions have ended, but the tickets still count: {text}")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::security::refusal::Refusal;
 use serde_json::{Map, Value};
+use std::ops::RangeInclusive;
 
 pub struct Data {
     /// What it describes, for errors.
@@ -62,6 +63,36 @@ impl Data {
             None | Some(Value::Null) => Ok(None),
             Some(value) => value.as_u64().map(Some).ok_or_else(|| self.expected(name, "a whole number")),
         }
+    }
+
+    /// A whole number within `range`.
+    pub fn bounded(&mut self, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>, Refusal> {
+        let Some(number) = self.number(name)? else { return Ok(None) };
+        let number = u32::try_from(number).ok().filter(|number| range.contains(number));
+        let text = || format!("{name} is {} to {}", range.start(), range.end());
+        number.map(Some).ok_or_else(|| Refusal::property_range_limit(text()))
+    }
+
+    /// Replaces `setting` if the field is there; null removes it.
+    pub fn replace<T>(
+        &mut self,
+        name: &str,
+        setting: &mut Option<T>,
+        parse: impl FnOnce(Value) -> Result<T, Refusal>,
+    ) -> Result<(), Refusal> {
+        if let Some(value) = self.take(name) {
+            *setting = (!value.is_null()).then(|| parse(value)).transpose()?;
+        }
+        Ok(())
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.fields.contains_key(name)
+    }
+
+    /// Whether this is the one field that is left.
+    pub fn has_only(&self, name: &str) -> bool {
+        self.fields.len() == 1 && self.has(name)
     }
 
     /// A list of texts without duplicates; null is the empty list.

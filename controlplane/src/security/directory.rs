@@ -15,7 +15,11 @@ use crate::security::settings::{METHODS, Settings};
 use crate::security::source::StoredSource;
 use crate::security::ticket::SigningKey;
 use crate::security::user::StoredUser;
-use common::security::{Grant, Group, Method, PermissionSet, RealmSecurity, Resource, Roles, User};
+use common::security::order::ADMIN_REALM;
+use common::security::{
+    Authenticator, Authorizer, Decider, Grant, Group, Method, PermissionSet, RealmLimits, RealmSecurity,
+    Resource, Roles, User,
+};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -146,7 +150,8 @@ impl Directory {
     /// Whether permissions are checked in a realm.
     pub fn is_enabled(&self, realm: &str) -> bool {
         // A realm that has no settings behaves as before there were any.
-        self.inherited(realm, |settings| settings.is_enabled).unwrap_or(self.settings(realm).is_some())
+        let has_settings = self.settings(realm).is_some_and(|settings| !settings.has_only_limits);
+        self.inherited(realm, |settings| settings.is_enabled).unwrap_or(has_settings)
     }
 
     /// Whether clients may join a realm at all.
@@ -157,6 +162,33 @@ impl Directory {
 
     pub fn methods(&self, realm: &str) -> Vec<Method> {
         self.inherited(realm, |settings| settings.methods.clone()).unwrap_or_else(|| METHODS.to_vec())
+    }
+
+    pub fn authenticator(&self, realm: &str) -> Option<Authenticator> {
+        let stored = self.inherited(realm, |settings| settings.authenticator.clone())?;
+        Some(Authenticator { decider: self.decider(realm, stored.decider)?, ..stored })
+    }
+
+    pub fn authorizer(&self, realm: &str) -> Option<Authorizer> {
+        let stored = self.inherited(realm, |settings| settings.authorizer.clone())?;
+        Some(Authorizer { decider: self.decider(realm, stored.decider)?, ..stored })
+    }
+
+    /// Completes a stored decider for a realm. That of the administrators inherits none.
+    fn decider(&self, realm: &str, mut decider: Decider) -> Option<Decider> {
+        if decider.realm.is_empty() {
+            realm.clone_into(&mut decider.realm);
+        }
+        let prototype = self.prototype(realm).and_then(|(_, members)| members.settings.as_ref());
+        let both = self.settings(realm).into_iter().chain(prototype);
+        decider.generation = both.map(|settings| settings.decisions).fold(0, u64::wrapping_add);
+        (realm != ADMIN_REALM).then_some(decider)
+    }
+
+    pub fn limits(&self, realm: &str) -> RealmLimits {
+        let [sessions_max, user_sessions_max, message_rate_max, user_message_rate_max] =
+            std::array::from_fn(|at| self.inherited(realm, |settings| settings.limits[at]).unwrap_or(0));
+        RealmLimits { sessions_max, user_sessions_max, message_rate_max, user_message_rate_max }
     }
 
     /// Other realms that this one has an effect on.
@@ -217,7 +249,9 @@ impl Directory {
             sources: sources.map(Into::into).collect(),
             grants: join_grants(own.grants.values().chain(inherited)),
             keys: own.keys.values().map(SigningKey::public).collect(),
-            ..RealmSecurity::default()
+            authenticator: self.authenticator(realm),
+            authorizer: self.authorizer(realm),
+            limits: self.limits(realm),
         })
     }
 }

@@ -11,6 +11,7 @@
 
 pub mod access;
 mod data;
+mod deciders;
 pub mod directory;
 pub mod feed;
 pub mod grant;

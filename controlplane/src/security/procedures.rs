@@ -51,6 +51,7 @@ procedures! {
     "realm.update" Operator Optional 1..=1 realms::update;
     "realm.delete" Operator Optional 0..=0 realms::delete;
     "realm.grants" Read Optional 0..=0 realms::grants;
+    "realm.decisions.clear" Write Optional 0..=0 realms::clear_decisions;
     "realm.security.enable" Operator Optional 0..=0 realms::enable;
     "realm.security.disable" Operator Optional 0..=0 realms::disable;
     "realm.security.status" Read Optional 0..=0 realms::status;

@@ -11,9 +11,10 @@ use crate::security::plan::{Call, Context, Draft, Plan, Put, Write, shown};
 use crate::security::refusal::Refusal;
 use crate::security::roles::grants_of;
 use crate::security::settings::Settings;
-use crate::security::{groups, users};
+use crate::security::{deciders, groups, users};
 use common::config::RealmConfig;
 use common::limits::URI_BYTES_MAX;
+use common::security::order::ADMIN_REALM;
 use serde_json::{Value, json};
 
 /// The rules of a realm are stored and sent before the realm, so that nobody joins it without them.
@@ -54,12 +55,18 @@ fn put(
     for name in ["security_status", "public_keys", "private_keys", "encryption_keys", "info"] {
         data.take(name);
     }
+    let is_only_limits = !is_new && data.has_only("limits");
     let mut lists =
         ["groups", "users", "sources", "grants"].into_iter().map(|name| data.list(name, LIST_MAX));
     let mut list = || lists.next().expect("four").map(Option::unwrap_or_default);
     let (groups, users, sources, grants) = (list()?, list()?, list()?, list()?);
     drop(lists);
-    put_settings(draft, uri, data, is_new)?;
+    let before = draft.context.members(uri).settings.as_ref();
+    let mut settings = before.cloned().unwrap_or_default();
+    settings.has_only_limits = is_only_limits && before.is_none_or(|before| before.has_only_limits);
+    settings.change(&mut data, is_new)?;
+    data.end()?;
+    put_settings(draft, uri, settings)?;
     let call = Call { realm: uri.to_owned(), args: Vec::new(), ..call.clone() };
     // Groups may name groups that come later in the list.
     let mut groups = std::collections::VecDeque::from(groups);
@@ -86,12 +93,13 @@ fn put(
     Ok(())
 }
 
-fn put_settings(draft: &mut Draft<'_>, uri: &str, mut data: Data, is_new: bool) -> Result<(), Refusal> {
+fn put_settings(draft: &mut Draft<'_>, uri: &str, settings: Settings) -> Result<(), Refusal> {
     let directory = draft.context.directory;
     let before = draft.context.members(uri).settings.as_ref();
-    let mut settings = before.cloned().unwrap_or_default();
-    settings.change(&mut data, is_new)?;
-    data.end()?;
+    if uri == ADMIN_REALM && (settings.authenticator.is_some() || settings.authorizer.is_some()) {
+        let text = "administrators must get in when no procedure answers, so their realm asks none";
+        return Err(Refusal::invalid_value(text));
+    }
     let of = |realm: &str| draft.context.members(realm).settings.as_ref();
     let is_prototype = |realm: &str| of(realm).is_some_and(|settings| settings.is_prototype);
     if !settings.prototype.is_empty() && (settings.is_prototype || !is_prototype(&settings.prototype)) {
@@ -175,9 +183,24 @@ pub fn disable(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Pla
 
 fn switch(context: Context<'_>, call: &Call, is_enabled: bool) -> Result<Plan, Refusal> {
     let before = context.members(&call.realm).settings.as_ref();
-    let settings = Settings { is_enabled: Some(is_enabled), ..before.cloned().unwrap_or_default() };
+    let settings = Settings {
+        is_enabled: Some(is_enabled),
+        has_only_limits: false,
+        ..before.cloned().unwrap_or_default()
+    };
     let mut draft = Draft::new(context);
     draft.put(Kind::Security, (&call.realm, ""), before.map(Settings::fields), settings.fields())?;
+    Ok(Plan::write(draft, |_| Value::Null))
+}
+
+/// Voids the cached answers of the realm's authenticator and authorizer.
+pub fn clear_decisions(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+    let mut draft = Draft::new(context);
+    if let Some(before) = &context.members(&call.realm).settings {
+        let decisions = before.decisions.saturating_add(1).max(context.wall_ms);
+        let settings = Settings { decisions, ..before.clone() };
+        draft.put(Kind::Security, (&call.realm, ""), Some(before.fields()), settings.fields())?;
+    }
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
@@ -202,6 +225,9 @@ fn show(directory: &Directory, realm: &str) -> Value {
     shown["allow_connections"] = json!(directory.allows_connections(realm));
     shown["authmethods"] = directory.methods(realm).iter().map(|method| method.name()).collect();
     shown["password_opts"] = directory.passwords(realm).show();
+    shown["authenticator"] = directory.authenticator(realm).as_ref().map(deciders::show_authenticator).into();
+    shown["authorizer"] = directory.authorizer(realm).as_ref().map(deciders::show_authorizer).into();
+    shown["limits"] = json!(directory.limits(realm));
     shown
 }
 

@@ -4,14 +4,16 @@
 //! `is_sso_realm` are there or not. `security`, `connections` and `methods` are there if the realm does not
 //! inherit that setting. Then `open` means that security is off, `connect` that clients may join, and
 //! `method/NAME` holds the method's rank. So of two changes at once the stricter one wins.
+//! `authenticator` and `authorizer` are JSON; `decisions` and `limit/NAME` are numbers.
 
 use crate::objects::document::{Document, Fields};
 use crate::security::data::Data;
+use crate::security::deciders::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
 use crate::security::password::PasswordOptions;
 use crate::security::refusal::Refusal;
 use crate::security::source::unknown_method;
 use common::limits::URI_BYTES_MAX;
-use common::security::Method;
+use common::security::{Authenticator, Authorizer, Method};
 use serde_json::{Value, json};
 
 /// None: as the prototype has it, or the default.
@@ -28,6 +30,14 @@ pub struct Settings {
     pub allows_connections: Option<bool>,
     pub methods: Option<Vec<Method>>,
     pub passwords: Option<PasswordOptions>,
+    pub authenticator: Option<Authenticator>,
+    pub authorizer: Option<Authorizer>,
+    /// Grows each time the cached decisions are cleared.
+    pub decisions: u64,
+    /// In the order of [`LIMITS`].
+    pub limits: [Option<u32>; LIMITS.len()],
+    /// Nothing but limits was ever set, so security is not on by default.
+    pub has_only_limits: bool,
 }
 
 impl Settings {
@@ -38,7 +48,8 @@ impl Settings {
             methods.sort_unstable();
             methods.into_iter().map(|(_, method)| method).collect()
         });
-        let passwords = document.get("password_opts").and_then(|bytes| serde_json::from_slice(bytes).ok());
+        let json = |name| document.get(name).and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
+        let limit = |name| document.get(&format!("limit/{name}"))?.try_into().ok().map(u32::from_le_bytes);
         Self {
             description: document.text("description"),
             is_prototype: document.has("is_prototype"),
@@ -48,7 +59,12 @@ impl Settings {
             is_enabled: document.has("security").then(|| !document.has("open")),
             allows_connections: document.has("connections").then(|| document.has("connect")),
             methods,
-            passwords: passwords.and_then(|value| PasswordOptions::default().with(value).ok()),
+            passwords: json("password_opts").and_then(|value| PasswordOptions::default().with(value).ok()),
+            authenticator: json("authenticator").and_then(|value| parse_authenticator(value).ok()),
+            authorizer: json("authorizer").and_then(|value| parse_authorizer(value).ok()),
+            decisions: document.number("decisions"),
+            limits: LIMITS.map(limit),
+            has_only_limits: document.has("only_limits"),
         }
     }
 
@@ -65,6 +81,7 @@ impl Settings {
         let mut flag = |name: &str, is_there: bool| {
             fields.insert(name.to_owned(), is_there.then(Vec::new));
         };
+        flag("only_limits", self.has_only_limits);
         if self.is_prototype {
             flag("is_prototype", true);
         }
@@ -86,8 +103,19 @@ impl Settings {
                 ranked.map(|(rank, method)| (format!("method/{}", method.name()), Some(vec![rank as u8]))),
             );
         }
-        if let Some(passwords) = self.passwords {
-            fields.insert("password_opts".to_owned(), Some(passwords.show().to_string().into_bytes()));
+        let objects = [
+            ("password_opts", self.passwords.map(PasswordOptions::show)),
+            ("authenticator", self.authenticator.as_ref().map(show_authenticator)),
+            ("authorizer", self.authorizer.as_ref().map(show_authorizer)),
+        ];
+        for (name, value) in objects {
+            fields.extend(value.map(|value| (name.to_owned(), Some(value.to_string().into_bytes()))));
+        }
+        for (name, limit) in LIMITS.into_iter().zip(self.limits) {
+            fields.extend(limit.map(|limit| (format!("limit/{name}"), Some(limit.to_le_bytes().to_vec()))));
+        }
+        if self.decisions > 0 {
+            fields.insert("decisions".to_owned(), Some(self.decisions.to_le_bytes().to_vec()));
         }
         fields
     }
@@ -128,6 +156,21 @@ impl Settings {
             Some(Value::Null) => self.passwords = None,
             Some(wanted) => self.passwords = Some(self.passwords.unwrap_or_default().with(wanted)?),
         }
+        data.replace("authenticator", &mut self.authenticator, parse_authenticator)?;
+        data.replace("authorizer", &mut self.authorizer, parse_authorizer)?;
+        match data.take("limits") {
+            None => {}
+            Some(Value::Null) => self.limits = Default::default(),
+            Some(wanted) => {
+                let mut wanted = Data::new("realm's limits", wanted)?;
+                for (name, limit) in LIMITS.into_iter().zip(&mut self.limits) {
+                    if wanted.has(name) {
+                        *limit = wanted.bounded(name, 0..=u32::MAX)?;
+                    }
+                }
+                wanted.end()?;
+            }
+        }
         Ok(())
     }
 
@@ -145,6 +188,8 @@ impl Settings {
     }
 }
 
+pub const LIMITS: [&str; 4] =
+    ["sessions_max", "user_sessions_max", "message_rate_max", "user_message_rate_max"];
 const DESCRIPTION_BYTES_MAX: usize = 512;
 
 /// The methods of a realm that names none.

@@ -1,5 +1,7 @@
 //! Orders on a store in memory, with and without a data plane.
 
+mod realm_settings;
+
 use super::*;
 use crate::objects::store::memory::Memory;
 use crate::objects::store::worker::Worker;
