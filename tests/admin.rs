@@ -6,7 +6,7 @@ mod support;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use support::cluster::Cluster;
+use support::cluster::{Cluster, free_ports, get, key_file};
 use support::http::Answer;
 use support::{Client, Node, Setup, Wire, eventually, http};
 
@@ -18,7 +18,7 @@ fn request(node: &Node, token: &str, method: &str, path: &str, body: &Value) -> 
     (status, serde_json::from_str(&body).expect("JSON"))
 }
 
-/// Waits until the node has its administrator, and returns the one-time token.
+/// Waits for the one-time token.
 fn first_token(node: &Node) -> String {
     let file = node.data_dir().join("first-admin.token");
     let token = eventually("a one-time token", || std::fs::read_to_string(&file).ok());
@@ -207,7 +207,6 @@ fn realms_with_users_are_changed_with_a_token_only() {
     for realm in ["/realms/com.new", "/realms/com%2Enew", "/realms/signalbox.admin"] {
         assert_eq!([ask("PUT", realm).status, ask("DELETE", realm).status], [401; 2], "{realm}");
     }
-    assert!(run(&node, &["realm", "list"]).contains("signalbox.admin"));
     run(&node, &["realm", "remove", "com.new"]);
     assert_eq!(ask("PUT", "/realms/com.new").status, 200);
 }
@@ -348,13 +347,6 @@ fn an_administrator_manages_every_realm_by_wamp() {
 fn a_cluster_has_one_administration() {
     let cluster = Cluster::start(2, "");
     let nodes = &cluster.nodes;
-    let makes = |node: &Node| node.log().matches("made the first administrator").count();
-    eventually("both know the administrator", || {
-        let show =
-            |node: &Node| node.command(&["user", "show", "admin", "--realm", "signalbox.admin"]).output();
-        nodes.iter().all(|node| show(node).is_ok_and(|output| output.status.success())).then_some(())
-    });
-    assert_eq!(nodes.iter().map(makes).sum::<usize>(), 1);
     // What one node is told holds on the other.
     let token = run(&nodes[0], &["token", "add", "ci"]);
     eventually("the token is known", || {
@@ -397,4 +389,54 @@ fn ending_the_sessions_of_a_user_voids_its_tickets() {
     assert!(is_valid());
     run(&node, &["session", "kill", "--user", "ann"]);
     assert!(!is_valid());
+}
+
+#[test]
+fn the_realm_of_the_administrators_is_not_listed_or_counted() {
+    let node = Node::start();
+    run(&node, &["token", "add", "ci"]);
+    let status = node.status();
+    assert_eq!((&status["realms_total"], node.metric("signalbox_realms")), (&json!(1), 1.0));
+    assert!(!format!("{status}{}", run(&node, &["realm", "list"])).contains("signalbox.admin"));
+}
+
+#[test]
+fn nodes_that_began_alone_leave_the_administrators_of_a_cluster_as_they_are() {
+    let folder = tempfile::tempdir().unwrap();
+    let (keys, ports) = (key_file(folder.path()), free_ports(3));
+    let nodes @ [cluster, fresh, used] = &[0, 1, 2].map(|at| {
+        let address = format!("127.0.0.1:{}", ports[at]);
+        Node::with(Setup::tables(&format!(
+            "[cluster]\ndiscovery = 'static'\nkey_file = {keys:?}\naddress = '{address}'\n\
+             seeds = ['{address}']\njoin_wait = '500ms'\n[relay]\naddress = '127.0.0.1:0'"
+        )))
+    });
+    let claim = |node: &Node, password: &str| {
+        let body = json!({ "token": first_token(node), "password": password });
+        request(node, "", "POST", "/first-admin", &body).0
+    };
+    assert_eq!(claim(cluster, "secret-1"), 200);
+    run(cluster, &["realm", "secure", "signalbox.admin", "--methods", "password,cryptosign"]);
+    run(cluster, &["group", "remove", "viewers", "--realm", "signalbox.admin"]);
+    assert_eq!(claim(used, "secret-2"), 200);
+    first_token(fresh);
+    assert_eq!(get(fresh, "/cluster")["objects"]["records"], 0);
+    let rules = |node: &Node| {
+        let paths =
+            ["security", "users", "groups", "grants"].map(|part| format!("/realms/signalbox.admin/{part}"));
+        paths.map(|path| request(node, &operator(node), "GET", &path, &Value::Null))
+    };
+    let before = rules(cluster);
+    for node in [fresh, used] {
+        run(node, &["cluster", "join", &format!("127.0.0.1:{}", ports[0])]);
+    }
+    let objects = |node: &Node| get(node, "/cluster")["objects"].take();
+    eventually("equal stores", || nodes.iter().all(|node| objects(node) == objects(cluster)).then_some(()));
+    for node in nodes {
+        eventually("the rules of the cluster", || (rules(node) == before).then_some(()));
+        // admin:secret-1
+        assert_eq!(request(node, "Basic YWRtaW46c2VjcmV0LTE=", "GET", "/tokens", &Value::Null).0, 200);
+        assert_eq!(get(node, "/cluster/conflicts")["conflicts"], json!([]));
+    }
+    assert_eq!(claim(fresh, "secret-3"), 403);
 }

@@ -4,6 +4,7 @@ use crate::control_plane::RELAY;
 use crate::io::placement::show;
 use crate::node::{DataPlane, LocalNode};
 use common::config::{Config, Discovery};
+use common::security::order::ADMIN_REALM;
 use common::snapshot::Anonymous;
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -88,7 +89,7 @@ fn shards(data: &DataPlane, cpus: &[u32]) -> String {
 /// Which realms are open to anonymous sessions, and which are closed.
 fn access(node: &LocalNode) -> (String, String) {
     let (mut open, mut closed) = (Vec::new(), Vec::new());
-    for entry in node.catalog().iter() {
+    for entry in node.catalog().iter().filter(|entry| entry.config.name != ADMIN_REALM) {
         let realm = &entry.config;
         let degree = realm.degree();
         match realm.anonymous {

@@ -1,24 +1,21 @@
 //! The first administrator.
 //!
-//! The first start of a cluster makes the administration realm, with the user `admin`, who has no password. A
-//! one-time token sets it: `POST /first-admin`. The token is spent once `admin` can log in, so nothing else
-//! has to be stored, and one that was lost is made anew at the next start. Whoever can read the data
-//! folder needs no token: `signalbox user password admin --realm signalbox.admin`.
+//! A one-time token sets the password of the user `admin`: `POST /first-admin`. The token is spent once an
+//! administrator can log in, so nothing else has to be stored, and one that was lost is made anew at the next
+//! start. Whoever can read the data folder needs no token: `signalbox user password admin --realm
+//! signalbox.admin`.
 
 use crate::admin::access::write_secret;
-use crate::admin::orders::{Orders, invalid, value};
+use crate::admin::orders::{Orders, invalid, joining, own_order, value};
 use crate::admin::pages::Answer;
 use crate::admin::routes::refusal;
 use crate::admin::{Admin, Client, read_body, tokens};
-use crate::cluster::swim::State as MemberState;
-use crate::io::driver::{ChangeError, View};
-use crate::objects::catalog::RealmError;
+use crate::security::administrators::{self, USER};
 use axum::body::Body;
 use axum::extract::State;
 use axum::{Extension, Json};
-use common::config::{Config, RealmConfig};
-use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
-use common::snapshot::Anonymous;
+use common::config::Config;
+use common::security::order::{ADMIN_REALM, Reply};
 use common::uri::wamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -27,7 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// The one-time token of this node.
 #[derive(Clone, Debug)]
@@ -72,30 +69,11 @@ impl FirstAdmin {
         Ok(Self { given, file, is_text, attempts: Arc::default() })
     }
 
-    /// Makes the administrator if no node of the cluster has one, and a token for it while it has no
-    /// password.
+    /// Makes a token if the cluster has no administrator who can log in.
     pub async fn prepare(self, orders: Orders) {
-        let mut waits = 0;
-        loop {
-            match orders.handle.view(Situation::of).await {
-                None => return,
-                Some(Situation::Waiting) => tokio::time::sleep(POLL).await,
-                // It may be on its way from another node.
-                Some(Situation::Incomplete) if waits < INCOMPLETE_POLLS_MAX => {
-                    waits += 1;
-                    tokio::time::sleep(POLL).await;
-                }
-                Some(Situation::Makes | Situation::Incomplete) => {
-                    if let Err(reason) = make(&orders).await {
-                        error!(reason, "no administrator was made");
-                        return;
-                    }
-                    info!(realm = ADMIN_REALM, user = USER, "made the first administrator");
-                }
-                Some(Situation::Exists) => break,
-            }
-        }
-        if !matches!(lacks_credentials(&orders).await, Ok(true)) {
+        orders.joined().await;
+        let Ok(is_unclaimed) = is_unclaimed(&orders).await else { return };
+        if !is_unclaimed {
             let _ = std::fs::remove_file(&self.file);
             return;
         }
@@ -141,13 +119,14 @@ impl FirstAdmin {
             tokio::time::sleep(WRONG_PAUSE).await;
             return Err(refused());
         }
-        if !lacks_credentials(orders).await? {
+        if !is_unclaimed(orders).await? {
+            let _ = std::fs::remove_file(&self.file);
             return Err(refused());
         }
-        let mut asker = operator();
-        (asker.authid, asker.origin) = ("one-time token".to_owned(), client.0.to_string());
-        let args = json!([ADMIN_REALM, USER, wanted.password]);
-        value(orders.perform(order(asker, "user.change_password", &args)).await)?;
+        let mut order = own_order("user.change_password", &json!([ADMIN_REALM, USER, wanted.password]));
+        (order.asker.authid, order.asker.origin) = ("one-time token".to_owned(), client.0.to_string());
+        order.kwargs = json!({ "initial": true }).to_string();
+        value(orders.perform(order).await)?;
         let _ = std::fs::remove_file(&self.file);
         Ok(json!({ "realm": ADMIN_REALM, "username": USER }))
     }
@@ -174,116 +153,18 @@ struct Wanted {
     password: String,
 }
 
-/// Whether there is an administrator, or who makes one.
-enum Situation {
-    Exists,
-    /// The realm has no rules: whoever made it was interrupted.
-    Incomplete,
-    /// The node joins others, or another one makes it.
-    Waiting,
-    Makes,
-}
-
-impl Situation {
-    fn of(view: &View<'_>) -> Self {
-        let cluster = view.cluster();
-        if cluster.waiting.is_some() {
-            return Self::Waiting;
-        }
-        if view.node.catalog().iter().any(|entry| entry.config.name == ADMIN_REALM) {
-            let members = view.control_plane.security().directory().get(ADMIN_REALM);
-            let has_rules = members.is_some_and(|members| members.settings.is_some());
-            return if has_rules { Self::Exists } else { Self::Incomplete };
-        }
-        // Of nodes that start together, the one with the smallest id.
-        let own = uuid::Uuid::from_bytes(view.store.actor().node);
-        let alive = cluster.members.iter().filter(|member| member.member.state == MemberState::Alive);
-        let first = alive.map(|member| member.member.identity.node).min();
-        if first.is_none_or(|first| own < first) { Self::Makes } else { Self::Waiting }
-    }
-}
-
-/// Nobody can join the realm before it has users with credentials, so its rules may come after it.
-async fn make(orders: &Orders) -> Result<(), String> {
-    let config = RealmConfig { anonymous: Anonymous::Nobody, ..RealmConfig::named(ADMIN_REALM) };
-    let stored = orders.handle.realm_put(config).await.ok_or("the control plane is stopping")?;
-    match stored {
-        // The configuration may have the realm too.
-        Ok(_) | Err(ChangeError::Realm(RealmError::Configured { .. })) => {}
-        Err(error) => return Err(error.to_string()),
-    }
-    let reading: Vec<_> = READABLE.iter().map(|uri| json!({ "uri": uri, "match": "wildcard" })).collect();
-    let rules = json!({
-        "description": "Administrators of the cluster",
-        "security_enabled": true,
-        "allow_connections": true,
-        "authmethods": METHODS,
-        "groups": [{ "name": "administrators" }, { "name": "viewers" }],
-        "users": [{ "username": USER, "groups": ["administrators"] }],
-        "grants": [
-            // What is granted for any URI does not count for the router's own procedures.
-            { "roles": ["administrators"], "permissions": EVERYTHING, "resources": [
-                { "uri": "any" },
-                { "uri": "signalbox.", "match": "prefix" },
-                { "uri": "bondy.", "match": "prefix" },
-            ] },
-            { "roles": ["viewers"], "permissions": ["wamp.call"], "resources": reading },
-        ],
+async fn is_unclaimed(orders: &Orders) -> Result<bool, Reply> {
+    let is_unclaimed = orders.handle.view(|view| {
+        let directory = view.control_plane.security().directory();
+        view.control_plane.cluster().waiting().is_none().then(|| administrators::is_unclaimed(directory))
     });
-    let reply = orders.perform(order(operator(), "realm.update", &json!([ADMIN_REALM, rules]))).await;
-    match reply {
-        Reply::Done { .. } => Ok(()),
-        Reply::Failed { text, .. } => Err(text),
-    }
-}
-
-async fn lacks_credentials(orders: &Orders) -> Result<bool, Reply> {
-    let user = orders.perform(order(operator(), "user.get", &json!([ADMIN_REALM, USER]))).await;
-    let user = value(user)?;
-    Ok(user["has_password"] == false && user["has_authorized_keys"] == false)
-}
-
-fn operator() -> Asker {
-    let (realm, authid) = (ADMIN_REALM.to_owned(), "signalbox".to_owned());
-    Asker { realm, authid, is_operator: true, ..Asker::default() }
-}
-
-fn order(asker: Asker, procedure: &str, args: &Value) -> Order {
-    Order { asker, procedure: procedure.to_owned(), args: args.to_string(), kwargs: "{}".to_owned() }
+    is_unclaimed.await.flatten().ok_or_else(joining)
 }
 
 /// In the data folder.
 pub const FILE: &str = "first-admin.token";
 const VARIABLE: &str = "SIGNALBOX_FIRST_ADMIN_TOKEN";
-const USER: &str = "admin";
 const TOKEN_MIN: usize = 16;
 const TOKEN_MAX: usize = 256;
-const METHODS: [&str; 6] = ["cryptosign", "wamp-scram", "scram", "wampcra", "ticket", "password"];
-const EVERYTHING: [&str; 13] = [
-    "wamp.call",
-    "wamp.cancel",
-    "wamp.publish",
-    "wamp.register",
-    "wamp.subscribe",
-    "wamp.unregister",
-    "wamp.unsubscribe",
-    "wamp.disclose_caller",
-    "wamp.disclose_publisher",
-    "wamp.disclose_session_info",
-    "signalbox.issue",
-    "signalbox.revoke",
-    "signalbox.authenticate",
-];
-/// Procedures for viewers. An empty component is any.
-const READABLE: [&str; 6] = [
-    "signalbox..get",
-    "signalbox..list",
-    "signalbox..grants",
-    "signalbox..match",
-    "signalbox.realm.security.status",
-    "signalbox.realm.security.is_enabled",
-];
-const POLL: Duration = Duration::from_millis(200);
-const INCOMPLETE_POLLS_MAX: u32 = 50;
 /// Makes guessing a short token hopeless.
 const WRONG_PAUSE: Duration = Duration::from_secs(1);

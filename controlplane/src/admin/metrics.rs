@@ -95,7 +95,7 @@ fn link(text: &mut Text, view: &View<'_>) {
 fn realms_and_claims(text: &mut Text, view: &View<'_>) {
     let registry = view.node.registry();
     let counts = registry.counts();
-    text.gauge("signalbox_realms", "Realms of the node.", view.node.catalog().len());
+    text.gauge("signalbox_realms", "Realms of the node.", view.node.catalog().counted());
     text.gauge("signalbox_claimed_sessions", "Sessions the data plane has claimed.", registry.sessions_len());
     text.gauge("signalbox_claimed_routes", "Routes the data plane has claimed.", registry.routes_len());
     let settled = u8::from(registry.is_settled());

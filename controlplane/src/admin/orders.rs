@@ -11,14 +11,16 @@ use crate::admin::{backup, sessions, tokens};
 use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
-use common::security::order::{Asker, Order, Reply};
+use crate::security::administrators;
+use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use common::uri::wamp;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tracing::info;
 
 #[derive(Clone)]
 pub struct Orders {
@@ -50,7 +52,43 @@ impl Orders {
         reply
     }
 
+    /// Waits until the node has the state of its cluster, or serves alone.
+    pub async fn joined(&self) {
+        while self.handle.view(|view| view.control_plane.cluster().waiting().is_some()).await == Some(true) {
+            tokio::time::sleep(JOINED_POLL).await;
+        }
+    }
+
+    /// Stores the realm of the administrators when it is first needed. So a node that nobody has administered
+    /// brings nothing to the cluster that it joins.
+    async fn make_administrators(&self) -> Result<(), Reply> {
+        let state = self.handle.view(|view| {
+            let members = view.control_plane.security().directory().get(ADMIN_REALM);
+            let has_rules = members.is_some_and(|members| members.settings.is_some());
+            let has_realm = view.node.catalog().get(ADMIN_REALM).is_some();
+            (has_rules, has_realm, view.control_plane.cluster().waiting().is_none())
+        });
+        let realm = match state.await {
+            Some((true, true, _)) => return Ok(()),
+            Some((true, false, true)) => json!({ "uri": ADMIN_REALM }),
+            Some((false, _, true)) => administrators::realm(),
+            _ => return Err(joining()),
+        };
+        let order = own_order("realm.load", &json!([realm]));
+        let entry = Entry::of(&order);
+        let reply = self.handle.order(order).await;
+        self.audit.write(wall_us() / 1_000, entry, outcome(&reply)).await;
+        value(reply)?;
+        info!(realm = ADMIN_REALM, user = administrators::USER, "made the first administrator");
+        Ok(())
+    }
+
     async fn run(&self, order: Order) -> Reply {
+        if needs_administrators(&order)
+            && let Err(refused) = self.make_administrators().await
+        {
+            return refused;
+        }
         let result = match order.procedure.split_once('.') {
             Some(("session", _)) => sessions::perform(&self.handle, order).await,
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
@@ -158,6 +196,28 @@ impl Given {
     }
 }
 
+/// Whether an operator's order is about the realm of the administrators.
+fn needs_administrators(order: &Order) -> bool {
+    let names_it = || {
+        let args: Value = serde_json::from_str(&order.args).unwrap_or_default();
+        args[0] == ADMIN_REALM || args[0]["uri"] == ADMIN_REALM
+    };
+    order.asker.is_operator
+        && !order.asker.is_viewer
+        && (order.procedure.starts_with("token.") || order.args.contains(ADMIN_REALM) && names_it())
+}
+
+/// An order of the node itself.
+pub fn own_order(procedure: &str, args: &Value) -> Order {
+    let (realm, authid) = (ADMIN_REALM.to_owned(), "signalbox".to_owned());
+    let asker = Asker { realm, authid, is_operator: true, ..Asker::default() };
+    Order { asker, procedure: procedure.to_owned(), args: args.to_string(), kwargs: "{}".to_owned() }
+}
+
+pub fn joining() -> Reply {
+    Reply::failed(wamp::UNAVAILABLE, "the node has not joined its cluster yet; try again in a moment")
+}
+
 pub fn invalid(text: impl Into<String>) -> Reply {
     Reply::failed(wamp::INVALID_ARGUMENT, text)
 }
@@ -177,6 +237,7 @@ pub fn value(reply: Reply) -> Result<Value, Reply> {
     }
 }
 
+const JOINED_POLL: Duration = Duration::from_millis(50);
 /// Orders of clients at a time.
 const CLIENTS_MAX: usize = 64;
 /// Longer than the data plane takes to end many sessions.

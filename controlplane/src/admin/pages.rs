@@ -95,7 +95,7 @@ fn render(view: &View<'_>, store: &Store, facts: &Facts) -> Value {
         },
         "data_plane": node.data_plane().map(|data| data_plane(view, data)),
         "realms": realms::rows(view, REALMS_SHOWN_MAX),
-        "realms_total": node.catalog().len(),
+        "realms_total": node.catalog().counted(),
         "sessions": registry.sessions_len(),
         "routes": registry.routes_len(),
         "claims": {

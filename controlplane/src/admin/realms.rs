@@ -90,11 +90,8 @@ impl Default for Wanted {
     }
 }
 
-/// Without a token, programs see the realms that they could always see, and not that of the administrators.
-pub async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>) -> Answer {
-    let realms = admin.handle.view(|view| rows(view, usize::MAX)).await;
-    let mut realms = realms.ok_or_else(stopping)?;
-    realms.retain(|realm| is_named(&asker) || realm["name"] != ADMIN_REALM);
+pub async fn list(State(admin): State<Admin>) -> Answer {
+    let realms = admin.handle.view(|view| rows(view, usize::MAX)).await.ok_or_else(stopping)?;
     Ok(Json(json!({ "realms": realms })))
 }
 
@@ -102,8 +99,9 @@ pub async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>
 /// users or rules, this needs a token like changing these.
 async fn check_rules(admin: &Admin, asker: &Asker, name: &str) -> Result<(), Response> {
     let name = name.to_owned();
-    let has_rules =
-        admin.handle.view(move |view| view.control_plane.security().directory().get(&name).is_some());
+    let has_rules = admin.handle.view(move |view| {
+        name == ADMIN_REALM || view.control_plane.security().directory().get(&name).is_some()
+    });
     if !is_named(asker) && has_rules.await.ok_or_else(stopping)? {
         return Err(needs_token());
     }
@@ -134,11 +132,12 @@ pub async fn remove(
     in_force(&name, change).await
 }
 
-/// The first realms of the node as JSON.
+/// The first realms of the node as JSON, without that of the administrators.
 pub fn rows(view: &View<'_>, count: usize) -> Vec<Value> {
     let sessions = view.node.registry().sessions_by_realm();
     let sessions = |entry: &Entry| sessions.get(&RealmId::of(&entry.config.name)).copied().unwrap_or(0);
-    view.node.catalog().iter().take(count).map(|entry| show(entry, sessions(entry))).collect()
+    let realms = view.node.catalog().iter().filter(|entry| entry.config.name != ADMIN_REALM);
+    realms.take(count).map(|entry| show(entry, sessions(entry))).collect()
 }
 
 /// A realm as JSON.

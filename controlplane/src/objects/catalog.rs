@@ -111,8 +111,7 @@ impl Catalog {
         if self.realms.contains_key(&config.name) || config.name == ADMIN_REALM {
             return Ok(());
         }
-        // The router has made that of the administrators itself, and it takes nobody's place.
-        let realms = self.realms.len() - usize::from(self.realms.contains_key(ADMIN_REALM));
+        let realms = self.counted();
         if realms + pending >= self.realms_max {
             return Err(RealmError::Full { realms, realms_max: self.realms_max });
         }
@@ -199,6 +198,11 @@ impl Catalog {
         Ok(changes)
     }
 
+    /// The number of realms without that of the administrators, which the router makes itself.
+    pub fn counted(&self) -> usize {
+        self.realms.len() - usize::from(self.realms.contains_key(ADMIN_REALM))
+    }
+
     pub fn len(&self) -> usize {
         self.realms.len()
     }
@@ -233,7 +237,7 @@ impl Catalog {
         }
     }
 
-    fn check_name(&self, name: &str) -> Result<(), RealmError> {
+    pub fn check_name(&self, name: &str) -> Result<(), RealmError> {
         if !uri::is_valid(name, UriRule::Loose) {
             return Err(RealmError::Name { name: name.chars().take(NAME_SHOWN_CHARS_MAX).collect() });
         }

@@ -1,9 +1,11 @@
 //! The latest conflicts: objects whose values were written without knowledge of each other. Pure.
 
+use crate::objects::document::Document;
 use crate::objects::dvvset::Actor;
 use crate::objects::hlc::Hlc;
+use crate::objects::realm;
 use crate::objects::record::Object;
-use crate::objects::value::{Kind, Rule};
+use crate::objects::value::{Kind, Rule, Value};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Values of one object that were written without knowledge of each other.
@@ -62,14 +64,31 @@ impl Conflicts {
     }
 }
 
-/// Whether an object has values that differ.
+/// Whether an object has values that differ, or is deleted and has a value too.
 pub fn competes(object: &Object) -> bool {
-    let mut values = object.values();
-    values.next().is_some_and(|first| values.any(|other| other.bytes != first.bytes))
+    let has_deletion = object.values().any(|value| value.bytes.is_none());
+    has_deletion && !object.is_tombstone() || distinct(object).len() > 1
 }
 
-fn distinct(object: &Object) -> BTreeSet<Option<&[u8]>> {
-    object.values().map(|value| value.bytes.as_deref()).collect()
+/// The contents of competing values. Stamps make no difference, and initial values do not compete.
+fn distinct(object: &Object) -> BTreeSet<Option<Vec<u8>>> {
+    if object.values().nth(1).is_none() {
+        return BTreeSet::new();
+    }
+    let content = |value: &Value| {
+        let Some(bytes) = &value.bytes else { return Some(None) };
+        let content = match object.kind {
+            Kind::Retained => None,
+            Kind::Realm if realm::is_initial(bytes) => return None,
+            Kind::Realm => realm::decode(&object.key, bytes).ok().map(|config| realm::encode(&config)),
+            _ => match Document::decode(bytes) {
+                Ok(document) if document.is_initial() => return None,
+                document => document.ok().map(Document::content),
+            },
+        };
+        Some(content.or_else(|| Some(bytes.clone())))
+    };
+    object.values().filter_map(content).collect()
 }
 
 fn shown(bytes: Option<&Vec<u8>>) -> Option<Vec<u8>> {
@@ -84,7 +103,7 @@ pub const SHOWN_BYTES_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::objects::value::Value;
+    use crate::objects::document::{Patch, stamped};
 
     fn value(hlc: u64, bytes: Option<&[u8]>) -> Value {
         Value { hlc: Hlc(hlc), bytes: bytes.map(<[u8]>::to_vec) }
@@ -92,6 +111,26 @@ mod tests {
 
     fn actor(node: u8) -> Actor {
         Actor { node: [node; 16], epoch: 1 }
+    }
+
+    #[test]
+    fn equal_content_written_at_different_times_is_no_conflict() {
+        let written = |kind, node: u8, content: u8| {
+            let stamp = Hlc::at(node.into());
+            let bytes = match kind {
+                Kind::Realm => realm::stamped(&[1, 0, 0, content], None, stamp),
+                _ => stamped(&Patch::new().with("a", [content]).encode(), None, stamp, Hlc(0)),
+            };
+            let mut object = Object::new(kind, "a");
+            object.put(actor(node), 0, value(stamp.0, Some(&bytes))).unwrap();
+            object
+        };
+        for (kind, content) in [(Kind::Realm, 1), (Kind::Realm, 2), (Kind::User, 1), (Kind::User, 2)] {
+            let (before, mut both) = (written(kind, 1, 1), written(kind, 2, content));
+            both.merge(&before).unwrap();
+            let is_noted = Conflicts::default().note(&before, &both, 0).is_some();
+            assert_eq!([is_noted, competes(&both)], [content != 1; 2], "{kind:?}");
+        }
     }
 
     #[test]

@@ -13,12 +13,16 @@
 //! stronger: it also wins over a later value whose writer had not seen it. So what is taken from a user on
 //! one side of a cut stays taken. To decide this, each field remembers the latest removals that it has seen.
 //!
+//! A patch with 4 added to its version is *initial*: it has what a node sets up by itself, perhaps before it
+//! knows its cluster. Initial values yield to all others, and of two initial values the earlier one is used.
+//!
 //! Invariants: fields are sorted by name and unique; [`Document::join`] is commutative, associative and
 //! idempotent.
 
 use crate::codec::{Reader, RecordError, put_text, require};
 use crate::objects::hlc::Hlc;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Document(BTreeMap<String, Field>);
@@ -36,6 +40,8 @@ struct Field {
 pub struct Patch {
     /// Creates the document if there is none. Otherwise it must be there.
     pub is_new: bool,
+    /// Its values yield to those that other nodes have.
+    pub is_initial: bool,
     fields: Fields,
 }
 
@@ -76,6 +82,22 @@ impl Document {
         self.0.iter().map(|(name, field)| (name.as_str(), field.removals.as_slice()))
     }
 
+    /// Whether all of its fields come from initial patches.
+    pub fn is_initial(&self) -> bool {
+        let is_initial = |field: &Field| {
+            field.removals.iter().all(|removed| *removed == INITIAL)
+                && field.value.as_ref().is_none_or(|(stamp, _)| INITIAL_STAMPS.contains(&stamp.0))
+        };
+        self.0.values().all(is_initial)
+    }
+
+    /// Its values without the times at which they were written, for comparisons.
+    pub fn content(mut self) -> Vec<u8> {
+        self.0.remove(TICKETS_SINCE);
+        let fields = self.0.into_iter().filter_map(|(name, field)| Some((name, Some(field.value?.1))));
+        Patch { fields: fields.collect(), ..Patch::new() }.encode()
+    }
+
     /// The fields of both.
     #[must_use]
     pub fn join(mut self, other: Self) -> Self {
@@ -90,7 +112,12 @@ impl Document {
     /// `forgotten`.
     pub fn apply(&mut self, patch: Patch, stamp: Hlc, forgotten: Hlc) {
         self.not_after(stamp);
-        self.0.retain(|_, field| field.value.is_some() || field.removals.last() >= Some(&forgotten));
+        let is_kept = |removed: &Hlc| *removed >= forgotten || *removed == INITIAL;
+        self.0.retain(|_, field| field.value.is_some() || field.removals.last().is_some_and(is_kept));
+        let (stamp, removed) = match patch.is_initial {
+            true => (Hlc(INITIAL_STAMPS.end().saturating_sub(stamp.wall_ms())), INITIAL),
+            false => (stamp, stamp),
+        };
         for (name, bytes) in patch.fields {
             let field = self.0.entry(name).or_default();
             match bytes {
@@ -98,7 +125,7 @@ impl Document {
                 Some(bytes) => field.value = Some((stamp, bytes)),
                 None => {
                     field.value = None;
-                    field.removals = latest(std::mem::take(&mut field.removals), vec![stamp]);
+                    field.removals = latest(std::mem::take(&mut field.removals), vec![removed]);
                 }
             }
         }
@@ -163,11 +190,11 @@ impl Patch {
 
     /// What leads from `before` to `after`. None: the document is new.
     pub fn between(before: Option<&Fields>, after: Fields) -> Self {
-        let Some(before) = before else { return Self { is_new: true, fields: after } };
+        let Some(before) = before else { return Self { fields: after, ..Self::new() } };
         let mut fields: Fields = before.keys().map(|name| (name.clone(), None)).collect();
         fields.extend(after);
         fields.retain(|name, bytes| before.get(name) != Some(bytes));
-        Self { is_new: false, fields }
+        Self { fields, ..Self::default() }
     }
 
     #[must_use]
@@ -192,7 +219,8 @@ impl Patch {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![if self.is_new { PATCH_NEW } else { PATCH }];
+        let version = if self.is_new { PATCH_NEW } else { PATCH };
+        let mut out = vec![if self.is_initial { version | PATCH_INITIAL } else { version }];
         out.extend_from_slice(&(self.fields.len() as u16).to_le_bytes());
         for (name, bytes) in &self.fields {
             put_text(&mut out, name);
@@ -205,12 +233,13 @@ impl Patch {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let mut reader = Reader(bytes);
         let version = reader.byte()?;
+        let (version, is_initial) = (version & !PATCH_INITIAL, version & PATCH_INITIAL != 0);
         require(matches!(version, PATCH | PATCH_NEW), "version of a patch")?;
         let field = |reader: &mut Reader<'_>| match reader.flag()? {
             true => read_bytes(reader).map(Some),
             false => Ok(None),
         };
-        Ok(Self { is_new: version == PATCH_NEW, fields: read_fields(&mut reader, field)? })
+        Ok(Self { is_new: version == PATCH_NEW, is_initial, fields: read_fields(&mut reader, field)? })
     }
 }
 
@@ -225,7 +254,7 @@ pub fn stamped(put: &[u8], before: Option<&[u8]>, stamp: Hlc, forgotten: Hlc) ->
 
 /// Whether these bytes change a document that must be there.
 pub fn is_change(put: &[u8]) -> bool {
-    put.first() == Some(&PATCH)
+    put.first().is_some_and(|version| version & !PATCH_INITIAL == PATCH)
 }
 
 /// Stored bytes, in which no field was written after `stamp`.
@@ -270,6 +299,13 @@ fn read_fields<T>(
 const PATCH: u8 = 0;
 const DOCUMENT: u8 = 1;
 const PATCH_NEW: u8 = 2;
+const PATCH_INITIAL: u8 = 4;
+/// Initial values count down from the end of this range, which lies in January 1970.
+const INITIAL_STAMPS: RangeInclusive<u64> = 1 << 46..=1 << 47;
+/// A stamp before all others, the same on each node.
+pub const INITIAL: Hlc = Hlc(1);
+/// The field of a user that holds the writer's clock, so two nodes that make the same change differ in it.
+pub const TICKETS_SINCE: &str = "tickets_since";
 /// Removals that a field remembers.
 pub const REMOVALS_MAX: usize = 4;
 
@@ -315,6 +351,24 @@ mod tests {
         let again = changed(both.clone(), ("a", Some(b"3"), 9));
         assert_eq!(again.clone().join(removed).get("a"), Some(&b"3"[..]), "this one has seen it");
         assert_eq!(again.join(both).get("a"), Some(&b"3"[..]));
+    }
+
+    #[test]
+    fn initial_values_yield_to_earlier_ones_and_to_all_changes() {
+        let at = |ms: u64| Hlc::at(1_800_000_000_000 + ms);
+        let initial = |value: &[u8], ms| {
+            let mut patch = Patch { is_initial: true, ..Patch::new() }.with("a", value);
+            patch.set("b", None);
+            Document::decode(&stamped(&patch.encode(), None, at(ms), at(0))).unwrap()
+        };
+        let (early, late) = (initial(b"1", 1), initial(b"2", 9));
+        assert!(early.is_initial());
+        assert_eq!(late.clone().join(early.clone()), early);
+        for (name, value) in [("a", Some(&b"0"[..])), ("a", None), ("b", Some(b"0"))] {
+            let changed = changed(early.clone(), (name, value, at(2).0));
+            assert!(!changed.is_initial());
+            assert_eq!(late.clone().join(changed.clone()), changed);
+        }
     }
 
     #[test]

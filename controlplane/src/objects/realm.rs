@@ -15,6 +15,7 @@
 //! two settings at once both get their way.
 
 use crate::codec::{Reader, RecordError, put_text, require};
+use crate::objects::document::INITIAL;
 use crate::objects::hlc::Hlc;
 use common::config::RealmConfig;
 use common::history::{HISTORIES_MAX, History};
@@ -46,6 +47,17 @@ pub fn encode(realm: &RealmConfig) -> Vec<u8> {
     }
     out.extend_from_slice(&rules);
     out
+}
+
+/// Encodes a realm whose settings yield to those that any other node has for it.
+pub fn initial(realm: &RealmConfig) -> Vec<u8> {
+    stamped(&encode(realm), None, INITIAL)
+}
+
+/// Whether nothing has changed since [`initial`].
+pub fn is_initial(bytes: &[u8]) -> bool {
+    Settings::decode(bytes, Hlc(u64::MAX))
+        .is_ok_and(|settings| settings.clone().not_after(INITIAL) == settings)
 }
 
 pub fn decode(name: &str, bytes: &[u8]) -> Result<RealmConfig, RecordError> {

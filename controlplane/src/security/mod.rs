@@ -10,6 +10,7 @@
 //! most [`PUTS_MAX`] writes are under way.
 
 pub mod access;
+pub mod administrators;
 mod data;
 mod deciders;
 pub mod directory;
@@ -197,6 +198,8 @@ impl Security {
 
     fn store(&mut self, id: OrderId, writes: Vec<Write>, then: Vec<Write>, answer: Answer) {
         let Some(doing) = self.orders.get_mut(&id) else { return };
+        // The rules of a new realm may be there already.
+        let (writes, then) = if writes.is_empty() { (then, writes) } else { (writes, then) };
         doing.stage = Stage::Storing { left: writes.len(), failed: None, then, answer };
         self.waiting.extend(writes.into_iter().map(|write| (id, write)));
     }

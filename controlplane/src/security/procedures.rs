@@ -46,6 +46,7 @@ macro_rules! procedures {
 
 procedures! {
     "realm.create" Operator No 1..=1 realms::create;
+    "realm.load" Operator No 1..=1 realms::load;
     "realm.list" Operator No 0..=0 realms::list;
     "realm.get" Read Optional 0..=0 realms::get;
     "realm.update" Operator Optional 1..=1 realms::update;

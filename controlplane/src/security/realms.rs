@@ -15,6 +15,7 @@ use crate::security::{deciders, groups, users};
 use common::config::RealmConfig;
 use common::limits::URI_BYTES_MAX;
 use common::security::order::ADMIN_REALM;
+use common::snapshot::Anonymous;
 use serde_json::{Value, json};
 
 /// The rules of a realm are stored and sent before the realm, so that nobody joins it without them.
@@ -40,6 +41,29 @@ pub fn update(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Resul
     let mut draft = Draft::new(context);
     put(&mut draft, call, secrets, &call.realm, data, false)?;
     Ok(shows(draft, call))
+}
+
+/// Creates or updates a realm. Other nodes may do the same, so new objects yield to those that they have. The
+/// keyword `configured` says that the realm comes from the configuration, and only its rules are stored.
+pub fn load(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
+    let mut data = Data::new("realm", call.value(0))?;
+    let uri = data.required("uri", URI_BYTES_MAX)?;
+    let mut config = RealmConfig::named(&uri);
+    if uri == ADMIN_REALM {
+        config.anonymous = Anonymous::Nobody;
+    }
+    let is_new = context.catalog.get(&uri).is_none() && !call.is_set("configured");
+    let mut then = Vec::new();
+    context.catalog.check_name(&uri)?;
+    if is_new {
+        context.catalog.check_put(&config, 0)?;
+        then.push(Write { kind: Kind::Realm, key: uri.clone(), bytes: Some(realm::initial(&config)) });
+    }
+    let mut draft = Draft::new(context);
+    put(&mut draft, call, secrets, &uri, data, is_new)?;
+    draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = patch.is_new);
+    let answer = json!({ "uri": uri, "changed": draft.writes.len() + then.len() });
+    Ok(Plan { then, ..Plan::write(draft, |_| answer) })
 }
 
 /// Puts settings, groups, users, sources and grants of a realm. Those that are there are changed.

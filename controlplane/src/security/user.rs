@@ -3,7 +3,7 @@
 //! Fields: `enabled`, `alias/NAME`, `group/NAME`, `key/HEX`, `ticket/MS` are there or not; `meta` is JSON,
 //! `password` a credential in MessagePack, `sso_realm` text, `tickets_since` a number.
 
-use crate::objects::document::{Document, Fields};
+use crate::objects::document::{Document, Fields, TICKETS_SINCE};
 use crate::security::data::Data;
 use crate::security::names;
 use crate::security::password::{PasswordOptions, Secrets};
@@ -31,7 +31,7 @@ impl StoredUser {
             meta: document.text("meta"),
             password: document.get("password").and_then(|bytes| rmp_serde::from_slice(bytes).ok()),
             authorized_keys: keys.collect(),
-            tickets_since_ms: document.number("tickets_since"),
+            tickets_since_ms: document.number(TICKETS_SINCE),
             revoked_tickets: document.elements("ticket/").filter_map(|(ms, _)| ms.parse().ok()).collect(),
         };
         Self { user, sso_realm: document.text("sso_realm") }
@@ -58,7 +58,7 @@ impl StoredUser {
             fields.insert("password".to_owned(), Some(bytes));
         }
         if *tickets_since_ms > 0 {
-            fields.insert("tickets_since".to_owned(), Some(tickets_since_ms.to_le_bytes().to_vec()));
+            fields.insert(TICKETS_SINCE.to_owned(), Some(tickets_since_ms.to_le_bytes().to_vec()));
         }
         fields
     }

@@ -174,7 +174,7 @@ pub fn is_enabled(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<
 }
 
 /// Arguments: the user, the new password and the old one, which is needed where the password counts in other
-/// realms too.
+/// realms too. With the keyword `initial` it yields to any password that another node has for the user.
 pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
     let (name, local) = find(context, call)?;
     let wanted = call.text(1, "the new password")?;
@@ -204,6 +204,7 @@ pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets)
     user.end_tickets(context.wall_ms);
     let mut draft = Draft::new(context);
     draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
+    draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = call.is_set("initial"));
     Ok(Plan::write(draft, |_| Value::Null))
 }
 

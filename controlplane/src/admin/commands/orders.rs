@@ -107,9 +107,19 @@ fn realms(config: &Config, realm: Option<String>) -> Result<Vec<String>, Operato
     if let Some(realm) = realm {
         return Ok(vec![realm]);
     }
-    let all = call(config, "GET", "/realms", None)?;
-    let all = all["realms"].as_array().map(Vec::as_slice).unwrap_or_default();
-    Ok(all.iter().filter_map(|realm| Some(realm["name"].as_str()?.to_owned())).collect())
+    let mut names = Vec::new();
+    loop {
+        let (args, kwargs) = (json!([]), json!({ "after": names.last() }));
+        let page = perform(
+            config,
+            &Wanted { procedure: "realm.list", args, kwargs, show: Show::Fields, json: false },
+        )?;
+        let before = names.len();
+        names.extend(page.as_array().into_iter().flatten().map(|realm| cell(&realm["uri"])));
+        if names.len() == before {
+            return Ok(names);
+        }
+    }
 }
 
 fn of_realm(procedure: &'static str, realm: &str, words: Map<String, Value>) -> Wanted {
