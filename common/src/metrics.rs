@@ -192,6 +192,12 @@ table! {
         "Connections, sessions and requests refused by a limit of their address, user or realm.";
     LimitedRealmMessages "signalbox_limited_total" ["reason=\"realm_messages\""]
         "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    DecisionsAnswered "signalbox_decisions_total" ["result=\"answered\""]
+        "Calls of authenticators and authorisers, by result.";
+    DecisionsFailed "signalbox_decisions_total" ["result=\"error\""]
+        "Calls of authenticators and authorisers, by result.";
+    DecisionsMissing "signalbox_decisions_total" ["result=\"unavailable\""]
+        "Calls of authenticators and authorisers, by result.";
 }
 
 table! {

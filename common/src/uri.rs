@@ -195,6 +195,7 @@ pub mod wamp {
     pub const CANCELED: &str = "wamp.error.canceled";
     pub const PAYLOAD_SIZE_EXCEEDED: &str = "wamp.error.payload_size_exceeded";
     pub const PROTOCOL_VIOLATION: &str = "wamp.error.protocol_violation";
+    pub const AUTHORIZATION_FAILED: &str = "wamp.error.authorization_failed";
     pub const NOT_AUTHORIZED: &str = "wamp.error.not_authorized";
     pub const AUTHENTICATION_FAILED: &str = "wamp.error.authentication_failed";
     pub const NO_SUCH_ROLE: &str = "wamp.error.no_such_role";

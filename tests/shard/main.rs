@@ -3,6 +3,7 @@
 mod backlog;
 mod calls;
 mod clients;
+mod deciders;
 mod draining;
 mod events;
 mod hall;

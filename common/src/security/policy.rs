@@ -130,6 +130,10 @@ impl Policy {
         Self { index: Arc::new(index) }
     }
 
+    pub fn security(&self) -> &RealmSecurity {
+        &self.index.security
+    }
+
     /// The groups that a member of `groups` belongs to, with all groups of those. Groups that do not exist do
     /// not count, except [`ANONYMOUS`], which exists in every realm.
     pub fn all_groups(&self, groups: &[String]) -> BTreeSet<String> {
@@ -221,7 +225,18 @@ impl Access {
     /// Whether the user may do this with all URIs that match a pattern. It takes one grant that covers them
     /// all; several that only do so together do not count.
     pub fn coverage(&self, permission: Permission, policy: Match, pattern: &str) -> Coverage {
-        let (mut is_granted, mut is_denied) = (false, false);
+        self.coverage_if(false, permission, policy, pattern)
+    }
+
+    /// As [`Access::coverage`]. `is_granted`: something else than a grant allows it, so only denials count.
+    pub fn coverage_if(
+        &self,
+        mut is_granted: bool,
+        permission: Permission,
+        policy: Match,
+        pattern: &str,
+    ) -> Coverage {
+        let mut is_denied = false;
         self.index.resources.for_each_cover(policy, pattern, |held| {
             let (granted, denied) = self.own(held);
             is_granted |= granted.has(permission);

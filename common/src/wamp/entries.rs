@@ -9,6 +9,14 @@ use super::serializer::Serializer;
 use super::value::{Dict, List, Text, Value};
 
 impl<'a> Dict<'a> {
+    /// The same with `key` set to true, written to `out`.
+    pub fn with_flag<'b>(&self, key: &str, out: &'b mut Vec<u8>) -> Dict<'b> {
+        let others = self.iter().filter(|(name, _)| **name != *key);
+        let entries = others.map(|(name, value)| (name.to_string(), value.to_owned()));
+        *out = OwnedValue::dict(entries.chain([(key.to_owned(), true.into())])).to_bytes(self.serializer());
+        Dict::checked(self.serializer(), out)
+    }
+
     /// The entries in wire order. A key that appears twice is yielded twice.
     pub fn iter(&self) -> impl Iterator<Item = (Text<'a>, Value<'a>)> + use<'a> {
         Entries::open(self.serializer, self.bytes, true)

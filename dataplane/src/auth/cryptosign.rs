@@ -25,7 +25,7 @@ pub(super) fn verify(pubkey: &[u8; 32], message: &[u8; 32], signature: &str) -> 
     is_about && UnparsedPublicKey::new(&ED25519, pubkey).verify(message, signature).is_ok()
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

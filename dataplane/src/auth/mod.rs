@@ -10,8 +10,11 @@
 //! the same cost, and the same refusal as others with a wrong password. No secret is logged.
 
 mod attempts;
+mod cra;
 pub(crate) mod cryptosign;
 mod directory;
+mod dynamic;
+mod principal;
 mod record;
 mod scram;
 mod sources;
@@ -21,11 +24,8 @@ mod tokens;
 pub mod values;
 
 use crate::shard::ConnId;
-use crate::shard::core::clock::iso_8601;
 use crate::shard::values::identity::NAME_BYTES_MAX;
 use attempts::{Attempt, Attempts};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use common::config::Logins;
 use common::ids::ShardId;
 use common::noise::Entropy;
@@ -35,14 +35,14 @@ use common::security::token::is_token;
 use common::security::{Credential, Method, RealmSecurity, SecurityChange, User, certificate};
 use common::wamp::{OwnedValue, Serializer};
 use directory::{Directory, Usual};
+use dynamic::{Principals, Stage};
+use principal::{Principal, Salting};
 use ring::hmac;
 use scram::{Dialect, Exchange};
-use std::fmt;
 use std::time::Instant;
-use subtle::ConstantTimeEq;
 use values::{
     Admitted, AdmittedUser, Answer, Challenge, Client, GroupSource, Hello, Outcome, Proof, Refusal, Request,
-    Step, Task, UserChanges,
+    Step, Task, UserChanges, debug_by_name,
 };
 
 /// The role of a user without groups.
@@ -58,6 +58,7 @@ const WITHOUT_CHALLENGE: [Method; 3] = [Method::Tls, Method::Trust, Method::Anon
 pub struct Auth {
     directory: Directory,
     attempts: Attempts,
+    principals: Principals,
     entropy: Entropy,
     /// What made-up credentials follow from.
     secret: [u8; 32],
@@ -85,8 +86,15 @@ pub struct Hashing {
     conn: ConnId,
     challenge: Box<Challenge>,
     attempt: Attempt,
-    credential: Credential,
-    password: String,
+    costly: Costly,
+    signature: String,
+}
+
+enum Costly {
+    /// The signature is a password.
+    Password(Credential),
+    /// It signs this text with a key that has yet to be derived from the principal's password.
+    Salted(Principal, String),
 }
 
 impl Auth {
@@ -95,6 +103,7 @@ impl Auth {
         Self {
             directory: Directory::default(),
             attempts: Attempts::new(limits, now),
+            principals: Principals::default(),
             entropy: Entropy::new(seed),
             secret,
         }
@@ -113,13 +122,15 @@ impl Auth {
         let Request { shard, conn, step } = request;
         let outcome = match step {
             Step::Hello(hello) => self.hello(now, *hello),
+            Step::Decided(challenge, decision) => self.decided(now, &challenge, decision),
             Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
             Step::Authenticate(challenge, proof) => {
                 let attempt = self.attempt(&challenge.hello);
                 if !self.attempts.begin(now.at, attempt) {
                     Outcome::Refused(Refusal::Limited)
-                } else if let Some((credential, password)) = self.password(&challenge, &proof) {
-                    let hashing = Hashing { shard, conn, challenge, attempt, credential, password };
+                } else if let Some(costly) = self.costly(&challenge, &proof) {
+                    let hashing =
+                        Hashing { shard, conn, challenge, attempt, costly, signature: proof.signature };
                     return Reaction::Hash(Box::new(hashing));
                 } else {
                     let outcome = self.authenticate(now, &challenge, &proof);
@@ -133,12 +144,19 @@ impl Auth {
     /// Goes on after a password was checked.
     pub fn hashed(&mut self, hashing: &Hashing, is_right: bool) -> (ShardId, Answer) {
         let Hashing { shard, conn, challenge, attempt, .. } = hashing;
-        // The password may have been replaced since.
-        let is_right = is_right && self.credential(challenge) == hashing.credential;
-        let user = self.known_user(challenge).filter(|_| is_right);
-        let outcome = match user {
-            Some(user) => admit(&challenge.hello, challenge.method, user, Vec::new()),
-            None => Outcome::Refused(Refusal::Failed),
+        let Challenge { hello, method, .. } = &**challenge;
+        let outcome = match &hashing.costly {
+            Costly::Password(credential) => {
+                // The password may have been replaced since.
+                let is_right = is_right && self.credential(challenge) == *credential;
+                match self.known_user(challenge).filter(|_| is_right) {
+                    Some(user) => admit(hello, *method, user, Vec::new()),
+                    None => Outcome::Refused(Refusal::Failed),
+                }
+            }
+            Costly::Salted(principal, _) => {
+                self.admit_principal(hello, *method, is_right.then_some(principal), Vec::new())
+            }
         };
         (*shard, Answer { conn: *conn, outcome: self.settle(*attempt, outcome) })
     }
@@ -205,9 +223,16 @@ impl Auth {
             has_bad_header |= has_failed;
             (!has_failed).then_some(outcome)
         };
+        // An anonymous client must not get around the authenticator by naming a stored user.
+        let dynamic = |method| {
+            let is_asked = user.is_none() || method == Method::Anonymous;
+            is_asked.then(|| self.begin_dynamic(now, &hello, method, random)).flatten()
+        };
         let outcome = methods
             .filter_map(|method| {
-                by_header(method).or_else(|| seat.begin(&hello, method, user.as_ref(), true))
+                by_header(method)
+                    .or_else(|| dynamic(method))
+                    .or_else(|| seat.begin(&hello, method, user.as_ref(), true))
             })
             .chain(others.filter_map(|method| seat.begin(&hello, method, None, false)))
             .next();
@@ -235,16 +260,26 @@ impl Auth {
         user.and_then(|user| user.password).unwrap_or_else(|| made_up(&self.secret, hello, usual, *method))
     }
 
-    /// What to hash for an answer that is a password.
-    fn password(&self, challenge: &Challenge, proof: &Proof) -> Option<(Credential, String)> {
+    /// What to hash for an answer, if anything.
+    fn costly(&self, challenge: &Challenge, proof: &Proof) -> Option<Costly> {
+        if proof.signature.len() > PASSWORD_BYTES_MAX {
+            return None;
+        }
+        if let Task::Dynamic(stage) = &challenge.task {
+            let Stage::Proof(Some(principal), Task::WampCra { text }) = &**stage else { return None };
+            // Authenticators give either the derived key or the password as `secret`.
+            let is_key = cra::verify(principal.text("secret")?, text, &proof.signature);
+            return principal
+                .salting()
+                .filter(|_| !is_key)
+                .map(|_| Costly::Salted(principal.clone(), text.clone()));
+        }
         let is_password = match challenge.method {
             Method::Password => true,
             Method::Ticket => !is_token(&proof.signature),
             _ => false,
         };
-        let password = &proof.signature;
-        (is_password && password.len() <= PASSWORD_BYTES_MAX)
-            .then(|| (self.credential(challenge), password.clone()))
+        is_password.then(|| Costly::Password(self.credential(challenge)))
     }
 
     /// Checks an answer that takes no costly hashing.
@@ -257,11 +292,10 @@ impl Auth {
                 return self.by_token(now, hello, *method, &proof.signature);
             }
             (Task::Secret, _) => false,
+            (Task::Dynamic(stage), _) => return self.prove_dynamic(now, challenge, stage, proof),
             (Task::WampCra { text }, _) => {
                 let key = self.credential(challenge).cra_key().unwrap_or_default();
-                let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), text.as_bytes());
-                let expected = BASE64_STANDARD.encode(signed);
-                !key.is_empty() && bool::from(expected.as_bytes().ct_eq(proof.signature.as_bytes()))
+                cra::verify(&key, text, &proof.signature)
             }
             (Task::Scram(exchange), _) => {
                 let signature = exchange.verify(&self.credential(challenge), proof);
@@ -339,9 +373,9 @@ impl Seat<'_> {
             Method::Jwt => takes_token.then(|| (none(), Task::Secret))?,
             Method::WampCra => self.cra(hello, &password()?)?,
             Method::WampScram | Method::Scram => {
-                let dialect =
-                    if method == Method::Scram { Dialect::Autobahn } else { Dialect::Specification };
-                let (exchange, extra) = Exchange::begin(dialect, hello, &password()?, self.random)?;
+                let Credential { kdf, salt, .. } = password()?;
+                let (exchange, extra) =
+                    Exchange::begin(Dialect::of(method), hello, (kdf, salt.as_bytes()), self.random)?;
                 (extra, Task::Scram(exchange))
             }
             Method::Cryptosign => {
@@ -354,8 +388,8 @@ impl Seat<'_> {
             }
             Method::Anonymous | Method::Tls | Method::Cookie => return None,
         };
-        let client = Client { certificate: None, credentials: None, ..hello.client.clone() };
-        let hello = Hello { methods: Vec::new(), client, ..hello.clone() };
+        let client = Client { ip, exporter: hello.client.exporter, ..Client::default() };
+        let hello = Hello { methods: Vec::new(), authextra: None, client, ..hello.clone() };
         let challenge = Box::new(Challenge { hello, method, task });
         Some(Outcome::Challenge { extra, challenge })
     }
@@ -363,24 +397,9 @@ impl Seat<'_> {
     fn cra(&self, hello: &Hello, credential: &Credential) -> Option<(OwnedValue, Task)> {
         let Kdf::Pbkdf2 { iterations } = credential.kdf else { return None };
         credential.cra_key()?;
-        let about: [(&str, OwnedValue); 7] = [
-            ("authid", hello.authid.as_deref().unwrap_or_default().into()),
-            // The role that a user will have would tell that it exists.
-            ("authrole", hello.authrole.as_deref().unwrap_or(USER).into()),
-            ("authmethod", Method::WampCra.name().into()),
-            ("authprovider", PROVIDER.into()),
-            ("session", hello.session.into()),
-            ("nonce", BASE64_STANDARD.encode(self.random).as_str().into()),
-            ("timestamp", iso_8601(self.now.unix_ms).as_str().into()),
-        ];
-        let text = String::from_utf8(OwnedValue::dict(about).to_bytes(Serializer::Json)).ok()?;
-        let extra: [(&str, OwnedValue); 4] = [
-            ("challenge", text.as_str().into()),
-            ("salt", credential.salt.as_str().into()),
-            ("keylen", 32_u64.into()),
-            ("iterations", u64::from(iterations).into()),
-        ];
-        Some((OwnedValue::dict(extra), Task::WampCra { text }))
+        let salting = Salting { salt: &credential.salt, iterations: iterations.try_into().ok()?, keylen: 32 };
+        let (text, extra) = cra::challenge(hello, Some(salting), self.random, self.now.unix_ms);
+        Some((extra, Task::WampCra { text }))
     }
 
     /// The enabled user that the client's certificate names, which must be the one that HELLO names.
@@ -444,6 +463,7 @@ fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, 
         all_groups,
         source,
         expires_ms: None,
+        extra: [].into(),
     };
     Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
 }
@@ -456,13 +476,13 @@ pub fn role_of(groups: &[String]) -> &str {
 impl Hashing {
     /// Takes long. Call it on a thread of low priority.
     pub fn is_right(&self) -> bool {
-        self.credential.is(&self.password)
+        match &self.costly {
+            Costly::Password(credential) => credential.is(&self.signature),
+            Costly::Salted(principal, text) => {
+                principal.derived_key().is_some_and(|key| cra::verify(&key, text, &self.signature))
+            }
+        }
     }
 }
 
-/// Does not show the password.
-impl fmt::Debug for Hashing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hashing").field("conn", &self.conn).finish_non_exhaustive()
-    }
-}
+debug_by_name!(Hashing);

@@ -4,6 +4,7 @@
 use super::values::{Hello, Proof};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use common::security::Method;
 use common::security::credential::{Credential, Kdf, ScramKeys, prepared_name};
 use common::wamp::OwnedValue;
 use ring::{digest, hmac};
@@ -21,6 +22,12 @@ pub(super) enum Dialect {
     Autobahn,
 }
 
+impl Dialect {
+    pub fn of(method: Method) -> Self {
+        if method == Method::Scram { Self::Autobahn } else { Self::Specification }
+    }
+}
+
 /// What client and server have said, as both sign it.
 #[derive(Clone, Debug)]
 pub(super) struct Exchange {
@@ -36,7 +43,7 @@ impl Exchange {
     pub fn begin(
         dialect: Dialect,
         hello: &Hello,
-        credential: &Credential,
+        (kdf, salt): (Kdf, &[u8]),
         random: [u8; 32],
     ) -> Option<(Self, OwnedValue)> {
         let own = &random[..OWN_NONCE_BYTES];
@@ -46,7 +53,7 @@ impl Exchange {
             Dialect::Specification => format!("{client_nonce}{}", BASE64_STANDARD.encode(own)),
             Dialect::Autobahn => BASE64_STANDARD.encode([&client_bytes, own].concat()),
         };
-        let (kdf, iterations, memory) = match credential.kdf {
+        let (kdf, iterations, memory) = match kdf {
             Kdf::Pbkdf2 { iterations } => ("pbkdf2", iterations, None),
             Kdf::Argon2id { iterations, memory_kib } if dialect == Dialect::Specification => {
                 ("argon2id13", iterations, Some(memory_kib))
@@ -68,7 +75,7 @@ impl Exchange {
             Dialect::Specification => authid.replace('=', "=3D").replace(',', "=2C"),
             Dialect::Autobahn => prepared_name(authid)?,
         };
-        let salt = BASE64_STANDARD.encode(&credential.salt);
+        let salt = BASE64_STANDARD.encode(salt);
         let message =
             format!("n={name},r={client_nonce},r={nonce},s={salt},i={iterations},c={binding},r={nonce}");
         let mut extra: Vec<(&str, OwnedValue)> = vec![

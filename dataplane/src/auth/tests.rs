@@ -2,6 +2,8 @@ use super::values::Client;
 use super::*;
 use crate::shard::rights::RealmRights;
 use crate::shard::values::identity::Identity;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use common::config::Logins;
 use common::ids::Match;
 use common::security::credential::Secret;

@@ -2,10 +2,9 @@
 
 use crate::shard::ConnId;
 use common::ids::{RealmId, ShardId};
-use common::security::Method;
+use common::security::{Decider, Method};
 use common::transport::Credentials;
 use common::wamp::OwnedValue;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,6 +21,8 @@ pub enum Step {
     Hello(Box<Hello>),
     /// The challenge that the connection kept, and the answer. A challenge comes back once.
     Authenticate(Box<Challenge>, Proof),
+    /// The answer to [`Outcome::Ask`].
+    Decided(Box<Challenge>, Decision),
     /// A session shows a later ticket or token of its user.
     Renew(Box<Hello>, Proof),
 }
@@ -40,6 +41,8 @@ pub struct Hello {
     pub pubkey: Option<[u8; 32]>,
     pub nonce: Option<String>,
     pub channel_binding: Option<String>,
+    /// All of `authextra` in MessagePack, for an authenticator; `None` if it is too long.
+    pub authextra: Option<Vec<u8>>,
     pub client: Client,
     /// The realm's settings admit this client without a name.
     pub admits_anonymous: bool,
@@ -54,6 +57,8 @@ pub struct Client {
     /// The certificate (DER) that the client has proved to hold.
     pub certificate: Option<Vec<u8>>,
     pub credentials: Option<Box<Credentials>>,
+    /// The connection as the meta API describes it.
+    pub transport: Vec<(String, OwnedValue)>,
 }
 
 /// AUTHENTICATE.
@@ -88,6 +93,8 @@ pub(super) enum Task {
         text: String,
     },
     Scram(super::scram::Exchange),
+    /// The realm's authenticator decides.
+    Dynamic(Box<super::dynamic::Stage>),
     /// The bytes to sign.
     Cryptosign {
         message: [u8; 32],
@@ -107,6 +114,11 @@ pub enum Outcome {
         extra: OwnedValue,
         challenge: Box<Challenge>,
     },
+    /// Call the authenticator, and come back with [`Step::Decided`].
+    Ask {
+        question: Box<Question>,
+        challenge: Box<Challenge>,
+    },
     Welcome(Box<Admitted>),
     Refused(Refusal),
     /// The answer to [`Step::Renew`]; no user if the token does not count.
@@ -114,6 +126,24 @@ pub enum Outcome {
         session: u64,
         user: Option<Box<AdmittedUser>>,
     },
+}
+
+/// A call of a procedure that decides.
+#[derive(Clone)]
+pub struct Question {
+    pub decider: Decider,
+    /// A list in MessagePack.
+    pub args: Vec<u8>,
+}
+
+/// The end of such a call.
+#[derive(Clone)]
+pub enum Decision {
+    Answer(OwnedValue),
+    /// The procedure raised an error.
+    Error,
+    /// It is not registered, cannot be reached or took too long.
+    Unavailable,
 }
 
 /// Who has logged in.
@@ -137,6 +167,8 @@ pub struct AdmittedUser {
     pub source: GroupSource,
     /// When the session ends, in milliseconds since 1970-01-01 UTC.
     pub expires_ms: Option<u64>,
+    /// The `extra` of an authenticator in MessagePack, for the authoriser; else empty.
+    pub extra: Box<[u8]>,
 }
 
 /// Where the groups of a session come from.
@@ -147,7 +179,7 @@ pub enum GroupSource {
     Record,
     /// The client chose one of them.
     Chosen,
-    /// A token.
+    /// A token or an authenticator.
     Token,
 }
 
@@ -166,6 +198,8 @@ pub enum Refusal {
     Limited,
     /// Too many logins wait. The client should try again later.
     Busy,
+    /// The authenticator gave no answer. The client should try again later.
+    Undecided,
 }
 
 /// Changes of users that their sessions must follow.
@@ -176,9 +210,16 @@ pub struct UserChanges {
     pub users: Vec<(String, Option<Arc<[String]>>)>,
 }
 
-/// Does not show the secret.
-impl fmt::Debug for Proof {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Proof")
-    }
+/// Shows the name of a type and none of the secrets in it.
+macro_rules! debug_by_name {
+    ($($name:ident),*) => {$(
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(stringify!($name))
+            }
+        }
+    )*};
 }
+pub(super) use debug_by_name;
+
+debug_by_name!(Proof, Question, Decision);

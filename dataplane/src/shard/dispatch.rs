@@ -28,7 +28,7 @@ const LOOK_NS: usize = 300;
 /// What it takes to unfold a byte.
 const INFLATE_NS: usize = 2;
 
-const JOBS: [Job<Shard>; 23] = [
+const JOBS: [Job<Shard>; 25] = [
     Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
     Job {
         waits: |shard| shard.sessions.router.has_late_calls(),
@@ -94,6 +94,8 @@ const JOBS: [Job<Shard>; 23] = [
         waits: |shard| shard.sessions.limited.has_uncounted(),
         go_on: |shard| shard.sessions.count_more_sessions(),
     },
+    Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
+    Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },
     Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
     Job {
         waits: |shard| !shard.resumption.lost.is_empty(),

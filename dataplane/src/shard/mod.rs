@@ -435,6 +435,7 @@ impl Machine for Shard {
             router.dealer.deadline(),
             meta.deadline(),
             orders.deadline(),
+            self.sessions.questions.deadline(),
             self.sessions.next_expiry(),
             pushback.deadline(now),
         ]

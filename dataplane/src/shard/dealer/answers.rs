@@ -3,6 +3,7 @@
 use crate::mesh::{Caller, CancelMode, Item, Terms};
 use crate::shard::context::{Clients, Context, Sent, Violation};
 use crate::shard::dealer::calls::refuse_call;
+use crate::shard::dealer::own::is_own;
 use crate::shard::dealer::shared::is_shared;
 use crate::shard::dealer::{Call, Dealer};
 use crate::shard::values::{Answer, Answering, Route};
@@ -105,6 +106,9 @@ impl Dealer {
             if is_shared(caller) {
                 return self.shared_answered(cx, caller, answering);
             }
+            if is_own(caller) {
+                return self.own.answered(request, answering);
+            }
             return cx.relay.answer(&mut cx.core, caller, answering);
         };
         let progress = answering.kind == Answer::Progress;
@@ -163,6 +167,7 @@ impl Dealer {
         }
         match self.party_of(caller.owner) {
             Some(party) => party.calls.get(&caller.request).map(|call| call.route),
+            None if is_own(caller) => self.own.routes.get(&caller.request).copied(),
             None => cx.relay.route_of(caller),
         }
     }
@@ -178,6 +183,7 @@ impl Dealer {
                     call.route = route;
                 }
             }
+            None if is_own(caller) => _ = self.own.routes.entry(caller.request).and_modify(|it| *it = route),
             None => cx.relay.set_route(caller, route),
         }
     }

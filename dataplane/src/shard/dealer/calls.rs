@@ -3,6 +3,7 @@
 use crate::mesh::{Caller, Item, Terms};
 use crate::shard::context::{Clients, Context, Invocation, Request, Sent, Violation};
 use crate::shard::core::text::shorten;
+use crate::shard::dealer::own::is_own;
 use crate::shard::dealer::rechecks::Stream;
 use crate::shard::dealer::shared::kept::CallCopy;
 use crate::shard::dealer::shared::{NO_GROUP, is_shared};
@@ -322,7 +323,7 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let owner = calling.caller.owner;
-        if owner.shard == cx.core.me && self.party_of(owner).is_some() {
+        if owner.shard == cx.core.me && (is_own(calling.caller) || self.party_of(owner).is_some()) {
             return self.call_callee(cx, realm, uri, &mut 0, calling);
         }
         let callee = cx.routes.callee(&mut cx.core, realm, uri).map(|(callee, _)| callee);

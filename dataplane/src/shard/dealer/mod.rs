@@ -12,6 +12,7 @@ pub(crate) mod leaving;
 pub(crate) mod lost;
 pub(crate) mod members;
 pub(crate) mod node_choice;
+pub(crate) mod own;
 pub(crate) mod rechecks;
 pub(crate) mod register;
 pub(crate) mod shared;
@@ -35,6 +36,7 @@ use hashbrown::HashMap;
 use leaving::Leaving;
 use lost::LostCalls;
 use members::Members;
+use own::OwnCalls;
 use rechecks::Stream;
 use register::Awaited;
 use shared::Shared;
@@ -53,6 +55,7 @@ pub(crate) struct Dealer {
     /// Shared registrations among them.
     pub groups: Slab<Group>,
     pub shared: Shared,
+    pub own: OwnCalls,
     /// Bytes of calls held until their callee is registered.
     held_bytes: usize,
     /// Open calls of this shard's sessions.
@@ -187,6 +190,7 @@ impl Dealer {
             homes: Vec::new(),
             groups: Slab::new(),
             shared: Shared::default(),
+            own: OwnCalls::default(),
             held_bytes: 0,
             open: 0,
             foreign: HashMap::with_hasher(hasher.clone()),
@@ -229,7 +233,7 @@ impl Dealer {
     }
 
     /// Sizes of all tables that must be empty once all sessions have ended.
-    pub fn remains(&self) -> [(&'static str, usize); 13] {
+    pub fn remains(&self) -> [(&'static str, usize); 14] {
         [
             ("callers and callees", self.parties.len()),
             ("procedures", self.procedures.len()),
@@ -239,6 +243,7 @@ impl Dealer {
             ("calls with progressive results", self.streams.len()),
             ("calls that lost one side", self.lost.iter().map(LostCalls::len).sum()),
             ("calls of other shards", self.foreign.len()),
+            ("calls of the router", self.own.routes.len()),
             ("calls of groups", self.shared.len()),
             ("bytes of calls of groups", self.shared.kept_bytes()),
             ("bytes of calls that wait for a callee", self.held_bytes),
@@ -274,6 +279,10 @@ impl Dealer {
     /// The registration at an index, if it belongs to this realm.
     pub fn listed(&self, realm: u32, index: u32) -> Option<&Procedure> {
         self.procedures.get(index as usize).filter(|held| held.realm == realm)
+    }
+
+    pub fn has_calls(&self, slot: u32) -> bool {
+        self.parties.get(slot).is_some_and(|party| !party.calls.is_empty())
     }
 
     pub fn is_callee(&self, slot: u32, registration: u64) -> bool {

@@ -24,6 +24,19 @@ const DETAILS_BYTES_MAX: usize = 8 << 10;
 /// A session's details (WAMP, advanced profile, "Session Meta API").
 pub(crate) fn session_details(conn: &Conn, session: &Session) -> OwnedValue {
     let identity = &session.identity;
+    let mut details = vec![
+        ("session".to_owned(), session.id.into()),
+        ("authid".to_owned(), (*identity.authid).into()),
+        ("authrole".to_owned(), (*identity.authrole).into()),
+        ("authmethod".to_owned(), identity.authmethod().into()),
+        ("authprovider".to_owned(), identity.authprovider().into()),
+        ("transport".to_owned(), transport_details(conn).into()),
+    ];
+    details.extend(session.details.iter().cloned());
+    OwnedValue::Dict(details)
+}
+
+pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
     let transport = match (conn.transport_kind(), conn.shown_framing()) {
         (Some(kind), _) => kind.name(),
         (None, Framing::RawSocket) => "rawsocket",
@@ -34,17 +47,7 @@ pub(crate) fn session_details(conn: &Conn, session: &Session) -> OwnedValue {
         ("serializer", serializer_name(conn.serializer).into()),
         ("peer", conn.origin.to_string().into()),
     ];
-    let transport = OwnedValue::dict(transport);
-    let mut details = vec![
-        ("session".to_owned(), session.id.into()),
-        ("authid".to_owned(), (*identity.authid).into()),
-        ("authrole".to_owned(), (*identity.authrole).into()),
-        ("authmethod".to_owned(), identity.authmethod().into()),
-        ("authprovider".to_owned(), identity.authprovider().into()),
-        ("transport".to_owned(), transport),
-    ];
-    details.extend(session.details.iter().cloned());
-    OwnedValue::Dict(details)
+    transport.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
 const fn serializer_name(serializer: Serializer) -> &'static str {

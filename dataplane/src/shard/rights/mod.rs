@@ -6,14 +6,17 @@
 //! Sessions notice a new policy by its version and get new rights before they do anything else. What they
 //! hold is checked again in slices ([`rechecks`]); until then, each event and call is.
 
+pub(crate) mod approvals;
 pub(crate) mod rechecks;
 pub(crate) mod router;
 
 use crate::shard::core::text::shorten;
 use crate::shard::values::identity::Identity;
+use approvals::Approvals;
 use common::ids::Match;
 use common::limits::URI_BYTES_MAX;
-use common::security::{Access, Coverage, Permission, Policy};
+use common::security::{Access, Authorizer, Coverage, Permission, Policy};
+use common::uri::{matches, order_name};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use std::cell::RefCell;
@@ -48,6 +51,8 @@ pub(crate) struct Rights {
     version: u32,
     access: Access,
     recent: RefCell<Recent>,
+    /// Set if the realm's authoriser is asked about the session. It shares its rights with no other then.
+    pub approvals: Option<RefCell<Approvals>>,
 }
 
 /// The latest answers, because sessions use few URIs again and again.
@@ -79,6 +84,23 @@ impl RealmRights {
         self.of_roles.clear();
     }
 
+    pub fn authorizer(&self) -> Option<&Authorizer> {
+        self.policy.as_ref()?.security().authorizer.as_ref()
+    }
+
+    /// Whether the authoriser may allow this. Control of other sessions, administration and the deciding
+    /// procedures themselves take a grant.
+    pub fn may_approve(&self, permission: Permission, policy: Match, uri: &str) -> bool {
+        let Some(security) = self.policy.as_ref().map(Policy::security) else { return false };
+        let authenticator = security.authenticator.iter().map(|it| &it.decider);
+        let mut deciders = authenticator.chain(security.authorizer.iter().map(|it| &it.decider));
+        let is_reserved = matches!(permission, Permission::Call | Permission::Register)
+            && (router::is_control(uri)
+                || order_name(uri).is_some()
+                || deciders.any(|it| it.realm == security.realm && matches(uri, policy, &it.procedure)));
+        !is_reserved && uri.len() <= URI_BYTES_MAX
+    }
+
     /// Whether everything is allowed.
     #[inline]
     pub fn are_open(&self) -> bool {
@@ -95,7 +117,8 @@ impl RealmRights {
     pub fn of(&mut self, identity: &Identity) -> Option<Rc<Rights>> {
         let policy = self.policy.as_ref()?;
         let access = identity.access(policy);
-        if let Some(known) = self.of_roles.get(access.roles()) {
+        let is_asked = self.authorizer().is_some_and(|it| identity.has_any_role(policy, &it.roles));
+        if let Some(known) = self.of_roles.get(access.roles()).filter(|_| !is_asked) {
             return Some(known.clone());
         }
         if self.of_roles.len() >= self.crowded_at {
@@ -109,8 +132,11 @@ impl RealmRights {
             version: self.version,
             access,
             recent: RefCell::default(),
+            approvals: is_asked.then(RefCell::default),
         });
-        self.of_roles.insert(roles, made.clone());
+        if !is_asked {
+            self.of_roles.insert(roles, made.clone());
+        }
         Some(made)
     }
 }
@@ -118,6 +144,24 @@ impl RealmRights {
 impl Rights {
     /// Whether the session may do this with one URI.
     pub fn allows(&self, permission: Permission, uri: &str) -> bool {
+        self.is_granted(permission, uri)
+            || self.is_approved(permission, Match::Exact, uri) && !self.denies(permission, uri)
+    }
+
+    fn is_approved(&self, permission: Permission, policy: Match, uri: &str) -> bool {
+        self.approvals.as_ref().is_some_and(|it| it.borrow().cover(permission, policy, uri))
+    }
+
+    /// Whether no grant allows this and no denial forbids it.
+    pub fn is_undecided(&self, permission: Permission, policy: Match, uri: &str) -> bool {
+        let is_granted = match policy {
+            Match::Exact => self.is_granted(permission, uri),
+            _ => self.access.coverage(permission, policy, uri) != Coverage::None,
+        };
+        !is_granted && self.access.coverage_if(true, permission, policy, uri) != Coverage::None
+    }
+
+    fn is_granted(&self, permission: Permission, uri: &str) -> bool {
         let mut recent = self.recent.borrow_mut();
         let is_known = |answer: &&Answer| answer.permission == permission && answer.uri == uri;
         if let Some(known) = recent.answers.iter().find(is_known) {
@@ -141,7 +185,9 @@ impl Rights {
         match policy {
             Match::Exact if self.allows(permission, uri) => Coverage::Whole,
             Match::Exact => Coverage::None,
-            Match::Prefix | Match::Wildcard => self.access.coverage(permission, policy, uri),
+            Match::Prefix | Match::Wildcard => {
+                self.access.coverage_if(self.is_approved(permission, policy, uri), permission, policy, uri)
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A session: its identity, features and rules.
 
+use crate::shard::rights::approvals::Approvals;
 use crate::shard::rights::{RealmRights, Rights};
 use crate::shard::session::features::Features;
 use crate::shard::session::rules::SessionRules;
@@ -9,6 +10,7 @@ use common::features::Feature;
 use common::resume::ResumeToken;
 use common::rules::Bound;
 use common::wamp::OwnedValue;
+use std::cell::RefCell;
 use std::rc::Rc;
 
 pub(crate) mod features;
@@ -132,7 +134,15 @@ impl Session {
 
     pub fn set_rights(&mut self, rights: Option<Rc<Rights>>) {
         (self.may_publish, self.may_call) = (0, 0);
+        if let Some((old, new)) = self.approvals().zip(rights.as_ref().and_then(|it| it.approvals.as_ref())) {
+            new.swap(old);
+        }
         self.rights = rights;
+    }
+
+    /// `None` if no authoriser is asked about this session.
+    pub fn approvals(&self) -> Option<&RefCell<Approvals>> {
+        self.rights.as_ref()?.approvals.as_ref()
     }
 
     pub fn apply_rules(&mut self, rules: Rc<SessionRules>, version: u32) {

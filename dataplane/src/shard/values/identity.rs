@@ -43,6 +43,8 @@ pub(crate) struct UserLogin {
     pub source: GroupSource,
     /// When the session ends, in milliseconds since 1970-01-01 UTC.
     pub expires_ms: Option<u64>,
+    /// See [`AdmittedUser::extra`].
+    pub extra: Box<[u8]>,
 }
 
 impl Identity {
@@ -73,6 +75,7 @@ impl Identity {
             all_groups: user.all_groups,
             source: user.source,
             expires_ms: user.expires_ms,
+            extra: user.extra,
         };
         Self { authid: user.authid.into(), authrole: user.authrole.into(), user: Some(Box::new(login)) }
     }
@@ -102,6 +105,13 @@ impl Identity {
             // An anonymous session's authid is made up and must not be taken for a user's.
             None => policy.access("", &groups),
         }
+    }
+
+    /// Whether the session acts for one of these groups, which need not be stored; `all` is any.
+    pub fn has_any_role(&self, policy: &Policy, roles: &[String]) -> bool {
+        let (groups, own) =
+            (self.all_groups(policy), self.user.as_ref().map_or(&[][..], |user| &user.groups));
+        roles.iter().any(|role| role == "all" || groups.contains(role) || own.contains(role))
     }
 
     fn all_groups(&self, policy: &Policy) -> BTreeSet<String> {

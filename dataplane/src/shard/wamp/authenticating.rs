@@ -5,6 +5,7 @@ use crate::auth::cryptosign::unhex;
 use crate::auth::values::{Admitted, Answer, Client, Hello, Outcome, Proof, Refusal, Request, Step};
 use crate::shard::conn::Phase;
 use crate::shard::core::origin::Origin;
+use crate::shard::meta::look::transport_details;
 use crate::shard::session::joining::{Former, Joining, LoggingIn};
 use crate::shard::tls::client::TlsIdentity;
 use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
@@ -15,12 +16,14 @@ use common::snapshot::Anonymous;
 use common::uri::wamp;
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
-use common::wamp::{Dict, Value};
+use common::wamp::{Dict, Serializer, Value};
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 /// Methods that a client can offer; more are ignored.
 const METHODS_MAX: usize = 32;
+/// Longest `authextra` that an authenticator is told.
+const AUTHEXTRA_BYTES_MAX: usize = 4 << 10;
 /// Close code 1013, "try again later". Clients take ABORT for final.
 const LATER_CODE: u16 = 1_013;
 /// What HELLO says instead of a role that it wants.
@@ -91,7 +94,13 @@ impl Sessions {
             pubkey: text(&extra, "pubkey").and_then(|key| unhex(&key)?.try_into().ok()),
             nonce,
             channel_binding,
-            client: Client { credentials, ..client(conn.origin, conn.tls_identity()) },
+            authextra: (extra.bytes().len() <= AUTHEXTRA_BYTES_MAX)
+                .then(|| extra.to_owned().to_bytes(Serializer::MsgPack)),
+            client: Client {
+                credentials,
+                transport: transport_details(conn),
+                ..client(conn.origin, conn.tls_identity())
+            },
             admits_anonymous: match anonymous {
                 Some(Anonymous::Anybody) => true,
                 Some(Anonymous::Loopback) => is_local,
@@ -147,6 +156,7 @@ impl Sessions {
                     encode::uri_dict(serializer, out, code::CHALLENGE, method, &fields);
                 });
             }
+            Outcome::Ask { question, challenge } => self.ask(id.slot, *question, Some(challenge)),
             Outcome::Welcome(admitted) => {
                 let login = conn.login.take().expect("it was there");
                 self.admit_user(id.slot, *login, *admitted);
@@ -189,6 +199,7 @@ impl Sessions {
             }
             Refusal::Closed => (Counter::LoginsClosed, wamp::NOT_AUTHORIZED, "the realm admits nobody"),
             Refusal::Limited => (Counter::LoginsLimited, "", "too many logins have failed"),
+            Refusal::Undecided => (Counter::LoginsBusy, "", "the authenticator gave no answer"),
             Refusal::Busy => (Counter::LoginsBusy, "", "too many logins wait"),
         };
         self.router.cx.core.metrics.count(counter);

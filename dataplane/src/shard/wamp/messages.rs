@@ -49,7 +49,7 @@ impl Sessions {
         match phase {
             Phase::Open => {
                 let outcome = match self.needs_check(slot) {
-                    true => self.screened_request(slot, &message),
+                    true => self.screened_request(slot, bytes, &message),
                     false => self.request(slot, &message),
                 };
                 self.end_request(slot, outcome);
@@ -63,7 +63,7 @@ impl Sessions {
     }
 
     #[inline]
-    fn end_request(&mut self, slot: u32, outcome: Result<(), Violation>) {
+    pub(super) fn end_request(&mut self, slot: u32, outcome: Result<(), Violation>) {
         if let Err(violation) = outcome {
             self.report_violation(slot, violation);
         }
@@ -88,15 +88,9 @@ impl Sessions {
         }
     }
 
-    /// Handles a message of a session whose rules have changed or restrict it.
-    fn screened_request(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
-        self.renew_rules(slot);
-        if self.admit_request(slot, message)? { self.request(slot, message) } else { Ok(()) }
-    }
-
     /// Handles a message of an established session.
     #[inline]
-    fn request(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
+    pub(super) fn request(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
         match message {
             Message::Publish { .. }
             | Message::Call { .. }
@@ -218,6 +212,7 @@ impl Sessions {
 
     /// Ends a session: its subscriptions, registrations and calls. The connection stays open.
     pub(crate) fn end_session(&mut self, slot: u32) {
+        self.withdraw_question(slot);
         let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize) else { return };
         let Some(session) = &conn.session else { return };
         if !session.testaments.is_empty() {
@@ -229,6 +224,7 @@ impl Sessions {
         let Some(session) = conn.session.take() else { return };
         self.forget_user(&session);
         self.limited.forget(slot);
+        self.close_gate(slot);
         let cx = &mut self.router.cx;
         let conn = cx.clients.at(slot);
         // Makes event delivery check for a session, so that this one gets no events about its own end.

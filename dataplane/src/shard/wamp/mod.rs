@@ -1,14 +1,17 @@
 //! The WAMP sessions of a shard, from HELLO to GOODBYE.
 
 pub(crate) mod authenticating;
+pub(crate) mod authorizing;
 pub(crate) mod clients;
 pub(crate) mod endings;
+pub(crate) mod gates;
 pub(crate) mod leaving;
 pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod messages;
 pub(crate) mod orders;
 pub(crate) mod permissions;
+pub(crate) mod questions;
 pub(crate) mod refused;
 pub(crate) mod requests;
 pub(crate) mod router_calls;
@@ -22,9 +25,11 @@ use crate::shard::pushback::Pushback;
 use crate::shard::router::Router;
 use crate::shard::routes::realm::Realm;
 use crate::shard::wamp::endings::EndingProgress;
+use crate::shard::wamp::gates::Gates;
 use crate::shard::wamp::limits::Limited;
 use crate::shard::wamp::login::Wanted;
 use crate::shard::wamp::orders::Orders;
+use crate::shard::wamp::questions::Questions;
 use crate::shard::wamp::users::Users;
 use common::metrics::Counter;
 use common::uri::wamp;
@@ -41,6 +46,8 @@ pub(crate) struct Sessions {
     pub endings: VecDeque<EndingProgress>,
     pub users: Users,
     pub limited: Limited,
+    pub questions: Questions,
+    pub gates: Gates,
     /// The current client has asked to resume a session.
     pub wanted: Option<Wanted>,
 }
@@ -56,6 +63,8 @@ impl Sessions {
             endings: VecDeque::new(),
             users: Users::default(),
             limited: Limited::default(),
+            questions: Questions::default(),
+            gates: Gates::default(),
             wanted: None,
         }
     }
@@ -142,6 +151,8 @@ impl Sessions {
             ("sessions with limits", self.limited.len()),
             ("connections with limits", cx.clients.addresses.len()),
             ("credentials of pending logins", cx.clients.credentials.len()),
+            ("calls of deciding procedures", self.questions.len()),
+            ("sessions with an authoriser", self.gates.len()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),

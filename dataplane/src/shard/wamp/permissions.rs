@@ -28,7 +28,11 @@ impl Sessions {
         if realm.rights.are_open() && policy.policy.is_none() {
             return;
         }
+        let authorizer = realm.rights.authorizer().cloned();
         realm.rights.set(policy.policy.clone());
+        if realm.rights.authorizer() != authorizer.as_ref() {
+            self.gates.outdate_realm(index as u32);
+        }
         // Each session gets its new rights before its next message.
         realm.rules.renew();
         self.router.broker.recheck_all();

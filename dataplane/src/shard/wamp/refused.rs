@@ -5,6 +5,7 @@ use crate::shard::conn::Phase;
 use crate::shard::context::Violation;
 use crate::shard::dealer::calls::CallState;
 use crate::shard::wamp::Sessions;
+use crate::shard::wamp::gates::Fate;
 use common::metrics::Counter;
 use common::transport::FrameError;
 use common::uri::wamp;
@@ -51,17 +52,21 @@ impl Sessions {
 
     /// Answers the request at the beginning of a message with an error. Returns false if there is none, or if
     /// it cannot be known whether it expects an answer.
-    fn refuse_message(
+    pub(super) fn refuse_message(
         &mut self,
         slot: u32,
         beginning: &[u8],
-        uri: &str,
+        uri: &'static str,
         text: &str,
     ) -> Result<bool, Violation> {
         let serializer = self.router.cx.clients.at(slot).serializer;
         let Some(Head { code, request, options }) = Head::read(serializer, beginning) else {
             return Ok(false);
         };
+        if self.gates.is_busy(slot) && !matches!(code, code::YIELD | code::ERROR) {
+            self.hold_back(slot, beginning, Fate::Refused(uri, text.to_owned()));
+            return Ok(true);
+        }
         let is_set = |key| options.map(|options| matches!(options.get(key), Some(Value::Bool(true))));
         let more = is_set("progress") == Some(true);
         let is_answered = match (code, self.router.dealer.state_of(slot, request)) {

@@ -52,9 +52,10 @@ impl Sessions {
         self.restrict_if_screened(slot);
     }
 
-    /// Takes a session off the quick path if each of its requests must be counted.
+    /// Takes a session off the quick path if each of its requests must be counted or authorised.
     pub(super) fn restrict_if_screened(&mut self, slot: u32) {
-        if self.rates(slot) != [0; 3] {
+        let is_asked = self.router.cx.clients.session(slot).approvals().is_some();
+        if is_asked || self.gates.is_busy(slot) || self.rates(slot) != [0; 3] {
             self.router.cx.clients.session(slot).unrestricted_at = 0;
         }
     }

@@ -127,6 +127,7 @@ impl Sessions {
         (session.rules_at, session.unrestricted_at) = (0, 0);
         self.router.broker.set_identity(slot, identity);
         self.groups_changed(slot);
+        self.gates.outdate(slot);
     }
 
     /// Handles a call of `wamp.session.renew_token`: has its token checked like that of a login.

@@ -1,0 +1,313 @@
+//! Logins that a procedure of the application decides.
+//!
+//! ```text
+//! ticket, password:            HELLO ─▶ CHALLENGE ─▶ AUTHENTICATE ─▶ procedure ─▶ WELCOME
+//! wampcra, SCRAM, cryptosign:  HELLO ─▶ procedure ─▶ CHALLENGE ─▶ AUTHENTICATE ─▶ WELCOME
+//! tls, anonymous:              HELLO ─▶ procedure ─▶ WELCOME
+//! ```
+//! Invariants: it is never asked about a stored user, and cannot give a session the name of one. A client
+//! that it refuses is still challenged where the method has a challenge.
+
+use super::cryptosign::{self, hex};
+use super::principal::Principal;
+use super::scram::{Dialect, Exchange};
+use super::values::{
+    Admitted, AdmittedUser, Challenge, Decision, GroupSource, Hello, Outcome, Proof, Question, Refusal, Task,
+};
+use super::{Auth, Now, cra, is_name, made_up, sources};
+use common::security::token::{TOKEN_BYTES_MAX, is_token};
+use common::security::{Decider, Method, RealmSecurity, certificate};
+use common::wamp::{OwnedValue, Serializer};
+use ring::{digest, hmac};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+/// How far such a login is.
+#[derive(Clone, Debug)]
+pub(super) enum Stage {
+    /// The client has yet to send its ticket or password.
+    Secret,
+    /// The procedure has yet to answer.
+    Asked(CacheKey),
+    /// The client has yet to prove that it is this principal. Without one, no proof is right.
+    Proof(Option<Principal>, Task),
+}
+
+/// A keyed hash of the procedure and of all that it is told but the session's id.
+type CacheKey = [u8; 32];
+
+/// Principals that came with `cache: true`.
+#[derive(Default, Debug)]
+pub(super) struct Principals {
+    known: BTreeMap<CacheKey, (Principal, Instant)>,
+    /// The oldest first.
+    order: VecDeque<CacheKey>,
+}
+
+impl Principals {
+    fn insert(&mut self, key: CacheKey, principal: Principal, until: Instant) {
+        if self.known.insert(key, (principal, until)).is_none() {
+            self.order.push_back(key);
+        }
+        if self.order.len() > PRINCIPALS_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+    }
+}
+
+impl Auth {
+    /// Begins the login of a user that is not stored, if the authenticator takes this method.
+    pub(super) fn begin_dynamic(
+        &self,
+        now: Now,
+        hello: &Hello,
+        method: Method,
+        random: [u8; 32],
+    ) -> Option<Outcome> {
+        let (security, _) = self.authenticator(hello, method)?;
+        let names = || hello.client.certificate.as_deref().map(certificate::names);
+        let is_possible = match method {
+            Method::Anonymous => hello.admits_anonymous,
+            Method::Tls => names()?.iter().all(|name| self.directory.user(security, name).is_none()),
+            Method::Cryptosign => hello.pubkey.is_some(),
+            Method::WampScram | Method::Scram => hello.nonce.is_some(),
+            _ => true,
+        };
+        is_possible.then(|| match method {
+            Method::Ticket | Method::Password => {
+                let challenge = pending(hello, method, Stage::Secret);
+                Outcome::Challenge { extra: OwnedValue::Dict(Vec::new()), challenge }
+            }
+            _ => self.consult(now, hello, method, None, random),
+        })
+    }
+
+    fn authenticator(&self, hello: &Hello, method: Method) -> Option<(&RealmSecurity, &Decider)> {
+        let (_, security) = self.directory.realm(&hello.realm)?;
+        let authenticator = security.authenticator.as_ref().filter(|it| it.methods.contains(&method))?;
+        let is_open = security.allows_connections && security.methods.contains(&method);
+        is_open.then_some((security, &authenticator.decider))
+    }
+
+    /// Has the procedure called, unless its answer is cached.
+    fn consult(
+        &self,
+        now: Now,
+        hello: &Hello,
+        method: Method,
+        ticket: Option<&str>,
+        random: [u8; 32],
+    ) -> Outcome {
+        let Some(((_, decider), mut details)) =
+            self.authenticator(hello, method).zip(details(hello, method, ticket))
+        else {
+            return Outcome::Refused(Refusal::Failed);
+        };
+        let about: [OwnedValue; 5] = [
+            hello.realm.as_str().into(),
+            decider.realm.as_str().into(),
+            decider.procedure.as_str().into(),
+            decider.generation.into(),
+            details.clone().into(),
+        ];
+        let about = OwnedValue::list(about).to_bytes(Serializer::MsgPack);
+        let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), &about);
+        let key = key.as_ref().try_into().expect("SHA-256 gives 32 bytes");
+        if let Some((principal, _)) = self.principals.known.get(&key).filter(|(_, until)| now.at < *until) {
+            return self.follow(now, hello, method, Some(principal.clone()), random);
+        }
+        details.push(("session".to_owned(), hello.session.into()));
+        let args = OwnedValue::list([
+            hello.realm.as_str().into(),
+            optional(hello.authid.as_deref()),
+            details.into(),
+        ]);
+        let question =
+            Box::new(Question { decider: decider.clone(), args: args.to_bytes(Serializer::MsgPack) });
+        Outcome::Ask { question, challenge: pending(hello, method, Stage::Asked(key)) }
+    }
+
+    /// Goes on after the procedure was called. The attempt counts only now, so that many right logins at once
+    /// reach no limit; of many guesses at once, those beyond it learn nothing.
+    pub(super) fn decided(&mut self, now: Now, challenge: &Challenge, decision: Decision) -> Outcome {
+        let Challenge { hello, method, task } = challenge;
+        let principal = match decision {
+            Decision::Answer(answer) => Principal::read(answer, &hello.realm),
+            Decision::Error => None,
+            Decision::Unavailable => return Outcome::Refused(Refusal::Undecided),
+        };
+        let attempt = self.attempt(hello);
+        if !self.attempts.begin(now.at, attempt) {
+            return Outcome::Refused(Refusal::Limited);
+        }
+        if let Some(principal) = principal.as_ref().filter(|it| it.get("cache") == Some(&true.into()))
+            && let Some((_, decider)) = self.authenticator(hello, *method)
+            && let Task::Dynamic(stage) = task
+            && let Stage::Asked(key) = **stage
+        {
+            let until = now.at + Duration::from_millis(decider.cache_ms.into());
+            self.principals.insert(key, principal.clone(), until);
+        }
+        let random = self.entropy.draw();
+        self.settle(attempt, self.follow(now, hello, *method, principal, random))
+    }
+
+    /// Challenges the client to prove that it is the principal, where the method has a proof left.
+    fn follow(
+        &self,
+        now: Now,
+        hello: &Hello,
+        method: Method,
+        principal: Option<Principal>,
+        random: [u8; 32],
+    ) -> Outcome {
+        let (extra, task) = match method {
+            Method::WampCra => {
+                let salting = principal.as_ref().and_then(Principal::salting);
+                let (text, extra) = cra::challenge(hello, salting, random, now.unix_ms);
+                (extra, Task::WampCra { text })
+            }
+            Method::WampScram | Method::Scram => {
+                let (kdf, salt) = match principal.as_ref().and_then(Principal::scram) {
+                    Some((credential, salt)) => (credential.kdf, salt),
+                    None => {
+                        let decoy = made_up(&self.secret, hello, Default::default(), method);
+                        (decoy.kdf, decoy.salt.into_bytes())
+                    }
+                };
+                match Exchange::begin(Dialect::of(method), hello, (kdf, &salt), random) {
+                    Some((exchange, extra)) => (extra, Task::Scram(exchange)),
+                    None => return Outcome::Refused(Refusal::NoMethod),
+                }
+            }
+            Method::Cryptosign => {
+                let (message, extra) = cryptosign::challenge(hello, random);
+                (extra, Task::Cryptosign { message })
+            }
+            _ => return self.admit_principal(hello, method, principal.as_ref(), Vec::new()),
+        };
+        Outcome::Challenge { extra, challenge: pending(hello, method, Stage::Proof(principal, task)) }
+    }
+
+    /// Handles AUTHENTICATE.
+    pub(super) fn prove_dynamic(
+        &self,
+        now: Now,
+        challenge: &Challenge,
+        stage: &Stage,
+        proof: &Proof,
+    ) -> Outcome {
+        let (hello, method, signature) = (&challenge.hello, challenge.method, proof.signature.as_str());
+        let (principal, task) = match stage {
+            Stage::Secret if signature.len() <= TOKEN_BYTES_MAX => {
+                let may_be_token = method == Method::Ticket && is_token(signature);
+                return match may_be_token.then(|| self.by_token(now, hello, method, signature)) {
+                    Some(welcome @ Outcome::Welcome(_)) => welcome,
+                    // No challenge follows, so nothing random is needed.
+                    _ => self.consult(now, hello, method, Some(signature), [0; 32]),
+                };
+            }
+            Stage::Proof(Some(principal), task) => (principal, task),
+            _ => return Outcome::Refused(Refusal::Failed),
+        };
+        let mut authextra = Vec::new();
+        let is_right = match task {
+            Task::WampCra { text } => {
+                cra::verify(principal.text("secret").unwrap_or_default(), text, signature)
+            }
+            Task::Scram(exchange) => {
+                authextra.extend(principal.scram().and_then(|(keys, _)| exchange.verify(&keys, proof)));
+                !authextra.is_empty()
+            }
+            Task::Cryptosign { message } => {
+                principal.key("pubkey").is_some_and(|key| cryptosign::verify(&key, message, signature))
+            }
+            Task::Secret | Task::Dynamic(_) => false,
+        };
+        self.admit_principal(hello, method, is_right.then_some(principal), authextra)
+    }
+
+    pub(super) fn admit_principal(
+        &self,
+        hello: &Hello,
+        method: Method,
+        principal: Option<&Principal>,
+        mut authextra: Vec<(String, OwnedValue)>,
+    ) -> Outcome {
+        let Some((principal, (security, _))) = principal.zip(self.authenticator(hello, method)) else {
+            return Outcome::Refused(Refusal::Failed);
+        };
+        let claimed = hello.authid.as_deref().filter(|_| method != Method::Anonymous);
+        let authid = principal
+            .text("authid")
+            .or(claimed)
+            .map_or_else(|| format!("{:x}", hello.session), str::to_owned);
+        let groups = [principal.role().to_owned()];
+        let is_allowed = sources::allows(security, method, (&authid, &groups), hello.client.ip);
+        if !is_allowed || !is_name(&authid) || self.directory.user(security, &authid).is_some() {
+            return Outcome::Refused(Refusal::Failed);
+        }
+        let extra = principal.get("extra").filter(|extra| extra.as_dict().is_some());
+        authextra.extend_from_slice(extra.and_then(OwnedValue::as_dict).unwrap_or_default());
+        let user = AdmittedUser {
+            authid,
+            authrole: principal.role().to_owned(),
+            method,
+            provider: "dynamic",
+            groups: groups.into(),
+            all_groups: [].into(),
+            source: GroupSource::Token,
+            expires_ms: None,
+            extra: extra.map(|extra| extra.to_bytes(Serializer::MsgPack)).unwrap_or_default().into(),
+        };
+        Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
+    }
+}
+
+fn pending(hello: &Hello, method: Method, stage: Stage) -> Box<Challenge> {
+    Box::new(Challenge { hello: hello.clone(), method, task: Task::Dynamic(Box::new(stage)) })
+}
+
+/// The third argument of the procedure, the same for all methods. `None` if `authextra` was too long.
+fn details(hello: &Hello, method: Method, ticket: Option<&str>) -> Option<Vec<(String, OwnedValue)>> {
+    let sent = hello.client.credentials.iter();
+    let headers = sent.flat_map(|it| [("cookie", &*it.cookie), ("authorization", &*it.authorization)]);
+    let certificate = hello.client.certificate.as_deref().map_or(OwnedValue::Null, describe);
+    let mut transport = hello.client.transport.clone();
+    transport.extend([
+        (
+            "http_headers_received".to_owned(),
+            OwnedValue::dict(headers.filter(|(_, value)| !value.is_empty())),
+        ),
+        ("peer_certificate".to_owned(), certificate),
+    ]);
+    let details = [
+        ("authid", optional(hello.authid.as_deref())),
+        ("authrole", optional(hello.authrole.as_deref())),
+        ("authmethod", method.name().into()),
+        ("authextra", OwnedValue::decode(Serializer::MsgPack, hello.authextra.as_ref()?).ok()?),
+        ("ticket", optional(ticket)),
+        ("transport", transport.into()),
+    ];
+    Some(details.map(|(key, value)| (key.to_owned(), value)).into())
+}
+
+fn describe(certificate: &[u8]) -> OwnedValue {
+    let fingerprint = |algorithm| {
+        let pairs: Vec<_> = digest::digest(algorithm, certificate).as_ref().chunks(1).map(hex).collect();
+        OwnedValue::from(pairs.join(":").to_uppercase())
+    };
+    OwnedValue::dict([
+        ("names", OwnedValue::list(certificate::names(certificate))),
+        ("sha1", fingerprint(&digest::SHA1_FOR_LEGACY_USE_ONLY)),
+        ("sha256", fingerprint(&digest::SHA256)),
+    ])
+}
+
+fn optional(text: Option<&str>) -> OwnedValue {
+    text.map_or(OwnedValue::Null, Into::into)
+}
+
+const PRINCIPALS_MAX: usize = 4_096;
