@@ -45,16 +45,23 @@ for file in usr/share/man/man1/signalbox.1.gz usr/share/bash-completion/completi
 done
 
 install -d -o "$(in_root id -u signalbox)" -m 700 "$layer/root/var/lib/signalbox"
-chroot --userspec=signalbox:signalbox "$layer/root" \
-    signalbox run --config /etc/signalbox/signalbox.toml >"$layer/log" 2>&1 &
-node=$!
 ready() { in_root python3 -c 'import urllib.request as r; r.urlopen("http://127.0.0.1:18081/ready")' 2>/dev/null; }
-for _ in $(seq "$((READY_S * 10))"); do
-    if ready; then break; fi
-    kill -0 $node 2>/dev/null || fail "its node has ended"
-    sleep 0.1
-done
-ready || fail "its node is not ready after $READY_S s"
+start_node() {
+    chroot --userspec=signalbox:signalbox "$layer/root" \
+        signalbox run --config /etc/signalbox/signalbox.toml >"$layer/log" 2>&1 &
+    node=$!
+    for _ in $(seq "$((READY_S * 10))"); do
+        if ready; then break; fi
+        kill -0 $node 2>/dev/null || fail "its node has ended"
+        sleep 0.1
+    done
+    ready || fail "its node is not ready after $READY_S s"
+}
+stop_node() {
+    kill -TERM $node
+    wait $node || fail "its node does not drain"
+}
+start_node
 
 sed -n '/^## First session/,/^## /p' README.md | sed -n '/^```python/,/^```/p' | sed '1d;$d' >"$layer/hello.py"
 python=${AUTOBAHN_PYTHON:-$target/interop/venv/bin/python}
@@ -62,6 +69,15 @@ said=$(timeout 60 "$python" "$layer/hello.py" 2>&1) || fail "the first session f
 for line in 'event: hello' '2 + 3 = 5'; do
     grep -qF "$line" <<<"$said" || fail "the first session does not say \"$line\" but: $said"
 done
-kill -TERM $node
-wait $node || fail "its node does not drain"
-echo "the package: installed, its node served the first session"
+
+# Root administers a node that runs as another user.
+operate() { in_root signalbox "$@" --config /etc/signalbox/signalbox.toml; }
+operate user add ann --password-stdin <<<'correct horse' >/dev/null || fail "root cannot add a user"
+operate backup create /root/signalbox.backup >/dev/null || fail "root cannot make a backup"
+operate user remove ann >/dev/null || fail "root cannot remove a user"
+stop_node
+operate backup restore /root/signalbox.backup >/dev/null || fail "root cannot restore a backup"
+start_node
+operate user show ann >/dev/null || fail "the backup has not brought the user back"
+stop_node
+echo "the package: installed, its node served the first session and came back from a backup"

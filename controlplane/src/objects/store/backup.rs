@@ -12,7 +12,7 @@ use crate::objects::store::reset::{self, FOLDER};
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -98,6 +98,15 @@ pub fn restore(
         let mut file =
             File::options().write(true).create_new(true).mode(0o600).open(begun.join(DATA_FILE))?;
         io::copy(&mut File::open(path)?, &mut file)?;
+        // Root restores for the user that runs the node.
+        let owner = data_dir.metadata()?;
+        if file.metadata()?.uid() == 0 && owner.uid() != 0 {
+            let (user, group) = (Some(owner.uid()), Some(owner.gid()));
+            fchown(&file, user, group)?;
+            for name in [RESTORED_FOLDER, CONTROL_LOCK, DATA_LOCK] {
+                lchown(data_dir.join(name), user, group)?;
+            }
+        }
         file.sync_all()?;
         File::open(&begun)?.sync_all()?;
         let aside = if store.exists() { Some(reset::set_aside(data_dir, now)?) } else { None };
