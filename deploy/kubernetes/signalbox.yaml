@@ -95,7 +95,7 @@ spec:
     matchLabels: {app: signalbox}
 ---
 # The ports between nodes are for nodes. The admin port (18081) stays open to the kubelet's probes and, here, to the
-# namespace `monitoring`; it takes no changes from other machines.
+# namespace `monitoring`; changes from other machines need a token.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
