@@ -2,7 +2,8 @@
 # Clients that others wrote against a real node: Autobahn|Python and Autobahn|JS with every transport and serializer they
 # have, each alone and all of them mixed; then those two, Wampy.js, xconn, xconn-core, swampyer, battler-wamp and wampproto in all
 # pairs: on one node, and on two that compress; and what their sessions last through: being idle, a restart of the node, many large
-# results. Prints `N passed, N failed, N skipped`; non-zero when anything failed.
+# results; and logins by every method.
+# Prints `N passed, N failed, N skipped`; non-zero when anything failed.
 #
 # SIGNALBOX_BIN names the executable; without it, it is built. The clients are installed below target/interop.
 # A tool that is missing (python3 with venv, node 20 or later with npm, a package registry) skips its suites.
@@ -31,7 +32,6 @@ node_pids=()
 COMPRESSED_URLS=()
 # Where sessions over HTTP are served; not by a router that runs already.
 HTTP_URL=
-ADMIN_URL=
 
 say() {
     printf '%s\n' "$*" | tee -a "$results"
@@ -165,7 +165,6 @@ start_node() {
     launch "$node_folder" || return 1
     RS_URL=$(grep -om1 'rs://127.0.0.1:[0-9]*' "$node_folder/log")
     HTTP_URL=$(grep -om1 'http://127.0.0.1:[0-9]*/wamp/' "$node_folder/log" | sed 's|wamp/$||') || true
-    ADMIN_URL=$(grep -om1 'http://127.0.0.1:[0-9]*/status' "$node_folder/log" | sed 's|/status$||') || true
     # All but the first compress; Autobahn|Python always offers it.
     mapfile -t COMPRESSED_URLS < <(grep -o 'ws://127.0.0.1:[0-9]*/ws' "$node_folder/log" | sed -n 2,3p)
     say "passed  node: ready, $WS_URL and $RS_URL"
@@ -276,9 +275,6 @@ run_suites() {
         done
         if [ -n "$HTTP_URL" ]; then suite http "$python" "$suites/python/over_http.py" "$HTTP_URL" "$WS_URL"; fi
         if [ -S "$socket_folder/socket" ]; then suite "python unix" "$python" "$suites/python/unix.py" "$socket_folder/socket"; fi
-        if [ -n "$ADMIN_URL" ]; then
-            suite logins "$python" "$suites/python/logins.py" "$WS_URL" "$ADMIN_URL" "$node_folder/data"
-        fi
         if [ -f README.md ]; then
             suite readme "$python" "$suites/python/readme.py" README.md "$WS_URL"
         else
@@ -310,6 +306,12 @@ lasting() {
     suite lasting "$python" "$suites/lasting/run.py" "$binary" "$modules" "$rust_clients"
 }
 
+logins() {
+    local modules=
+    if [ ${#javascript[@]} -gt 0 ]; then modules=$NODE_PATH; fi
+    suite logins "$python" "$suites/logins/run.py" "$binary" "$modules"
+}
+
 pairs() {
     local modules=
     if [ ${#javascript[@]} -gt 0 ]; then modules=$NODE_PATH; fi
@@ -324,6 +326,7 @@ elif start_node; then
     run_suites
     stop_nodes
     if [ -n "$python" ]; then lasting; fi
+    if [ -n "$python" ]; then logins; fi
     if [ -n "$python" ] && start_two; then
         pairs "${WS_URLS[@]}"
         check_compression

@@ -127,4 +127,6 @@ function print(line) {
   process.stdout.write(line + '\n');
 }
 
-module.exports = { autobahn, PATIENCE_MS, join, leave, deferred, patiently, values, same, show, hasBinary, print };
+module.exports = {
+  autobahn, PATIENCE_MS, SERIALIZERS, join, leave, deferred, patiently, values, same, show, hasBinary, print,
+};
