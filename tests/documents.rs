@@ -13,18 +13,13 @@ use std::process::{Command, Stdio};
 #[test]
 fn a_node_is_secured_as_the_readme_says() {
     let page = read("README.md");
-    let section = section(&page, "## Secure a node in five minutes");
-    let (shell, python) = (blocks(section, "bash").concat(), blocks(section, "python").concat());
+    let section = with_free_ports(section(&page, "## Secure a node in five minutes"), &["28080", "28081"]);
+    let (shell, python) = (blocks(&section, "bash").concat(), blocks(&section, "python").concat());
     assert!(!shell.is_empty() && !python.is_empty());
     for tool in ["bash", "openssl", "curl", "timeout"] {
         if !has(tool) {
             return skip("the secured node", &format!("{tool} is not installed"));
         }
-    }
-    if let Some(port) =
-        [28_080, 28_081].into_iter().find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err())
-    {
-        return skip("the secured node", &format!("port {port} is taken"));
     }
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("program.py"), python).expect("the program");
@@ -301,6 +296,15 @@ fn autobahn() -> Option<PathBuf> {
     let installed = || target.join("interop/venv/bin/python");
     let path = std::env::var_os("AUTOBAHN_PYTHON").map_or_else(installed, PathBuf::from);
     succeeds(Command::new(&path).args(["-c", "import autobahn"])).then_some(path)
+}
+
+/// Replaces each of `ports` by one that is free now.
+fn with_free_ports(text: &str, ports: &[&str]) -> String {
+    let held: Vec<_> = ports.iter().map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
+    ports.iter().zip(&held).fold(text.to_owned(), |text, (port, free)| {
+        assert!(text.contains(port), "the text does not name port {port}");
+        text.replace(port, &free.local_addr().expect("its address").port().to_string())
+    })
 }
 
 fn has(tool: &str) -> bool {
