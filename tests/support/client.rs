@@ -145,6 +145,34 @@ impl Client {
         welcome
     }
 
+    /// A session of a user by the method `password`, or the reason of the ABORT.
+    pub fn with_password(at: SocketAddr, realm: &str, user: &str, password: &str) -> Result<Self, String> {
+        let mut client = Self::connect_to(at, Wire::PLAIN).expect("a connection");
+        let roles = json!({
+            "publisher": {},
+            "subscriber": {"features": {"subscription_revocation": true}},
+            "caller": {},
+            "callee": {"features": {"registration_revocation": true}},
+        });
+        client.send(&json!([1, realm, {"roles": roles, "authid": user, "authmethods": ["password"]}]));
+        let mut answer = client.recv();
+        if answer[0] == 4 {
+            client.send(&json!([5, password, {}]));
+            answer = client.recv();
+        }
+        if answer[0] == 3 {
+            return Err(answer[2].as_str().expect("a reason").to_owned());
+        }
+        client.session = answer[1].as_u64().expect("WELCOME has a session id");
+        Ok(client)
+    }
+
+    /// Publishes an empty event. False if the session lacks the permission.
+    pub fn may_publish(&mut self, topic: &str) -> bool {
+        let answer = self.ask(json!([16, 0, {"acknowledge": true}, topic]));
+        answer[4] != "wamp.error.not_authorized"
+    }
+
     pub fn send(&mut self, message: &Value) {
         self.send_bytes(&encode(self.wire.serializer, message));
     }

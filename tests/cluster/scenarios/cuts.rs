@@ -153,7 +153,7 @@ pub fn quiet_afterwards(lab: &Lab) {
 }
 
 /// Nothing passes between a node and the others.
-fn cut_off(cluster: &Cluster, node: usize) {
+pub fn cut_off(cluster: &Cluster, node: usize) {
     (0..cluster.nodes.len()).filter(|other| *other != node).for_each(|other| cluster.net.cut(node, other));
 }
 
