@@ -28,7 +28,7 @@ pub enum Setup {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Opening {
     /// A WAMP session.
-    Session { realm: String, host: String, path: String, setup: Setup },
+    Session { realm: String, authid: Option<String>, host: String, path: String, setup: Setup },
     /// No WAMP session: these bytes, followed by frames (for the `relay_limit` benchmark).
     Relay { preamble: [u8; 8] },
 }
@@ -73,6 +73,7 @@ enum Stage {
 #[derive(Debug)]
 struct Login {
     realm: String,
+    authid: Option<String>,
     setup: Setup,
 }
 
@@ -124,8 +125,8 @@ impl Client {
                 out.extend_from_slice(preamble);
                 Stage::Established
             }
-            Opening::Session { realm, host, path, setup } => {
-                let login = Login { realm: realm.clone(), setup: setup.clone() };
+            Opening::Session { realm, authid, host, path, setup } => {
+                let login = Login { realm: realm.clone(), authid: authid.clone(), setup: setup.clone() };
                 match plan.framing {
                     Framing::RawSocket => {
                         let offer = rawsocket::Handshake {
@@ -233,11 +234,10 @@ impl Client {
             }
             _ => return Ok(Step::Progress),
         };
-        let (realm, setup) =
-            (std::mem::take(&mut login.realm), std::mem::replace(&mut login.setup, Setup::Nothing));
+        let setup = std::mem::replace(&mut login.setup, Setup::Nothing);
         let mut frames =
             Frames { framing: self.framing, serializer: self.serializer, mask: &mut self.mask, out };
-        frames.hello(&realm);
+        frames.hello(&login.realm, login.authid.as_deref());
         self.stage = Stage::Welcome { setup };
         Ok(Step::Progress)
     }
@@ -346,11 +346,15 @@ impl Frames<'_> {
         write_client_frame(self.framing, self.serializer, FrameKind::Message, &message, mask, self.out);
     }
 
-    fn hello(&mut self, realm: &str) {
+    fn hello(&mut self, realm: &str, authid: Option<&str>) {
         let role = || OwnedValue::Dict(Vec::new());
         let roles = ["publisher", "subscriber", "caller", "callee"].map(|name| (name.to_owned(), role()));
         let roles = OwnedValue::Dict(roles.into());
-        let details = [("agent", Field::Str(AGENT)), ("roles", Field::Value(&roles))];
+        let methods = OwnedValue::list(["trust"]);
+        let mut details = vec![("agent", Field::Str(AGENT)), ("roles", Field::Value(&roles))];
+        if let Some(authid) = authid {
+            details.extend([("authid", Field::Str(authid)), ("authmethods", Field::Value(&methods))]);
+        }
         self.message(|serializer, message| {
             encode::uri_dict(serializer, message, code::HELLO, realm, &details)
         });
@@ -382,6 +386,7 @@ mod tests {
     fn plan(framing: Framing, serializer: Serializer, setup: Setup) -> ClientPlan {
         let opening = Opening::Session {
             realm: "realm1".into(),
+            authid: None,
             host: "127.0.0.1:1".into(),
             path: "/ws".into(),
             setup,

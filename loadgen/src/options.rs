@@ -136,6 +136,9 @@ pub struct Common {
     pub far_router_pid: Option<u32>,
     #[arg(long, default_value = "realm1")]
     pub realm: String,
+    /// Log in as this user by the method trust, which a source of the realm must allow [default: anonymous].
+    #[arg(long, value_name = "USER")]
+    pub authid: Option<String>,
     /// Duration of the measurement, for example 10s or 500ms.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     pub duration: Duration,

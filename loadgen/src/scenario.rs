@@ -28,7 +28,7 @@ const fn preamble(role: RelayRole, group: u32) -> [u8; 8] {
 /// Creates the connection plans of a run.
 struct Connections<'a> {
     endpoint: &'a Endpoint,
-    realm: &'a str,
+    common: &'a Common,
     relay: bool,
     /// The address for subscribers and callees, if they use another node.
     far: Option<SocketAddr>,
@@ -41,7 +41,8 @@ impl Connections<'_> {
             Opening::Relay { preamble: preamble(role, group) }
         } else {
             Opening::Session {
-                realm: self.realm.into(),
+                realm: self.common.realm.clone(),
+                authid: self.common.authid.clone(),
                 host: self.endpoint.host.clone(),
                 path: self.endpoint.path.clone(),
                 setup,
@@ -73,7 +74,7 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
     let coding = Coding::for_serializers([subscriber_serializer, publisher_serializer]);
     let connections = Connections {
         endpoint,
-        realm: &options.common.realm,
+        common: &options.common,
         relay: options.load.relay,
         far: options.common.far()?,
     };
@@ -131,7 +132,7 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
     let coding = Coding::for_serializers([caller_serializer, callee_serializer]);
     let connections = Connections {
         endpoint,
-        realm: &options.common.realm,
+        common: &options.common,
         relay: options.load.relay,
         far: options.common.far()?,
     };
@@ -176,7 +177,7 @@ pub fn connect(options: &ConnectOptions, endpoint: &Endpoint) -> Result<Vec<Part
         return refuse("--churn must be zero or a number of sessions per second");
     }
     let serializer = options.common.serializer.into();
-    let connections = Connections { endpoint, realm: &options.common.realm, relay: false, far: None };
+    let connections = Connections { endpoint, common: &options.common, relay: false, far: None };
     let threads = options.common.threads.clamp(1, options.sessions);
     let part = |thread: u32| {
         let mine: Vec<u32> = (thread..options.sessions).step_by(threads as usize).collect();
