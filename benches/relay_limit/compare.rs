@@ -1,98 +1,16 @@
 //! Runs each load against each of the three servers in turn, for several rounds, and prints the medians.
 
+use crate::loads::{Figure, LOADS, Load, Loadgen, Options, median};
 use std::error::Error;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const SERVER_CPU: u32 = 0;
 const LOAD_CPU: u32 = 1;
 const START_TIME: Duration = Duration::from_secs(20);
-
-/// A load and its requirement.
-struct Load {
-    name: &'static str,
-    arguments: &'static [&'static str],
-    figure: Figure,
-    /// Required ratio of the router's figure to the bare relay's: a minimum for [`Figure::PerCpuSecond`], a
-    /// maximum for the others.
-    wanted: f64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Figure {
-    /// Messages per second of CPU time. For RPC, a message is a result, which takes two relayed messages.
-    PerCpuSecond,
-    P50,
-    P99,
-}
-
-/// In the first three loads the load generator never sleeps (`--spin`). Waking a sleeping thread on another
-/// core costs the sender an inter-processor interrupt per send. A relay that keeps the load generator busy
-/// does not pay for that, so the comparison would depend on who sleeps. For latencies the load generator
-/// sleeps, as real clients do.
-const LOADS: &[Load] = &[
-    Load {
-        name: "1 to 1, 1024 in flight",
-        arguments: &["pubsub", "--window", "1024", "--spin"],
-        figure: Figure::PerCpuSecond,
-        wanted: 0.5,
-    },
-    Load {
-        name: "1 to 100, 64 in flight",
-        arguments: &["pubsub", "--subscribers", "100", "--window", "64", "--spin"],
-        figure: Figure::PerCpuSecond,
-        wanted: 0.6,
-    },
-    Load {
-        name: "RPC, 256 in flight",
-        arguments: &["rpc", "--window", "256", "--spin"],
-        figure: Figure::PerCpuSecond,
-        wanted: 0.4,
-    },
-    Load {
-        name: "RPC, 1 in flight, p50",
-        arguments: &["rpc", "--window", "1"],
-        figure: Figure::P50,
-        wanted: 1.2,
-    },
-    Load {
-        name: "100 pairs, 30000/s, p99",
-        arguments: &["pubsub", "-P", "100", "-S", "100", "-T", "100", "--rate", "30000"],
-        figure: Figure::P99,
-        wanted: 3.0,
-    },
-];
-
-pub struct Options {
-    rounds: usize,
-    seconds: f64,
-    /// Runs only loads whose name contains this.
-    only: String,
-}
-
-impl Options {
-    /// # Errors
-    /// An option or its value is not valid.
-    pub fn parse(arguments: &[String]) -> Result<Self, Box<dyn Error>> {
-        let mut options = Self { rounds: 3, seconds: 2.0, only: String::new() };
-        let mut rest = arguments.iter();
-        while let Some(argument) = rest.next() {
-            let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
-            match argument.as_str() {
-                // Cargo passes this to every benchmark.
-                "--bench" => {}
-                "--rounds" => options.rounds = value()?.parse::<usize>()?.max(1),
-                "--seconds" => options.seconds = value()?.parse()?,
-                "--only" => options.only = value()?.clone(),
-                other => return Err(format!("unknown option {other}").into()),
-            }
-        }
-        Ok(options)
-    }
-}
 
 struct Server {
     name: &'static str,
@@ -116,7 +34,7 @@ impl Drop for Server {
 /// A program does not start or answer, or messages are lost.
 pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    let loadgen = build_loadgen()?;
+    let loadgen = Loadgen::optimised(LOAD_CPU)?;
     let servers = [start_relay("bare")?, start_relay("driven")?, start_router(folder.path())?];
     println!(
         "servers on CPU {SERVER_CPU}, load on CPU {LOAD_CPU}; 128 B, RawSocket, MessagePack; \
@@ -132,7 +50,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         let mut figures = vec![Vec::new(); servers.len()];
         for _ in 0..options.rounds {
             for (server, figures) in servers.iter().zip(&mut figures) {
-                figures.push(measure(&loadgen, load, server, options.seconds, folder.path())?);
+                figures.push(measure(&loadgen, load, server, options.seconds)?);
             }
         }
         all_met &= print_row(load, &figures);
@@ -200,55 +118,9 @@ fn print_row(load: &Load, figures: &[Vec<f64>]) -> bool {
     met
 }
 
-fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted[sorted.len() / 2]
-}
-
-fn measure(
-    loadgen: &Path,
-    load: &Load,
-    server: &Server,
-    seconds: f64,
-    folder: &Path,
-) -> Result<f64, Box<dyn Error>> {
-    let report = folder.join("report.json");
-    let output = Command::new(loadgen)
-        .args(load.arguments)
-        .args(["--payload", "128", "--transport", "rawsocket", "--serializer", "msgpack", "--quiet"])
-        .args(["--address", &server.address.to_string(), "--pin", &LOAD_CPU.to_string()])
-        .args(["--warmup", "500ms", "--duration", &format!("{}ms", (seconds * 1e3) as u64)])
-        .arg("--json")
-        .arg(&report)
-        .args(&server.extra)
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .output()?;
-    if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{}: {} failed: {}", server.name, load.name, why.trim()).into());
-    }
-    let report: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&report)?)?;
-    let pointer = match load.figure {
-        Figure::PerCpuSecond => "/router/messages_per_cpu_second",
-        Figure::P50 => "/latency_us/p50",
-        Figure::P99 => "/latency_us/p99",
-    };
-    let figure = report.pointer(pointer).and_then(serde_json::Value::as_f64);
-    figure.ok_or_else(|| format!("{}: no {pointer} in the report: {report}", server.name).into())
-}
-
-/// Builds the load generator next to the router's executable.
-fn build_loadgen() -> Result<PathBuf, Box<dyn Error>> {
-    let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["build", "--release", "--quiet", "--package", "loadgen", "--manifest-path"])
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"))
-        .status()?;
-    if !built.success() {
-        return Err("the load generator does not build".into());
-    }
-    Ok(Path::new(env!("CARGO_BIN_EXE_signalbox")).with_file_name("loadgen"))
+fn measure(loadgen: &Loadgen, load: &Load, server: &Server, seconds: f64) -> Result<f64, Box<dyn Error>> {
+    let report = loadgen.run(load.arguments, server.address, &server.extra, seconds);
+    load.figure.of(&report.map_err(|error| format!("{}: {error}", server.name))?)
 }
 
 fn start_relay(kind: &'static str) -> Result<Server, Box<dyn Error>> {

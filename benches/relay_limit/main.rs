@@ -5,7 +5,7 @@
 //! - `bare`: one thread with one ring, the upper limit;
 //! - `driven`: the same relay in place of a shard, which shows the cost of the data plane's loop.
 //!
-//! The loads and required ratios are in [`compare`]. Options: `-- --rounds N`, `-- --seconds S` and `--
+//! The loads and required ratios are in [`loads`]. Options: `-- --rounds N`, `-- --seconds S` and `--
 //! --only WORD`. Without `--bench` it only checks that both relays work. `-- --serve bare|driven ADDRESS CPU`
 //! starts just one relay.
 //!
@@ -18,6 +18,8 @@ mod bare;
 mod compare;
 mod driven;
 mod hub;
+#[path = "../support/loads.rs"]
+mod loads;
 
 use std::error::Error;
 use std::net::{SocketAddr, TcpListener};
@@ -48,6 +50,6 @@ fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
         }
         // `cargo test` passes no argument; `cargo bench` passes `--bench`.
         [] => compare::smoke(),
-        _ => compare::run(&compare::Options::parse(arguments)?),
+        _ => compare::run(&loads::Options::parse(arguments)?),
     }
 }

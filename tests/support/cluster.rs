@@ -20,7 +20,15 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes that know of each other, all ready. `tables`: TOML for each.
     pub fn start(count: usize, tables: &str) -> Self {
-        let mut cluster = Self::with_room(count, count, tables);
+        Self::start_with(count, &Setup::tables(tables))
+    }
+
+    /// As [`Cluster::start`], with a whole setup for each.
+    pub fn start_with(count: usize, setup: &Setup) -> Self {
+        let mut cluster = Self::with_room(count, count, &setup.tables);
+        for own in &mut cluster.setups {
+            *own = Setup { tables: std::mem::take(&mut own.tables), ..setup.clone() };
+        }
         for _ in 0..count {
             cluster.add();
         }

@@ -22,6 +22,8 @@ pub struct Setup {
     pub admin: String,
     /// TOML tables added at the end, for example `[limits]`.
     pub tables: String,
+    /// The canonical path of the executable.
+    pub binary: PathBuf,
 }
 
 impl Default for Setup {
@@ -29,7 +31,7 @@ impl Default for Setup {
         let cpus = dataplane::cpus::allowed().expect("the affinity of this process");
         let cores = cpus.iter().take(2).map(u32::to_string).collect::<Vec<_>>().join(",");
         let [listener, websocket, admin, tables] = [const { String::new() }; 4];
-        Self { cores, listener, websocket, admin, tables }
+        Self { cores, listener, websocket, admin, tables, binary: env!("CARGO_BIN_EXE_signalbox").into() }
     }
 }
 
@@ -44,7 +46,7 @@ impl Setup {
     }
 
     fn text(&self, data_dir: &Path) -> String {
-        let Self { cores, listener, websocket, admin, tables } = self;
+        let Self { cores, listener, websocket, admin, tables, .. } = self;
         let any = "address = \"127.0.0.1:0\"";
         format!(
             "data_dir = {data_dir:?}\ncores = {cores:?}\n\
@@ -92,7 +94,7 @@ impl Node {
 
     /// The command `signalbox <arguments> --config <this node's>`.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_signalbox"));
+        let mut command = Command::new(&self.setup.binary);
         command.args(arguments).arg("--config").arg(self.config_path()).stdin(Stdio::null());
         command
     }
@@ -183,7 +185,7 @@ impl Node {
         let text = std::fs::read_to_string(self.data_dir().join("data.lock")).ok()?;
         let pid = text.trim().parse().ok()?;
         let executable = std::fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-        (executable == Path::new(env!("CARGO_BIN_EXE_signalbox"))).then_some(pid)
+        (executable == self.setup.binary).then_some(pid)
     }
 
     /// Resident memory of the data plane, bytes.
