@@ -116,7 +116,8 @@ fn every_metric_that_the_documents_name_exists() {
                 .chars()
                 .take_while(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == '_')
                 .collect();
-            if !is_inside && !sources.contains(&format!("\"{name}\"")) {
+            let is_cookie = name == "signalbox_ticket_";
+            if !is_inside && !is_cookie && !sources.contains(&format!("\"{name}\"")) {
                 wrong.insert(format!("{document}: {name}"));
             }
         }
