@@ -193,6 +193,12 @@ pub enum RealmCommand {
         #[arg(long, conflicts_with = "methods")]
         off: bool,
     },
+    /// Add or overwrite realms with their users, groups, sources and grants from security files
+    Load {
+        /// TOML, or Bondy's JSON if the name ends in .json
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
     #[command(flatten)]
     Setting(realm_settings::SettingCommand),
     /// Remove a realm that was added; its sessions are closed

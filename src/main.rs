@@ -15,9 +15,10 @@ use cli::{
     SessionCommand, StoreCommand, TlsCommand,
 };
 use common::config::{Config, Cores};
-use common::process::{Failure, Process, Starter, status};
+use common::process::{Failure, Process, Starter, chain, status};
 use controlplane::admin::commands;
 use controlplane::boot::DataLaunch;
+use controlplane::io::security_files::{self, FileError};
 use dataplane::cpus;
 use log::{Log, print_message};
 use std::io;
@@ -73,6 +74,7 @@ impl Cli {
                         commands::order(&config, &cli::realm_secure(&name, &methods, off))
                     }
                     RealmCommand::Setting(setting) => commands::order(&config, &setting.order()),
+                    RealmCommand::Load { files } => commands::realm_load(&config, &files),
                     RealmCommand::Remove { name } => commands::realm_remove(&config, &name),
                 })
             }
@@ -212,7 +214,7 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     apply_quota(&mut config);
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
     let mut failed = false;
-    for finding in check::findings_beside_node(&config) {
+    for finding in check::findings_beside_node(&config).into_iter().chain(check_security_files(&config)) {
         let fails = match finding.fault {
             Fault::File => true,
             Fault::Machine => !elsewhere,
@@ -227,4 +229,16 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     }
     println!("{}: no mistake found", options.name());
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_security_files(config: &Config) -> Option<check::Finding> {
+    let error = security_files::read(&config.security.files, config).err()?;
+    let fault = match &error {
+        FileError::Invalid(_) => Fault::File,
+        FileError::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+            Fault::Temporary
+        }
+        FileError::Read { .. } => Fault::Machine,
+    };
+    Some(check::Finding { text: chain(&error), fault })
 }

@@ -8,7 +8,7 @@
 use crate::admin::audit::AuditLog;
 use crate::admin::first::{FirstAdmin, GivenTokenError};
 use crate::admin::orders::Orders;
-use crate::admin::{Admin, operator_token};
+use crate::admin::{Admin, files, operator_token};
 use crate::cluster::{self, Coordinator};
 use crate::control_plane::{ControlPlane, RelayAddress};
 use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program};
@@ -16,6 +16,7 @@ use crate::io::driver::{Driver, Handle, wall_us};
 use crate::io::membership::{self, MembershipError};
 use crate::io::packet::Listener;
 use crate::io::placement::{self, control_cpus, shard_cpus};
+use crate::io::security_files::{self, FileError};
 use crate::io::{ports, uplink};
 use crate::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::node::LocalNode;
@@ -37,7 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal as UnixSignal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tracing::{error, info, warn};
 
 /// Why the control plane does not start, or has ended by itself.
@@ -78,6 +79,8 @@ pub enum BootError {
     #[error(transparent)]
     FirstToken(#[from] GivenTokenError),
     #[error(transparent)]
+    SecurityFile(#[from] FileError),
+    #[error(transparent)]
     Tls(#[from] TlsFileError),
     #[error(transparent)]
     Membership(#[from] MembershipError),
@@ -97,6 +100,7 @@ impl BootError {
             Self::Cpus { .. }
             | Self::Realm(_)
             | Self::FirstToken(_)
+            | Self::SecurityFile(_)
             | Self::Tls(_)
             | Self::Membership(
                 MembershipError::KeyFile { .. }
@@ -187,7 +191,9 @@ async fn serve(
     let admin_tls = AdminTls::read(&config)?;
     let mut catalog = Catalog::new(&config.realms, config.limits.realms_max)?;
     load(&mut catalog, &loaded.objects);
-    let stop = forward_signals(stop)?;
+    let declared = security_files::read(&config.security.files, &config)?;
+    let stopper = forward_signals(stop)?;
+    let stop = stopper.subscribe();
     let hang_ups = take_hang_ups()?;
     let data_dir = config.data_dir.clone();
     let path = data_dir.join(uplink::SOCKET);
@@ -220,6 +226,9 @@ async fn serve(
     let mut control_plane = ControlPlane::new(node, machine, relay);
     control_plane.load(Instant::now(), loaded.objects.iter());
     drop(loaded);
+    if !declared.is_empty() {
+        control_plane.await_files();
+    }
     let (driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
     let facts = Arc::new(Facts {
         pid: std::process::id(),
@@ -234,13 +243,25 @@ async fn serve(
     let orders = Orders { handle: handle_of_orders, store: store.clone(), audit, data_dir: data_dir.clone() };
     let (operator, is_open) = (operator_token(&data_dir), config.admin.open);
     let serves = Arc::clone(&process.serves);
-    let (reload, drain_max) =
-        Reload::new(process, config, (handle.clone(), store.clone()), admin_tls, Arc::clone(&facts));
+    let parts = (handle.clone(), store.clone(), files::loader(orders.clone()));
+    let (reload, drain_max) = Reload::new(process, config, parts, admin_tls, Arc::clone(&facts));
     tokio::spawn(driver.run());
+    let (failure, mut failed) = oneshot::channel();
+    let mut ended = move || failed.try_recv().map_or(Ok(()), |reason| Err(FileError::Invalid(reason).into()));
+    tokio::spawn({
+        let (reload, orders, first) = (reload.clone(), orders.clone(), first.clone());
+        async move {
+            if let Err(reason) = reload.load_at_start(declared).await {
+                let _ = failure.send(reason);
+                return stopper.send_modify(|stop| *stop = Stop::Drain.max(*stop));
+            }
+            orders.handle.files_loaded().await;
+            first.prepare(orders).await;
+        }
+    });
     tokio::spawn(reload.clone().follow_signals(hang_ups));
     tokio::spawn(reload.clone().follow_data_planes(uplink_state.clone()));
     tokio::spawn(orders.clone().serve_clients());
-    tokio::spawn(first.clone().prepare(orders.clone()));
     let admin = Admin {
         handle: handle.clone(),
         store: store.clone(),
@@ -251,6 +272,7 @@ async fn serve(
         first,
         operator,
         passwords: Arc::default(),
+        loading: Arc::default(),
         is_open,
     };
     tokio::spawn(admin.serve(admin_listener));
@@ -269,7 +291,7 @@ async fn serve(
         let mut stop = stop;
         let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
         settle(&handle, false, stop).await;
-        return Ok(());
+        return ended();
     };
     let command = DataCommand {
         program: launch.program,
@@ -285,7 +307,7 @@ async fn serve(
             if let Some(membership) = membership {
                 let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
             }
-            Ok(())
+            ended()
         }
         SupervisorEnd::GaveUp(status) => Err(BootError::GaveUp { status }),
     }
@@ -346,10 +368,11 @@ async fn keep_versions(store: Store, mut last: u64) {
 }
 
 /// The first SIGTERM or SIGINT asks for a drain, the second for haste.
-fn forward_signals(mut asked: watch::Receiver<Stop>) -> Result<watch::Receiver<Stop>, BootError> {
+fn forward_signals(mut asked: watch::Receiver<Stop>) -> Result<watch::Sender<Stop>, BootError> {
     let mut term = signal(SignalKind::terminate()).map_err(BootError::Runtime)?;
     let mut int = signal(SignalKind::interrupt()).map_err(BootError::Runtime)?;
-    let (sender, stop) = watch::channel(*asked.borrow_and_update());
+    let stop = watch::Sender::new(*asked.borrow_and_update());
+    let sender = stop.clone();
     tokio::spawn(async move {
         let mut open = true;
         loop {

@@ -71,6 +71,8 @@ pub enum Output {
 pub enum NotReady {
     #[error(transparent)]
     Joining(#[from] Waiting),
+    #[error("loading the security files")]
+    Files,
     #[error(transparent)]
     Node(#[from] Unready),
 }
@@ -81,6 +83,8 @@ pub struct ControlPlane {
     relay: RelayAddress,
     data: DataPlaneState,
     security: Security,
+    /// The security files are not loaded yet, so the data plane gets neither rules nor a snapshot.
+    awaits_files: bool,
     /// When rules and users are sent next.
     security_at: Option<Instant>,
     /// The last change of realms that the data plane has.
@@ -122,6 +126,7 @@ impl ControlPlane {
         let mut plane = Self {
             node,
             security: Security::default(),
+            awaits_files: false,
             security_at: None,
             realm_seq: 0,
             retained: Retained::new(cluster.node()),
@@ -216,6 +221,20 @@ impl ControlPlane {
         }
     }
 
+    /// Keeps clients out until [`ControlPlane::files_loaded`]. Call it before a data plane links.
+    pub fn await_files(&mut self) {
+        self.awaits_files = true;
+        self.hold();
+    }
+
+    /// The security files are stored.
+    pub fn files_loaded(&mut self, now: Instant) {
+        if std::mem::take(&mut self.awaits_files) {
+            self.security.linked(now, self.node.speaks(SECURITY_PROTOCOL));
+            self.hold();
+        }
+    }
+
     pub fn security(&self) -> &Security {
         &self.security
     }
@@ -295,6 +314,9 @@ impl ControlPlane {
         if let Some(waiting) = self.cluster.waiting() {
             return Err(waiting.into());
         }
+        if self.awaits_files {
+            return Err(NotReady::Files);
+        }
         Ok(self.node.ready()?)
     }
 
@@ -326,7 +348,7 @@ impl ControlPlane {
                     let unsent = self.retained.unsent();
                     self.data = DataPlaneState { epoch, known, unsent, ..DataPlaneState::default() };
                     self.realm_seq = 0;
-                    self.security.linked(now, self.node.speaks(SECURITY_PROTOCOL));
+                    self.security.linked(now, !self.awaits_files && self.node.speaks(SECURITY_PROTOCOL));
                     self.hold();
                     if !self.node.speaks(5) {
                         self.cluster.reach_unknown(now);
@@ -370,7 +392,7 @@ impl ControlPlane {
 
     /// Passes what orders change to the store, and rules and users to the data plane.
     fn poll_security(&mut self, now: Instant) -> Option<Output> {
-        let realm_seq = self.node.data_plane().map(|_| self.realm_seq);
+        let realm_seq = self.node.data_plane().filter(|_| !self.awaits_files).map(|_| self.realm_seq);
         let output = self.security.poll(now, realm_seq);
         while let Some((order, Write { kind, key, bytes })) = self.security.take_write() {
             if kind == Kind::Realm && bytes.is_none() {
@@ -445,7 +467,7 @@ impl ControlPlane {
     /// Delays snapshots while the node joins, and while users, rules and retained events are sent first.
     fn hold(&mut self) {
         let is_ready = self.cluster.waiting().is_none() && self.security.is_complete();
-        self.node.hold(!is_ready || self.data.unsent > 0);
+        self.node.hold(!is_ready || self.awaits_files || self.data.unsent > 0);
     }
 
     /// Handles the result of storing retained events.

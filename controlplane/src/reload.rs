@@ -10,19 +10,22 @@
 use crate::banner::{self, banner};
 use crate::io::driver::{Handle, UplinkState};
 use crate::io::placement::{self, control_cpus, shard_cpus};
-use crate::io::{child, proc};
+use crate::io::{child, proc, security_files};
 use crate::node::DataPlane;
 use crate::objects::catalog::Origin;
 use crate::objects::store::Store;
 use crate::objects::value::Kind;
+use crate::security::files::Declared;
 use crate::tls::{self, AdminTls};
 use common::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, changes, read_settings};
 use common::ids::BootEpoch;
 use common::process::{Process, Starter, chain};
+use common::realm::RealmConfig;
 use rustix::process::{Pid, Signal};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::Signal as HangUps;
@@ -72,6 +75,10 @@ pub enum RestartError {
     NoDataPlane,
 }
 
+/// Loads the realms of security files, given the realms of the configuration.
+pub type LoadFiles = Arc<dyn Fn(Vec<Declared>, Vec<RealmConfig>) -> Loading + Send + Sync>;
+type Loading = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+
 /// Cheap to clone; one at a time reads.
 #[derive(Clone)]
 pub struct Reload {
@@ -79,6 +86,7 @@ pub struct Reload {
     process: Process,
     handle: Handle,
     store: Store,
+    load_files: LoadFiles,
     facts: Arc<Facts>,
     pending: watch::Sender<Pending>,
     drain_max: watch::Sender<Duration>,
@@ -98,7 +106,7 @@ impl Reload {
     pub fn new(
         process: Process,
         config: Config,
-        (handle, store): (Handle, Store),
+        (handle, store, load_files): (Handle, Store, LoadFiles),
         admin_tls: AdminTls,
         facts: Arc<Facts>,
     ) -> (Self, watch::Receiver<Duration>) {
@@ -109,7 +117,18 @@ impl Reload {
         let state = State { settings: config.settings(), config };
         let (pending, _) = watch::channel(Pending::default());
         let state = Arc::new(Mutex::new(state));
-        let reload = Self { state, process, handle, store, facts, pending, drain_max, admin_tls, warnings };
+        let reload = Self {
+            state,
+            process,
+            handle,
+            store,
+            load_files,
+            facts,
+            pending,
+            drain_max,
+            admin_tls,
+            warnings,
+        };
         (reload, receiver)
     }
 
@@ -193,6 +212,9 @@ impl Reload {
             admin.map_err(|error| chain(&error))
         });
         let tls = tls.await?;
+        // Rules go first, so that a new realm of the configuration is never without them.
+        let declared = self.read_security_files(config.clone()).await?;
+        (self.load_files)(declared, config.realms.clone()).await?;
         let stored = self.hidden(&config).await;
         let stopping = || "the control plane is stopping".to_owned();
         let configured = self.handle.configure(config.clone(), stored).await.ok_or_else(stopping)?;
@@ -270,6 +292,19 @@ impl Reload {
                 None => tokio::time::sleep(LINKED_POLL).await,
             }
         }
+    }
+
+    /// Loads the security files that were read at start. Reloads wait for it.
+    pub async fn load_at_start(&self, declared: Vec<Declared>) -> Result<(), String> {
+        let state = self.state.lock().await;
+        (self.load_files)(declared, state.config.realms.clone()).await
+    }
+
+    async fn read_security_files(&self, config: Config) -> Result<Vec<Declared>, String> {
+        self.on_thread(move || {
+            security_files::read(&config.security.files, &config).map_err(|error| chain(&error))
+        })
+        .await
     }
 
     async fn read(&self) -> Result<Config, String> {

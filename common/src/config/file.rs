@@ -6,6 +6,7 @@ use super::key::Table;
 use super::listener::Listener;
 use super::node::{self, Admin, Audit, Control, Io, Log, Memory, SnapshotConfig};
 use super::realm;
+use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
 use crate::realm::RealmConfig;
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ pub const TABLES: &[&Table] = &[
     Listener::TABLE,
     Admin::TABLE,
     Audit::TABLE,
+    SecurityConfig::TABLE,
     Limits::TABLE,
     Timeouts::TABLE,
     Http::TABLE,
@@ -46,6 +48,7 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     pub admin: Admin,
     pub audit: Audit,
+    pub security: SecurityConfig,
     pub limits: Limits,
     pub timeouts: Timeouts,
     pub http: Http,

@@ -5,6 +5,7 @@ use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
 use super::node::{Admin, Audit, Control, Io, Log, Memory, ROOT, SnapshotConfig};
 use super::reader::Source;
+use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
 use super::{check, listener, realm, unused};
 use std::path::Path;
@@ -33,6 +34,7 @@ impl Config {
             listeners: listener::read(&source),
             admin: Admin::read(&source.section(Admin::TABLE), Admin::default()),
             audit: Audit::read(&source.section(Audit::TABLE), Audit::default()),
+            security: SecurityConfig::read(&source.section(SecurityConfig::TABLE), SecurityConfig::default()),
             limits: Limits::read(&source.section(Limits::TABLE), limits),
             timeouts: Timeouts::read(&source.section(Timeouts::TABLE), Timeouts::default()),
             http: Http::read(&source.section(Http::TABLE), Http::default()),

@@ -72,6 +72,7 @@ impl Config {
         let tables = [
             self.admin.settings(),
             self.audit.settings(),
+            self.security.settings(),
             self.limits.settings(),
             self.timeouts.settings(),
             self.http.settings(),

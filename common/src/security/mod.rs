@@ -8,6 +8,7 @@ pub mod certificate;
 pub mod change;
 pub mod credential;
 pub mod decider;
+pub mod file;
 pub mod method;
 pub mod network;
 pub mod object;

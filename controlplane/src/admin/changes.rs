@@ -1,7 +1,7 @@
 //! `/reload` and `/restart/data`: changes of the configuration come into force.
 
 use crate::admin::Admin;
-use crate::admin::pages::{Answer, fail};
+use crate::admin::pages::{Answer, fail, stopping};
 use crate::reload::{Pending, Reloaded, RestartError};
 use axum::Json;
 use axum::extract::State;
@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 /// Reloads the configuration in both planes; the data plane applies it a moment later.
 pub async fn reload(State(admin): State<Admin>) -> Answer {
-    let reloaded = admin.reload.reload(true).await;
+    // Large security files take long, and a client that leaves must not stop it halfway.
+    let reloaded =
+        tokio::spawn(async move { admin.reload.reload(true).await }).await.map_err(|_| stopping())?;
     let Reloaded { changed, pending, note } =
         reloaded.map_err(|reason| fail(StatusCode::BAD_REQUEST, reason))?;
     let needs_restart = needs_restart(&pending);

@@ -12,6 +12,8 @@ pub use cluster::{conflicts, forget, join, leave, members, status as cluster_sta
 pub use orders::{Show, Wanted, order, session_kill, session_list};
 
 use crate::admin::access::OPERATOR_FILE;
+use crate::admin::orders::LONG_ORDER_MAX;
+use crate::io::security_files;
 use crate::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
 use crate::objects::store;
 use blake3::Hash;
@@ -50,6 +52,16 @@ pub fn realm_add(config: &Config, realm: RealmConfig) -> ExitCode {
     let body = Value::Object(crate::admin::show_wanted(&realm));
     let answer = call(config, "PUT", &realm_path(&realm.name), Some(&body));
     report(answer.map(|answer| changed("added", &realm.name, &answer)))
+}
+
+/// `signalbox realm load`
+pub fn realm_load(config: &Config, files: &[PathBuf]) -> ExitCode {
+    let declared = security_files::read(files, config).map_err(|error| OperatorError::Refused(chain(&error)));
+    report(declared.and_then(|declared| {
+        let realms = declared.into_iter().map(|one| one.realm).collect();
+        let answer = call(config, "POST", "/security", Some(&realms))?;
+        Ok(format!("realms loaded: {}, objects changed: {}\n", answer["realms"], answer["changed"]))
+    }))
 }
 
 /// `signalbox realm list`
@@ -283,7 +295,8 @@ fn exchange(
     token: &str,
     body: Option<&Value>,
 ) -> io::Result<Vec<u8>> {
-    let mut stream = connection::connect(address, trusted, (CONNECT_MAX, ANSWER_MAX))?;
+    let answer_max = if ["/security", "/reload"].contains(&path) { LONG_ORDER_MAX } else { ANSWER_MAX };
+    let mut stream = connection::connect(address, trusted, (CONNECT_MAX, answer_max))?;
     let body = body.map(Value::to_string).unwrap_or_default();
     let length = body.len();
     let head = format!(

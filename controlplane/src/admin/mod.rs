@@ -6,6 +6,7 @@
 //! POST /reload, /restart/data                                  the same
 //! POST /cluster/join, /cluster/leave, /cluster/forget/{node}   the same
 //! POST /first-admin                                            the one-time token, see `first`
+//! POST /security                                               a token, see `files`
 //! /realms/{name}/users and so on, /tokens, /backups, /call     a token, see `routes`
 //! ```
 //! Connections, their duration, heads and bodies are bounded.
@@ -16,6 +17,8 @@ mod backup;
 mod changes;
 mod cluster;
 pub mod commands;
+pub mod files;
+mod fingerprints;
 pub mod first;
 mod guard;
 mod metrics;
@@ -72,6 +75,8 @@ pub struct Admin {
     /// The hash of the operator's token.
     pub operator: blake3::Hash,
     pub passwords: Arc<passwords::Attempts>,
+    /// Held while `POST /security` loads a file.
+    pub loading: Arc<tokio::sync::Mutex<()>>,
     /// `admin.open`
     pub is_open: bool,
 }
@@ -104,6 +109,7 @@ impl Admin {
             .route("/cluster/leave", change(post(cluster::leave)))
             .route("/cluster/forget/{node}", change(post(cluster::forget)))
             .route("/first-admin", post(first::post))
+            .route("/security", guard(post(files::post), Need::Token))
             .merge(routes::routes(guard))
             .fallback(pages::not_found)
             .with_state(self)
@@ -155,10 +161,14 @@ pub fn operator_token(data_dir: &Path) -> blake3::Hash {
 
 /// A request's body, bounded in bytes and time.
 async fn read_body(body: Body) -> Result<Bytes, Response> {
-    let Ok(bytes) = timeout(BODY_MAX, to_bytes(body, BODY_BYTES_MAX)).await else {
+    read_bounded(body, BODY_BYTES_MAX).await
+}
+
+async fn read_bounded(body: Body, bytes_max: usize) -> Result<Bytes, Response> {
+    let Ok(bytes) = timeout(BODY_MAX, to_bytes(body, bytes_max)).await else {
         return Err(pages::fail(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"));
     };
-    let too_long = format!("the body is broken or longer than {BODY_BYTES_MAX} bytes");
+    let too_long = format!("the body is broken or longer than {bytes_max} bytes");
     bytes.map_err(|_| pages::fail(StatusCode::PAYLOAD_TOO_LARGE, too_long))
 }
 

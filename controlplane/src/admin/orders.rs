@@ -42,8 +42,17 @@ pub struct Given {
 
 impl Orders {
     pub async fn perform(&self, order: Order) -> Reply {
+        self.perform_within(order, ORDER_MAX).await
+    }
+
+    /// As [`Orders::perform`], for an order that may have thousands of passwords.
+    pub async fn perform_long(&self, order: Order) -> Reply {
+        self.perform_within(order, LONG_ORDER_MAX).await
+    }
+
+    async fn perform_within(&self, order: Order, time_max: Duration) -> Reply {
         let entry = (!order.is_reading()).then(|| Entry::of(&order));
-        let reply = timeout(ORDER_MAX, self.run(order)).await.unwrap_or_else(|_| {
+        let reply = timeout(time_max, self.run(order)).await.unwrap_or_else(|_| {
             Reply::failed(wamp::UNAVAILABLE, "it takes too long; it may or may not have been done")
         });
         if let Some(entry) = entry {
@@ -237,6 +246,7 @@ pub fn value(reply: Reply) -> Result<Value, Reply> {
     }
 }
 
+pub const LONG_ORDER_MAX: Duration = Duration::from_secs(3_600);
 const JOINED_POLL: Duration = Duration::from_millis(50);
 /// Orders of clients at a time.
 const CLIENTS_MAX: usize = 64;

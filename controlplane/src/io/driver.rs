@@ -174,6 +174,11 @@ impl Handle {
         reply.await.unwrap_or_else(|| Refusal::unavailable("the control plane is stopping").into())
     }
 
+    /// See [`ControlPlane::files_loaded`].
+    pub async fn files_loaded(&self) {
+        self.run(|driver| driver.control_plane.files_loaded(Instant::now())).await;
+    }
+
     /// Drains the data plane; false: none is linked.
     pub async fn drain(&self) -> Option<bool> {
         self.run(|driver| driver.control_plane.node_mut().drain()).await

@@ -13,6 +13,7 @@ pub mod packet;
 pub mod placement;
 pub mod ports;
 pub mod proc;
+pub mod security_files;
 mod store_tasks;
 pub mod swim;
 pub mod uplink;

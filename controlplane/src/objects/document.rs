@@ -248,6 +248,12 @@ impl Patch {
 pub fn stamped(put: &[u8], before: Option<&[u8]>, stamp: Hlc, forgotten: Hlc) -> Vec<u8> {
     let Ok(patch) = Patch::decode(put) else { return put.to_vec() };
     let mut document = before.and_then(|bytes| Document::decode(bytes).ok()).unwrap_or_default();
+    if patch.is_new && patch.is_initial {
+        // Another node's document may have arrived since the patch was planned.
+        let mut own = Document::default();
+        own.apply(patch, stamp, forgotten);
+        return document.join(own).encode();
+    }
     document.apply(patch, stamp, forgotten);
     document.encode()
 }
@@ -363,6 +369,8 @@ mod tests {
         };
         let (early, late) = (initial(b"1", 1), initial(b"2", 9));
         assert!(early.is_initial());
+        let over = Patch { is_initial: true, ..Patch::new() }.with("a", *b"3").encode();
+        assert_eq!(stamped(&over, Some(&early.encode()), at(5), at(0)), early.encode());
         assert_eq!(late.clone().join(early.clone()), early);
         for (name, value) in [("a", Some(&b"0"[..])), ("a", None), ("b", Some(b"0"))] {
             let changed = changed(early.clone(), (name, value, at(2).0));

@@ -5,7 +5,7 @@ use crate::security::data::Data;
 use crate::security::password::Secrets;
 use crate::security::plan::{Call, Context, Draft, Plan, Put, add_to, key, shown};
 use crate::security::refusal::Refusal;
-use crate::security::roles::{check_groups, grants_of, remove_role};
+use crate::security::roles::{check_groups, grants_of, group_names, remove_role};
 use crate::security::user::GROUPS_MAX;
 use crate::security::{group, names};
 use common::security::{Group, folded};
@@ -48,6 +48,7 @@ pub fn put(draft: &mut Draft<'_>, realm: &str, data: Value, mode: Put) -> Result
     let mut wanted = before.cloned().unwrap_or(Group { name: name.clone(), ..Group::default() });
     group::change(&mut wanted, data)?;
     put_checked(draft, realm, before, &wanted)?;
+    group_names(draft, realm).insert(folded(&name));
     Ok(name)
 }
 

@@ -15,6 +15,7 @@ mod data;
 mod deciders;
 pub mod directory;
 pub mod feed;
+pub mod files;
 pub mod grant;
 pub mod group;
 pub mod groups;
@@ -252,9 +253,11 @@ impl Security {
             if let Err(error) = result {
                 failed.get_or_insert_with(|| error.clone());
             }
-            if *left == 0 {
-                self.all_stored(now, id, realm_seq);
+            // Orders that were put off may be large, so they are not planned again after each write.
+            if *left > 0 {
+                return true;
             }
+            self.all_stored(now, id, realm_seq);
         }
         for id in std::mem::take(&mut self.put_off) {
             self.plan(context, id);

@@ -5,8 +5,8 @@
 
 use crate::security::data::Data;
 use crate::security::refusal::Refusal;
-use common::security::Credential;
 use common::security::credential::Kdf;
+use common::security::{Credential, User};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,9 +22,18 @@ pub struct PasswordOptions {
 /// Long work on a password, to be done on another thread.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Job {
-    Derive { password: String, options: PasswordOptions },
+    Derive { password: String, options: PasswordOptions, renewal: Option<Box<Renewal>> },
     Check { password: String, credential: Box<Credential> },
     Random,
+}
+
+/// What a stored user has when its password is given again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Renewal {
+    /// Kept if the password and its options are the same.
+    credential: Option<Credential>,
+    /// Follows from the stored user, so nodes that load the same password store the same.
+    salt: blake3::Hash,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -40,6 +49,7 @@ pub enum Outcome {
 pub struct Secrets {
     done: BTreeMap<String, Outcome>,
     wanted: BTreeMap<String, Job>,
+    renewals: BTreeMap<String, Box<Renewal>>,
 }
 
 impl Default for PasswordOptions {
@@ -106,6 +116,16 @@ impl PasswordOptions {
 }
 
 impl Secrets {
+    /// Makes [`Secrets::derive`] keep this user's credential if it fits.
+    pub fn renew(&mut self, realm: &str, user: User) {
+        let before = user
+            .password
+            .as_ref()
+            .map_or_else(|| user.tickets_since_ms.to_string(), |stored| stored.salt.clone());
+        let salt = blake3::hash(format!("{realm} {before} {}", user.name).as_bytes());
+        self.renewals.insert(user.name, Box::new(Renewal { credential: user.password, salt }));
+    }
+
     /// The credential for a password; none: it is yet to be derived. `name`: of the user, in this order.
     pub fn derive(
         &mut self,
@@ -120,7 +140,8 @@ impl Secrets {
             let text = format!("a password has {} to {} bytes", PASSWORD_BYTES.0, PASSWORD_BYTES.1);
             return Err(Refusal::property_range_limit(text));
         }
-        self.wanted.insert(name.to_owned(), Job::Derive { password, options });
+        let renewal = self.renewals.remove(name);
+        self.wanted.insert(name.to_owned(), Job::Derive { password, options, renewal });
         Ok(None)
     }
 
@@ -166,9 +187,15 @@ impl Job {
     /// Takes long. `random`: used once, and secret.
     pub fn run(self, random: [u8; 32]) -> Outcome {
         match self {
-            Self::Derive { password, options: PasswordOptions { only_scram, kdf } } => {
+            Self::Derive { password, options, renewal } => {
+                let random = renewal.as_ref().map_or(random, |renewal| renewal.salt.into());
+                let fits =
+                    |stored: &Credential| PasswordOptions::of(stored) == options && stored.is(&password);
+                if let Some(stored) = renewal.and_then(|renewal| renewal.credential).filter(fits) {
+                    return Outcome::Derived(Ok(stored));
+                }
                 let salt = *random.first_chunk().expect("16 are fewer than 32");
-                let credential = Credential::new(&password, kdf, salt, only_scram);
+                let credential = Credential::new(&password, options.kdf, salt, options.only_scram);
                 Outcome::Derived(credential.map_err(|error| error.to_string()))
             }
             Self::Check { password, credential } => Outcome::Checked(credential.is(&password), credential),

@@ -5,11 +5,13 @@ use crate::objects::document::{Fields, Patch};
 use crate::objects::record::KEY_BYTES_MAX;
 use crate::objects::value::Kind;
 use crate::security::directory::{Directory, Members};
+use crate::security::password::PasswordOptions;
 use crate::security::refusal::Refusal;
+use crate::security::settings::Settings;
 use crate::security::user::GROUPS_MAX;
 use common::security::order::Asker;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What an order does with an object that may be there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +64,12 @@ pub struct Plan {
 pub struct Draft<'a> {
     pub context: Context<'a>,
     pub writes: BTreeMap<(Kind, String), Option<Patch>>,
+    /// The realm whose settings it has put, and these.
+    pub settings: Option<(String, Settings)>,
+    /// The folded names of the groups of realms, collected on first use.
+    pub group_names: BTreeMap<String, BTreeSet<String>>,
+    /// The names and aliases of the users that it has put.
+    pub user_names: BTreeSet<String>,
 }
 
 impl Plan {
@@ -90,7 +98,38 @@ impl<'a> Context<'a> {
 
 impl<'a> Draft<'a> {
     pub fn new(context: Context<'a>) -> Self {
-        Self { context, writes: BTreeMap::new() }
+        let (writes, group_names, user_names) = Default::default();
+        Self { context, writes, settings: None, group_names, user_names }
+    }
+
+    fn settings(&self, realm: &str) -> Option<&Settings> {
+        match &self.settings {
+            Some((of, settings)) if of == realm => Some(settings),
+            _ => self.context.members(realm).settings.as_ref(),
+        }
+    }
+
+    /// As [`Directory::prototype`], once the order is carried out.
+    pub fn prototype(&self, realm: &str) -> Option<&'a Members> {
+        let members = self.context.directory.get(&self.settings(realm)?.prototype)?;
+        members.settings.as_ref()?.is_prototype.then_some(members)
+    }
+
+    /// The settings of a realm, then those of its prototype.
+    fn lineage(&self, realm: &str) -> impl Iterator<Item = &Settings> {
+        let inherited = self.prototype(realm).and_then(|members| members.settings.as_ref());
+        self.settings(realm).into_iter().chain(inherited)
+    }
+
+    /// As [`Directory::sso_realm`], once the order is carried out.
+    pub fn sso_realm(&self, realm: &str) -> Option<&str> {
+        let name = self.lineage(realm).map(|settings| &settings.sso_realm).find(|name| !name.is_empty())?;
+        self.settings(name)?.is_sso_realm.then_some(name)
+    }
+
+    /// As [`Directory::passwords`], once the order is carried out.
+    pub fn passwords(&self, realm: &str) -> PasswordOptions {
+        self.lineage(realm).find_map(|settings| settings.passwords).unwrap_or_default()
     }
 
     /// Changes an object from `before`, none: it is new, to `after`. `name`: empty for the realm's settings.
@@ -109,6 +148,8 @@ impl<'a> Draft<'a> {
         let patch = Patch::between(before.as_ref(), after);
         if patch.is_new || !patch.is_empty() {
             self.writes.insert((kind, key), Some(patch));
+        } else {
+            self.writes.remove(&(kind, key));
         }
         Ok(())
     }
@@ -117,13 +158,20 @@ impl<'a> Draft<'a> {
         self.writes.insert((kind, key(realm, name)), None);
     }
 
+    /// Writes take effect one by one, so new denials and sources go before new grants and users.
     pub fn end(self) -> Vec<Write> {
         let write = |((kind, key), patch): (_, Option<Patch>)| Write {
             kind,
             key,
             bytes: patch.map(|patch| patch.encode()),
         };
-        self.writes.into_iter().map(write).collect()
+        let mut writes: Vec<_> = self.writes.into_iter().collect();
+        writes.sort_by_key(|((kind, _), patch)| match (kind, patch) {
+            (Kind::Grant, Some(patch)) => patch.is_new && patch.elements("deny").next().is_none(),
+            (Kind::User, Some(patch)) => patch.is_new,
+            _ => false,
+        });
+        writes.into_iter().map(write).collect()
     }
 }
 

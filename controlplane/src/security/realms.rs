@@ -93,26 +93,31 @@ fn put(
     put_settings(draft, uri, settings)?;
     let call = Call { realm: uri.to_owned(), args: Vec::new(), ..call.clone() };
     // Groups may name groups that come later in the list.
-    let mut groups = std::collections::VecDeque::from(groups);
+    let mut groups = std::collections::VecDeque::from_iter(groups.into_iter().enumerate());
     let mut put_off = 0;
-    while let Some(data) = groups.pop_front() {
+    while let Some((at, data)) = groups.pop_front() {
         match groups::put(draft, uri, data.clone(), Put::Load) {
             Err(refusal) if refusal.uri == Refusal::no_such_groups("").uri && put_off < groups.len() => {
                 put_off += 1;
-                groups.push_back(data);
+                groups.push_back((at, data));
             }
-            Err(refusal) => return Err(refusal),
+            Err(refusal) => return Err(refusal.of_entry("groups", at)),
             Ok(_) => put_off = 0,
         }
     }
-    for data in users {
-        users::put(draft, &call, secrets, data, Put::Load)?;
+    for (at, data) in users.into_iter().enumerate() {
+        users::put(draft, &call, secrets, data, Put::Load)
+            .map_err(|refusal| refusal.of_entry("users", at))?;
     }
-    for data in sources {
-        put_sources(draft, uri, data)?;
+    // The users are missing from the draft until their passwords are derived.
+    if secrets.is_waiting() {
+        return Ok(());
     }
-    for data in grants {
-        put_grants(draft, uri, data)?;
+    for (at, data) in sources.into_iter().enumerate() {
+        put_sources(draft, uri, data).map_err(|refusal| refusal.of_entry("sources", at))?;
+    }
+    for (at, data) in grants.into_iter().enumerate() {
+        put_grants(draft, uri, data).map_err(|refusal| refusal.of_entry("grants", at))?;
     }
     Ok(())
 }
@@ -143,7 +148,9 @@ fn put_settings(draft: &mut Draft<'_>, uri: &str, settings: Settings) -> Result<
     if was_sso_realm && !settings.is_sso_realm && directory.dependents(uri).next().is_some() {
         return Err(Refusal::invalid_value("other realms are linked to this SSO realm"));
     }
-    draft.put(Kind::Security, (uri, ""), before.map(Settings::fields), settings.fields())
+    draft.put(Kind::Security, (uri, ""), before.map(Settings::fields), settings.fields())?;
+    draft.settings = Some((uri.to_owned(), settings));
+    Ok(())
 }
 
 /// The realm goes first, then its rules. With users left it takes `force`.

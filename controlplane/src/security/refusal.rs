@@ -42,6 +42,14 @@ refusals! {
     unavailable = "wamp.error.unavailable";
 }
 
+impl Refusal {
+    /// Names the entry of a list that was refused; `at` counts from 0.
+    #[must_use]
+    pub fn of_entry(self, list: &str, at: usize) -> Self {
+        Self { text: format!("{list}, entry {}: {}", at + 1, self.text), ..self }
+    }
+}
+
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {

@@ -10,17 +10,19 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Whether there is such a group, whatever the case of its letters. It may be the prototype's.
-pub fn is_group(draft: &Draft<'_>, realm: &str, name: &str) -> bool {
-    let directory = draft.context.directory;
-    let own = draft.context.members(realm).groups.keys();
-    let inherited = directory.prototype(realm).into_iter().flat_map(|(_, members)| members.groups.keys());
-    let name = folded(name);
-    own.chain(inherited).any(|group| group.chars().flat_map(char::to_lowercase).eq(name.chars()))
+pub fn is_group(draft: &mut Draft<'_>, realm: &str, name: &str) -> bool {
+    group_names(draft, realm).contains(&folded(name))
+}
+
+pub fn group_names<'a>(draft: &'a mut Draft<'_>, realm: &str) -> &'a mut BTreeSet<String> {
+    let both = [Some(draft.context.members(realm)), draft.prototype(realm)];
+    let stored = both.into_iter().flatten().flat_map(|members| members.groups.keys());
+    draft.group_names.entry(realm.to_owned()).or_insert_with(|| stored.map(|name| folded(name)).collect())
 }
 
 pub fn check_groups(draft: &Draft<'_>, realm: &str, groups: &[String]) -> Result<(), Refusal> {
     let own = &draft.context.members(realm).groups;
-    let inherited = draft.context.directory.prototype(realm).map(|(_, members)| &members.groups);
+    let inherited = draft.prototype(realm).map(|members| &members.groups);
     for name in groups {
         let is_new = || draft.writes.get(&(Kind::Group, key(realm, name))).is_some_and(Option::is_some);
         let is_known = own.contains_key(name) || inherited.is_some_and(|groups| groups.contains_key(name));
@@ -39,7 +41,7 @@ pub fn find_role(draft: &Draft<'_>, realm: &str, name: &str) -> Result<String, R
     if [ALL, ANONYMOUS].contains(&name) || check_groups(draft, realm, &[name.to_owned()]).is_ok() {
         return Ok(name.to_owned());
     }
-    let linked = draft.context.directory.sso_realm(realm).map(|realm| draft.context.members(realm));
+    let linked = draft.sso_realm(realm).map(|realm| draft.context.members(realm));
     let members = [Some(draft.context.members(realm)), linked];
     let found = members.into_iter().flatten().find_map(|members| members.user_named(&user));
     let found = found.map(str::to_owned).or_else(|| is_new().then(|| user.clone()));

@@ -88,6 +88,8 @@ impl StoredUser {
                 parse_key(key).ok_or_else(error)
             });
             user.authorized_keys = keys.collect::<Result<_, _>>()?;
+            user.authorized_keys.sort_unstable();
+            user.authorized_keys.dedup();
         }
         if let Some(meta) = data.take("meta") {
             user.meta = pack_meta(&meta)?;

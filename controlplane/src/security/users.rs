@@ -10,6 +10,7 @@ use crate::security::roles::{check_groups, grants_of, is_group, remove_role};
 use crate::security::user::{ALIASES_MAX, GROUPS_MAX, StoredUser};
 use common::security::folded;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
@@ -50,7 +51,18 @@ pub fn put(
     }
     let mut user = before.cloned().unwrap_or_default();
     user.user.name.clone_from(&name);
-    user.change(data, context.directory.passwords(realm), secrets)?;
+    if mode == Put::Load {
+        // The credential may be that of the SSO realm.
+        let stored = context.directory.user(realm, &name);
+        if let Some(stored) = stored {
+            secrets.renew(realm, stored);
+        }
+    }
+    user.change(data, draft.passwords(realm), secrets)?;
+    let own_names: BTreeSet<_> = user.user.aliases.iter().chain([&name]).collect();
+    if let Some(twice) = own_names.into_iter().find(|own| !draft.user_names.insert((*own).clone())) {
+        return Err(Refusal::already_exists(format!("{twice:?} names an earlier user of the list too")));
+    }
     if secrets.is_waiting() {
         return Ok(name);
     }
@@ -77,7 +89,7 @@ pub fn put(
 fn put_in_sso_realm(draft: &mut Draft<'_>, call: &Call, user: &mut StoredUser) -> Result<(), Refusal> {
     let (context, name) = (draft.context, user.user.name.clone());
     let sso_realm = user.sso_realm.as_str();
-    if context.directory.sso_realm(&call.realm) != Some(sso_realm) {
+    if draft.sso_realm(&call.realm) != Some(sso_realm) {
         let text = format!("realm {:?} is not linked to an SSO realm {:?}", call.realm, shown(sso_realm));
         return Err(Refusal::invalid_value(text));
     }
@@ -109,13 +121,15 @@ fn put_in_sso_realm(draft: &mut Draft<'_>, call: &Call, user: &mut StoredUser) -
             check_alias(draft, sso_realm, &name, alias)?;
         }
     }
-    wanted.end_tickets(context.wall_ms);
+    if there.is_none_or(|there| there.fields() != wanted.fields()) {
+        wanted.end_tickets(context.wall_ms);
+    }
     let before = there.map(StoredUser::fields);
     draft.put(Kind::User, (sso_realm, &name), before, wanted.fields())
 }
 
 /// Whether `alias` may be another name of `name`.
-fn check_alias(draft: &Draft<'_>, realm: &str, name: &str, alias: &str) -> Result<(), Refusal> {
+fn check_alias(draft: &mut Draft<'_>, realm: &str, name: &str, alias: &str) -> Result<(), Refusal> {
     let holder = draft.context.members(realm).user_named(alias);
     if holder.is_some_and(|holder| holder != name) || alias == name || is_group(draft, realm, alias) {
         return Err(Refusal::already_exists(format!("{alias:?} is taken in realm {realm:?}")));
@@ -211,7 +225,7 @@ pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets)
 pub fn add_alias(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
     let (name, _) = find(context, call)?;
     let alias = names::user(call.text(1, "the alias")?)?;
-    check_alias(&Draft::new(context), &call.realm, &name, &alias)?;
+    check_alias(&mut Draft::new(context), &call.realm, &name, &alias)?;
     change(context, call, |user| {
         if !user.sso_realm.is_empty() {
             let text = format!("the aliases of this user are kept in realm {:?}", user.sso_realm);

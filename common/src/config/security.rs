@@ -1,0 +1,17 @@
+//! The table that names security files.
+
+use super::kind::Kind::Text;
+use super::table::table;
+use std::path::PathBuf;
+
+table! {
+    /// Realms with their users, groups, sources and grants from files.
+    "[security]" SecurityConfig {
+        /// Files in TOML, or in Bondy's JSON if the name ends in `.json`. They are loaded at each start and
+        /// reload, and add to what is stored or overwrite it.
+        ///
+        /// A file that is missing, empty or wrong stops the start.
+        files: Vec<PathBuf> = "",
+            Text("the path of a file, a list of at most 64, or \"\"", |path| !path.contains('\0')), Now;
+    }
+}

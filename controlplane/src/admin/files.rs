@@ -1,0 +1,94 @@
+//! Loads the realms of security files, each by the procedure `realm.load`.
+
+use crate::admin::fingerprints::Fingerprints;
+use crate::admin::orders::{Orders, invalid, own_order, value};
+use crate::admin::pages::{Answer, fail, stopping};
+use crate::admin::routes::refusal;
+use crate::admin::{Admin, read_bounded};
+use crate::io::security_files::BYTES_MAX;
+use crate::reload::LoadFiles;
+use crate::security::files::{self, Declared};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use common::config::RealmConfig;
+use common::security::order::{Asker, Order, Reply};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tracing::info;
+
+/// Loads the files of the configuration.
+pub fn loader(orders: Orders) -> LoadFiles {
+    Arc::new(move |declared, configured| {
+        let orders = orders.clone();
+        Box::pin(async move {
+            load_configured(&orders, declared, &configured).await.map_err(|reply| match reply {
+                Reply::Failed { text, .. } | Reply::Done { result: text } => text,
+            })
+        })
+    })
+}
+
+async fn load_configured(
+    orders: &Orders,
+    declared: Vec<Declared>,
+    configured: &[RealmConfig],
+) -> Result<(), Reply> {
+    if declared.is_empty() {
+        return Ok(());
+    }
+    orders.joined().await;
+    let mut fingerprints = Fingerprints::read(&orders.data_dir);
+    let (realms, mut changed) = (declared.len(), 0);
+    for one in declared {
+        let is_configured = configured.iter().any(|realm| realm.name == one.uri());
+        let realm = fingerprints.without_known(&orders.handle, &one).await;
+        let kwargs = json!({ "configured": is_configured }).to_string();
+        changed += load(orders, &one, Order { kwargs, ..own_order("realm.load", &json!([realm])) }).await?;
+        fingerprints.note(&orders.handle, &one).await;
+    }
+    fingerprints.write().await;
+    info!(realms, changed, "loaded the security files");
+    Ok(())
+}
+
+/// Returns the number of objects that were changed.
+async fn load(orders: &Orders, one: &Declared, order: Order) -> Result<u64, Reply> {
+    match orders.perform_long(order).await {
+        Reply::Failed { uri, text } => Err(Reply::Failed { uri, text: format!("{}: {text}", one.place) }),
+        done => Ok(value(done)?["changed"].as_u64().unwrap_or(0)),
+    }
+}
+
+/// `POST /security`: the body is a security file in JSON.
+pub(super) async fn post(
+    State(admin): State<Admin>,
+    Extension(asker): Extension<Asker>,
+    body: Body,
+) -> Answer {
+    if asker.is_viewer {
+        return Err(fail(StatusCode::FORBIDDEN, "you may read only"));
+    }
+    let busy = |_| fail(StatusCode::TOO_MANY_REQUESTS, "another file is being loaded; try again later");
+    let turn = admin.loading.try_lock_owned().map_err(busy)?;
+    let (bytes, orders) = (read_bounded(body, BYTES_MAX).await?, admin.orders);
+    // It goes on when the client leaves, so that no half of a file stays.
+    let loaded = tokio::spawn(async move {
+        let _turn = turn;
+        let checked = tokio::task::spawn_blocking(move || {
+            let realms =
+                common::security::file::from_json(&bytes).map_err(|error| format!("the file: {error}"))?;
+            files::check(Declared::all("the file", realms), &[], u32::MAX)
+        });
+        let declared = checked.await.map_err(|error| invalid(error.to_string()))?.map_err(invalid)?;
+        orders.joined().await;
+        let mut changed = 0;
+        for one in &declared {
+            let order = Order { asker: asker.clone(), ..own_order("realm.load", &json!([one.realm])) };
+            changed += load(&orders, one, order).await?;
+        }
+        Ok::<Value, Reply>(json!({ "realms": declared.len(), "changed": changed }))
+    });
+    loaded.await.map_err(|_| stopping())?.map(Json).map_err(refusal)
+}
