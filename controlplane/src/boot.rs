@@ -17,7 +17,7 @@ use crate::io::membership::{self, MembershipError};
 use crate::io::packet::Listener;
 use crate::io::placement::{self, control_cpus, shard_cpus};
 use crate::io::security_files::{self, FileError};
-use crate::io::{ports, uplink};
+use crate::io::{issuers, ports, uplink};
 use crate::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::node::LocalNode;
 use crate::objects::catalog::{Catalog, NotTaken, RealmError};
@@ -229,7 +229,7 @@ async fn serve(
     if !declared.is_empty() {
         control_plane.await_files();
     }
-    let (driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
+    let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
     let facts = Arc::new(Facts {
         pid: std::process::id(),
         started,
@@ -245,6 +245,7 @@ async fn serve(
     let serves = Arc::clone(&process.serves);
     let parts = (handle.clone(), store.clone(), files::loader(orders.clone()));
     let (reload, drain_max) = Reload::new(process, config, parts, admin_tls, Arc::clone(&facts));
+    issuers::start(&mut driver, handle.clone(), &data_dir);
     tokio::spawn(driver.run());
     let (failure, mut failed) = oneshot::channel();
     let mut ended = move || failed.try_recv().map_or(Ok(()), |reason| Err(FileError::Invalid(reason).into()));

@@ -239,6 +239,11 @@ impl ControlPlane {
         &self.security
     }
 
+    /// For the keys of issuers. Call [`ControlPlane::poll`] afterwards.
+    pub fn security_mut(&mut self) -> &mut Security {
+        &mut self.security
+    }
+
     pub fn retained(&self) -> &Retained {
         &self.retained
     }

@@ -1,6 +1,7 @@
 //! Where the users of real nodes come from.
 
 mod files;
+mod issuers;
 #[path = "../support/mod.rs"]
 mod support;
 

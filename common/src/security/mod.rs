@@ -9,6 +9,7 @@ pub mod change;
 pub mod credential;
 pub mod decider;
 pub mod file;
+pub mod jwks;
 pub mod method;
 pub mod network;
 pub mod object;

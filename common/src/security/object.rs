@@ -117,6 +117,7 @@ pub struct Resource {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VerifyingKey {
+    /// Empty: it fits any `kid`.
     pub id: String,
     /// The `iss` of the tokens that it signs; empty for tickets of this cluster.
     pub issuer: String,
@@ -124,4 +125,10 @@ pub struct VerifyingKey {
     pub algorithm: String,
     /// The key as a JSON Web Key.
     pub jwk: String,
+    /// The `aud` of its tokens; empty: the name of the realm.
+    pub audience: String,
+    /// The path of the claim that names the user; empty: `sub`.
+    pub authid_claim: String,
+    /// The path of the claim that lists the groups; empty: `groups` or `roles`, if the token has one.
+    pub roles_claim: String,
 }

@@ -79,33 +79,35 @@ pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> 
     let issuer = claims["iss"].as_str().unwrap_or_default();
     let may_be = |key: &&VerifyingKey| {
         key.algorithm == header.alg
-            && header.kid.as_ref().is_none_or(|id| *id == key.id)
+            && header.kid.as_ref().is_none_or(|id| key.id.is_empty() || *id == key.id)
             && (key.issuer.is_empty() || key.issuer == issuer)
     };
     let has_signed = |key: &&VerifyingKey| is_signed(key, signed.as_bytes(), &signature) == Some(true);
-    let key = keys.iter().filter(may_be).find(has_signed).ok_or(TokenError::Key)?;
+    let is_for_realm = |key: &&VerifyingKey| {
+        let wanted = if key.audience.is_empty() { realm } else { &key.audience };
+        texts(&claims["aud"]).any(|audience| audience == wanted)
+    };
+    // A realm may have a key once for each audience.
+    let mut signers = keys.iter().filter(may_be).filter(has_signed).peekable();
+    signers.peek().ok_or(TokenError::Key)?;
     let expires_ms = time(&claims["exp"]).ok_or(TokenError::Time)?;
     let is_early = |claim: &str| time(&claims[claim]).is_some_and(|time| time > unix_ms + LEEWAY_MS);
     if expires_ms <= unix_ms || is_early("nbf") || is_early("iat") {
         return Err(TokenError::Time);
     }
-    let is_for_realm = match &claims["aud"] {
-        Value::String(audience) => audience == realm,
-        Value::Array(all) => all.iter().any(|audience| audience == realm),
-        _ => false,
+    let key = signers.find(is_for_realm).ok_or(TokenError::Audience)?;
+    let groups = match key.roles_claim.as_str() {
+        "" => [&claims["groups"], &claims["roles"]].into_iter().find(|claim| claim.is_array()),
+        path => Some(claim(&claims, path)),
     };
-    if !is_for_realm {
-        return Err(TokenError::Audience);
-    }
-    let groups = ["groups", "roles"].into_iter().find_map(|name| claims[name].as_array());
-    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let subject = claim(&claims, if key.authid_claim.is_empty() { "sub" } else { &key.authid_claim });
     Ok(Claims {
         issuer: key.issuer.clone(),
-        subject: text(&claims["sub"]).ok_or(TokenError::Malformed)?,
+        subject: subject.as_str().ok_or(TokenError::Malformed)?.to_owned(),
         audience: realm.to_owned(),
         issued_ms: time(&claims["iat"]).unwrap_or_default(),
         expires_ms,
-        groups: groups.map(|groups| groups.iter().filter_map(text).take(GROUPS_MAX).collect()),
+        groups: groups.map(|groups| texts(groups).map(str::to_owned).take(GROUPS_MAX).collect()),
     })
 }
 
@@ -129,6 +131,24 @@ pub fn sign(key: &Ed25519KeyPair, id: &str, claims: &Claims) -> String {
     let signed = format!("{}.{}", encoded(&header), encoded(&body));
     let signature = BASE64_URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()));
     format!("{signed}.{signature}")
+}
+
+/// The claim at a path such as `realm_access.roles`, or null. Names may have dots; the longest one counts.
+fn claim<'a>(mut claims: &'a Value, mut path: &str) -> &'a Value {
+    loop {
+        if let Some(found) = claims.get(path) {
+            return found;
+        }
+        let step =
+            path.rmatch_indices('.').find_map(|(at, _)| Some((claims.get(&path[..at])?, &path[at + 1..])));
+        let Some(step) = step else { return &Value::Null };
+        (claims, path) = step;
+    }
+}
+
+/// A text, or the texts of a list.
+fn texts(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 
 fn decoded<T: for<'a> Deserialize<'a>>(part: &str) -> Result<T, TokenError> {
@@ -176,7 +196,7 @@ mod tests {
         let x = BASE64_URL_SAFE_NO_PAD.encode(pair.public_key());
         let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": x }).to_string();
         let (id, issuer) = (id.to_owned(), issuer.to_owned());
-        (pair, VerifyingKey { id, issuer, algorithm: "EdDSA".into(), jwk })
+        (pair, VerifyingKey { id, issuer, algorithm: "EdDSA".into(), jwk, ..VerifyingKey::default() })
     }
 
     fn claims() -> Claims {
@@ -239,6 +259,13 @@ mod tests {
         for other in ["", "https://other.example.com"] {
             assert_eq!(verify(&of(other), &keys, "realm1", NOW_MS), Err(TokenError::Key));
         }
+    }
+
+    #[test]
+    fn claims_are_found_by_their_path() {
+        let claims = json!({ "a": { "my.app": { "roles": 1 } }, "https://example.com/roles": 2 });
+        assert_eq!([claim(&claims, "a.my.app.roles"), claim(&claims, "https://example.com/roles")], [1, 2]);
+        assert!(["", ".", "a.", "a.my", "b.roles"].iter().all(|path| claim(&claims, path).is_null()));
     }
 
     /// The example of RFC 7515, A.3, whose signature is right and whose claims are too old.

@@ -231,6 +231,8 @@ const SHOWN: &[&str] = &[
     "id",
     "is_prototype",
     "is_sso_realm",
+    "issuer",
+    "issuers",
     "limits",
     "match",
     "message_rate_max",

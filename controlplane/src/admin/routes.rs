@@ -35,6 +35,9 @@ const POST: MethodFilter = MethodFilter::POST;
 const PUT: MethodFilter = MethodFilter::PUT;
 const DELETE: MethodFilter = MethodFilter::DELETE;
 
+/// Public keys, for services that verify tickets and have no token.
+const JWKS: &str = "/realms/{realm}/jwks";
+
 /// Path, method, procedure, and what it is given.
 const ROUTES: &[(&str, MethodFilter, &str, Given)] = &[
     ("/realms/{realm}/security", GET, "realm.get", Given::Nothing),
@@ -43,6 +46,7 @@ const ROUTES: &[(&str, MethodFilter, &str, Given)] = &[
     ("/realms/{realm}/security_enabled", PUT, "realm.security.enable", Given::Nothing),
     ("/realms/{realm}/security_enabled", DELETE, "realm.security.disable", Given::Nothing),
     ("/realms/{realm}/decisions", DELETE, "realm.decisions.clear", Given::Nothing),
+    (JWKS, GET, "realm.keys.list", Given::Nothing),
     ("/realms/{realm}/users", GET, "user.list", Given::Keywords),
     ("/realms/{realm}/users", POST, "user.add", Given::Body),
     ("/realms/{realm}/users/{user}", GET, "user.get", Given::Nothing),
@@ -106,9 +110,10 @@ pub fn routes(guard: impl Fn(MethodRouter<Admin>, Need) -> MethodRouter<Admin>) 
         paths.insert(path, known.on(method, handler));
     }
     paths.insert("/call", on(POST, call));
+    let need = |path| if path == JWKS { Need::Read } else { Need::Token };
     paths
         .into_iter()
-        .fold(Router::new(), |router, (path, methods)| router.route(path, guard(methods, Need::Token)))
+        .fold(Router::new(), |router, (path, methods)| router.route(path, guard(methods, need(path))))
 }
 
 impl Given {

@@ -107,7 +107,7 @@ pub struct Handle {
 
 /// The driver before it runs.
 pub struct Driver {
-    control_plane: ControlPlane,
+    pub(super) control_plane: ControlPlane,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
     /// None: the node is in no cluster.
@@ -128,6 +128,8 @@ pub struct Driver {
     /// must still be read.
     settling: Option<(bool, oneshot::Sender<()>)>,
     state: watch::Sender<UplinkState>,
+    /// See [`security::Security::settings_version`].
+    pub(super) settings_version: watch::Sender<u64>,
 }
 
 impl Handle {
@@ -253,6 +255,7 @@ impl Driver {
             calls: Calls::default(),
             builds: Builds::default(),
             settling: None,
+            settings_version: watch::Sender::new(0),
             state,
         };
         (driver, handle, uplink)
@@ -464,6 +467,8 @@ impl Driver {
     }
 
     fn publish_state(&mut self) {
+        let version = self.control_plane.security().settings_version();
+        self.settings_version.send_if_modified(|told| std::mem::replace(told, version) != version);
         let pid = self.control_plane.node().data_plane().map(|data| data.pid);
         self.state.send_if_modified(|state| std::mem::replace(&mut state.pid, pid) != pid);
     }

@@ -5,6 +5,8 @@ pub mod calls;
 pub mod child;
 pub mod cluster_events;
 pub mod driver;
+mod fetch;
+pub mod issuers;
 pub mod links;
 mod log;
 pub mod membership;

@@ -90,9 +90,12 @@ impl Data {
         self.fields.contains_key(name)
     }
 
-    /// Whether this is the one field that is left.
-    pub fn has_only(&self, name: &str) -> bool {
-        self.fields.len() == 1 && self.has(name)
+    /// Whether it has fields, and each is `name` or one of `removed` with null.
+    pub fn sets_only(&self, name: &str, removed: &[&str]) -> bool {
+        let fits = |(field, value): (&String, &Value)| {
+            field == name || value.is_null() && removed.contains(&field.as_str())
+        };
+        !self.fields.is_empty() && self.fields.iter().all(fits)
     }
 
     /// A list of texts without duplicates; null is the empty list.

@@ -10,6 +10,7 @@ use crate::objects::record::Object;
 use crate::objects::value::Kind;
 use crate::security::grant::StoredGrant;
 use crate::security::group;
+use crate::security::issuer::{Issuer, KeySource, Keys};
 use crate::security::password::PasswordOptions;
 use crate::security::settings::{METHODS, Settings};
 use crate::security::source::StoredSource;
@@ -18,7 +19,7 @@ use crate::security::user::StoredUser;
 use common::security::order::ADMIN_REALM;
 use common::security::{
     Authenticator, Authorizer, Decider, Grant, Group, Method, PermissionSet, RealmLimits, RealmSecurity,
-    Resource, Roles, User,
+    Resource, Roles, User, VerifyingKey,
 };
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,6 +27,8 @@ use std::ops::Bound;
 #[derive(Default, Debug)]
 pub struct Directory {
     realms: BTreeMap<String, Members>,
+    /// The last good keys of issuers; this node has fetched them.
+    fetched: BTreeMap<KeySource, Vec<VerifyingKey>>,
 }
 
 /// What belongs to one realm, by name.
@@ -161,7 +164,43 @@ impl Directory {
     }
 
     pub fn methods(&self, realm: &str) -> Vec<Method> {
-        self.inherited(realm, |settings| settings.methods.clone()).unwrap_or_else(|| METHODS.to_vec())
+        self.inherited(realm, |settings| settings.methods.clone()).unwrap_or_else(|| {
+            let jwt = (!self.issuers(realm).is_empty()).then_some(Method::Jwt);
+            METHODS.into_iter().chain(jwt).collect()
+        })
+    }
+
+    pub fn issuers(&self, realm: &str) -> Vec<Issuer> {
+        self.inherited(realm, |settings| settings.issuers.clone()).unwrap_or_default()
+    }
+
+    /// The keys that this node has of an issuer.
+    pub fn keys_of<'a>(&'a self, issuer: &'a Issuer) -> impl Iterator<Item = VerifyingKey> {
+        let keys = match &issuer.keys {
+            Keys::Inline(keys) => Some(keys),
+            Keys::Fetched { source, .. } => self.fetched.get(source),
+        };
+        keys.into_iter().flatten().map(|key| issuer.verifying(key))
+    }
+
+    /// Where keys are fetched: the realm that says so, the source, and the milliseconds between fetches.
+    pub fn key_sources(&self) -> impl Iterator<Item = (&String, &KeySource, u32)> {
+        self.realms.iter().flat_map(|(realm, members)| {
+            let issuers = members.settings.iter().flat_map(|settings| settings.issuers.iter().flatten());
+            issuers.filter_map(move |issuer| match &issuer.keys {
+                Keys::Inline(_) => None,
+                Keys::Fetched { source, refresh_ms } => Some((realm, source, *refresh_ms)),
+            })
+        })
+    }
+
+    /// Takes the keys of a source, or forgets them. Returns the realms that name it.
+    pub fn put_keys(&mut self, source: &KeySource, keys: Option<Vec<VerifyingKey>>) -> Vec<String> {
+        match keys {
+            Some(keys) => self.fetched.insert(source.clone(), keys),
+            None => self.fetched.remove(source),
+        };
+        self.key_sources().filter(|(_, named, _)| *named == source).map(|(realm, ..)| realm.clone()).collect()
     }
 
     pub fn authenticator(&self, realm: &str) -> Option<Authenticator> {
@@ -239,6 +278,8 @@ impl Directory {
         let sources = sources.chain(prototype.into_iter().flat_map(|members| members.sources.values()));
         let inherited = prototype.into_iter().flat_map(|members| members.grants.values());
         let inherited = inherited.filter(|grant| grant.denies || !is_hidden(&grant.role));
+        let mut keys: Vec<_> = own.keys.values().map(SigningKey::public).collect();
+        keys.extend(self.issuers(realm).iter().flat_map(|issuer| self.keys_of(issuer)));
         Some(RealmSecurity {
             realm: realm.to_owned(),
             is_enabled: self.is_enabled(realm),
@@ -248,7 +289,7 @@ impl Directory {
             groups: groups.cloned().collect(),
             sources: sources.map(Into::into).collect(),
             grants: join_grants(own.grants.values().chain(inherited)),
-            keys: own.keys.values().map(SigningKey::public).collect(),
+            keys,
             authenticator: self.authenticator(realm),
             authorizer: self.authorizer(realm),
             limits: self.limits(realm),

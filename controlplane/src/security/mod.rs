@@ -19,6 +19,7 @@ pub mod files;
 pub mod grant;
 pub mod group;
 pub mod groups;
+pub mod issuer;
 pub mod names;
 pub mod password;
 pub mod plan;
@@ -40,10 +41,12 @@ use crate::objects::store::task::Token;
 use crate::objects::value::Kind;
 use crate::security::directory::{Directory, Touched};
 use crate::security::feed::Feed;
+use crate::security::issuer::KeySource;
 use crate::security::password::{Job, Outcome, Secrets};
 use crate::security::plan::{Answer, Call, Context, Plan, Write};
 use crate::security::procedures::Procedure;
 use crate::security::refusal::Refusal;
+use common::security::VerifyingKey;
 use common::security::order::{Order, Reply};
 use common::uplink::Down;
 use serde_json::Value;
@@ -71,6 +74,8 @@ pub enum Output {
 pub struct Security {
     directory: Directory,
     feed: Feed,
+    /// Counts the changes of realms' settings.
+    settings_version: u64,
     orders: BTreeMap<OrderId, Doing>,
     last: OrderId,
     /// Writes that wait for their turn. Those of no order have the number 0.
@@ -116,6 +121,7 @@ impl Security {
     /// Takes a stored object.
     pub fn follow(&mut self, now: Instant, object: &Object) -> Result<(), RecordError> {
         let touched = self.directory.follow(object)?;
+        self.settings_version += u64::from(object.kind == Kind::Security);
         if let Some(user) = &touched.user {
             let linked: Vec<_> = self.directory.linked(&touched.realm, user).cloned().collect();
             for realm in linked {
@@ -130,12 +136,25 @@ impl Security {
     pub fn reset(&mut self, now: Instant) {
         let gone: Vec<_> = self.directory.iter().map(|(realm, _)| realm.clone()).collect();
         self.directory.clear();
+        self.settings_version += 1;
         gone.into_iter()
             .for_each(|realm| self.feed.touch(now, Touched { realm, is_realm: true, user: None }));
     }
 
     pub fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Changes whenever [`Directory::key_sources`] may have.
+    pub fn settings_version(&self) -> u64 {
+        self.settings_version
+    }
+
+    /// Takes the keys that were fetched from a source; none: no realm names it any more.
+    pub fn put_keys(&mut self, now: Instant, source: &KeySource, keys: Option<Vec<VerifyingKey>>) {
+        for realm in self.directory.put_keys(source, keys) {
+            self.feed.touch(now, Touched { realm, is_realm: true, user: None });
+        }
     }
 
     // Orders.

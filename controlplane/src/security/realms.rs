@@ -79,7 +79,7 @@ fn put(
     for name in ["security_status", "public_keys", "private_keys", "encryption_keys", "info"] {
         data.take(name);
     }
-    let is_only_limits = !is_new && data.has_only("limits");
+    let is_only_limits = !is_new && data.sets_only("limits", &["authenticator", "authorizer", "issuers"]);
     let mut lists =
         ["groups", "users", "sources", "grants"].into_iter().map(|name| data.list(name, LIST_MAX));
     let mut list = || lists.next().expect("four").map(Option::unwrap_or_default);
@@ -258,6 +258,12 @@ fn show(directory: &Directory, realm: &str) -> Value {
     shown["password_opts"] = directory.passwords(realm).show();
     shown["authenticator"] = directory.authenticator(realm).as_ref().map(deciders::show_authenticator).into();
     shown["authorizer"] = directory.authorizer(realm).as_ref().map(deciders::show_authorizer).into();
+    let issuers = directory.issuers(realm).into_iter().map(|issuer| {
+        let mut shown = issuer.show();
+        shown["key_ids"] = directory.keys_of(&issuer).map(|key| key.id).collect();
+        shown
+    });
+    shown["issuers"] = issuers.collect();
     shown["limits"] = json!(directory.limits(realm));
     shown
 }

@@ -4,11 +4,12 @@
 //! `is_sso_realm` are there or not. `security`, `connections` and `methods` are there if the realm does not
 //! inherit that setting. Then `open` means that security is off, `connect` that clients may join, and
 //! `method/NAME` holds the method's rank. So of two changes at once the stricter one wins.
-//! `authenticator` and `authorizer` are JSON; `decisions` and `limit/NAME` are numbers.
+//! `authenticator`, `authorizer` and `issuers` are JSON; `decisions` and `limit/NAME` are numbers.
 
 use crate::objects::document::{Document, Fields};
 use crate::security::data::Data;
 use crate::security::deciders::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
+use crate::security::issuer::Issuer;
 use crate::security::password::PasswordOptions;
 use crate::security::refusal::Refusal;
 use crate::security::source::unknown_method;
@@ -32,6 +33,7 @@ pub struct Settings {
     pub passwords: Option<PasswordOptions>,
     pub authenticator: Option<Authenticator>,
     pub authorizer: Option<Authorizer>,
+    pub issuers: Option<Vec<Issuer>>,
     /// Grows each time the cached decisions are cleared.
     pub decisions: u64,
     /// In the order of [`LIMITS`].
@@ -62,6 +64,7 @@ impl Settings {
             passwords: json("password_opts").and_then(|value| PasswordOptions::default().with(value).ok()),
             authenticator: json("authenticator").and_then(|value| parse_authenticator(value).ok()),
             authorizer: json("authorizer").and_then(|value| parse_authorizer(value).ok()),
+            issuers: json("issuers").and_then(|value| Issuer::parse_all(value).ok()),
             decisions: document.number("decisions"),
             limits: LIMITS.map(limit),
             has_only_limits: document.has("only_limits"),
@@ -107,6 +110,7 @@ impl Settings {
             ("password_opts", self.passwords.map(PasswordOptions::show)),
             ("authenticator", self.authenticator.as_ref().map(show_authenticator)),
             ("authorizer", self.authorizer.as_ref().map(show_authorizer)),
+            ("issuers", self.issuers.as_ref().map(|issuers| issuers.iter().map(Issuer::show).collect())),
         ];
         for (name, value) in objects {
             fields.extend(value.map(|value| (name.to_owned(), Some(value.to_string().into_bytes()))));
@@ -158,6 +162,7 @@ impl Settings {
         }
         data.replace("authenticator", &mut self.authenticator, parse_authenticator)?;
         data.replace("authorizer", &mut self.authorizer, parse_authorizer)?;
+        data.replace("issuers", &mut self.issuers, Issuer::parse_all)?;
         match data.take("limits") {
             None => {}
             Some(Value::Null) => self.limits = Default::default(),

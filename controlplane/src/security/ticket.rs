@@ -61,7 +61,7 @@ impl SigningKey {
 
     pub fn public(&self) -> VerifyingKey {
         let (id, jwk) = (self.id.clone(), self.jwk().to_string());
-        VerifyingKey { id, issuer: String::new(), algorithm: "EdDSA".to_owned(), jwk }
+        VerifyingKey { id, algorithm: "EdDSA".to_owned(), jwk, ..VerifyingKey::default() }
     }
 }
 

@@ -149,6 +149,7 @@ fn security(realm: &str) -> RealmSecurity {
         issuer: issuer.into(),
         algorithm: "EdDSA".into(),
         jwk: json!({ "x": base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(pubkey()) }).to_string(),
+        ..VerifyingKey::default()
     };
     RealmSecurity {
         realm: realm.into(),

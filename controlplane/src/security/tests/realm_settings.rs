@@ -54,6 +54,7 @@ fn limits_alone_switch_security_neither_on_nor_off() {
     for (change, expected) in [
         (json!({"limits": {"sessions_max": 5}}), (false, 5, 0)),
         (json!({"limits": {"user_sessions_max": 2}}), (false, 5, 2)),
+        (json!({"authorizer": null}), (false, 5, 2)),
         (json!({"prototype_uri": "proto"}), (true, 5, 2)),
         (json!({"limits": {"sessions_max": null, "user_sessions_max": 0}}), (true, 9, 0)),
         (json!({"limits": null}), (true, 9, 8)),
