@@ -210,6 +210,9 @@ pub enum TicketCommand {
         /// Hours until it is void; without it, 30 days
         #[arg(long, value_name = "HOURS")]
         hours: Option<u32>,
+        /// For a user of an SSO realm: valid in all realms that are linked to it
+        #[arg(long)]
+        sso: bool,
     },
     /// Make all tickets of a user void
     Revoke {
@@ -387,8 +390,9 @@ impl SessionFilter {
 impl TicketCommand {
     pub fn order(self) -> Ordered {
         Ok(match self {
-            Self::Issue { user, at, hours } => {
-                let words = json!({ "expiry_time_secs": hours.map(|hours| u64::from(hours) * 3_600) });
+            Self::Issue { user, at, hours, sso } => {
+                let seconds = hours.map(|hours| u64::from(hours) * 3_600);
+                let words = json!({ "expiry_time_secs": seconds, "allow_sso": sso });
                 let order = at.order("ticket.issue", &[user.into()], Show::Field("ticket"));
                 Wanted { kwargs: words, ..order }
             }

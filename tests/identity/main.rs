@@ -2,6 +2,7 @@
 
 mod files;
 mod issuers;
+mod sso;
 #[path = "../support/mod.rs"]
 mod support;
 

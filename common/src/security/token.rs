@@ -113,11 +113,17 @@ pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> 
 
 /// Signs a ticket with a key that others find by `id`; see [`VerifyingKey`].
 pub fn sign(key: &Ed25519KeyPair, id: &str, claims: &Claims) -> String {
+    sign_for(key, id, claims, &[&claims.audience])
+}
+
+/// As [`sign`], for these realms instead of the one of `claims`.
+pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]) -> String {
+    let audience = if let [realm] = realms { json!(realm) } else { json!(realms) };
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     let header = json!({ "alg": "EdDSA", "typ": "JWT", "kid": id });
     let mut body = json!({
         "sub": claims.subject,
-        "aud": claims.audience,
+        "aud": audience,
         "iat": seconds(claims.issued_ms),
         "exp": seconds(claims.expires_ms),
     });

@@ -232,9 +232,31 @@ impl Directory {
 
     /// Other realms that this one has an effect on.
     pub fn dependents<'a>(&'a self, realm: &'a str) -> impl Iterator<Item = &'a String> {
-        let depends = move |settings: &Settings| settings.prototype == realm || settings.sso_realm == realm;
-        let realms = self.realms.iter();
-        realms.filter(move |(_, other)| other.settings.as_ref().is_some_and(depends)).map(|(name, _)| name)
+        let names_it = move |settings: &Settings| settings.prototype == realm || settings.sso_realm == realm;
+        let is_sso_realm = self.settings(realm).is_some_and(|settings| settings.is_sso_realm);
+        let inherits_it =
+            move |other: &str| is_sso_realm && other != realm && self.sso_realm(other) == Some(realm);
+        let realms = self
+            .realms
+            .iter()
+            .filter(move |(name, other)| other.settings.as_ref().is_some_and(names_it) || inherits_it(name));
+        realms.map(|(name, _)| name)
+    }
+
+    /// The user who logs in to a realm by this folded name or alias, and the realm that has its credentials.
+    pub fn account<'a>(&'a self, realm: &'a str, name: &str) -> Option<(User, &'a str)> {
+        [realm].into_iter().chain(self.sso_realm(realm)).find_map(|realm| {
+            let members = self.get(realm)?;
+            let stored = members.users.get(members.user_named(name)?)?;
+            let home = if stored.sso_realm.is_empty() { realm } else { &stored.sso_realm };
+            Some((self.user(realm, &stored.user.name)?, home))
+        })
+    }
+
+    /// The keys whose tickets a realm accepts: its own and those of its SSO realm.
+    pub fn ticket_keys(&self, realm: &str) -> Vec<VerifyingKey> {
+        let both = [realm].into_iter().chain(self.sso_realm(realm)).filter_map(|realm| self.get(realm));
+        both.flat_map(|members| members.keys.values()).map(SigningKey::public).collect()
     }
 
     /// Realms with a user of this name whose credentials are in `realm`.
@@ -259,6 +281,7 @@ impl Directory {
                 user.password.clone_from(&there.password);
                 user.authorized_keys.clone_from(&there.authorized_keys);
                 user.tickets_since_ms = user.tickets_since_ms.max(there.tickets_since_ms);
+                user.revoked_tickets.extend(&there.revoked_tickets);
                 user.is_disabled |= there.is_disabled;
             }
             None => user.is_disabled = true,
@@ -278,7 +301,7 @@ impl Directory {
         let sources = sources.chain(prototype.into_iter().flat_map(|members| members.sources.values()));
         let inherited = prototype.into_iter().flat_map(|members| members.grants.values());
         let inherited = inherited.filter(|grant| grant.denies || !is_hidden(&grant.role));
-        let mut keys: Vec<_> = own.keys.values().map(SigningKey::public).collect();
+        let mut keys = self.ticket_keys(realm);
         keys.extend(self.issuers(realm).iter().flat_map(|issuer| self.keys_of(issuer)));
         Some(RealmSecurity {
             realm: realm.to_owned(),

@@ -3,18 +3,19 @@
 //! A realm gets its first key with its first ticket. A ticket is not stored: it counts until it expires, the
 //! user's tickets are revoked, or its key is gone. A single one is revoked by the time at which it was
 //! issued.
+//!
+//! A single sign-on ticket is signed by the SSO realm and names each realm in which it counts.
 
 use crate::objects::document::{Document, Fields};
 use crate::objects::value::Kind;
 use crate::security::password::Secrets;
-use crate::security::plan::{Call, Context, Draft, Plan};
+use crate::security::plan::{Call, Context, Draft, Plan, shown};
 use crate::security::refusal::Refusal;
 use crate::security::user::StoredUser;
-use crate::security::users;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use common::security::token::{self, Claims};
-use common::security::{Permission, Policy, VerifyingKey};
+use common::security::{Permission, Policy, RealmSecurity, User, VerifyingKey, folded};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::fmt;
@@ -72,19 +73,17 @@ impl fmt::Debug for SigningKey {
 }
 
 /// For the caller, or for the user that an administrator names. Keywords: `expiry_time_secs`, `client_id`,
-/// `device_id`.
+/// `device_id`, `allow_sso`.
 pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
     let name = match call.args.first() {
         Some(_) => call.text(0, "the name of the user")?.to_owned(),
         None => call.asker.authid.clone(),
     };
-    let (name, user) = users::find(context, &Call { args: vec![json!(name)], ..call.clone() })?;
-    let is_own = call.asker.realm == call.realm && common::security::folded(&call.asker.authid) == name;
-    let is_allowed = call.asker.is_operator || is_own && may_issue(context, call, user);
-    if !is_allowed {
-        return Err(Refusal::not_authorized("you may not get this ticket"));
-    }
-    if user.user.is_disabled {
+    let (directory, realm) = (context.directory, call.realm.as_str());
+    let (user, home) = account(context, call, &name)?;
+    let is_sso = is_sso(context, call, &user, home)?;
+    let name = user.name;
+    if user.is_disabled {
         return Err(Refusal::not_authorized(format!("user {name:?} is disabled")));
     }
     let expiry_ms = match call.kwargs.get("expiry_time_secs") {
@@ -95,43 +94,88 @@ pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
             seconds.ok_or_else(|| Refusal::property_range_limit(text))? * 1_000
         }
     };
-    let (mut draft, realm) = (Draft::new(context), call.realm.as_str());
-    let newest = context.members(realm).keys.values().max_by_key(|key| (key.created_ms, &key.id));
+    let (mut draft, signer) = (Draft::new(context), if is_sso { home } else { realm });
+    let newest = context.members(signer).keys.values().max_by_key(|key| (key.created_ms, &key.id));
     let key = match newest {
         Some(key) => key.clone(),
-        None => match put_new_key(&mut draft, realm, secrets)? {
+        None => match put_new_key(&mut draft, signer, secrets)? {
             Some(key) => key,
             None => return Ok(Plan::answer(Value::Null)),
         },
     };
-    let since_ms = context.directory.user(realm, &name).map_or(0, |user| user.tickets_since_ms);
+    // A linked realm may have a user of its own with this name, who is somebody else.
+    let linked = directory.dependents(home).map(String::as_str);
+    let realms: Vec<_> = if is_sso { linked.chain([home]).collect() } else { vec![realm] };
+    let accounts = realms.into_iter().filter_map(|realm| {
+        let (user, its_home) = directory.account(realm, &name)?;
+        (its_home == home && user.name == name).then_some((realm, user.tickets_since_ms))
+    });
+    let (realms, since_ms): (Vec<_>, Vec<_>) = accounts.unzip();
+    let since_ms = since_ms.into_iter().max().unwrap_or(0);
     let issued_ms = readable(context.wall_ms.max(since_ms));
     let expires_ms = issued_ms + expiry_ms;
     let claims =
         Claims { subject: name, audience: realm.to_owned(), issued_ms, expires_ms, ..Claims::default() };
-    let ticket = token::sign(&key.pair(), &key.id, &claims);
+    let ticket = token::sign_for(&key.pair(), &key.id, &claims, &realms);
+    if ticket.len() > token::TOKEN_BYTES_MAX {
+        return Err(Refusal::property_range_limit("too many realms for one ticket; set allow_sso to false"));
+    }
     let id = |name: &str| call.kwargs.get(name).cloned().unwrap_or_default();
     let answer = json!({
         "id": issued_ms.to_string(),
         "ticket": ticket,
         "issued_at": issued_ms / 1_000,
         "expires_at": expires_ms / 1_000,
-        "scope": { "realm": realm, "client_id": id("client_id"), "device_id": id("device_id") },
+        "scope": {
+            "realm": (!is_sso).then_some(realm), "realms": realms,
+            "client_id": id("client_id"), "device_id": id("device_id"),
+        },
     });
     Ok(Plan::write(draft, move |_| answer))
 }
 
-/// Whether the realm lets its own users get tickets.
-fn may_issue(context: Context<'_>, call: &Call, user: &StoredUser) -> bool {
-    let Some(security) = context.directory.security(&call.realm).filter(|security| security.is_enabled)
-    else {
-        return true;
+/// Decides the scope of a ticket, or refuses it. Users get the widest one unless they decline it;
+/// administrators have to ask for it.
+fn is_sso(context: Context<'_>, call: &Call, user: &User, home: &str) -> Result<bool, Refusal> {
+    let directory = context.directory;
+    let is_possible = context.members(home).settings.as_ref().is_some_and(|settings| settings.is_sso_realm)
+        && (home == call.realm || directory.sso_realm(&call.realm) == Some(home));
+    let is_wanted = match call.kwargs.get("allow_sso") {
+        None | Some(Value::Null) => !call.asker.is_operator,
+        Some(flag) => {
+            flag.as_bool().ok_or_else(|| Refusal::invalid_argument("allow_sso is true or false"))?
+        }
     };
-    let policy = Policy::new(Arc::new(security));
-    let access = policy.access(&user.user.name, &policy.all_groups(&user.user.groups));
+    if call.asker.is_operator {
+        return Ok(is_wanted && is_possible);
+    }
+    let may = |scope| !directory.is_enabled(&call.realm) || is_granted(context, &call.realm, user, scope);
+    // A linked realm decides itself who logs in under a name, so the SSO realm must agree.
+    let home_agrees =
+        || directory.user(home, &user.name).is_some_and(|there| is_granted(context, home, &there, "sso"));
+    let is_sso = is_wanted && is_possible && may("sso") && home_agrees();
+    let is_own = call.asker.realm == call.realm && folded(&call.asker.authid) == user.name;
+    if is_own && (is_sso || may("local")) {
+        Ok(is_sso)
+    } else {
+        Err(Refusal::not_authorized("you may not get this ticket"))
+    }
+}
+
+/// Whether the grants of a realm let a user get tickets of this scope.
+fn is_granted(context: Context<'_>, realm: &str, user: &User, scope: &str) -> bool {
+    let Some(security) = context.directory.security(realm) else { return false };
+    let policy = Policy::new(Arc::new(RealmSecurity { is_enabled: true, ..security }));
+    let access = policy.access(&user.name, &policy.all_groups(&user.groups));
     ["signalbox", "bondy"]
         .iter()
-        .any(|product| access.allows(Permission::Issue, &format!("{product}.ticket.scope.local")))
+        .any(|product| access.allows(Permission::Issue, &format!("{product}.ticket.scope.{scope}")))
+}
+
+fn account<'a>(context: Context<'a>, call: &'a Call, name: &str) -> Result<(User, &'a str), Refusal> {
+    let missing =
+        || Refusal::not_found(format!("there is no user {:?} in realm {:?}", shown(name), call.realm));
+    context.directory.account(&call.realm, &folded(name)).ok_or_else(missing)
 }
 
 /// A time that is the same after it was written in seconds and read again.
@@ -146,7 +190,8 @@ pub fn verify(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan
         Ok(claims) => claims,
         Err(refusal) => return Ok(Plan::answer(json!({ "valid": false, "reason": refusal.text }))),
     };
-    let user = context.directory.user(&call.realm, &claims.subject).filter(|user| !user.is_disabled);
+    let user = context.directory.account(&call.realm, &claims.subject).map(|(user, _)| user);
+    let user = user.filter(|user| user.name == claims.subject && !user.is_disabled);
     let is_valid = user.is_some_and(|user| {
         claims.issued_ms >= user.tickets_since_ms && !user.revoked_tickets.contains(&claims.issued_ms)
     });
@@ -190,18 +235,22 @@ fn change_user(
     context: Context<'_>,
     call: &Call,
     name: &str,
-    change: impl FnOnce(&mut StoredUser) -> Result<(), Refusal>,
+    change: impl Fn(&mut StoredUser) -> Result<(), Refusal>,
 ) -> Result<Plan, Refusal> {
-    let (name, before) = users::find(context, &Call { args: vec![json!(name)], ..call.clone() })?;
-    let mut user = before.clone();
-    change(&mut user)?;
+    let (User { name, .. }, home) = account(context, call, name)?;
     let mut draft = Draft::new(context);
-    draft.put(Kind::User, (&call.realm, &name), Some(before.fields()), user.fields())?;
+    // The record in the SSO realm counts in all linked realms.
+    for realm in [call.realm.as_str(), home] {
+        let Some(before) = context.members(realm).users.get(&name) else { continue };
+        let mut user = before.clone();
+        change(&mut user)?;
+        draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
+    }
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
 fn claims(context: Context<'_>, call: &Call) -> Result<Claims, Refusal> {
-    let keys: Vec<_> = context.members(&call.realm).keys.values().map(SigningKey::public).collect();
+    let keys = context.directory.ticket_keys(&call.realm);
     let claims = token::verify(call.text(0, "the ticket")?, &keys, &call.realm, context.wall_ms);
     claims.map_err(|error| Refusal::bad_signature(format!("the ticket does not count: {error}")))
 }

@@ -78,7 +78,11 @@ pub fn put(
     let has_other_credentials = old.is_none_or(|old| {
         old.password != user.user.password || old.authorized_keys != user.user.authorized_keys
     });
-    if has_other_credentials || user.user.is_disabled && old.is_some_and(|old| !old.is_disabled) {
+    let has_other_home = before.is_some_and(|before| before.sso_realm != user.sso_realm);
+    if has_other_credentials
+        || has_other_home
+        || user.user.is_disabled && old.is_some_and(|old| !old.is_disabled)
+    {
         user.end_tickets(context.wall_ms);
     }
     draft.put(Kind::User, (realm, &name), before.map(StoredUser::fields), user.fields())?;
