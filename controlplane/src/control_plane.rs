@@ -209,12 +209,12 @@ impl ControlPlane {
         self.security.worked((self.node.catalog(), wall_ms), order, outcomes);
     }
 
-    /// Loads what was found in the store at start, except realms.
+    /// Loads what was found in the store at start. The catalog has its realms already.
     pub fn load<'a>(&mut self, now: Instant, objects: impl Iterator<Item = &'a Object> + Clone) {
         self.security.end_removals(objects.clone());
         for object in objects {
             match object.kind {
-                Kind::Realm => {}
+                Kind::Realm => self.security.follow_realm(now, object, 0),
                 Kind::Retained => self.follow_retained(object),
                 _ => self.follow_security(now, object),
             }
@@ -554,7 +554,11 @@ impl ControlPlane {
             }
             FromCluster::Object(object) => {
                 return match object.kind {
-                    Kind::Realm => self.put_in_force(now, &object),
+                    Kind::Realm => {
+                        self.put_in_force(now, &object);
+                        self.security.follow_realm(now, &object, self.node.publisher().realm_seq());
+                        self.hold();
+                    }
                     Kind::Retained => self.follow_retained(&object),
                     _ => self.follow_security(now, &object),
                 };

@@ -331,7 +331,7 @@ impl LocalNode {
         }
     }
 
-    /// While `hold` is true the data plane gets no snapshot and no routes of other nodes, because they are
+    /// While `hold` is true the data plane gets no snapshot, delta or routes of other nodes, which are
     /// not complete: a new data plane does not serve yet, a running one keeps its last snapshot.
     pub fn hold(&mut self, hold: bool) {
         self.publisher.held = hold;

@@ -13,6 +13,9 @@
 //! Each field has the stamp of its last change; [`Rules`] are one field, in the form they are packed in. Of
 //! values that compete each field is taken from the one with the greatest stamp, so two operators who change
 //! two settings at once both get their way.
+//!
+//! 128 is added to the version of a realm that is *secured*: nobody may join it on a node that lacks its
+//! security settings. It stays so until it is deleted. Builds without security do not use such a value.
 
 use crate::codec::{Reader, RecordError, put_text, require};
 use crate::objects::document::INITIAL;
@@ -31,6 +34,7 @@ pub struct Settings {
     anonymous: (Hlc, u8),
     rules: (Hlc, Rules),
     histories: (Hlc, Vec<History>),
+    is_secured: bool,
 }
 
 /// Encodes a realm to be put.
@@ -52,6 +56,18 @@ pub fn encode(realm: &RealmConfig) -> Vec<u8> {
 /// Encodes a realm whose settings yield to those that any other node has for it.
 pub fn initial(realm: &RealmConfig) -> Vec<u8> {
     stamped(&encode(realm), None, INITIAL)
+}
+
+/// Marks an encoded realm as secured.
+pub fn secured(mut bytes: Vec<u8>) -> Vec<u8> {
+    if let Some(version) = bytes.first_mut() {
+        *version |= SECURED;
+    }
+    bytes
+}
+
+pub fn is_secured(bytes: &[u8]) -> bool {
+    Settings::decode(bytes, INITIAL).is_ok_and(|settings| settings.is_secured)
 }
 
 /// Whether nothing has changed since [`initial`].
@@ -76,6 +92,11 @@ pub fn decode(name: &str, bytes: &[u8]) -> Result<RealmConfig, RecordError> {
 /// The bytes to store for those that are put at `stamp` over `before`: what does not change keeps its stamp.
 /// Bytes that are stamped already, or no realm, stay as they are.
 pub fn stamped(put: &[u8], before: Option<Settings>, stamp: Hlc) -> Vec<u8> {
+    if put == SECURE
+        && let Some(before) = &before
+    {
+        return secured(before.encode());
+    }
     match Settings::decode(put, stamp) {
         Ok(settings) if is_wish(put[0]) => {
             // A realm that never had rules or histories has the form of versions without them.
@@ -104,6 +125,7 @@ impl Settings {
     pub fn decode(bytes: &[u8], stamp: Hlc) -> Result<Self, RecordError> {
         let mut reader = Reader(bytes);
         let version = reader.byte()?;
+        let (version, is_secured) = (version & !SECURED, version & SECURED != 0);
         if !(WISH..=STAMPED_WITH_HISTORIES).contains(&version) {
             return Err(RecordError::Version);
         }
@@ -137,7 +159,7 @@ impl Settings {
             rules = (if is_said { stamp } else { Hlc::default() }, read);
         }
         require(from.0.is_empty(), "bytes after a realm")?;
-        Ok(Self { strict, uri_strict, anonymous, rules, histories })
+        Ok(Self { strict, uri_strict, anonymous, rules, histories, is_secured })
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -160,7 +182,7 @@ impl Settings {
             out.extend_from_slice(&self.rules.0.0.to_le_bytes());
             out.extend_from_slice(&self.rules.1.pack());
         }
-        out
+        if self.is_secured { secured(out) } else { out }
     }
 
     /// Each field from the side that changed it last; of two changes with one stamp the greater.
@@ -172,6 +194,7 @@ impl Settings {
             anonymous: self.anonymous.max(other.anonymous),
             rules: self.rules.max(other.rules),
             histories: self.histories.max(other.histories),
+            is_secured: self.is_secured || other.is_secured,
         }
     }
 
@@ -196,6 +219,7 @@ impl Settings {
             anonymous: field(self.anonymous, before.anonymous),
             rules: field(self.rules, before.rules),
             histories: field(self.histories, before.histories),
+            is_secured: self.is_secured || before.is_secured,
         }
     }
 }
@@ -206,7 +230,7 @@ fn field<T: PartialEq>(new: (Hlc, T), old: (Hlc, T)) -> (Hlc, T) {
 }
 
 const fn is_wish(version: u8) -> bool {
-    matches!(version, WISH | WISH_WITH_RULES | WISH_WITH_HISTORIES)
+    matches!(version & !SECURED, WISH | WISH_WITH_RULES | WISH_WITH_HISTORIES)
 }
 
 fn anonymous(number: u8) -> Result<Anonymous, RecordError> {
@@ -255,6 +279,9 @@ const WISH_WITH_RULES: u8 = 3;
 const STAMPED_WITH_RULES: u8 = 4;
 const WISH_WITH_HISTORIES: u8 = 5;
 const STAMPED_WITH_HISTORIES: u8 = 6;
+const SECURED: u8 = 128;
+/// Put over a stored realm, this marks it as secured and changes nothing else.
+pub const SECURE: &[u8] = &[SECURED];
 
 #[cfg(test)]
 mod tests {
@@ -339,6 +366,7 @@ mod tests {
         let history = (0u64..4, 0u32..3);
         let flags = ((0u64..4, any::<bool>()), (0u64..4, any::<bool>()));
         (flags, (0u64..4, 0u8..3), rules, history).prop_map(|((one, two), three, rules, four)| Settings {
+            is_secured: three.0 == 3,
             strict: (Hlc(one.0), one.1),
             uri_strict: (Hlc(two.0), two.1),
             anonymous: (Hlc(three.0), three.1),

@@ -165,7 +165,7 @@ impl Publisher {
     pub fn poll(&mut self, now: Instant, wall_us: u64) -> Option<Publish> {
         self.expire_flight(now);
         let receiver = self.receiver.as_ref()?;
-        if receiver.flight.is_some() {
+        if receiver.flight.is_some() || self.held {
             return None;
         }
         if let (Some(at), false, false) = (receiver.at, receiver.needs_full, self.pending.is_empty()) {

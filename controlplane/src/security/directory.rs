@@ -34,6 +34,8 @@ pub struct Directory {
 /// What belongs to one realm, by name.
 #[derive(Default, Debug)]
 pub struct Members {
+    /// The stored realm says that it has settings. It is closed while they are missing.
+    pub is_secured: bool,
     /// None: it has no security object.
     pub settings: Option<Settings>,
     pub users: BTreeMap<String, StoredUser>,
@@ -85,6 +87,24 @@ impl Directory {
         let user = (object.kind == Kind::User).then(|| name.to_owned());
         let is_realm = user.is_none() || was_empty != is_empty;
         Ok(Touched { realm: realm.to_owned(), is_realm, user })
+    }
+
+    /// Sets [`Members::is_secured`]. Returns whether that changed it.
+    pub fn secure(&mut self, realm: &str, is_secured: bool) -> bool {
+        let members = self.realms.entry(realm.to_owned()).or_default();
+        let before = std::mem::replace(&mut members.is_secured, is_secured);
+        if members.is_empty() {
+            self.realms.remove(realm);
+        }
+        before != is_secured
+    }
+
+    /// Whether the realm's settings, or those of its prototype, have not arrived or were deleted.
+    fn lacks_rules(&self, realm: &str) -> bool {
+        match self.settings(realm).filter(|settings| !settings.has_only_limits) {
+            Some(settings) => !settings.prototype.is_empty() && self.prototype(realm).is_none(),
+            None => self.get(realm).is_some_and(|members| members.is_secured),
+        }
     }
 
     pub fn clear(&mut self) {
@@ -154,13 +174,16 @@ impl Directory {
     pub fn is_enabled(&self, realm: &str) -> bool {
         // A realm that has no settings behaves as before there were any.
         let has_settings = self.settings(realm).is_some_and(|settings| !settings.has_only_limits);
-        self.inherited(realm, |settings| settings.is_enabled).unwrap_or(has_settings)
+        self.inherited(realm, |settings| settings.is_enabled)
+            .unwrap_or(has_settings || self.lacks_rules(realm))
     }
 
     /// Whether clients may join a realm at all.
     pub fn allows_connections(&self, realm: &str) -> bool {
         let is_prototype = self.settings(realm).is_some_and(|settings| settings.is_prototype);
-        !is_prototype && self.inherited(realm, |settings| settings.allows_connections).unwrap_or(true)
+        !is_prototype
+            && !self.lacks_rules(realm)
+            && self.inherited(realm, |settings| settings.allows_connections).unwrap_or(true)
     }
 
     pub fn methods(&self, realm: &str) -> Vec<Method> {
@@ -322,7 +345,8 @@ impl Directory {
 
 impl Members {
     fn is_empty(&self) -> bool {
-        let is_bare = self.settings.is_none() && self.users.is_empty() && self.groups.is_empty();
+        let is_bare =
+            !self.is_secured && self.settings.is_none() && self.users.is_empty() && self.groups.is_empty();
         is_bare && self.sources.is_empty() && self.grants.is_empty() && self.keys.is_empty()
     }
 

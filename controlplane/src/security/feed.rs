@@ -25,6 +25,8 @@ pub struct Feed {
     later: Batch,
     later_at: Option<Instant>,
     confirmed: u64,
+    /// Realms that the data plane must not learn of before their rules.
+    awaited: BTreeSet<String>,
     frames: VecDeque<Down>,
 }
 
@@ -62,9 +64,18 @@ impl Feed {
         *self = Self { number: self.number, confirmed: self.number, ..Self::default() };
     }
 
-    /// Whether the data plane was sent the complete set.
+    /// Whether the data plane was sent the complete set, and the rules of awaited realms.
     pub fn is_complete(&self) -> bool {
-        !self.is_on || self.next_of_all.is_none() && self.frames.is_empty()
+        !self.is_on || self.next_of_all.is_none() && self.frames.is_empty() && self.awaited.is_empty()
+    }
+
+    /// Sends the rules of a realm without delay. The feed is not complete until then.
+    pub fn await_realm(&mut self, now: Instant, realm: &str) {
+        if self.is_on {
+            self.touch(now, Touched { realm: realm.to_owned(), is_realm: true, user: None });
+            self.awaited.insert(realm.to_owned());
+            self.later_at = Some(now);
+        }
     }
 
     pub fn touch(&mut self, now: Instant, touched: Touched) {
@@ -163,6 +174,11 @@ impl Feed {
     }
 
     fn put(&mut self, change: &SecurityChange) {
+        match change {
+            SecurityChange::Realm(security) => _ = self.awaited.remove(&security.realm),
+            SecurityChange::RealmGone { realm } => _ = self.awaited.remove(realm),
+            _ => {}
+        }
         let bytes = change.encode();
         let last = bytes.len().div_ceil(PART_BYTES_MAX).max(1) - 1;
         let parts = bytes.chunks(PART_BYTES_MAX).enumerate();

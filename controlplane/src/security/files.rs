@@ -105,6 +105,8 @@ impl Trial {
             self.catalog.take(&object)?;
             if kind.is_document() {
                 self.directory.follow(&object)?;
+            } else {
+                self.directory.secure(&object.key, true);
             }
         }
         Ok(())

@@ -35,6 +35,7 @@ pub mod users;
 
 use crate::codec::RecordError;
 use crate::objects::catalog::Catalog;
+use crate::objects::realm;
 use crate::objects::record::Object;
 use crate::objects::store::StoreError;
 use crate::objects::store::task::Token;
@@ -88,6 +89,9 @@ pub struct Security {
     /// When [`Security::poll`] looks for orders that are confirmed; none: when something happens.
     look_at: Option<Instant>,
     realm_seq: Option<u64>,
+    /// Secured realms that were deleted, with the number of that change. They stay closed until the data
+    /// plane has it.
+    leaving: BTreeMap<String, u64>,
     outputs: VecDeque<Output>,
 }
 
@@ -130,6 +134,20 @@ impl Security {
         }
         self.feed.touch(now, touched);
         Ok(())
+    }
+
+    /// Takes a stored realm. `realm_seq`: the number of the last change of realms, this one included.
+    pub fn follow_realm(&mut self, now: Instant, object: &Object, realm_seq: u64) {
+        let name = &object.key;
+        if let Some(bytes) = object.resolved().and_then(|value| value.bytes) {
+            self.leaving.remove(name);
+            if self.directory.secure(name, realm::is_secured(&bytes)) {
+                self.feed.await_realm(now, name);
+            }
+        } else if self.directory.get(name).is_some_and(|members| members.is_secured) {
+            self.leaving.insert(name.clone(), realm_seq);
+            self.look_at = Some(now);
+        }
     }
 
     /// The store was emptied.
@@ -321,6 +339,13 @@ impl Security {
 
     fn look(&mut self, now: Instant) {
         self.look_at = None;
+        self.leaving.retain(|realm, deleted| {
+            let is_served = self.realm_seq.is_some_and(|seq| seq < *deleted);
+            if !is_served && self.directory.secure(realm, false) {
+                self.feed.touch(now, Touched { realm: realm.clone(), is_realm: true, user: None });
+            }
+            is_served
+        });
         let mut done = Vec::new();
         for (id, doing) in &self.orders {
             let Stage::Confirming { mark, realm_seq, until, .. } = &doing.stage else { continue };

@@ -245,6 +245,7 @@ pub fn shown(name: &str) -> String {
 }
 
 static NOBODY: Members = Members {
+    is_secured: false,
     settings: None,
     users: BTreeMap::new(),
     aliases: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Procedures about realms.
 
-use crate::objects::catalog::RealmError;
+use crate::objects::catalog::{Origin, RealmError};
 use crate::objects::realm;
 use crate::objects::value::Kind;
 use crate::security::access::{put_grants, put_sources};
@@ -29,7 +29,11 @@ pub fn create(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Resul
     context.catalog.check_put(&config, 0)?;
     let mut draft = Draft::new(context);
     put(&mut draft, call, secrets, &uri, data, true)?;
-    let then = vec![Write { kind: Kind::Realm, key: uri.clone(), bytes: Some(realm::encode(&config)) }];
+    let then = vec![Write {
+        kind: Kind::Realm,
+        key: uri.clone(),
+        bytes: Some(realm::secured(realm::encode(&config))),
+    }];
     Ok(Plan { then, ..Plan::write(draft, move |directory| show(directory, &uri)) })
 }
 
@@ -57,10 +61,15 @@ pub fn load(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<
     context.catalog.check_name(&uri)?;
     if is_new {
         context.catalog.check_put(&config, 0)?;
-        then.push(Write { kind: Kind::Realm, key: uri.clone(), bytes: Some(realm::initial(&config)) });
+        then.push(Write {
+            kind: Kind::Realm,
+            key: uri.clone(),
+            bytes: Some(realm::secured(realm::initial(&config))),
+        });
     }
     let mut draft = Draft::new(context);
     put(&mut draft, call, secrets, &uri, data, is_new)?;
+    then.extend(mark(&draft));
     draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = patch.is_new);
     let answer = json!({ "uri": uri, "changed": draft.writes.len() + then.len() });
     Ok(Plan { then, ..Plan::write(draft, |_| answer) })
@@ -88,7 +97,9 @@ fn put(
     let before = draft.context.members(uri).settings.as_ref();
     let mut settings = before.cloned().unwrap_or_default();
     settings.has_only_limits = is_only_limits && before.is_none_or(|before| before.has_only_limits);
-    settings.change(&mut data, is_new)?;
+    // Another node may have made the realm, whose settings are still on their way.
+    let is_first = is_new || before.is_none() && draft.context.members(uri).is_secured;
+    settings.change(&mut data, is_first)?;
     data.end()?;
     put_settings(draft, uri, settings)?;
     let call = Call { realm: uri.to_owned(), args: Vec::new(), ..call.clone() };
@@ -221,7 +232,8 @@ fn switch(context: Context<'_>, call: &Call, is_enabled: bool) -> Result<Plan, R
     };
     let mut draft = Draft::new(context);
     draft.put(Kind::Security, (&call.realm, ""), before.map(Settings::fields), settings.fields())?;
-    Ok(Plan::write(draft, |_| Value::Null))
+    draft.settings = Some((call.realm.clone(), settings));
+    Ok(Plan { then: mark(&draft), ..Plan::write(draft, |_| Value::Null) })
 }
 
 /// Voids the cached answers of the realm's authenticator and authorizer.
@@ -268,9 +280,20 @@ fn show(directory: &Directory, realm: &str) -> Value {
     shown
 }
 
+/// Marks a stored realm as secured when it gets its first settings.
+fn mark(draft: &Draft<'_>) -> Vec<Write> {
+    let unmarked = draft.settings.iter().filter(|(uri, settings)| {
+        let is_stored = draft.context.catalog.get(uri).is_some_and(|entry| entry.origin == Origin::Store);
+        is_stored && !settings.has_only_limits && !draft.context.members(uri).is_secured
+    });
+    unmarked
+        .map(|(uri, _)| Write { kind: Kind::Realm, key: uri.clone(), bytes: Some(realm::SECURE.to_vec()) })
+        .collect()
+}
+
 fn shows(draft: Draft<'_>, call: &Call) -> Plan {
     let realm = call.realm.clone();
-    Plan::write(draft, move |directory| show(directory, &realm))
+    Plan { then: mark(&draft), ..Plan::write(draft, move |directory| show(directory, &realm)) }
 }
 
 impl From<RealmError> for Refusal {

@@ -1,5 +1,6 @@
 //! Orders on a store in memory, with and without a data plane.
 
+mod missing_rules;
 mod realm_settings;
 
 use super::*;
@@ -75,6 +76,7 @@ impl Node {
                 let result = self.worker.put(kind, &key, bytes).map(|object| {
                     if kind == Kind::Realm {
                         self.catalog.take(&object).unwrap();
+                        self.security.follow_realm(self.now, &object, 0);
                     } else {
                         self.security.follow(self.now, &object).unwrap();
                     }
@@ -607,5 +609,5 @@ fn a_realm_is_not_open_while_it_is_deleted() {
             assert!(!access.allows(Permission::Call, uri), "{uri} after {kind:?} {key}");
         }
     }
-    assert!(node.security.directory.get("com.doomed").is_none());
+    assert!(!node.security.directory.allows_connections("com.doomed"));
 }

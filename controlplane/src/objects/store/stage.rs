@@ -101,7 +101,8 @@ impl Worker {
         if is_new && bytes.is_some() && self.tombstones.len(shard) >= TOMBSTONES_SHARD_MAX {
             return Err(StoreError::Tombstones);
         }
-        let changes = object.kind.is_document() && bytes.is_some_and(document::is_change);
+        let changes = object.kind.is_document() && bytes.is_some_and(document::is_change)
+            || object.kind == Kind::Realm && bytes == Some(realm::SECURE);
         if changes && object.resolved().is_none_or(|value| value.bytes.is_none()) {
             return Err(ObjectError::Gone.into());
         }
