@@ -440,3 +440,26 @@ fn nodes_that_began_alone_leave_the_administrators_of_a_cluster_as_they_are() {
     }
     assert_eq!(claim(fresh, "secret-3"), 403);
 }
+
+#[test]
+fn registrations_subscriptions_and_members_are_listed() {
+    let node = Node::start();
+    let mut client = Client::join(&node, Wire::PLAIN);
+    let mut ids = [client.register("com.a"), client.register("com.b")];
+    ids.sort_unstable();
+    client.subscribe("com.news");
+    let get = |path: &str| {
+        request(&node, &operator(&node), "GET", &format!("/realms/realm1/{path}"), &Value::Null).1
+    };
+    let first = get("registrations?limit=1");
+    let next = get(&format!("registrations?after={}", first["after"]));
+    assert_eq!([&first["registrations"][0]["id"], &next["registrations"][0]["id"]], ids, "{first} {next}");
+    assert_eq!([&first["more"], &next["more"]], [true, false]);
+    let news = &get("subscriptions")["subscriptions"][0];
+    assert!(news["uri"] == "com.news" && news["subscribers"][0].is_u64(), "{news}");
+    let call = json!({ "procedure": "bondy.cluster.members" });
+    assert_eq!(
+        request(&node, &operator(&node), "POST", "/call", &call).1[0]["id"],
+        node.status()["store"]["node"]
+    );
+}

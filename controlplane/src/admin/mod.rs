@@ -21,6 +21,7 @@ pub mod files;
 mod fingerprints;
 pub mod first;
 mod guard;
+mod inventory;
 mod metrics;
 pub mod orders;
 mod pages;

@@ -7,7 +7,7 @@
 //! ```
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
-use crate::admin::{backup, sessions, tokens};
+use crate::admin::{backup, inventory, sessions, tokens};
 use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
@@ -100,6 +100,9 @@ impl Orders {
         }
         let result = match order.procedure.split_once('.') {
             Some(("session", _)) => sessions::perform(&self.handle, order).await,
+            Some(("registration" | "subscription" | "cluster", _)) => {
+                inventory::perform(&self.handle, order).await
+            }
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
             Some(("backup", _)) => backup::perform(&self.store, &self.data_dir, order).await,
             None if order.procedure == "ping" => Ok("pong".into()),

@@ -85,6 +85,8 @@ const ROUTES: &[(&str, MethodFilter, &str, Given)] = &[
     ("/realms/{realm}/sources", DELETE, "source.delete", Given::Query(&["username", "cidr"])),
     ("/realms/{realm}/sessions", GET, "session.list", Given::Keywords),
     ("/realms/{realm}/sessions", DELETE, "session.kill", Given::Keywords),
+    ("/realms/{realm}/registrations", GET, "registration.list", Given::Keywords),
+    ("/realms/{realm}/subscriptions", GET, "subscription.list", Given::Keywords),
     ("/tokens", GET, "token.list", Given::Nothing),
     ("/tokens", POST, "token.create", Given::Keywords),
     ("/tokens/{name}", DELETE, "token.revoke", Given::Nothing),

@@ -151,8 +151,18 @@ async fn revoke_tickets(handle: &Handle, given: &Given, user: &str) -> Result<()
 }
 
 async fn ask(handle: &Handle, realm: &str, name: &str, args: Value, kwargs: Value) -> Result<Value, Reply> {
+    ask_router(handle, realm, format!("wamp.session.{name}"), args, kwargs).await
+}
+
+/// Calls a procedure of the meta API in a realm.
+pub async fn ask_router(
+    handle: &Handle,
+    realm: &str,
+    procedure: String,
+    args: Value,
+    kwargs: Value,
+) -> Result<Value, Reply> {
     let asker = Asker { realm: realm.to_owned(), is_operator: true, ..Asker::default() };
-    let procedure = format!("wamp.session.{name}");
     let order = Order { asker, procedure, args: args.to_string(), kwargs: kwargs.to_string() };
     value(handle.call_router(order).await)
 }
