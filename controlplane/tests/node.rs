@@ -7,7 +7,6 @@ use common::ids::{Match, RealmId, RouteKind, ShardId};
 use common::metrics::{COUNTERS, Counter, GAUGES};
 use common::process::Process;
 use common::rules::{Bound, Rules};
-use common::security::order::ADMIN_REALM;
 use common::uplink::{Claim, Down, LINK_PROTOCOL_MIN, RetainedTopic, Up};
 use controlplane::boot::{Boot, BootError, run};
 use controlplane::io::child::Stop;
@@ -31,7 +30,7 @@ fn shards(snapshot: &Checked, uri: &str) -> Vec<u8> {
 
 fn names(snapshot: &Checked) -> Vec<String> {
     let names = snapshot.realms().map(|realm| realm.name.to_owned());
-    let mut names: Vec<_> = names.filter(|name| name != ADMIN_REALM).collect();
+    let mut names: Vec<_> = names.collect();
     names.sort();
     names
 }

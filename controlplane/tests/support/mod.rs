@@ -3,7 +3,6 @@
 use common::config::Config;
 use common::ids::{BootEpoch, SnapshotVersion};
 use common::process::Process;
-use common::security::order::ADMIN_REALM;
 use common::snapshot::Snapshot;
 use common::uplink::{Down, LINK_PROTOCOL, Up};
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
@@ -194,17 +193,12 @@ impl DataPlane {
         let _ = send(&self.socket, &frame.encode(), SendFlags::NOSIGNAL);
     }
 
-    /// Users and rules are not looked at, nor is the realm of administrators, which comes at any time.
+    /// Users and rules are not looked at.
     fn recv_with_descriptor(&self) -> (Option<Down>, Option<OwnedFd>) {
         loop {
             match self.recv_any() {
                 (Some(Down::Security { .. }), _) => {}
                 (Some(Down::Confirm { number }), _) => self.answer(&Up::Confirmed { number }),
-                (Some(Down::Delta(delta)), _)
-                    if delta.realms_put.iter().any(|realm| realm.name == ADMIN_REALM) =>
-                {
-                    self.answer(&Up::Taken { version: delta.version });
-                }
                 other => return other,
             }
         }
