@@ -51,6 +51,25 @@ pub fn order_name(uri: &str) -> Option<&str> {
     uri.strip_prefix("signalbox.").or_else(|| uri.strip_prefix("bondy."))
 }
 
+/// `one == other`, without a call of the C library, which costs more than comparing a URI.
+#[inline(always)]
+pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+    /// The two ends may overlap.
+    #[inline(always)]
+    fn ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
+    }
+    one.len() == other.len()
+        && match one.len() {
+            ..=2 => ends::<1>(one, other),
+            3..=4 => ends::<2>(one, other),
+            5..=8 => ends::<4>(one, other),
+            9..=16 => ends::<8>(one, other),
+            17..=32 => ends::<16>(one, other),
+            _ => one == other,
+        }
+}
+
 /// True when `pattern` under `policy` matches `uri`; the definition the indexes are tested against.
 pub fn matches(pattern: &str, policy: Match, uri: &str) -> bool {
     match policy {
@@ -227,6 +246,19 @@ mod tests {
 
     fn pattern(uri: &str, policy: Match) -> bool {
         is_valid_pattern(uri, policy, UriRule::Loose)
+    }
+
+    #[test]
+    fn a_difference_is_found_at_every_place_of_every_length() {
+        for len in 0..40 {
+            let one = vec![b'a'; len];
+            assert!(is_same(&one, &one) && !is_same(&one, &vec![b'a'; len + 1]));
+            for at in 0..len {
+                let mut other = one.clone();
+                other[at] = b'b';
+                assert!(!is_same(&one, &other), "{at} of {len}");
+            }
+        }
     }
 
     #[test]

@@ -78,6 +78,14 @@ struct Head {
     payload_bytes: u32,
 }
 
+/// Buffers that framers share for messages that lie across the end of a chunk, as one of each does in a busy
+/// stream.
+#[derive(Debug, Default)]
+pub struct Spares(Vec<Vec<u8>>);
+
+const SPARE_BYTES: usize = 2 << 10;
+const SPARES_MAX: usize = 256;
+
 /// A whole frame and where its payload is.
 enum Found<'c> {
     InChunk(FrameKind, &'c [u8]),
@@ -144,6 +152,29 @@ impl Framer {
         self.gathered.capacity()
     }
 
+    /// Takes a buffer for what the next call may have to gather.
+    pub fn borrow_from(&mut self, spares: &mut Spares) {
+        if self.gathered.capacity() == 0 {
+            self.gathered = spares.0.pop().unwrap_or_else(|| Vec::with_capacity(SPARE_BYTES));
+        }
+    }
+
+    /// Returns that buffer if nothing in it is needed.
+    #[inline]
+    pub fn give_back(&mut self, spares: &mut Spares) {
+        if self.gathered.capacity() != SPARE_BYTES {
+            return;
+        }
+        if matches!(self.step, Step::Spent) {
+            self.step = Step::Idle;
+            self.gathered.truncate(self.message_bytes as usize);
+        }
+        if self.gathered.is_empty() {
+            let spare = std::mem::take(&mut self.gathered);
+            spares.0.extend((spares.0.len() < SPARES_MAX).then_some(spare));
+        }
+    }
+
     /// The next frame. `chunk` is what was received and not yet consumed; it is advanced past what was taken.
     /// `Ok(None)` means that the chunk is used up and more must be received. After a close frame all that
     /// follows is thrown away (RFC 6455, 5.5.1).
@@ -154,11 +185,7 @@ impl Framer {
     /// framer must be dropped.
     #[inline]
     pub fn next<'b, 'c: 'b>(&'b mut self, chunk: &mut &'c mut [u8]) -> Result<Option<Frame<'b>>, FrameError> {
-        if let Some(payload) = self.take_whole_message(chunk) {
-            if self.is_text && simdutf8::basic::from_utf8(payload).is_err() {
-                self.end(Step::Failed);
-                return Err(FrameError::Utf8);
-            }
+        if let Some(payload) = self.next_whole(chunk) {
             return Ok(Some(Frame::Message(payload)));
         }
         match self.advance(chunk) {
@@ -173,11 +200,10 @@ impl Framer {
         }
     }
 
-    /// The payload, not yet checked, of the case that has to be fast: an unfragmented message, whole in the
-    /// chunk, with nothing pending and nothing wrong. Everything else is left as it is to
-    /// [`Framer::advance`].
-    #[inline]
-    fn take_whole_message<'c>(&mut self, chunk: &mut &'c mut [u8]) -> Option<&'c mut [u8]> {
+    /// The case that has to be fast: an unfragmented message, whole in the chunk, with nothing pending and
+    /// nothing wrong. Everything else is left as it is to [`Framer::next`].
+    #[inline(always)]
+    pub fn next_whole<'c>(&mut self, chunk: &mut &'c mut [u8]) -> Option<&'c [u8]> {
         if !matches!(self.step, Step::Idle) || self.fragments != 0 {
             return None;
         }
@@ -190,7 +216,7 @@ impl Framer {
                 if !is_short_message || prefix > self.message_bytes_max || frame_bytes > chunk.len() {
                     return None;
                 }
-                Some(&mut take(chunk, frame_bytes)[rawsocket::PREFIX_BYTES..])
+                Some(&take(chunk, frame_bytes)[rawsocket::PREFIX_BYTES..])
             }
             _ => {
                 let (first, header_bytes, payload_bytes, mask) = websocket::parse_short(chunk, self.role)?;
@@ -204,9 +230,13 @@ impl Framer {
                 }
                 self.is_text = is_text;
                 self.is_compressed = false;
-                let payload = &mut take(chunk, frame_bytes)[header_bytes..];
+                let payload = &mut chunk[header_bytes..frame_bytes];
                 websocket::apply_mask(payload, mask);
-                Some(payload)
+                if is_text && simdutf8::basic::from_utf8(payload).is_err() {
+                    websocket::apply_mask(payload, mask);
+                    return None;
+                }
+                Some(&take(chunk, frame_bytes)[header_bytes..])
             }
         }
     }

@@ -18,7 +18,7 @@ mod write;
 
 pub use credentials::Credentials;
 pub use frame::{Frame, FrameError, FrameKind, Framing, HEADER_BYTES_MAX, Role};
-pub use framer::Framer;
+pub use framer::{Framer, Spares};
 pub use subprotocol::Subprotocol;
 pub use write::{
     HEADER_ROOM, finish_frame, is_compressed, walk_own_frame, write_client_frame, write_client_message,

@@ -49,7 +49,7 @@ pub const HEADER_ROOM: usize = rawsocket::PREFIX_BYTES;
 ///
 /// # Panics
 /// As [`write_header`].
-#[inline]
+#[inline(always)]
 pub fn finish_frame(framing: Framing, serializer: Serializer, start: usize, out: &mut Vec<u8>) {
     let message_bytes = out.len() - start - HEADER_ROOM;
     match framing {

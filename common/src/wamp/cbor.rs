@@ -15,6 +15,7 @@ use crate::limits::DEPTH_MAX;
 use arrayvec::ArrayVec;
 use std::borrow::Cow;
 
+#[derive(Clone)]
 pub(super) struct CborReader<'a> {
     cursor: Cursor<'a>,
     /// Elements or entries of the open container still to come; [`UNTIL_BREAK`] when its length is
@@ -307,7 +308,13 @@ impl<'a> Reader<'a> for CborReader<'a> {
         Ok(&self.cursor.bytes[start..self.cursor.at])
     }
 
-    fn go_back(&mut self, position: usize) {
+    #[inline(always)]
+    fn over(&self, bytes: &'a [u8]) -> Result<Self, Fault> {
+        Ok(Self { cursor: Cursor { bytes, at: 0 }, ..*self })
+    }
+
+    #[inline(always)]
+    fn seek(&mut self, position: usize) {
         self.cursor.at = position;
     }
 

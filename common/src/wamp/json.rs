@@ -12,6 +12,7 @@ use super::value::{Scalar, Text, Value};
 use super::writer::Format;
 use crate::limits::DEPTH_MAX;
 
+#[derive(Clone)]
 pub(super) struct JsonReader<'a> {
     text: &'a str,
     at: usize,
@@ -318,7 +319,13 @@ impl<'a> Reader<'a> for JsonReader<'a> {
         Ok(&self.text.as_bytes()[start..self.at])
     }
 
-    fn go_back(&mut self, position: usize) {
+    #[inline(always)]
+    fn over(&self, bytes: &'a [u8]) -> Result<Self, Fault> {
+        Ok(Self { text: super::utf8::text(bytes).ok_or(Fault::Utf8)?, at: 0, ..*self })
+    }
+
+    #[inline(always)]
+    fn seek(&mut self, position: usize) {
         self.at = position;
     }
 

@@ -265,59 +265,6 @@ pub fn decode(serializer: Serializer, bytes: &[u8]) -> Result<Message<'_>, WireE
     }
 }
 
-/// Takes the messages that carry most traffic. Their parts come one by one: a [`Message`] is large, and
-/// copying it costs as much as parsing it.
-pub trait Traffic {
-    fn publish(self, request: u64, options: &Dict<'_>, topic: &str, payload: &Payload<'_>);
-    fn call(self, request: u64, options: &Dict<'_>, procedure: &str, payload: &Payload<'_>);
-    fn answer(self, request: u64, options: &Dict<'_>, payload: &Payload<'_>);
-}
-
-/// Parses a PUBLISH, CALL or YIELD and gives it to `taker`. Returns false, with nothing given, for other
-/// messages, for wrong ones and for those written in an unusual way: [`decode`] tells them apart.
-#[inline]
-pub fn take_traffic(serializer: Serializer, bytes: &[u8], taker: impl Traffic) -> bool {
-    let taken = match serializer {
-        Serializer::Json => take::<JsonReader<'_>>(bytes, taker),
-        Serializer::MsgPack => take::<MsgPackReader<'_>>(bytes, taker),
-        Serializer::Cbor => take::<CborReader<'_>>(bytes, taker),
-    };
-    taken.is_ok()
-}
-
-fn take<'a, R: Reader<'a>>(bytes: &'a [u8], taker: impl Traffic) -> Result<(), Fault> {
-    let mut reader = R::new(bytes)?;
-    reader.open(false)?;
-    expect(reader.more()?)?;
-    let code = reader.uint()?;
-    expect(matches!(code, code::PUBLISH | code::CALL | code::YIELD) && reader.more()?)?;
-    let open = if is_shallow(code) { OPEN_IN_REQUEST } else { OPEN_IN_MESSAGE };
-    let request = reader.uint()?;
-    expect(is_wamp_id(request) && reader.more()?)?;
-    let options = Dict::checked(R::SERIALIZER, reader.options(open)?);
-    let mut uri = Text::Borrowed("");
-    if code != code::YIELD {
-        expect(reader.more()?)?;
-        uri = reader.text()?;
-    }
-    let args = if reader.more()? { reader.container(false, open)? } else { None };
-    let kwargs = if reader.more()? { reader.container(true, open)? } else { None };
-    expect(!reader.more()?)?;
-    reader.finish()?;
-    let payload = Payload { args, kwargs };
-    match code {
-        code::PUBLISH => taker.publish(request, &options, &uri, &payload),
-        code::CALL => taker.call(request, &options, &uri, &payload),
-        _ => taker.answer(request, &options, &payload),
-    }
-    Ok(())
-}
-
-#[inline(always)]
-fn expect(holds: bool) -> Result<(), Fault> {
-    if holds { Ok(()) } else { Err(Fault::Kind) }
-}
-
 fn parse<'a, R: Reader<'a>>(bytes: &'a [u8]) -> Result<Message<'a>, WireError> {
     let reader = R::new(bytes).map_err(|fault| fault.error(R::SERIALIZER, 0))?;
     let mut elements = Elements { reader, code: 0, open: OPEN_IN_MESSAGE, dict: &[] };
@@ -416,7 +363,7 @@ fn parse<'a, R: Reader<'a>>(bytes: &'a [u8]) -> Result<Message<'a>, WireError> {
 }
 
 /// Messages that may be nested less deeply than others.
-const fn is_shallow(code: u64) -> bool {
+pub(super) const fn is_shallow(code: u64) -> bool {
     matches!(code, code::CALL | code::PUBLISH)
 }
 
@@ -464,7 +411,7 @@ impl<'a, R: Reader<'a>> Elements<'a, R> {
     #[cold]
     fn float_id(&mut self, fault: Fault, start: usize, field: &'static str) -> Result<u64, WireError> {
         if fault == Fault::Kind {
-            self.reader.go_back(start);
+            self.reader.seek(start);
             if let Ok(Value::Float(value)) = self.reader.value()
                 && let Some(id) = whole(value).filter(|id| is_wamp_id(*id))
             {
@@ -535,7 +482,7 @@ impl<'a, R: Reader<'a>> Elements<'a, R> {
     #[cold]
     fn opaque(&mut self, fault: Fault, start: usize) -> Result<Payload<'a>, WireError> {
         if fault == Fault::Kind && has_codec(&Dict::checked(R::SERIALIZER, self.dict)) {
-            self.reader.go_back(start);
+            self.reader.seek(start);
             if let Ok(payload) = self.reader.opaque() {
                 return Ok(Payload { args: Some(payload), kwargs: None });
             }

@@ -3,6 +3,7 @@
 //! A message is a list whose head (type, ids, options, URI) is parsed and whose tail (`args`, `kwargs`) is
 //! checked to be well formed and kept as slices of the input. Nothing here knows a session.
 
+mod burst;
 mod cbor;
 mod cbor_item;
 mod cbor_tags;
@@ -17,16 +18,19 @@ mod msgpack;
 mod owned;
 mod reader;
 mod serializer;
+mod traffic;
 pub mod transcode;
 pub mod utf8;
 pub mod value;
 mod writer;
 
+pub use burst::Burst;
 pub use error::WireError;
 pub use head::Head;
-pub use message::{Message, Traffic, decode, take_traffic};
+pub use message::{Message, decode};
 pub use owned::OwnedValue;
 pub use serializer::Serializer;
+pub use traffic::{BURST_MAX, Plain, Traffic, take_traffic};
 pub use value::{Dict, List, Payload, Text, Value};
 
 #[cfg(test)]

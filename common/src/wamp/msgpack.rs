@@ -13,6 +13,7 @@ use crate::limits::DEPTH_MAX;
 use arrayvec::ArrayVec;
 use std::borrow::Cow;
 
+#[derive(Clone)]
 pub(super) struct MsgPackReader<'a> {
     cursor: Cursor<'a>,
     /// Elements or entries of the open container still to come.
@@ -56,6 +57,15 @@ impl<'a> MsgPackReader<'a> {
     fn take(&mut self, len: impl Fn(&mut Self) -> Result<usize, Fault>) -> Result<&'a [u8], Fault> {
         let len = len(self)?;
         self.cursor.take(len)
+    }
+
+    /// Takes the header of a list if it has one byte, and returns the number of elements.
+    #[inline(always)]
+    fn short_list(&mut self) -> Option<usize> {
+        let count = usize::from(self.cursor.bytes.get(self.cursor.at)?.wrapping_sub(0x90));
+        let is_short = count < 16 && count < self.cursor.bytes.len() - self.cursor.at;
+        self.cursor.at += usize::from(is_short);
+        is_short.then_some(count)
     }
 
     fn ext(&mut self, len: usize) -> Result<Item<'a>, Fault> {
@@ -119,6 +129,32 @@ impl<'a> MsgPackReader<'a> {
         })
     }
 
+    /// Takes a rare step with a copy of the reader, so that the reader itself can stay in registers.
+    #[inline(always)]
+    fn aside<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        let mut copy = self.clone();
+        let result = step(&mut copy);
+        self.cursor.at = copy.cursor.at;
+        result
+    }
+
+    /// As [`Reader::container`], whatever its header is.
+    #[inline(never)]
+    fn any_container(&mut self, dict: bool, open: usize) -> Result<Option<&'a [u8]>, Fault> {
+        let start = self.cursor.at;
+        match (self.item()?, dict) {
+            (Item::Scalar(Scalar::Null), _) => return Ok(None),
+            (Item::List(count), false) => {
+                for _ in 0..count {
+                    self.skip(open)?;
+                }
+            }
+            (Item::Dict(count), true) => self.entries(count, open)?,
+            _ => return Err(Fault::Kind),
+        }
+        Ok(Some(&self.cursor.bytes[start..self.cursor.at]))
+    }
+
     /// Checks the entries of a dictionary whose header was read.
     #[inline]
     fn entries(&mut self, count: usize, open: usize) -> Result<(), Fault> {
@@ -170,7 +206,14 @@ impl<'a> MsgPackReader<'a> {
                 self.cursor.at += 1;
                 self.len8()?
             }
-            _ => return self.walk(&mut Nothing, open + 1),
+            Some(marker @ (0xc4 | 0xc5)) => {
+                self.cursor.at += 1;
+                let len = if *marker == 0xc4 { self.len8()? } else { self.len16()? };
+                return self.cursor.take(len).map(drop);
+            }
+            // Floats and integers; the last two bits tell their length.
+            Some(marker @ 0xca..=0xd3) => return self.cursor.take(1 + (1 << (marker & 3))).map(drop),
+            _ => return self.aside(|reader| reader.walk(&mut Nothing, open + 1)),
         };
         let bytes = self.cursor.take(len)?;
         if utf8::text(bytes).is_some() { Ok(()) } else { Err(Fault::Utf8) }
@@ -231,9 +274,13 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
         self.cursor.at
     }
 
-    #[inline]
+    #[inline(always)]
     fn open(&mut self, dict: bool) -> Result<(), Fault> {
-        self.left = match (self.item()?, dict) {
+        if !dict && let Some(count) = self.short_list() {
+            self.left = count;
+            return Ok(());
+        }
+        self.left = match (self.aside(Self::item)?, dict) {
             (Item::List(count), false) | (Item::Dict(count), true) => count,
             _ => return Err(Fault::Kind),
         };
@@ -261,7 +308,7 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
             0xcd => Ok(u64::from(u16::from_be_bytes(self.cursor.array()?))),
             0xce => Ok(u64::from(u32::from_be_bytes(self.cursor.array()?))),
             0xcf => Ok(u64::from_be_bytes(self.cursor.array()?)),
-            _ => self.other_uint(),
+            _ => self.aside(Self::other_uint),
         }
     }
 
@@ -270,7 +317,7 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
         let bytes = match self.cursor.byte()? {
             marker @ 0xa0..=0xbf => self.cursor.take(usize::from(marker & 0x1f))?,
             0xd9 => self.take(Self::len8)?,
-            _ => self.other_text()?,
+            _ => self.aside(Self::other_text)?,
         };
         utf8::text(bytes).map(Cow::Borrowed).ok_or(Fault::Utf8)
     }
@@ -278,17 +325,13 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
     #[inline(always)]
     fn container(&mut self, dict: bool, open: usize) -> Result<Option<&'a [u8]>, Fault> {
         let start = self.cursor.at;
-        match (self.item()?, dict) {
-            (Item::Scalar(Scalar::Null), _) => return Ok(None),
-            (Item::List(count), false) => {
-                for _ in 0..count {
-                    self.skip(open)?;
-                }
+        if !dict && let Some(count) = self.short_list() {
+            for _ in 0..count {
+                self.skip(open)?;
             }
-            (Item::Dict(count), true) => self.entries(count, open)?,
-            _ => return Err(Fault::Kind),
+            return Ok(Some(&self.cursor.bytes[start..self.cursor.at]));
         }
-        Ok(Some(&self.cursor.bytes[start..self.cursor.at]))
+        self.aside(|reader| reader.any_container(dict, open))
     }
 
     #[inline(always)]
@@ -298,7 +341,7 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
             self.cursor.at += 1;
             return Ok(&[]);
         }
-        self.other_options(open)
+        self.aside(|reader| reader.other_options(open))
     }
 
     fn opaque(&mut self) -> Result<&'a [u8], Fault> {
@@ -310,7 +353,13 @@ impl<'a> Reader<'a> for MsgPackReader<'a> {
         }
     }
 
-    fn go_back(&mut self, position: usize) {
+    #[inline(always)]
+    fn over(&self, bytes: &'a [u8]) -> Result<Self, Fault> {
+        Ok(Self { cursor: Cursor { bytes, at: 0 }, ..*self })
+    }
+
+    #[inline(always)]
+    fn seek(&mut self, position: usize) {
         self.cursor.at = position;
     }
 
@@ -408,7 +457,7 @@ impl Format for MsgPack {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn uint(out: &mut Vec<u8>, value: u64) {
         match value {
             0..=0x7f => out.push(value as u8),
@@ -428,7 +477,7 @@ impl Format for MsgPack {
         out.extend_from_slice(value.as_bytes());
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin(out: &mut Vec<u8>, dict: bool, count: usize) {
         match count {
             0..=0x0f => out.push((0x90 - 0x10 * u8::from(dict)) | count as u8),

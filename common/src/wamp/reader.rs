@@ -135,6 +135,7 @@ pub(super) fn put_text<S: Sink>(bytes: &[u8], place: Range<usize>, sink: &mut S)
 }
 
 /// Reads the bytes of a binary format.
+#[derive(Clone)]
 pub(super) struct Cursor<'a> {
     pub bytes: &'a [u8],
     pub at: usize,
@@ -181,7 +182,7 @@ impl<'a> Cursor<'a> {
 ///
 /// A method that returns [`Fault::Kind`] may have moved the cursor: the value cannot be read again as another
 /// kind.
-pub(super) trait Reader<'a>: Sized {
+pub(super) trait Reader<'a>: Clone {
     const SERIALIZER: Serializer;
 
     fn new(bytes: &'a [u8]) -> Result<Self, Fault>;
@@ -206,8 +207,11 @@ pub(super) trait Reader<'a>: Sized {
     fn options(&mut self, open: usize) -> Result<&'a [u8], Fault>;
     /// A string or a byte string, as it is encoded.
     fn opaque(&mut self) -> Result<&'a [u8], Fault>;
-    /// Returns to where an element of the open container begins.
-    fn go_back(&mut self, position: usize);
+    /// Moves to where an element of the open container begins or ends.
+    fn seek(&mut self, position: usize);
+
+    /// A reader of other bytes that expects of the open container what this one does.
+    fn over(&self, bytes: &'a [u8]) -> Result<Self, Fault>;
 
     /// The key of an entry.
     #[inline]

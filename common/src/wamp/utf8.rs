@@ -1,7 +1,7 @@
 //! UTF-8 checks, quick for the short strings that most strings are.
 
 /// `bytes` as text when they are UTF-8.
-#[inline]
+#[inline(always)]
 pub fn text(bytes: &[u8]) -> Option<&str> {
     if is_short_ascii(bytes) {
         // SAFETY: ASCII is UTF-8.
@@ -12,7 +12,7 @@ pub fn text(bytes: &[u8]) -> Option<&str> {
 
 /// True for at most [`SHORT_BYTES_MAX`] bytes of ASCII. The vector code behind `text` has a fixed cost that
 /// is larger than this loop's.
-#[inline]
+#[inline(always)]
 fn is_short_ascii(bytes: &[u8]) -> bool {
     let len = bytes.len();
     if len > SHORT_BYTES_MAX {

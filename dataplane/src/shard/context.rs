@@ -11,7 +11,7 @@ use crate::shard::values::options::BadOption;
 use crate::shard::values::{Answering, Event};
 use common::ids::{Match, RouteKind};
 use common::security::{Coverage, Permission};
-use common::wamp::{Payload, Serializer};
+use common::wamp::{Payload, Plain, Serializer};
 use std::collections::VecDeque;
 
 #[derive(Debug)]
@@ -36,6 +36,27 @@ pub(crate) trait Clients {
 
     /// Sends the answer to a call.
     fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent;
+
+    /// As [`Clients::event`], for a burst to one subscription in one serializer.
+    fn events(
+        &mut self,
+        core: &mut Core,
+        of: (u64, Serializer),
+        burst: &[Plain<'_>],
+        slots: &[u32],
+        except: u32,
+    ) {
+        burst.iter().for_each(|plain| self.event(core, &Event::plain(of, plain), slots, except));
+    }
+
+    /// Whether [`Clients::send_burst`] can send all of these to a session.
+    fn takes_burst(&mut self, _core: &Core, _slot: u32, _from: Serializer, _burst: &[Plain<'_>]) -> bool {
+        false
+    }
+
+    /// Sends calls for a registration, or without one results.
+    fn send_burst(&mut self, _core: &mut Core, _slot: u32, _registration: Option<u64>, _burst: &[Plain<'_>]) {
+    }
 
     /// Sends any other message.
     fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>);

@@ -8,7 +8,6 @@ use crate::shard::conn::handshake::Opened;
 use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::Tick;
 use crate::shard::dealer::lost::LostCalls;
-use crate::shard::jobs::Job;
 use crate::shard::meta::gather::Asker;
 use crate::shard::relay::Loss;
 use crate::shard::relay::carry::unpack;
@@ -16,111 +15,19 @@ use crate::shard::relay::circuit::Role;
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::resume::port::Far;
 use crate::shard::wamp::Sessions;
+use arrayvec::ArrayVec;
 use common::ids::{ShardId, ShardSet};
 use common::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
 use common::metrics::Counter;
 use common::relay::{self, Kind};
 use common::transport::{Frame, FrameError, FrameKind, Framing, batch};
 use common::uri::wamp;
+use common::wamp::BURST_MAX;
 
 /// What it takes to look at a connection whose time has come.
 const LOOK_NS: usize = 300;
 /// What it takes to unfold a byte.
 const INFLATE_NS: usize = 2;
-
-const JOBS: [Job<Shard>; 25] = [
-    Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
-    Job {
-        waits: |shard| shard.sessions.router.has_late_calls(),
-        go_on: |shard| shard.sessions.router.dealer.end_late_calls(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.upkeep.taking.is_some(),
-        go_on: |shard| shard.upkeep.take_realms(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| shard.upkeep.sweep.is_some(),
-        go_on: |shard| shard.upkeep.sweep_overlays(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.broker.retained.has_arrivals(),
-        go_on: |shard| shard.sessions.router.broker.take_arrivals(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| !shard.sessions.router.broker.retained.scans.is_empty(),
-        go_on: |shard| shard.sessions.router.broker.scan_retained(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
-        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.core),
-    },
-    Job {
-        waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
-        go_on: |shard| shard.sessions.router.broker.continue_leaving(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.broker.has_ended_acks(),
-        go_on: |shard| shard.sessions.router.broker.answer_ended_acks(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.dealer.has_leaving(),
-        go_on: |shard| shard.sessions.router.dealer.continue_leaving(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| !shard.sessions.router.dealer.lost.is_empty(),
-        go_on: |shard| shard.sessions.router.dealer.end_lost_calls(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.broker.has_rechecks(),
-        go_on: |shard| shard.sessions.router.broker.continue_rechecks(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.dealer.has_rechecks(),
-        go_on: |shard| shard.sessions.router.dealer.continue_rechecks(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| !shard.sessions.endings.is_empty(),
-        go_on: |shard| shard.sessions.end_more_sessions(),
-    },
-    Job {
-        waits: |shard| shard.sessions.has_users_to_follow(),
-        go_on: |shard| shard.sessions.follow_more_users(),
-    },
-    Job {
-        waits: |shard| shard.sessions.has_expired_logins(),
-        go_on: |shard| shard.sessions.end_expired_logins(),
-    },
-    Job {
-        waits: |shard| shard.sessions.limited.has_uncounted(),
-        go_on: |shard| shard.sessions.count_more_sessions(),
-    },
-    Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
-    Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },
-    Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
-    Job {
-        waits: |shard| !shard.resumption.lost.is_empty(),
-        go_on: |shard| shard.resumption.give_up_ports(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| !shard.resumption.expired.is_empty(),
-        go_on: |shard| shard.resumption.end_expired(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| {
-            let cx = &shard.sessions.router.cx;
-            cx.clients.next_postponed(&cx.core).is_some_and(|at| at <= cx.core.now)
-        },
-        go_on: Shard::handle_postponed,
-    },
-    Job {
-        waits: |shard| !shard.sessions.meta.searches.is_empty(),
-        go_on: |shard| shard.sessions.meta.continue_searches(&mut shard.sessions.router),
-    },
-    Job {
-        waits: |shard| !shard.sessions.router.cx.left.is_empty(),
-        go_on: |shard| shard.sessions.free_slots(),
-    },
-];
 
 /// What clients send.
 impl Shard {
@@ -191,8 +98,23 @@ impl Shard {
         let conn = cx.clients.at(slot);
         let (id, framing) = (conn.id, conn.framing);
         let Some(mut framer) = conn.framer.take() else { return };
+        let mut whole = ArrayVec::<&[u8], BURST_MAX>::new();
         loop {
-            match framer.next(&mut chunk) {
+            whole.clear();
+            let cx = self.cx();
+            if !framing.is_batched() && cx.clients.at(slot).phase == Phase::Open {
+                framer.give_back(&mut cx.core.pool.spares);
+                while !whole.is_full()
+                    && let Some(message) = framer.next_whole(&mut chunk)
+                {
+                    whole.push(message);
+                }
+                if whole.is_empty() && !chunk.is_empty() {
+                    framer.borrow_from(&mut cx.core.pool.spares);
+                }
+            }
+            match if whole.is_empty() { framer.next(&mut chunk) } else { Ok(None) } {
+                Ok(None) if !whole.is_empty() => self.messages(id, &whole),
                 Ok(Some(Frame::Message(bytes))) => self.carried(slot, framing, bytes),
                 Ok(Some(Frame::Compressed(bytes))) => {
                     self.compressed(slot, framing, bytes);
@@ -222,7 +144,11 @@ impl Shard {
             if let Some(bound) = clients.new_bound.take() {
                 bound.hold(&mut framer);
             }
+            if chunk.is_empty() && !whole.is_empty() {
+                break;
+            }
         }
+        framer.give_back(&mut self.cx().core.pool.spares);
         self.cx().clients.at(slot).framer = Some(framer);
     }
 
@@ -251,6 +177,24 @@ impl Shard {
             if !self.cx().clients.is_read(id) {
                 return;
             }
+        }
+    }
+
+    /// Handles messages that came together, as long as the connection is read.
+    #[inline]
+    fn messages(&mut self, id: ConnId, mut messages: &[&[u8]]) {
+        while let Some(first) = messages.first()
+            && let Some(conn) = self.cx().clients.get(id)
+        {
+            let count = match conn.phase {
+                Phase::Open => self.sessions.messages(id.slot, messages),
+                Phase::Flushing | Phase::Lingering => return,
+                _ => {
+                    self.rare_message(id.slot, first);
+                    1
+                }
+            };
+            messages = &messages[count..];
         }
     }
 
@@ -343,7 +287,7 @@ impl Shard {
     }
 
     /// Takes what was put off, as far as this turn's budget goes.
-    fn handle_postponed(&mut self) {
+    pub(super) fn handle_postponed(&mut self) {
         for _ in 0..self.cx().clients.waiting.len() {
             let cx = self.cx();
             if cx.core.budget.is_spent() {
@@ -512,26 +456,6 @@ impl Shard {
 
 /// What follows an input, and work that waits.
 impl Shard {
-    /// Some work waits for a turn.
-    pub(super) fn has_jobs(&self) -> bool {
-        JOBS.iter().any(|job| (job.waits)(self))
-    }
-
-    /// One turn's share of the work that waits.
-    pub(super) fn go_on(&mut self) {
-        self.cx().core.budget.spare();
-        for _ in 0..JOBS.len() {
-            if self.cx().core.budget.is_spent() {
-                return;
-            }
-            let job = self.jobs.next(&JOBS);
-            if (job.waits)(self) {
-                (job.go_on)(self);
-                self.sessions.settle();
-            }
-        }
-    }
-
     /// Ends an input: does what follows from it, closes the connections whose queues overflowed while it was
     /// handled, and lets others be read again when there is room for what they send.
     pub(super) fn end_input(&mut self) {
@@ -608,14 +532,14 @@ impl Shard {
         self.drain.go_on(&mut self.sessions, &mut self.resumption, &mut self.transports);
     }
 
-    fn has_due(&self) -> bool {
+    pub(super) fn has_due(&self) -> bool {
         let cx = &self.sessions.router.cx;
         !cx.clients.due.is_empty() || cx.clients.timers.deadline().is_some_and(|at| at <= cx.core.tick)
     }
 
     /// Looks at connections whose time has come. Those of many sessions may come in one tick: they began
     /// together, or were told to end together.
-    fn check_due_connections(&mut self) {
+    pub(super) fn check_due_connections(&mut self) {
         let cx = self.cx();
         if cx.clients.due.is_empty() {
             cx.clients.timers.advance(cx.core.tick, &mut cx.clients.due);

@@ -50,7 +50,7 @@ pub use crate::shard::core::output::{ConnId, Dial, Flow, Output};
 pub use crate::shard::core::pool::{Segment, SendBuf};
 use crate::shard::drain::Drain;
 use crate::shard::http::Transports;
-use crate::shard::jobs::JobRotation;
+use crate::shard::jobs::{Job, JobRotation};
 use crate::shard::resume::Resumption;
 use crate::shard::router::Router;
 pub use crate::shard::tls::{TlsConfig, TlsError};
@@ -106,6 +106,26 @@ impl Shard {
         all.extend(self.resumption.remains());
         all.retain(|(_, count)| *count > 0);
         all
+    }
+
+    /// Some work waits for a turn.
+    fn has_jobs(&self) -> bool {
+        JOBS.iter().any(|job| (job.waits)(self))
+    }
+
+    /// One turn's share of the work that waits.
+    fn go_on(&mut self) {
+        self.cx().core.budget.spare();
+        for _ in 0..JOBS.len() {
+            if self.cx().core.budget.is_spent() {
+                return;
+            }
+            let job = self.jobs.next(&JOBS);
+            if (job.waits)(self) {
+                (job.go_on)(self);
+                self.sessions.settle();
+            }
+        }
     }
 
     /// Hands the metrics to the uplink thread.
@@ -474,3 +494,98 @@ fn take_queue(cx: &mut Context<Conns>, conn: ConnId) -> SendBuf {
         None => cx.relay.take_send(&mut cx.core, conn),
     }
 }
+
+/// The kinds of work that can wait for a later turn.
+const JOBS: [Job<Shard>; 25] = [
+    Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
+    Job {
+        waits: |shard| shard.sessions.router.has_late_calls(),
+        go_on: |shard| shard.sessions.router.dealer.end_late_calls(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.upkeep.taking.is_some(),
+        go_on: |shard| shard.upkeep.take_realms(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| shard.upkeep.sweep.is_some(),
+        go_on: |shard| shard.upkeep.sweep_overlays(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.retained.has_arrivals(),
+        go_on: |shard| shard.sessions.router.broker.take_arrivals(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.broker.retained.scans.is_empty(),
+        go_on: |shard| shard.sessions.router.broker.scan_retained(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
+        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.core),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
+        go_on: |shard| shard.sessions.router.broker.continue_leaving(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.has_ended_acks(),
+        go_on: |shard| shard.sessions.router.broker.answer_ended_acks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.dealer.has_leaving(),
+        go_on: |shard| shard.sessions.router.dealer.continue_leaving(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.dealer.lost.is_empty(),
+        go_on: |shard| shard.sessions.router.dealer.end_lost_calls(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.has_rechecks(),
+        go_on: |shard| shard.sessions.router.broker.continue_rechecks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.dealer.has_rechecks(),
+        go_on: |shard| shard.sessions.router.dealer.continue_rechecks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.endings.is_empty(),
+        go_on: |shard| shard.sessions.end_more_sessions(),
+    },
+    Job {
+        waits: |shard| shard.sessions.has_users_to_follow(),
+        go_on: |shard| shard.sessions.follow_more_users(),
+    },
+    Job {
+        waits: |shard| shard.sessions.has_expired_logins(),
+        go_on: |shard| shard.sessions.end_expired_logins(),
+    },
+    Job {
+        waits: |shard| shard.sessions.limited.has_uncounted(),
+        go_on: |shard| shard.sessions.count_more_sessions(),
+    },
+    Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
+    Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },
+    Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
+    Job {
+        waits: |shard| !shard.resumption.lost.is_empty(),
+        go_on: |shard| shard.resumption.give_up_ports(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| !shard.resumption.expired.is_empty(),
+        go_on: |shard| shard.resumption.end_expired(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| {
+            let cx = &shard.sessions.router.cx;
+            cx.clients.next_postponed(&cx.core).is_some_and(|at| at <= cx.core.now)
+        },
+        go_on: Shard::handle_postponed,
+    },
+    Job {
+        waits: |shard| !shard.sessions.meta.searches.is_empty(),
+        go_on: |shard| shard.sessions.meta.continue_searches(&mut shard.sessions.router),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.cx.left.is_empty(),
+        go_on: |shard| shard.sessions.free_slots(),
+    },
+];

@@ -10,7 +10,7 @@ use common::ids::{Match, RouteKind, ShardSet};
 use common::metrics::Counter;
 use common::relay::Frame;
 use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use common::wamp::{OwnedValue, Payload, Plain, Serializer};
 use std::time::Duration;
 
 #[derive(Clone, Copy)]
@@ -71,6 +71,50 @@ impl Broker {
             let except = if exclude_me { self.subscriber(slot).session } else { 0 };
             self.retain(cx, realm, &Published { extra, ..published }, except, ttl, is_awaited);
         }
+    }
+
+    /// Handles publications without options to one topic; their ids become those of the events. Returns
+    /// false, with nothing done, if they must be published one by one.
+    pub fn publish_burst(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, from): (u32, Serializer),
+        (realm, topic): (u32, &str),
+        burst: &mut [Plain<'_>],
+        guess: &mut u32,
+    ) -> bool {
+        let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else { return false };
+        let resolved = cx.routes.cache.get(at);
+        if resolved.needs_stamp || resolved.has_history || resolved.nodes_down > 0 {
+            return false;
+        }
+        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        // A session with two matching subscriptions gets each event for both before the next.
+        let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
+        let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
+        cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
+        cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
+        burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
+        let is_delivered = only.is_some();
+        if let Some(only) = only {
+            cx.clients.events(&mut cx.core, (only.id, from), burst, &only.subscribers, slot);
+        }
+        if is_delivered && shards.is_empty() && nodes.is_empty() {
+            return true;
+        }
+        for &Plain { id: publication, payload } in &*burst {
+            let published = Published { topic, publication, extra: &[], from, payload, encoded: None };
+            if !is_delivered {
+                self.deliver(cx, at, &published, slot);
+            }
+            pass_to_shards(cx, realm, shards, &published);
+            if !nodes.is_empty() {
+                let realm = cx.routes.realms[realm as usize].id;
+                let event = Publication { realm, subscription, published: &published, wants_ack: false };
+                cx.relay.publish(&mut cx.core, slot, nodes, &event);
+            }
+        }
+        true
     }
 
     /// Delivers to the local subscribers of the cached route `at`, except the session in slot `except`.

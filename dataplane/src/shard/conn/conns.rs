@@ -57,6 +57,8 @@ pub(crate) struct Conns {
     /// Fired timer entries that have not been handled yet.
     pub due: Vec<ConnId>,
     pub scratch: Scratch,
+    /// Receivers that get the events of a burst one by one; kept for its memory.
+    pub stragglers: Vec<u32>,
     /// Silent connections under observation, by slot.
     pub watches: BTreeMap<u32, Watch>,
     /// Rate-limits log lines about refused clients.

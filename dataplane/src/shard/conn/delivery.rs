@@ -9,17 +9,18 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::dropping::LOSSES;
 use crate::shard::conn::queues::{Class, Queued, Queues};
 use crate::shard::core::Core;
+use crate::shard::core::pool::Pool;
 use crate::shard::values::Event;
 use crate::shard::values::extra::Extra;
 use bytes::Bytes;
 use common::limits::DEFLATE_BYTES_MIN;
 use common::metrics::Counter;
 use common::transport::{Framing, HEADER_BYTES_MAX, write_message};
-use common::wamp::encode::{self, Field};
+use common::wamp::encode::{self, Field, Fields};
 use common::wamp::{Payload, Serializer, transcode};
 
 /// Events of at least this length are shared by their receivers instead of copied.
-const SHARE_BYTES_MIN: usize = 2_048;
+pub(super) const SHARE_BYTES_MIN: usize = 2_048;
 
 /// Buffers reused from message to message.
 #[derive(Debug, Default)]
@@ -55,7 +56,7 @@ pub(crate) const TRUST: (&str, Field<'static>) = ("trustlevel", Field::UInt(0));
 
 /// Estimated cost of transcoding a byte and of queuing an event to one receiver.
 const TRANSCODE_NS: usize = 10;
-const RECEIVER_NS: usize = 50;
+pub(super) const RECEIVER_NS: usize = 50;
 
 /// Capacity that each buffer keeps from message to message.
 const SCRATCH_KEEP_BYTES_MAX: usize = 1 << 16;
@@ -176,7 +177,7 @@ impl Scratch {
     }
 
     /// The complete frame for `conn`, shared by all receivers of the same variant.
-    fn shared(&mut self, conn: &Conn) -> Bytes {
+    fn shared(&mut self, pool: &mut Pool, conn: &Conn) -> Bytes {
         let variant = FrameVariant {
             wants_trust_level: conn.wants_trust_level,
             serializer: conn.serializer,
@@ -187,13 +188,13 @@ impl Scratch {
             return frame.clone();
         }
         let message = &self.events[usize::from(variant.wants_trust_level)][variant.serializer.index()];
-        let mut frame = Vec::with_capacity(message.len() + HEADER_BYTES_MAX);
+        let mut frame = pool.buffer();
         write_message(variant.framing, variant.serializer, message, &mut frame);
         if let Some(key) = variant.alone {
             let plain = std::mem::take(&mut frame);
             self.codecs.deflater(key).compress_frames(&plain, false, &mut frame);
         }
-        let frame = Bytes::from(frame);
+        let frame = pool.share(frame);
         self.shared.push((variant, frame.clone()));
         frame
     }
@@ -235,13 +236,28 @@ impl Scratch {
 
 impl Conns {
     /// Queues an event to each of these sessions except the one in slot `except`.
+    #[inline]
     pub(crate) fn deliver(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
+        if event.extra.is_none() && !event.retained {
+            return self.deliver_with(core, event, &[], slots, except);
+        }
         let mut details = event.extra.map(Extra::details).unwrap_or_default();
         details.extend(event.retained.then_some(("retained", Field::Bool(true))));
+        self.deliver_with(core, event, &details, slots, except);
+    }
+
+    fn deliver_with(
+        &mut self,
+        core: &mut Core,
+        event: &Event<'_>,
+        details: Fields<'_>,
+        slots: &[u32],
+        except: u32,
+    ) {
         let (conns, scratch, mut queues) = self.queues(core);
         scratch.begin(event.publication);
         let (receivers, room) = (slots.len(), room_for(event.payload.bytes_len()));
-        let delivery = Delivery { event, details: &details, receivers, room };
+        let delivery = Delivery { event, details, receivers, room };
         let mut events = 0;
         for slot in slots.iter().filter(|slot| **slot != except) {
             let Some(Some(conn)) = conns.get_mut(*slot as usize) else { continue };
@@ -290,7 +306,7 @@ impl Queues<'_> {
         if message.len() < (if is_alone { DEFLATE_BYTES_MIN } else { SHARE_BYTES_MIN }) {
             return self.push(conn, Class::Event, message);
         }
-        let (bytes, frame) = (message.len(), scratch.shared(conn));
+        let (bytes, frame) = (message.len(), scratch.shared(&mut self.core.pool, conn));
         self.push_shared(conn, frame, bytes)
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod away;
 pub(crate) mod bound;
+pub(crate) mod bursts;
 pub(crate) mod compression;
 pub(crate) mod conns;
 pub(crate) mod delivery;

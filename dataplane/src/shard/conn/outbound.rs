@@ -8,12 +8,12 @@ use crate::shard::conn::dropping::{
     Dropped, Form, drop_events, first_event, front, is_message, with_losses, without_events,
 };
 use crate::shard::core::pool::{POOL_BUFFER_BYTES_MAX, Pool, Segment, SendBuf};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use common::transport::{Framing, batch, is_compressed, walk_own_frame, write_message};
 
 /// A buffer of at least this length takes no further frames, so that queued bytes are not copied again and
-/// again to make room. Doubling up to this length keeps a buffer small enough for the pool.
-const FULL_BYTES: usize = POOL_BUFFER_BYTES_MAX / 2;
+/// again to make room. With one more burst, a buffer stays small enough for the pool.
+const FULL_BYTES: usize = POOL_BUFFER_BYTES_MAX / 4;
 
 /// Bytes queued for one connection.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl Outbound {
         self.bytes == 0
     }
 
-    /// Appends one complete frame written by `write`. Returns its length.
+    /// Appends complete frames written by `write`. Returns their length.
     #[inline]
     pub fn append(&mut self, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) -> usize {
         if self.tail.is_empty() || self.tail.len() >= FULL_BYTES {
@@ -59,8 +59,18 @@ impl Outbound {
         }
     }
 
+    /// Takes the memory for the head from the pool.
+    fn begin_head(&mut self, pool: &mut Pool) {
+        if self.head.capacity() == 0 {
+            self.head = pool.send_buf().segments;
+        }
+    }
+
     fn begin_buffer(&mut self, pool: &mut Pool) {
-        self.close_tail();
+        if !self.tail.is_empty() {
+            self.begin_head(pool);
+            self.close_tail();
+        }
         if self.tail.capacity() == 0 {
             self.tail = pool.buffer();
         }
@@ -91,8 +101,9 @@ impl Outbound {
         self.has_no_events = false;
     }
 
-    /// Appends one complete frame that is shared with other receivers.
-    pub fn append_shared(&mut self, frame: Bytes) {
+    /// Appends complete frames of events that are shared with other receivers.
+    pub fn append_shared(&mut self, pool: &mut Pool, frame: Bytes) {
+        self.begin_head(pool);
         self.close_tail();
         self.bytes += frame.len();
         self.head.push(Segment::Shared(frame));
@@ -130,16 +141,13 @@ impl Outbound {
 
     /// Takes everything queued for the driver.
     pub fn take(&mut self, pool: &mut Pool) -> SendBuf {
-        let mut buf = pool.send_buf();
-        buf.segments.append(&mut self.head);
+        self.begin_head(pool);
+        let mut buf = SendBuf { segments: std::mem::take(&mut self.head) };
         if !self.tail.is_empty() {
             buf.segments.push(Segment::Owned(std::mem::take(&mut self.tail)));
         }
         self.bytes = 0;
         self.unframed = 0;
-        if self.head.capacity() > 0 {
-            self.head = Vec::new();
-        }
         buf
     }
 
@@ -216,8 +224,10 @@ impl Outbound {
         let cut = self.head.iter_mut().position(|segment| {
             let front = take(segment.as_slice());
             let is_cut = front < segment.as_slice().len();
-            if let (Segment::Owned(bytes), true) = (segment, is_cut) {
-                bytes.drain(..front);
+            match segment {
+                Segment::Owned(bytes) if is_cut => _ = bytes.drain(..front),
+                Segment::Shared(bytes) if is_cut => bytes.advance(front),
+                _ => {}
             }
             is_cut
         });
@@ -250,11 +260,15 @@ impl Outbound {
         let mut excess = self.bytes.saturating_sub(bytes_max);
         let mut unframed = self.unframed;
         self.head.retain_mut(|segment| match segment {
-            Segment::Shared(frame) if excess > 0 => {
-                excess = excess.saturating_sub(frame.len());
-                // Shared events never report losses.
-                dropped.events += 1;
-                false
+            Segment::Shared(frames) => {
+                while excess > 0 && !frames.is_empty() {
+                    let bytes = walk_own_frame(form.0, frames).map_or(frames.len(), |(bytes, _)| bytes);
+                    frames.advance(bytes);
+                    excess = excess.saturating_sub(bytes);
+                    // Shared events never report losses.
+                    dropped.events += 1;
+                }
+                !frames.is_empty()
             }
             Segment::Owned(bytes) if excess > 0 => {
                 let start = std::mem::take(&mut unframed);

@@ -111,7 +111,7 @@ impl Queues<'_> {
             Queued::Yes => {}
             refused => return refused,
         }
-        conn.out.append_shared(frame);
+        conn.out.append_shared(&mut self.core.pool, frame);
         self.queued(conn, Class::Event, bytes)
     }
 

@@ -28,6 +28,12 @@ impl<T> Slots<T> {
         self.places.get_mut(slot as usize)?.as_deref_mut()
     }
 
+    /// `None` also if the two slots are the same.
+    pub fn get_both(&mut self, slots: [u32; 2]) -> Option<[&mut T; 2]> {
+        let [one, other] = self.places.get_disjoint_mut(slots.map(|slot| slot as usize)).ok()?;
+        Some([one.as_mut()?, other.as_mut()?])
+    }
+
     /// Adds a value to an empty slot.
     pub fn insert(&mut self, slot: u32, held: T) {
         let slot = slot as usize;

@@ -49,7 +49,7 @@ pub(crate) enum CallState {
 }
 
 /// Prefix of the router's own procedures.
-const ROUTER: &str = "wamp.";
+pub(super) const ROUTER: &str = "wamp.";
 /// Limits on held calls: their number for one registration, and their bytes for the whole shard.
 const HELD_CALLS_MAX: usize = 256;
 const HELD_BYTES_MAX: usize = 16 << 20;
@@ -57,7 +57,7 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 /// Whether the control plane answers these calls. Realms without rules may have such procedures of their own.
 #[inline]
 pub(super) fn is_order(cx: &Context<impl Clients>, realm: u32, procedure: &str) -> bool {
-    order_name(procedure).is_some() && !cx.routes.realms[realm as usize].rights.are_open()
+    !cx.routes.realms[realm as usize].rights.are_open() && order_name(procedure).is_some()
 }
 
 impl Dealer {

@@ -5,6 +5,8 @@
 //! other shards are in [`Dealer::foreign`], those from other nodes in their relay link.
 
 pub(crate) mod answers;
+mod bursts;
+mod by_request;
 pub(crate) mod calls;
 pub(crate) mod cancel;
 pub(crate) mod groups;
@@ -27,6 +29,7 @@ use crate::shard::routes::spread::RouteAcks;
 use crate::shard::values::details::KeptDetails;
 use crate::shard::values::options::RegisterOptions;
 use crate::shard::values::{Abilities, Route};
+use by_request::ByRequest;
 use common::ids::{Match, RealmId, RouteKind, ShardId};
 use common::pattern::PatternMap;
 use common::share::Share;
@@ -79,11 +82,11 @@ pub(crate) struct Dealer {
 struct Party {
     session: u64,
     abilities: Abilities,
-    calls: IdMap<Call>,
+    calls: ByRequest<Call>,
     /// Progressive calls that ended before their last CALL arrived.
     unfinished: Vec<u64>,
     /// Calls it has to answer, by request id of the INVOCATION.
-    invocations: IdMap<Invoked>,
+    invocations: ByRequest<Invoked>,
     last_invocation: u64,
     registrations: IdMap<u32>,
     /// Number of REGISTERs not answered yet.
@@ -209,9 +212,9 @@ impl Dealer {
         let party = Party {
             session,
             abilities,
-            calls: HashMap::with_hasher(self.hasher.clone()),
+            calls: ByRequest::default(),
             unfinished: Vec::new(),
-            invocations: HashMap::with_hasher(self.hasher.clone()),
+            invocations: ByRequest::default(),
             last_invocation: 0,
             registrations: HashMap::with_hasher(self.hasher.clone()),
             pending: 0,

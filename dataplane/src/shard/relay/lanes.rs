@@ -263,8 +263,8 @@ impl Relay {
 
     /// Queues a frame whose bytes several lanes share.
     pub fn lane_share(&mut self, core: &mut Core, at: usize, frame: &Bytes, events: u64) -> Queued {
-        self.lane_append(core, at, frame.len(), events, |out, _| {
-            out.append_shared(frame.clone());
+        self.lane_append(core, at, frame.len(), events, |out, pool| {
+            out.append_shared(pool, frame.clone());
             frame.len()
         })
     }

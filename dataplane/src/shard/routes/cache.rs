@@ -2,6 +2,7 @@
 
 use crate::shard::routes::resolve::Resolved;
 use common::ids::RouteKind;
+use common::uri::is_same;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
@@ -20,9 +21,9 @@ struct Entry {
 const USERS_MAX: usize = 2;
 
 impl Entry {
-    #[inline]
+    #[inline(always)]
     fn is_for(&self, realm: u32, kind: RouteKind, uri: &str) -> bool {
-        self.realm == realm && self.kind == kind && *self.uri == *uri
+        self.realm == realm && self.kind == kind && is_same(self.uri.as_bytes(), uri.as_bytes())
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod options;
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::extra::Extra;
 use common::ids::{RealmId, ShardId};
-use common::wamp::{Payload, Serializer};
+use common::wamp::{Payload, Plain, Serializer};
 
 /// A publication for subscribers of this shard.
 #[derive(Clone, Copy)]
@@ -39,6 +39,22 @@ pub(crate) struct Event<'a> {
     pub payload: Payload<'a>,
     /// The complete WAMP message in `from`, as encoded by another node.
     pub encoded: Option<&'a [u8]>,
+}
+
+impl<'a> Event<'a> {
+    /// One of a burst.
+    pub fn plain((subscription, from): (u64, Serializer), &Plain { id, payload }: &Plain<'a>) -> Self {
+        Self {
+            subscription,
+            publication: id,
+            topic: None,
+            extra: None,
+            retained: false,
+            from,
+            payload,
+            encoded: None,
+        }
+    }
 }
 
 /// A publication for other nodes.

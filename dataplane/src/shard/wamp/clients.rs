@@ -1,5 +1,6 @@
 //! Implements [`Clients`] for WAMP sessions: encodes the broker's and dealer's values as messages.
 
+use crate::shard::conn::bursts::Size;
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::delivery::TRUST;
 use crate::shard::conn::queues::{Class, Queued};
@@ -16,7 +17,7 @@ use common::security::{Coverage, Permission};
 use common::uri::wamp;
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
-use common::wamp::{Payload, Serializer};
+use common::wamp::{Burst, Payload, Plain, Serializer};
 
 impl Clients for Conns {
     #[inline]
@@ -50,6 +51,27 @@ impl Clients for Conns {
             Answer::Progress | Answer::Result => encode::result(to, out, request, &details, *payload),
             Answer::Error(uri) => encode::error(to, out, code::CALL, request, &details, uri, *payload),
         })
+    }
+
+    fn events(
+        &mut self,
+        core: &mut Core,
+        of: (u64, Serializer),
+        burst: &[Plain<'_>],
+        slots: &[u32],
+        except: u32,
+    ) {
+        self.deliver_burst(core, of, burst, slots, except);
+    }
+
+    fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
+        self.at(slot).takes_burst(core, from, Size::of(burst))
+    }
+
+    fn send_burst(&mut self, core: &mut Core, slot: u32, registration: Option<u64>, messages: &[Plain<'_>]) {
+        let code = if registration.is_some() { code::INVOCATION } else { code::RESULT };
+        let serializer = self.at(slot).serializer;
+        self.push_burst(core, slot, &Burst { serializer, code, before: None, after: registration, messages });
     }
 
     fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {

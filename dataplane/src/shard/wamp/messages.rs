@@ -10,7 +10,7 @@ use common::uplink::Claim;
 use common::uri::wamp;
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
-use common::wamp::{Dict, Message, Payload, Serializer, Traffic, decode, take_traffic};
+use common::wamp::{Dict, Message, Payload, Plain, Serializer, Traffic, decode, take_traffic};
 
 /// Estimated cost of ending a session, not counting what it holds.
 const END_SESSION_NS: usize = 12_000;
@@ -28,15 +28,22 @@ impl Sessions {
 
     #[inline]
     pub(crate) fn message(&mut self, slot: u32, bytes: &[u8]) {
+        self.messages(slot, &[bytes]);
+    }
+
+    /// Handles the first message, or the burst that begins with it. Returns how many these are.
+    #[inline]
+    pub(crate) fn messages(&mut self, slot: u32, messages: &[&[u8]]) -> usize {
         let conn = self.router.cx.clients.at(slot);
         let (phase, serializer) = (conn.phase, conn.serializer);
         if phase == Phase::Open
             && !self.needs_check(slot)
-            && take_traffic(serializer, bytes, Unrestricted { sessions: self, slot })
+            && let count @ 1.. = take_traffic(serializer, messages, Unrestricted { sessions: self, slot })
         {
-            return;
+            return count;
         }
-        self.other_message(slot, phase, serializer, bytes);
+        self.other_message(slot, phase, serializer, messages[0]);
+        1
     }
 
     /// Handles any message in any phase.
@@ -255,6 +262,10 @@ struct Unrestricted<'s> {
 }
 
 impl Traffic for Unrestricted<'_> {
+    fn burst(self, code: u64, uri: &str, burst: &mut [Plain<'_>]) {
+        self.sessions.burst(self.slot, code, uri, burst);
+    }
+
     #[inline]
     fn publish(self, request: u64, options: &Dict<'_>, topic: &str, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;

@@ -2,6 +2,7 @@
 
 pub(crate) mod authenticating;
 pub(crate) mod authorizing;
+pub(crate) mod bursts;
 pub(crate) mod clients;
 pub(crate) mod endings;
 pub(crate) mod gates;
@@ -48,6 +49,8 @@ pub(crate) struct Sessions {
     pub limited: Limited,
     pub questions: Questions,
     pub gates: Gates,
+    /// The packed identity of the last caller; kept for its memory.
+    caller: Vec<u8>,
     /// The current client has asked to resume a session.
     pub wanted: Option<Wanted>,
 }
@@ -65,6 +68,7 @@ impl Sessions {
             limited: Limited::default(),
             questions: Questions::default(),
             gates: Gates::default(),
+            caller: Vec::new(),
             wanted: None,
         }
     }

@@ -178,7 +178,11 @@ impl Sessions {
         terms.session = owner.session;
         let session = cx.clients.session(slot);
         let (realm, guess) = (session.realm, session.last_procedure);
-        let who = session.identity.pack_for_call(terms.session);
+        let mut who = std::mem::take(&mut self.caller);
+        who.clear();
+        if !session.identity.is_anonymous() {
+            session.identity.disclosed(terms.session).pack(&mut who);
+        }
         let caller = Caller { owner, request };
         let calling = Calling { caller, terms, key, who: &who, ppt: &ppt, from, payload };
         let mut near = guess;
@@ -193,6 +197,7 @@ impl Sessions {
         {
             self.router.dealer.set_route(&mut self.router.cx, calling.caller, route);
         }
+        self.caller = who;
         Ok(())
     }
 

@@ -82,7 +82,7 @@ fn output_of_one_turn_is_sent_as_one_batch() {
         for (index, reply) in replies.iter().enumerate() {
             let reply = frame(framing, serializer, reply);
             if index == 30 {
-                queue.append_shared(Bytes::from(reply));
+                queue.append_shared(&mut Pool::default(), Bytes::from(reply));
             } else {
                 queue.append(&mut pool, |out| out.extend_from_slice(&reply));
             }
@@ -112,7 +112,7 @@ fn shared_frames_keep_their_place_and_can_be_dropped() {
     let mut queue = Outbound::default();
     let small = frame(framing, serializer, &reply(serializer, 1));
     queue.append(&mut pool, |out| out.extend_from_slice(&small));
-    queue.append_shared(Bytes::from_static(&[9; 100]));
+    queue.append_shared(&mut Pool::default(), Bytes::from_static(&[9; 100]));
     queue.append(&mut pool, |out| out.extend_from_slice(&small));
     assert_eq!(queue.bytes(), 2 * small.len() + 100);
     assert_eq!(queue.drop_oldest_events((framing, serializer), 50).events, 1);
@@ -157,7 +157,7 @@ fn reframing_drops_frames_of_the_transport() {
             for (at, message) in messages.iter().enumerate() {
                 let framed = frame(framing, serializer, message);
                 if at == 1 {
-                    queue.append_shared(framed.into());
+                    queue.append_shared(&mut Pool::default(), framed.into());
                 } else {
                     queue.append(&mut pool, |out| {
                         out.extend_from_slice(&framed);
@@ -185,7 +185,7 @@ fn complete_frames_are_taken_from_the_front() {
         let mut queue = Outbound::default();
         for (at, frame) in frames.iter().enumerate() {
             if at % 4 == 2 {
-                queue.append_shared(frame.clone().into());
+                queue.append_shared(&mut Pool::default(), frame.clone().into());
             } else {
                 queue.append(&mut pool, |out| out.extend_from_slice(frame));
             }
@@ -241,7 +241,7 @@ fn the_first_queued_event_reports_earlier_losses() {
             assert!(!queue.handle_losses((framing, serializer), 1_000, 3));
             queue.append(&mut pool, |out| out.extend_from_slice(&reply));
             assert!(!queue.handle_losses((framing, serializer), 1_000, 3));
-            queue.append_shared(event(&[topic]).into());
+            queue.append_shared(&mut Pool::default(), event(&[topic]).into());
             queue.append(&mut pool, |out| out.extend_from_slice(&event(&[])));
             assert!(!queue.handle_losses((framing, serializer), 20, 3), "the client takes nothing longer");
             assert!(queue.handle_losses((framing, serializer), 1_000, 3));
@@ -267,7 +267,7 @@ fn reframing_decompresses_messages() {
     let mut compressed = Vec::new();
     Deflater::new(6, 15).compress_frames(&frame(framing, serializer, &message), false, &mut compressed);
     assert!(compressed.len() < 100);
-    queue.append_shared(compressed.into());
+    queue.append_shared(&mut Pool::default(), compressed.into());
     let mut codecs = Codecs::default();
     queue.reframe(&mut pool, (framing, serializer), |payload| codecs.decompress(payload));
     let sent = queue.take(&mut pool);
