@@ -7,7 +7,7 @@ use common::config::{Config, Discovery};
 use common::process::chain;
 use controlplane::cluster::discovery::kubernetes::Api;
 use controlplane::lock::{CONTROL_LOCK, DATA_LOCK, is_held};
-use controlplane::tls::AdminTls;
+use controlplane::tls::{AdminTls, Validity};
 use dataplane::cpus::{self, Placement};
 use dataplane::io::Features;
 use dataplane::secrets::{ListenerTls, SecretError, Secrets};
@@ -15,6 +15,7 @@ use rustix::fs::{Access, access};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
+use std::time::SystemTime;
 
 /// A problem that would keep a node from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -94,6 +95,12 @@ pub fn findings(config: &Config, allowed: &[u32], own: OwnAddresses<'_>) -> Vec<
         add(fault_of(&error), chain(&error));
     }
     found
+}
+
+/// Names certificates that are not valid or expire soon. A node starts with them all the same.
+pub fn certificate_warnings(config: &Config) -> impl Iterator<Item = String> {
+    let now = SystemTime::now();
+    Validity::read_all(config).into_iter().filter_map(move |validity| Some(validity.warning(now)?.text))
 }
 
 fn fault_of(error: &SecretError) -> Fault {

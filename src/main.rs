@@ -213,6 +213,7 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     let (mut config, remarks) = options.load_with_remarks()?;
     apply_quota(&mut config);
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
+    check::certificate_warnings(&config).for_each(|text| print_message(&format!("warning: {text}")));
     let mut failed = false;
     for finding in check::findings_beside_node(&config).into_iter().chain(check_security_files(&config)) {
         let fails = match finding.fault {

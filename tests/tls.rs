@@ -4,10 +4,12 @@
 mod support;
 
 use common::wamp::Serializer;
+use rcgen::date_time_ymd;
 use rustls::version;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, UNIX_EPOCH};
 use support::tls::{Authority, Folder, Pair, client, greet, plain_client, tunnel};
 use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
@@ -254,4 +256,67 @@ fn open_listeners_without_tls_are_named() {
     assert_eq!(warnings[0]["subject"], "listener 3");
     let text = warnings[0]["text"].as_str().expect("a text");
     assert!(node.log().contains(text), "{text}");
+}
+
+#[test]
+fn revoked_certificates_are_refused_after_a_reload() {
+    let (folder, authority, unlisted) = (Folder::new(), Authority::new(), Authority::new());
+    let authorities = folder.write("authorities.pem", &format!("{}{}", authority.pem, unlisted.pem));
+    let lists = folder.write("revoked.pem", &authority.revoke(&[1]));
+    let keys = authority.sign(NAME).write(folder.path(), "node");
+    let node = node(format!(
+        "{keys}\ntls_clients = \"requested\"\ntls_authorities = {authorities:?}\ntls_revocations = {lists:?}"
+    ));
+    let show = |issuer: &Authority, serial: u64| {
+        let pair = issuer.sign_as("client", |params| params.serial_number = Some(serial.into()));
+        greet(raw(&node), &client(&authority, &version::TLS13, Some(&pair)), NAME, &RAW_HELLO)
+    };
+    let reload = |text: &str| {
+        folder.write("revoked.pem", text);
+        let output = node.command(&["tls", "reload"]).output().expect("the command");
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    for (text, fault) in [
+        ("", "it has no revocation list"),
+        ("-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n", "is broken"),
+        (&(authority.revoke(&[]) + &" ".repeat(1 << 20)), "it is longer than"),
+    ] {
+        let told = reload(text);
+        assert!(told.contains("listener.tls_revocations") && told.contains(fault), "{told}");
+    }
+    let error = show(&authority, 1).expect_err("revoked");
+    assert!(error.to_string().contains("CertificateRevoked"), "{error}");
+    show(&unlisted, 2).expect_err("its authority has no list");
+    show(&authority, 2).expect("not revoked yet");
+    assert_eq!(reload(&authority.revoke(&[1, 2])), "");
+    eventually("the new list is in force", || show(&authority, 2).err());
+    show(&authority, 3).expect("not revoked");
+}
+
+#[test]
+fn certificates_near_or_past_their_end_are_named() {
+    let (folder, authority) = (Folder::new(), Authority::new());
+    let node = node(authority.sign_expired(NAME).write(folder.path(), "node"));
+    assert!(node.log().contains("node.pem of listener 1 expired at 2020-01-01T00:00:00"));
+    let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("the time");
+    let day = Duration::from_secs(86_400);
+    for (dates, code) in [
+        ((now - 90 * day, now - day), Some("certificate_expired")),
+        ((now - 90 * day, now + 13 * day), Some("certificate_expires_soon")),
+        ((now - 90 * day, now + 15 * day), None),
+        ((now - 3 * day, now + 3 * day), None),
+        ((now + day, date_time_ymd(2999, 1, 1)), Some("certificate_not_yet_valid")),
+    ] {
+        let pair = authority.sign_as(NAME, |params| (params.not_before, params.not_after) = dates);
+        pair.write(folder.path(), "node");
+        let checked = node.command(&["config", "check"]).output().expect("the command");
+        assert!(checked.status.success());
+        assert!(node.command(&["tls", "reload"]).output().expect("the command").status.success());
+        let warning = &node.status()["warnings"][0];
+        assert_eq!(warning["code"].as_str(), code);
+        if let Some(text) = warning["text"].as_str() {
+            assert!(String::from_utf8_lossy(&checked.stderr).contains(text), "{text}");
+            eventually("the log names it", || node.log().contains(text).then_some(()));
+        }
+    }
 }

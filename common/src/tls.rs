@@ -7,16 +7,19 @@ use crate::text;
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
 use rustls::server::{
-    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, VerifierBuilderError,
-    WebPkiClientVerifier,
+    ClientCertVerifierBuilder, ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
+    VerifierBuilderError, WebPkiClientVerifier,
 };
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig, version};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Longest PEM file. Callers read one byte more, so that a longer file is refused instead of cut.
+pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A file that cannot be used for TLS, with the configuration's key that names it.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +48,12 @@ pub enum TlsFault {
     Pair(rustls::Error),
     #[error("its authorities cannot be used: {0}")]
     Authorities(VerifierBuilderError),
+    #[error("it has no revocation list")]
+    NoRevocations,
+    #[error("a revocation list in it is broken, or not of version 2: {0}")]
+    Revocations(VerifierBuilderError),
+    #[error("it is longer than {FILE_BYTES_MAX} bytes")]
+    TooLong,
 }
 
 impl TlsFileError {
@@ -70,7 +79,11 @@ pub fn server_config(
         let (key, path) = (format!("{}.{key}", files.table), path.to_owned());
         move |fault| TlsFileError { key, path, fault }
     };
-    let read = |path: &Path| read(path).map(|bytes| text::pem(&bytes).into_owned()).map_err(TlsFault::Unread);
+    let read = |path: &Path| match read(path) {
+        Ok(bytes) if bytes.len() as u64 > FILE_BYTES_MAX => Err(TlsFault::TooLong),
+        Ok(bytes) => Ok(text::pem(&bytes).into_owned()),
+        Err(error) => Err(TlsFault::Unread(error)),
+    };
     let mut pairs = Vec::with_capacity(files.certificates.len());
     for (certificate, key) in files.certificates.iter().zip(files.keys) {
         let chain = read(certificate).and_then(|pem| {
@@ -92,16 +105,24 @@ pub fn server_config(
     let builder = if files.clients == ClientCertificates::Off {
         builder.with_no_client_auth()
     } else {
-        let verifier = read(files.authorities).and_then(|pem| {
+        let roots = read(files.authorities).and_then(|pem| {
             let mut roots = RootCertStore::empty();
             for authority in certificates(&pem)? {
                 roots.add(authority).map_err(TlsFault::Certificate)?;
             }
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
-            let is_optional = files.clients == ClientCertificates::Requested;
-            let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
-            verifier.build().map_err(TlsFault::Authorities)
+            Ok(roots)
         });
+        let roots = roots.map_err(failed("tls_authorities", files.authorities))?;
+        let mut verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+        if files.clients == ClientCertificates::Requested {
+            verifier = verifier.allow_unauthenticated();
+        }
+        let mut lists = Vec::new();
+        for path in files.revocations {
+            let found = read(path).and_then(|pem| revocations(&pem, verifier.clone()));
+            lists.extend(found.map_err(failed("tls_revocations", path))?);
+        }
+        let verifier = verifier.with_crls(lists).build().map_err(TlsFault::Authorities);
         builder.with_client_cert_verifier(verifier.map_err(failed("tls_authorities", files.authorities))?)
     };
     let mut config = builder.with_cert_resolver(Arc::new(ByName(pairs)));
@@ -120,6 +141,17 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFault
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let all = all.map_err(TlsFault::Pem)?;
     if all.is_empty() { Err(TlsFault::NoCertificate) } else { Ok(all) }
+}
+
+/// The revocation lists of a PEM file, at least one. Building `verifier` checks them.
+fn revocations(
+    pem: &[u8],
+    verifier: ClientCertVerifierBuilder,
+) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFault> {
+    let all: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(pem).collect();
+    let all = all.map_err(TlsFault::Pem)?;
+    verifier.with_crls(all.clone()).build().map_err(TlsFault::Revocations)?;
+    if all.is_empty() { Err(TlsFault::NoRevocations) } else { Ok(all) }
 }
 
 fn pair(

@@ -16,7 +16,7 @@ use crate::objects::catalog::Origin;
 use crate::objects::store::Store;
 use crate::objects::value::Kind;
 use crate::security::files::Declared;
-use crate::tls::{self, AdminTls};
+use crate::tls::{self, AdminTls, Validity};
 use common::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, changes, read_settings};
 use common::ids::BootEpoch;
 use common::process::{Process, Starter, chain};
@@ -27,7 +27,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::signal::unix::Signal as HangUps;
 use tokio::sync::{Mutex, watch};
 use tokio_rustls::rustls::ServerConfig;
@@ -92,6 +92,7 @@ pub struct Reload {
     drain_max: watch::Sender<Duration>,
     admin_tls: watch::Sender<AdminTls>,
     warnings: watch::Sender<Vec<Warning>>,
+    certificates: watch::Sender<Vec<Validity>>,
 }
 
 struct State {
@@ -113,7 +114,7 @@ impl Reload {
         let (drain_max, receiver) = watch::channel(config.timeouts.drain + DRAIN_MARGIN);
         let (admin_tls, _) = watch::channel(admin_tls);
         let (warnings, _) = watch::channel(config.warnings());
-        log_warnings(&warnings.borrow());
+        let (certificates, _) = watch::channel(Validity::read_all(&config));
         let state = State { settings: config.settings(), config };
         let (pending, _) = watch::channel(Pending::default());
         let state = Arc::new(Mutex::new(state));
@@ -128,7 +129,9 @@ impl Reload {
             drain_max,
             admin_tls,
             warnings,
+            certificates,
         };
+        log_warnings(&reload.warnings());
         (reload, receiver)
     }
 
@@ -144,7 +147,14 @@ impl Reload {
 
     /// What of the configuration operators should know.
     pub fn warnings(&self) -> Vec<Warning> {
-        self.warnings.borrow().clone()
+        let mut all = self.warnings.borrow().clone();
+        all.extend(self.certificate_warnings());
+        all
+    }
+
+    fn certificate_warnings(&self) -> Vec<Warning> {
+        let now = SystemTime::now();
+        self.certificates.borrow().iter().filter_map(|validity| validity.warning(now)).collect()
     }
 
     /// Reloads the configuration at every SIGHUP.
@@ -209,9 +219,9 @@ impl Reload {
         let files = config.clone();
         let tls = self.on_thread(move || {
             let admin = tls::check_listeners(&files).and_then(|()| AdminTls::read(&files));
-            admin.map_err(|error| chain(&error))
+            Ok((admin.map_err(|error| chain(&error))?, Validity::read_all(&files)))
         });
-        let tls = tls.await?;
+        let (tls, certificates) = tls.await?;
         // Rules go first, so that a new realm of the configuration is never without them.
         let declared = self.read_security_files(config.clone()).await?;
         (self.load_files)(declared, config.realms.clone()).await?;
@@ -226,6 +236,8 @@ impl Reload {
         if warnings != self.warnings.send_replace(warnings.clone()) {
             log_warnings(&warnings);
         }
+        self.certificates.send_replace(certificates);
+        log_warnings(&self.certificate_warnings());
         self.drain_max.send_replace(config.timeouts.drain + DRAIN_MARGIN);
 
         let all = changes(&state.settings, &config.settings());

@@ -2,14 +2,18 @@
 
 use crate::lock::ADMIN_FINGERPRINTS;
 use blake3::Hash;
-use common::config::{Config, Listener};
+use common::config::{Config, Listener, Warning};
+use common::security::certificate::validity;
 use common::text;
-use common::tls::{TlsFileError, certificates, server_config};
+use common::time::iso_8601;
+use common::tls::{FILE_BYTES_MAX, TlsFileError, certificates, server_config};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio_rustls::rustls::ServerConfig;
 use tracing::warn;
 
@@ -49,6 +53,49 @@ impl AdminTls {
     }
 }
 
+/// When one of the node's own certificates is valid.
+#[derive(Clone, Debug)]
+pub struct Validity {
+    subject: String,
+    path: PathBuf,
+    unix_ms: RangeInclusive<u64>,
+}
+
+impl Validity {
+    /// Reads the certificates of listeners, admin endpoint and relay. Skips files that cannot be used.
+    pub fn read_all(config: &Config) -> Vec<Self> {
+        let listeners = config.listeners.iter().zip(1..).flat_map(|(listener, number)| {
+            listener.tls_certificate.iter().map(move |path| (format!("listener {number}"), path))
+        });
+        let admin = config.admin.tls_certificate.iter().map(|path| ("admin".to_owned(), path));
+        let relay = config.relay.tls.then(|| ("relay".to_owned(), &config.relay.tls_certificate));
+        let read = |(subject, path): (String, &PathBuf)| {
+            let chain = certificates(&text::pem(&read_file(path).ok()?)).ok()?;
+            Some(Self { subject, path: path.clone(), unix_ms: validity(&chain[0])? })
+        };
+        listeners.chain(admin).chain(relay).filter_map(read).collect()
+    }
+
+    /// A warning if the certificate is not valid at `now`, or expires soon.
+    pub fn warning(&self, now: SystemTime) -> Option<Warning> {
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let (start, end) = self.unix_ms.clone().into_inner();
+        let renew = "renew it, then run `signalbox tls reload`";
+        let (code, what, date, advice) = if now > end {
+            ("certificate_expired", "expired at", end, renew)
+        } else if now < start {
+            ("certificate_not_yet_valid", "is not valid before", start, "check the clock")
+        } else if end - now < EXPIRY_NOTICE_MS.min((end - start) / 4) {
+            ("certificate_expires_soon", "expires at", end, renew)
+        } else {
+            return None;
+        };
+        let (subject, path) = (self.subject.clone(), self.path.display());
+        let text = format!("the certificate {path} of {subject} {what} {}: {advice}", iso_8601(date));
+        Some(Warning { code, subject, text })
+    }
+}
+
 /// Fingerprints of the certificates that the admin endpoint may show; none: it does not encrypt. `runs`: the
 /// node does, so that its notes count.
 pub fn trusted(config: &Config, runs: bool) -> io::Result<Vec<Hash>> {
@@ -82,9 +129,9 @@ pub fn check_listeners(config: &Config) -> Result<(), TlsFileError> {
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// Maximum size of a PEM file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// How long before its end a certificate is named, unless a quarter of its life is shorter.
+const EXPIRY_NOTICE_MS: u64 = 14 * 86_400_000;

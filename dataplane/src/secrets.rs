@@ -7,7 +7,7 @@ use crate::shard::{TlsConfig, TlsError};
 use common::config::{Config, Discovery, Listener};
 use common::keys::{ClusterKeys, KeyError};
 use common::text;
-use common::tls::{TlsFileError, server_config};
+use common::tls::{FILE_BYTES_MAX, TlsFileError, server_config};
 use rustls::ServerConfig;
 use std::fs::File;
 use std::io::{self, Read};
@@ -131,12 +131,9 @@ fn read_tls(config: &Config) -> Result<Option<TlsConfig>, SecretError> {
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
-
-/// Maximum size of a key or certificate file, including comments.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {

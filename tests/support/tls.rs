@@ -1,6 +1,9 @@
 //! Certificates made for a test, and clients of rustls that encrypt for those of [`super::client`].
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, Issuer, KeyIdMethod, KeyPair,
+    RevokedCertParams, date_time_ymd,
+};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustls::client::ClientConnection;
 use rustls::pki_types::pem::PemObject;
@@ -42,7 +45,27 @@ impl Authority {
         self.sign_as(name, |params| params.not_after = date_time_ymd(2020, 1, 1))
     }
 
-    fn sign_as(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
+    /// A revocation list with these serial numbers, as PEM.
+    pub fn revoke(&self, serials: &[u64]) -> String {
+        let date = date_time_ymd(2020, 1, 1);
+        let revoked = serials.iter().map(|serial| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date,
+            reason_code: None,
+            invalidity_date: None,
+        });
+        let list = CertificateRevocationListParams {
+            this_update: date,
+            next_update: date_time_ymd(2021, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("a list")
+    }
+
+    pub fn sign_as(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         change(&mut params);

@@ -157,6 +157,11 @@ table! {
         ///
         /// Those of the system do not count.
         tls_authorities: PathBuf = "", PEM_FILE, Now;
+        /// PEM file with certificate revocation lists (CRL, version 2), or a list of such files; `""`: none.
+        ///
+        /// Once it is set, each authority in a client's chain needs a list, or the client is refused. So a
+        /// forgotten list lets no revoked certificate in.
+        tls_revocations: Vec<PathBuf> = "", PEM_FILES, Now;
         /// Lowest version of TLS that clients may speak: `"1.2"` or `"1.3"`.
         ///
         /// Clients that are not from this decade speak only 1.2. Older versions are broken and not offered.
@@ -244,6 +249,10 @@ fn listener(section: &Section<'_>) -> Listener {
         let allowed = "with listener.tls_clients: the path of a PEM file";
         section.refuse_beside("tls_authorities", &[], "nothing", allowed);
     }
+    if !needs_authorities && !listener.tls_revocations.is_empty() {
+        let found = "revocation lists without client certificates";
+        section.refuse("tls_revocations", found, "revocation lists with listener.tls_clients");
+    }
     listener
 }
 
@@ -294,6 +303,7 @@ impl Listener {
             keys: &self.tls_key,
             clients: self.tls_clients,
             authorities: &self.tls_authorities,
+            revocations: &self.tls_revocations,
             version_min: self.tls_version_min,
         })
     }

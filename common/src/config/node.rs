@@ -107,6 +107,7 @@ impl Admin {
             keys: &self.tls_key,
             clients: ClientCertificates::Off,
             authorities: Path::new(""),
+            revocations: &[],
             version_min: TlsVersion::V12,
         })
     }

@@ -33,6 +33,8 @@ pub struct TlsFiles<'a> {
     pub keys: &'a [PathBuf],
     pub clients: ClientCertificates,
     pub authorities: &'a Path,
+    /// Empty: no certificate is revoked.
+    pub revocations: &'a [PathBuf],
     pub version_min: TlsVersion,
 }
 
@@ -92,6 +94,7 @@ mod tests {
                 "tls_certificate = \"a\"\ntls_key = \"b\"\ntls_clients = \"requested\"",
                 "test.toml:1: listener.tls_authorities: found nothing, ",
             ),
+            ("tls_revocations = \"a\"", "test.toml:2: listener.tls_revocations: found "),
             ("tls_version_min = \"1.1\"", "test.toml:2: listener.tls_version_min: found "),
         ] {
             let error = parse(&format!("[[listener]]\n{text}")).expect_err(text);

@@ -1,4 +1,7 @@
-//! The names in a client certificate (X.509, RFC 5280). Whether the certificate counts was decided before.
+//! The names and dates in a certificate (X.509, RFC 5280). Nothing here verifies it.
+
+use crate::time::rfc_3339;
+use std::ops::RangeInclusive;
 
 /// Most names of one certificate.
 const NAMES_MAX: usize = 64;
@@ -7,6 +10,8 @@ const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const OBJECT_ID: u8 = 0x06;
 const OCTET_STRING: u8 = 0x04;
+const UTC_TIME: u8 = 0x17;
+const GENERALIZED_TIME: u8 = 0x18;
 /// The tags of `[0]` (version), `[3]` (extensions) and, in a list of alternative names, of texts: e-mail
 /// address, DNS name and URI.
 const VERSION: u8 = 0xa0;
@@ -21,21 +26,49 @@ pub fn names(certificate: &[u8]) -> Vec<String> {
     find(certificate).unwrap_or_default()
 }
 
+/// When a certificate is valid, in milliseconds since 1970-01-01 UTC. Earlier dates count as 0.
+pub fn validity(certificate: &[u8]) -> Option<RangeInclusive<u64>> {
+    let (mut dates, _) = inner(fields_from_validity(certificate)?, SEQUENCE)?;
+    Some(take_time(&mut dates)?..=take_time(&mut dates)?)
+}
+
+/// RFC 5280, 4.1.2.5: `YYMMDDHHMMSSZ` for the years 1950 to 2049, else `YYYYMMDDHHMMSSZ`.
+fn take_time(bytes: &mut &[u8]) -> Option<u64> {
+    let (century, rest) = match element(bytes)? {
+        (UTC_TIME, text) => (if *text.first()? < b'5' { b"20" } else { b"19" }, text),
+        (GENERALIZED_TIME, text) => text.split_first_chunk()?,
+        _ => return None,
+    };
+    let mut text = century.to_vec();
+    for (digits, separator) in rest.chunks(2).zip(b"--T::Z") {
+        text.extend(digits);
+        text.push(*separator);
+    }
+    let (unix_ms, _) = rfc_3339(std::str::from_utf8(&text).ok()?)?;
+    Some(unix_ms.try_into().unwrap_or(0))
+}
+
+fn fields_from_validity(certificate: &[u8]) -> Option<&[u8]> {
+    let (mut certificate, _) = inner(certificate, SEQUENCE)?;
+    let mut fields = take(&mut certificate, SEQUENCE)?;
+    if fields.first() == Some(&VERSION) {
+        take(&mut fields, VERSION)?;
+    }
+    // Serial number, algorithm, issuer.
+    for _ in 0..3 {
+        element(&mut fields)?;
+    }
+    Some(fields)
+}
+
 fn find(certificate: &[u8]) -> Option<Vec<String>> {
     let mut names = Vec::new();
     let mut add = |bytes: &[u8]| {
         let name = std::str::from_utf8(bytes).ok().filter(|name| !name.is_empty());
         names.extend(name.filter(|_| names.len() < NAMES_MAX).map(str::to_owned));
     };
-    let (mut certificate, _) = inner(certificate, SEQUENCE)?;
-    let mut fields = take(&mut certificate, SEQUENCE)?;
-    if fields.first() == Some(&VERSION) {
-        take(&mut fields, VERSION)?;
-    }
-    // Serial number, algorithm, issuer, validity.
-    for _ in 0..4 {
-        element(&mut fields)?;
-    }
+    let mut fields = fields_from_validity(certificate)?;
+    element(&mut fields)?;
     let mut subject = take(&mut fields, SEQUENCE)?;
     while !subject.is_empty() {
         let mut set = take(&mut subject, SET)?;

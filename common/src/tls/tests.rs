@@ -18,6 +18,7 @@ fn server(files: &HashMap<&str, String>, clients: ClientCertificates) -> Result<
         keys: &["a.key".into()],
         clients,
         authorities: Path::new("ca.pem"),
+        revocations: &[],
         version_min: TlsVersion::V13,
     };
     let read = |path: &Path| {

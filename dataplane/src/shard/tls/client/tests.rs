@@ -33,6 +33,7 @@ impl Certificates {
             keys: &[PathBuf::from("key")],
             clients,
             authorities: Path::new("authority"),
+            revocations: &[],
             version_min: TlsVersion::V12,
         };
         let read = |path: &Path| {
