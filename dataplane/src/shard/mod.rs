@@ -262,7 +262,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         let (speaks_http, carries) = (state.http.is_some(), state.phase == Phase::Carrying);
-        if !state.out.is_empty() || state.phase == Phase::Flushing {
+        if state.wants_send() || state.phase == Phase::Flushing {
             cx.clients.mark_dirty(conn.slot);
         }
         cx.clients.queued_bytes -= sent;

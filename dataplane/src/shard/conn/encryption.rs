@@ -105,7 +105,7 @@ impl Conns {
         };
         let conn = self.at(slot);
         let Some(tls) = &mut conn.tls else { return true };
-        let was_greeting = tls.is_greeting();
+        let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());
         let received = tls.receive(bytes, plain);
         let is_ended = tls.is_ended();
         if was_greeting && tls.wants_send(false) {
@@ -119,7 +119,8 @@ impl Conns {
             }
             Err(_) => return false,
         }
-        if is_ended {
+        // Bytes after the last record must not extend the deadline.
+        if is_ended && !was_ended {
             conn.end_tls();
             self.set_deadline(core, slot, END_TIME);
         }
