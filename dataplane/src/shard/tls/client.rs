@@ -109,25 +109,24 @@ impl ClientTls {
 
     /// Completes the record that has begun, if there is one. Returns the bytes after it.
     fn finish_record<'b>(&mut self, bytes: &'b [u8], plain: &mut Vec<u8>) -> Result<&'b [u8], TlsRefusal> {
-        let mut rest = bytes;
         if self.record.is_empty() {
-            return Ok(rest);
+            return Ok(bytes);
         }
         // First the header, which says how much is missing.
-        for _ in 0..2 {
-            let wanted = record_bytes(&self.record)?.unwrap_or(HEADER_BYTES);
-            let taken = wanted.saturating_sub(self.record.len()).min(rest.len());
-            self.record.extend_from_slice(&rest[..taken]);
-            rest = &rest[taken..];
-        }
-        if record_bytes(&self.record)? == Some(self.record.len()) {
-            let record = std::mem::take(&mut self.record);
-            self.open(&record, plain)?;
-        }
+        let (header, bytes) = bytes.split_at(HEADER_BYTES.saturating_sub(self.record.len()).min(bytes.len()));
+        self.record.extend_from_slice(header);
+        let missing = record_bytes(&self.record)?.map(|length| length - self.record.len());
+        let Some((end, rest)) = missing.and_then(|missing| bytes.split_at_checked(missing)) else {
+            self.record.extend_from_slice(bytes);
+            return Ok(&[]);
+        };
+        let beginning = std::mem::take(&mut self.record);
+        self.open(&beginning, plain)?;
+        self.open(end, plain)?;
         Ok(rest)
     }
 
-    /// Decrypts complete records.
+    /// Decrypts records that have arrived completely; one may be split over two calls.
     fn open(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> Result<(), TlsRefusal> {
         while !records.is_empty() && !self.is_ended {
             let read = self.connection.read_tls(&mut records);
