@@ -191,7 +191,7 @@ impl Bench {
                     shard.sent(self.now, conn, buf, true);
                 }
                 Output::Close(conn) => closed |= conn == CONN,
-                Output::Park(_) | Output::ShutdownWrite(_) | Output::Examine(_) => {}
+                Output::Park(_) | Output::ShutdownWrite(_) | Output::Examine(_) | Output::OffloadTls(_) => {}
                 other => panic!("unexpected {other:?}"),
             }
         }

@@ -5,12 +5,13 @@ mod support;
 
 use common::wamp::Serializer;
 use rcgen::date_time_ymd;
-use rustls::version;
+use rustls::crypto::ring::cipher_suite;
+use rustls::{ClientConnection, StreamOwned, version};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, UNIX_EPOCH};
-use support::tls::{Authority, Folder, Pair, client, greet, plain_client, tunnel};
+use support::tls::{Authority, Folder, Pair, client, client_with, greet, plain_client, tunnel};
 use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 const NAME: &str = "node.example";
@@ -175,7 +176,7 @@ fn a_handshake_may_come_byte_by_byte_after_a_proxy_header() {
     stream.set_nodelay(true).expect("a socket");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     let name = NAME.try_into().expect("a name");
-    let mut tls = rustls::ClientConnection::new(plain_client(&authority), name).expect("a connection");
+    let mut tls = ClientConnection::new(plain_client(&authority), name).expect("a connection");
     let mut bytes = b"PROXY TCP4 127.0.0.9 127.0.0.1 5 6\r\n".to_vec();
     let mut answer = [0; 4];
     tls.writer().write_all(&RAW_HELLO).expect("written");
@@ -317,6 +318,73 @@ fn certificates_near_or_past_their_end_are_named() {
         if let Some(text) = warning["text"].as_str() {
             assert!(String::from_utf8_lossy(&checked.stderr).contains(text), "{text}");
             eventually("the log names it", || node.log().contains(text).then_some(()));
+        }
+    }
+}
+
+/// How many connections the kernel has encrypted so far.
+fn kernel_connections() -> u64 {
+    let text = std::fs::read_to_string("/proc/net/tls_stat").unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix("TlsTxSw")?.trim().parse().ok()).unwrap_or(0)
+}
+
+#[test]
+fn the_kernel_encrypts_where_it_can() {
+    let (folder, authority) = (Folder::new(), Authority::new());
+    let listener = authority.sign(NAME).write(folder.path(), "node") + "\ntls_kernel = true";
+    // A small buffer makes most sends partial.
+    let node = Node::with(Setup { listener, ..Setup::tables("[io]\nsend_buffer = \"64KiB\"") });
+    let has_kernel = dataplane::io::kernel_tls::is_available();
+    assert_eq!(node.log().contains("the kernel has no TLS"), !has_kernel);
+    if !has_kernel {
+        // Past the capture of the test harness, so that it is seen.
+        let _ = writeln!(std::io::stderr(), "skipped kernel TLS: the kernel lacks it; testing the fallback");
+    }
+    for suite in [
+        cipher_suite::TLS13_AES_128_GCM_SHA256,
+        cipher_suite::TLS13_AES_256_GCM_SHA384,
+        cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+    ] {
+        let config = client_with(&authority, suite.version(), None, &[suite]);
+        let before = kernel_connections();
+        let mut session = Client::join_at(tunnel(raw(&node), &config, NAME), Wire::PLAIN);
+        let is_offloaded = suite.tls13().is_some() && kernel_connections() > before;
+        println!("{suite:?}: encrypted by the kernel: {is_offloaded}");
+        // Kernels with TLS have AES-GCM; other ciphers are optional.
+        assert!(is_offloaded == has_kernel || suite != cipher_suite::TLS13_AES_256_GCM_SHA384);
+        session.subscribe("com.example.tls");
+        for payload in [json!(["short"]), json!(["0123456".repeat(100_000)])] {
+            session.request(json!([16, 0, {"exclude_me": false}, "com.example.tls", payload]));
+            assert_eq!(session.event()[4], payload);
+        }
+
+        let connect = || {
+            let socket = TcpStream::connect(raw(&node)).expect("connected");
+            socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+            let tls = ClientConnection::new(config.clone(), NAME.try_into().expect("a name"));
+            let mut stream = StreamOwned::new(tls.expect("a connection"), socket);
+            stream.write_all(&RAW_HELLO).expect("written");
+            stream.read_exact(&mut [0; 4]).expect("the answer");
+            stream
+        };
+        let rest = |mut stream: StreamOwned<ClientConnection, TcpStream>| {
+            let mut bytes = Vec::new();
+            stream.read_to_end(&mut bytes).expect("close_notify comes before the end");
+            String::from_utf8_lossy(&bytes).into_owned()
+        };
+        let malformed = [0, 0, 0, 1, 0xc1];
+        let mut aborted = connect();
+        aborted.write_all(&malformed).expect("written");
+        assert!(rest(aborted).ends_with("protocol_violation"));
+        let mut leaving = connect();
+        leaving.conn.send_close_notify();
+        assert_eq!(rest(leaving), "");
+        if suite.tls13().is_some() {
+            let mut renewing = connect();
+            renewing.conn.refresh_traffic_keys().expect("a key update");
+            renewing.write_all(&malformed).expect("written");
+            assert_eq!(rest(renewing).is_empty(), is_offloaded);
         }
     }
 }

@@ -8,6 +8,7 @@
 //! connections and never answer them.
 
 use crate::cpus::{self, CpuError, Placement};
+use crate::io::kernel_tls;
 use crate::io::logins::{self, LoginsPlan};
 use crate::io::uplink::{UplinkEnd, UplinkPlan};
 use crate::io::{Features, Plan, ProbeError, Running, SpawnError, Waker};
@@ -109,6 +110,15 @@ pub fn run(config: Config, process: Process) -> Result<(), Failure> {
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Switches `tls_kernel` off if the kernel has no TLS.
+fn probe_kernel_tls(mut config: Config) -> Config {
+    if config.listeners.iter().any(|listener| listener.tls_kernel) && !kernel_tls::is_available() {
+        tracing::warn!("listener.tls_kernel is not used: the kernel has no TLS (try `modprobe tls`)");
+        config.listeners.iter_mut().for_each(|listener| listener.tls_kernel = false);
+    }
+    config
+}
+
 fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootError> {
     let signals = block_signals().map_err(|source| BootError::System { what: "signals", source })?;
     create_folder(&config.data_dir)?;
@@ -125,7 +135,7 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let shards = placement.shards.len();
     let epoch = BootEpoch(random_number()?);
     let plan = Plan {
-        config: config.clone(),
+        config: probe_kernel_tls(config.clone()),
         descriptors: client_descriptors(descriptors, shards),
         relays: relay_configs(&config, shards)?,
         tls: ListenerTls::read(&config)?,

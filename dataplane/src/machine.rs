@@ -2,7 +2,7 @@
 
 use crate::auth::values::Request;
 use crate::feed::{FeedDown, FeedUp};
-use crate::shard::{ConnId, Dial, Flow, Origin, Output, SendBuf, Vitals};
+use crate::shard::{ConnId, Dial, Flow, Origin, Output, SendBuf, SendKey, Vitals};
 use common::ids::{ShardId, ShardSet};
 use common::metrics::Metrics;
 use std::io;
@@ -49,4 +49,15 @@ pub trait Machine {
 
     /// Called only after [`Output::Examine`].
     fn examined(&mut self, _now: Instant, _conn: ConnId, _vitals: Vitals) {}
+
+    /// Called only after [`Output::OffloadTls`], like `tls_offloaded` and `sends_tls_alert`.
+    fn take_tls_key(&mut self, _conn: ConnId) -> Option<SendKey> {
+        None
+    }
+
+    fn tls_offloaded(&mut self, _conn: ConnId) {}
+
+    fn sends_tls_alert(&mut self, _conn: ConnId) -> bool {
+        false
+    }
 }

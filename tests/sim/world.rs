@@ -233,6 +233,7 @@ impl World {
                     peer.client.gone = true;
                 }
                 Output::ResumeReads(_) => peer.paused = false,
+                Output::OffloadTls(_) => {}
                 Output::Examine(_) => {
                     let vitals = Vitals { unread: !peer.client.outgoing.is_empty(), ..Vitals::default() };
                     self.shards[shard].examined(self.now, conn, vitals);

@@ -90,10 +90,21 @@ pub fn client(
     version: &'static SupportedProtocolVersion,
     own: Option<&Pair>,
 ) -> Arc<ClientConfig> {
+    client_with(authority, version, own, rustls::crypto::ring::DEFAULT_CIPHER_SUITES)
+}
+
+/// As [`client`], with these cipher suites only.
+pub fn client_with(
+    authority: &Authority,
+    version: &'static SupportedProtocolVersion,
+    own: Option<&Pair>,
+    suites: &[rustls::SupportedCipherSuite],
+) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM")).expect("an authority");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]);
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.cipher_suites = suites.to_vec();
+    let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[version]);
     let builder = builder.expect("a version").with_root_certificates(roots);
     Arc::new(match own {
         None => builder.with_no_client_auth(),

@@ -140,7 +140,7 @@ table! {
         /// list such as `["a.pem", "b.pem"]` has one for each name: clients get the first that is for the
         /// name they ask for, and else the first of all.
         ///
-        /// TLS costs a shard about four of ten short messages a second. The keys that begin with `tls_` apply
+        /// TLS costs a shard about four of ten short messages a second. Changes of the files for TLS apply
         /// to new connections when the configuration is read again. With `proxy_protocol` the PROXY header
         /// comes first, in the clear.
         tls_certificate: Vec<PathBuf> = "", PEM_FILES, Now;
@@ -166,6 +166,11 @@ table! {
         ///
         /// Clients that are not from this decade speak only 1.2. Older versions are broken and not offered.
         tls_version_min: TlsVersion = "1.2", Kind::Choice(TlsVersion::NAMES), Now;
+        /// The kernel encrypts what is sent to clients of TLS 1.3 over TCP, if it can.
+        ///
+        /// It pays with network cards that encrypt, so measure first. A connection that needs a new key is
+        /// closed: after 256 GiB of AES-GCM, or when its client asks for one.
+        tls_kernel: bool = false, Kind::Boolean, Data;
     }
     also keys! {
         /// Permissions of the socket's file, octal.

@@ -4,6 +4,7 @@
 //! generation, only when the kernel has no operation of its connection left. A connection has at most one
 //! send in progress.
 
+use crate::io::kernel_tls::Records;
 use crate::io::ring::{SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::io::token::{GENERATIONS, Op, Token};
 use crate::shard::{ConnId, SendBuf};
@@ -27,6 +28,8 @@ pub struct Conn {
     pub sending: Option<Sending>,
     /// The send in progress completes only on failure ([`crate::io::ring::SendMode::Quiet`]).
     pub quiet: bool,
+    /// Set if the kernel encrypts the sends.
+    pub kernel_tls: Option<Records>,
     /// Received while paused.
     pub held: Option<Box<Held>>,
 }

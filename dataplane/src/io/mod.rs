@@ -9,6 +9,7 @@
 mod buffers;
 mod conns;
 mod driver;
+pub mod kernel_tls;
 mod listen;
 pub mod logins;
 mod mesh;

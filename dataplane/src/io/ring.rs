@@ -5,6 +5,7 @@
 //! keeps the memory of a staged entry valid until its completion. This module keeps message headers and
 //! vectors valid until the entry is submitted, which is enough with `IORING_FEAT_SUBMIT_STABLE`.
 
+use crate::io::kernel_tls::{Records, mark_as_alert};
 use crate::io::token::{Op, Token};
 use crate::io::vectors::Vectors;
 use io_uring::squeue::Flags;
@@ -59,6 +60,9 @@ pub enum SendMode {
     /// that enter, and none of them was its own. The kernel handles such a request within the submitting
     /// call, so it does not read the bytes later.
     Quiet,
+    /// As `Always`, on a socket with kernel TLS. That refuses `MSG_WAITALL`, so the send may be partial. Only
+    /// for [`Ring::send_pieces`].
+    Tls(Records),
 }
 
 impl SendMode {
@@ -68,6 +72,7 @@ impl SendMode {
         let flags = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
         match self {
             Self::Always => (flags, Flags::empty()),
+            Self::Tls(_) => (libc::MSG_NOSIGNAL, Flags::empty()),
             Self::Quiet => (flags | libc::MSG_DONTWAIT, Flags::SKIP_SUCCESS),
         }
     }
@@ -301,6 +306,9 @@ impl Ring {
             self.flush()?;
         }
         let header = self.vectors.add(pieces.take(SEND_PIECES_MAX));
+        if mode == SendMode::Tls(Records::Alert) {
+            mark_as_alert(header);
+        }
         let (message_flags, entry_flags) = mode.flags();
         let entry = opcode::SendMsg::new(types::Fd(fd), header).flags(message_flags as u32).build();
         // SAFETY: the caller promises that the bytes are valid. The header and vectors stay untouched until

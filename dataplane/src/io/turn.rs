@@ -254,7 +254,9 @@ impl<M: Machine> Turn<M> {
             match output {
                 Output::Send(id) => self.start_send(id)?,
                 Output::ShutdownWrite(id) => {
-                    if let Some(conn) = self.conns.get(id) {
+                    // Kernel TLS may still hold records, which a shutdown would lose. Its alert tells the
+                    // end.
+                    if let Some(conn) = self.conns.get(id).filter(|conn| conn.kernel_tls.is_none()) {
                         conn.ops += 1;
                         let fd = conn.fd();
                         self.ring.shutdown_write(fd, token(Op::Shutdown, id))?;
@@ -268,6 +270,7 @@ impl<M: Machine> Turn<M> {
                         self.machine.examined(self.now, id, vitals_of(conn.fd()));
                     }
                 }
+                Output::OffloadTls(id) => self.offload_tls(id),
                 Output::Connect { dial, address } => self.connect(dial, address)?,
             }
         }

@@ -33,7 +33,7 @@ impl Vectors {
         self.headers_used < VECTORED_MAX && self.pieces_used + SEND_PIECES_MAX <= PIECES_MAX
     }
 
-    pub fn add<'a>(&mut self, pieces: impl Iterator<Item = &'a [u8]>) -> *const libc::msghdr {
+    pub fn add<'a>(&mut self, pieces: impl Iterator<Item = &'a [u8]>) -> &mut libc::msghdr {
         let first = self.pieces_used;
         for bytes in pieces {
             self.pieces[self.pieces_used] =
@@ -44,6 +44,7 @@ impl Vectors {
         self.headers_used += 1;
         header.msg_iov = self.pieces[first..].as_mut_ptr();
         header.msg_iovlen = self.pieces_used - first;
+        header.msg_controllen = 0;
         header
     }
 }

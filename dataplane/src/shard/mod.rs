@@ -53,6 +53,7 @@ use crate::shard::http::Transports;
 use crate::shard::jobs::{Job, JobRotation};
 use crate::shard::resume::Resumption;
 use crate::shard::router::Router;
+pub use crate::shard::tls::offload::SendKey;
 pub use crate::shard::tls::{TlsConfig, TlsError};
 use crate::shard::upkeep::Upkeep;
 use crate::shard::wamp::Sessions;
@@ -289,6 +290,23 @@ impl Machine for Shard {
             self.resumption.lose(&mut self.sessions, conn.slot);
             self.end_input();
         }
+    }
+
+    /// The key with which the kernel may encrypt a connection's sends, after [`Output::OffloadTls`].
+    fn take_tls_key(&mut self, conn: ConnId) -> Option<SendKey> {
+        self.cx().clients.tls_of(conn)?.take_key()
+    }
+
+    /// The kernel has accepted the key, so `take_send` returns plain bytes from now on.
+    fn tls_offloaded(&mut self, conn: ConnId) {
+        if let Some(tls) = self.cx().clients.tls_of(conn) {
+            tls.offloaded();
+        }
+    }
+
+    /// Whether the last `take_send` returned the alert that ends TLS.
+    fn sends_tls_alert(&mut self, conn: ConnId) -> bool {
+        self.cx().clients.tls_of(conn).is_some_and(|tls| tls.sends_alert())
     }
 
     /// A batch from another shard; it is emptied and may be kept for reuse.

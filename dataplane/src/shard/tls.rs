@@ -8,6 +8,7 @@
 //! certificates.
 
 pub(crate) mod client;
+pub(crate) mod offload;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConnection, verify_server_cert_signed_by_trust_anchor};

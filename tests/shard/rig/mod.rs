@@ -292,6 +292,7 @@ impl Rig {
                 }
                 Output::ResumeReads(_) => link.paused = false,
                 Output::ShutdownWrite(_) => link.shut = true,
+                Output::OffloadTls(_) => {}
                 Output::Examine(_) => {
                     link.examined += 1;
                     let vitals = link.vitals.unwrap_or_else(|| link.gone());

@@ -51,6 +51,7 @@ pub fn conn_of(output: &Output) -> ConnId {
         | Output::Close(conn)
         | Output::Park(conn)
         | Output::ResumeReads(conn)
+        | Output::OffloadTls(conn)
         | Output::Examine(conn) => conn,
         Output::Connect { .. } => panic!("an attempt to connect is between nodes"),
     }

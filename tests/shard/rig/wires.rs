@@ -95,6 +95,7 @@ impl Wires {
             | Output::Close(conn)
             | Output::Park(conn)
             | Output::ResumeReads(conn)
+            | Output::OffloadTls(conn)
             | Output::Examine(conn) => conn,
         };
         let place = Place { node, shard, conn };

@@ -2,6 +2,7 @@
 
 use super::Turn;
 use crate::io::conns::{ReadState, Sending, token};
+use crate::io::kernel_tls::{Records, encrypt_sends};
 use crate::io::ring::{Completion, SendMode};
 use crate::io::token::Op;
 use crate::machine::Machine;
@@ -171,9 +172,25 @@ impl<M: Machine> Turn<M> {
         self.stage_send(id, sending, if quiet { SendMode::Quiet } else { SendMode::Always })
     }
 
-    fn stage_send(&mut self, id: ConnId, sending: Sending, mode: SendMode) -> io::Result<()> {
+    /// Has the kernel encrypt a connection's sends. If it refuses, the machine goes on encrypting them.
+    #[cold]
+    pub(super) fn offload_tls(&mut self, id: ConnId) {
+        let (Some(conn), Some(key)) = (self.conns.get(id), self.machine.take_tls_key(id)) else { return };
+        if encrypt_sends(conn.fd(), &key).is_ok() {
+            conn.kernel_tls = Some(Records::Data);
+            self.machine.tls_offloaded(id);
+        }
+    }
+
+    fn stage_send(&mut self, id: ConnId, sending: Sending, mut mode: SendMode) -> io::Result<()> {
         let Some(conn) = self.conns.get(id) else { return Ok(()) };
         conn.ops += 1;
+        if let Some(records) = &mut conn.kernel_tls {
+            if self.machine.sends_tls_alert(id) {
+                *records = Records::Alert;
+            }
+            mode = SendMode::Tls(*records);
+        }
         conn.quiet = mode == SendMode::Quiet;
         if conn.quiet {
             self.quiet.staged.push(id);
@@ -186,8 +203,8 @@ impl<M: Machine> Turn<M> {
         // so the slot is not freed. When the loop ends, the ring is dropped before the connections.
         unsafe {
             match sending.single() {
-                Some(bytes) => self.ring.send(fd, token, bytes, mode),
-                None => self.ring.send_pieces(fd, token, sending.pieces(), mode),
+                Some(bytes) if conn.kernel_tls.is_none() => self.ring.send(fd, token, bytes, mode),
+                _ => self.ring.send_pieces(fd, token, sending.pieces(), mode),
             }
         }
     }

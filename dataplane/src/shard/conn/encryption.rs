@@ -4,7 +4,7 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
-use crate::shard::core::output::ConnId;
+use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
 use crate::shard::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use common::transport::rawsocket;
@@ -58,6 +58,9 @@ impl Conn {
 }
 
 pub(crate) fn seal(tls: &mut ClientTls, core: &mut Core, buf: SendBuf) -> SendBuf {
+    if tls.is_offloaded() && tls.passes(buf.bytes()) {
+        return buf;
+    }
     let mut sealed = core.pool.buffer();
     tls.seal(buf.segments.iter().map(Segment::as_slice), &mut sealed);
     core.pool.recycle(buf);
@@ -67,10 +70,16 @@ pub(crate) fn seal(tls: &mut ClientTls, core: &mut Core, buf: SendBuf) -> SendBu
 }
 
 impl Conns {
+    pub(crate) fn tls_of(&mut self, id: ConnId) -> Option<&mut ClientTls> {
+        self.get(id)?.tls.as_deref_mut()
+    }
+
     /// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
     pub(crate) fn begin_tls(&mut self, core: &Core, conn: &mut Conn) -> bool {
         let Some(config) = core.config.tls.of(usize::from(conn.listener)) else { return true };
-        match ClientTls::new(config) {
+        let for_kernel = conn.listener_config(core).tls_kernel;
+        let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
+        match tls {
             Ok(tls) => {
                 conn.tls = Some(Box::new(tls));
                 true
@@ -118,6 +127,9 @@ impl Conns {
                 return true;
             }
             Err(_) => return false,
+        }
+        if was_greeting && tls.wants_offload() {
+            core.outputs.push_back(Output::OffloadTls(id));
         }
         // Bytes after the last record must not extend the deadline.
         if is_ended && !was_ended {

@@ -30,6 +30,9 @@ pub enum Output {
     ResumeReads(ConnId),
     /// Call [`crate::shard::Shard::examined`] with the kernel's state of the connection.
     Examine(ConnId),
+    /// Offer the kernel the key of [`crate::shard::Shard::take_tls_key`]. If it accepts, call
+    /// [`crate::shard::Shard::tls_offloaded`] before anything else. A driver may ignore this.
+    OffloadTls(ConnId),
     /// Connect by TCP, then call [`crate::shard::Shard::connected`] or [`crate::shard::Shard::dial_failed`]
     /// within a few seconds.
     Connect {

@@ -4,6 +4,7 @@
 //! rustls only gets complete records. So the memory that a client can fill is known
 //! ([`ClientTls::held_bytes`]), and an idle connection holds no input.
 
+use super::offload::{Offload, SendKey};
 use rustls::server::ServerConnection;
 use rustls::{ProtocolVersion, ServerConfig};
 use std::io::{BufRead, IoSlice, Write};
@@ -47,8 +48,9 @@ pub(crate) struct ClientTls {
     is_greeting: bool,
     /// Our last record was queued: nothing can be sent after it.
     is_closed: bool,
-    /// The client sent its last record.
+    /// The client sent its last record, or the last one that is read.
     is_ended: bool,
+    offload: Offload,
 }
 
 impl ClientTls {
@@ -65,7 +67,14 @@ impl ClientTls {
             is_greeting: true,
             is_closed: false,
             is_ended: false,
+            offload: Offload::Off,
         })
+    }
+
+    /// As [`ClientTls::new`], for a connection whose sends the kernel should encrypt.
+    pub fn for_kernel(config: &ServerConfig) -> Result<Self, rustls::Error> {
+        let (offload, config) = Offload::wanted(config);
+        Ok(Self { offload, ..Self::new(&config)? })
     }
 
     /// The handshake is still in progress.
@@ -98,6 +107,10 @@ impl ClientTls {
         let (whole, beginning) = rest.split_at(whole_records(rest)?);
         self.open(whole, plain)?;
         self.record.extend_from_slice(beginning);
+        // Linux 6.1 cannot change a key, and no data may follow a request for that (RFC 8446, 4.6.3).
+        if self.is_offloaded() && (self.is_closed || self.has_own_records()) {
+            self.is_ended = true;
+        }
         if self.is_greeting {
             self.greeting_bytes += bytes.len();
             if self.greeting_bytes > GREETING_BYTES_MAX {
@@ -152,12 +165,27 @@ impl ClientTls {
     /// Whether there is something to send. `has_output`: the client's queue is not empty.
     #[inline]
     pub fn wants_send(&self, has_output: bool) -> bool {
-        has_output && !self.is_greeting && !self.is_closed || self.connection.wants_write()
+        match self.offload {
+            Offload::On { .. } => has_output || self.is_closed,
+            Offload::Closed => false,
+            _ => has_output && !self.is_greeting && !self.is_closed || self.connection.wants_write(),
+        }
     }
 
     /// Encrypts output into as few records as possible and appends them to `out`, after what TLS itself has
     /// to say. Output after the last record is dropped.
     pub fn seal<'b>(&mut self, mut pieces: impl Iterator<Item = &'b [u8]>, out: &mut Vec<u8>) {
+        if self.is_offloaded() {
+            // `passes` has refused the output, so only the last record is left.
+            if let Offload::On { .. } = std::mem::replace(&mut self.offload, Offload::Closed) {
+                out.extend_from_slice(&CLOSE_NOTIFY);
+            }
+            self.is_closed = true;
+            return;
+        }
+        if !self.is_greeting {
+            self.offload = Offload::Off;
+        }
         if !self.is_closed && !self.is_greeting {
             let first = pieces.next().unwrap_or_default();
             let mut all = vec![];
@@ -165,7 +193,7 @@ impl ClientTls {
                 all.extend([first, second].into_iter().chain(pieces).map(IoSlice::new));
             }
             let bytes = all.iter().map(|piece| piece.len()).sum::<usize>().max(first.len());
-            out.reserve(bytes + (bytes / RECORD_PLAIN_BYTES + 1) * RECORD_EXCESS);
+            out.reserve(sealed_bytes_max(bytes));
             let mut writer = self.connection.writer();
             // An error means that the connection has failed before, and its alert is all there is to send.
             let _ = if all.is_empty() { writer.write(first) } else { writer.write_vectored(&all) };
@@ -181,7 +209,7 @@ impl ClientTls {
             return false;
         }
         self.connection.send_close_notify();
-        self.connection.wants_write()
+        self.wants_send(false)
     }
 
     /// What TLS tells of the client. `None` before the end of the handshake.
@@ -198,6 +226,58 @@ impl ClientTls {
             exporter: if has_exporter { export() } else { None },
         })
     }
+}
+
+/// Kernel TLS.
+impl ClientTls {
+    /// The handshake is over, and the kernel has not been offered the key yet.
+    pub const fn wants_offload(&self) -> bool {
+        !self.is_greeting && matches!(self.offload, Offload::Wanted(_))
+    }
+
+    /// The key for the kernel, once. `None` with TLS 1.2, or if rustls has used it. The client's last
+    /// handshake message proves that it got all of ours, so none of them is still on its way into the socket.
+    pub fn take_key(&mut self) -> Option<SendKey> {
+        if !self.wants_offload() || self.has_own_records() {
+            return None;
+        }
+        let Offload::Wanted(secret) = std::mem::replace(&mut self.offload, Offload::Off) else { return None };
+        SendKey::derive(self.connection.negotiated_cipher_suite()?.tls13()?, &secret.try_recv().ok()?)
+    }
+
+    /// The kernel has taken the key. Its usage limit is stated in full records, but bounds the blocks that
+    /// are encrypted (RFC 9001, B.1.1), so short records count by their length.
+    pub fn offloaded(&mut self) {
+        let suite = self.connection.negotiated_cipher_suite().and_then(|suite| suite.tls13());
+        let records = suite.map_or(0, |suite| suite.common.confidentiality_limit);
+        self.offload = Offload::On { bytes_left: records.saturating_mul(RECORD_PLAIN_BYTES as u64) };
+    }
+
+    pub const fn is_offloaded(&self) -> bool {
+        matches!(self.offload, Offload::On { .. } | Offload::Closed)
+    }
+
+    /// Whether the kernel may encrypt so many bytes, which are then counted. If not, call
+    /// [`ClientTls::seal`].
+    pub fn passes(&mut self, bytes: usize) -> bool {
+        let Offload::On { bytes_left } = &mut self.offload else { return false };
+        *bytes_left = bytes_left.saturating_sub(sealed_bytes_max(bytes) as u64);
+        *bytes_left > 0 && !self.is_closed
+    }
+
+    /// Whether the kernel must send the result of [`ClientTls::seal`] as an alert.
+    pub const fn sends_alert(&self) -> bool {
+        matches!(self.offload, Offload::Closed)
+    }
+
+    /// Whether rustls has made records by itself. It holds its answer to a key update back until a write.
+    fn has_own_records(&mut self) -> bool {
+        self.connection.writer().write(&[]).is_err() || self.connection.wants_write()
+    }
+}
+
+const fn sealed_bytes_max(plain_bytes: usize) -> usize {
+    plain_bytes + (plain_bytes / RECORD_PLAIN_BYTES + 1) * RECORD_EXCESS
 }
 
 /// Length of the record that begins here, once its header is there.
@@ -220,6 +300,8 @@ fn whole_records(bytes: &[u8]) -> Result<usize, TlsRefusal> {
 
 /// The first byte of a client that speaks TLS: a record of the handshake (RFC 8446, 5.1).
 pub(crate) const HELLO: u8 = 22;
+/// The content of the last record (RFC 8446, 6.1).
+const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 const HEADER_BYTES: usize = 5;
 const RECORD_PLAIN_BYTES: usize = 1 << 14;
 /// Longest encrypted payload of TLS 1.2 (RFC 5246, 6.2.3); that of TLS 1.3 is shorter.

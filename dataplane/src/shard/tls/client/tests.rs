@@ -27,6 +27,21 @@ impl Certificates {
     }
 
     fn server(&self, clients: ClientCertificates) -> ClientTls {
+        ClientTls::new(&self.config(clients)).unwrap()
+    }
+
+    /// Both ends after the handshake, on a listener with `tls_kernel`.
+    fn for_kernel(
+        &self,
+        version: &'static rustls::SupportedProtocolVersion,
+    ) -> (ClientConnection, ClientTls) {
+        let mut server = ClientTls::for_kernel(&self.config(ClientCertificates::Off)).unwrap();
+        let mut client = self.client(version);
+        connected(&mut client, &mut server);
+        (client, server)
+    }
+
+    fn config(&self, clients: ClientCertificates) -> Arc<ServerConfig> {
         let files = TlsFiles {
             table: "listener",
             certificates: &[PathBuf::from("certificate")],
@@ -44,7 +59,7 @@ impl Certificates {
             };
             Ok(text.clone().into_bytes())
         };
-        ClientTls::new(&server_config(&files, &read).unwrap()).unwrap()
+        server_config(&files, &read).unwrap()
     }
 
     fn client(&self, version: &'static rustls::SupportedProtocolVersion) -> ClientConnection {
@@ -86,7 +101,9 @@ fn talk(client: &mut ClientConnection, server: &mut ClientTls, step: usize) -> V
             server.receive(piece, &mut plain).unwrap();
         }
         let mut out = Vec::new();
-        server.seal(std::iter::empty(), &mut out);
+        if server.wants_send(false) {
+            server.seal(std::iter::empty(), &mut out);
+        }
         receive(client, &out);
     }
     plain
@@ -206,4 +223,62 @@ fn a_record_in_pieces_is_held_and_counted() {
     let mut bytes = output(&mut client);
     *bytes.last_mut().unwrap() ^= 1;
     assert!(server.receive(&bytes, &mut vec![]).is_err());
+}
+
+fn sealed(server: &mut ClientTls, plain: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    server.seal([plain].into_iter(), &mut out);
+    out
+}
+
+fn ask_for_new_key(client: &mut ClientConnection, server: &mut ClientTls) {
+    client.refresh_traffic_keys().unwrap();
+    server.receive(&output(client), &mut vec![]).unwrap();
+}
+
+#[test]
+fn the_kernel_is_offered_the_key_of_the_first_record_and_may_refuse_it() {
+    use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+    let (mut client, mut server) = Certificates::new().for_kernel(&version::TLS13);
+    let SendKey { key, iv, .. } = server.take_key().unwrap();
+    assert!(server.take_key().is_none());
+    let mut record = sealed(&mut server, b"hello");
+    assert_eq!(receive(&mut client, &record), b"hello");
+    let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_ref()).unwrap());
+    let nonce = Nonce::try_assume_unique_for_key(iv.as_ref()).unwrap();
+    let (header, payload) = record.split_at_mut(HEADER_BYTES);
+    assert_eq!(key.open_in_place(nonce, Aad::from(header), payload).unwrap(), b"hello\x17");
+}
+
+#[test]
+fn the_kernel_gets_no_key_that_rustls_has_used() {
+    let all = Certificates::new();
+    assert!(all.for_kernel(&version::TLS12).1.take_key().is_none());
+    let uses: [fn(&mut ClientConnection, &mut ClientTls); 3] =
+        [ask_for_new_key, |_, server| _ = sealed(server, b"a"), |_, server| _ = server.close()];
+    for use_key in uses {
+        let (mut client, mut server) = all.for_kernel(&version::TLS13);
+        use_key(&mut client, &mut server);
+        assert!(server.take_key().is_none());
+    }
+}
+
+#[test]
+fn an_offloaded_connection_ends_when_it_needs_a_new_key() {
+    for is_asked in [false, true] {
+        let (mut client, mut server) = Certificates::new().for_kernel(&version::TLS13);
+        server.take_key().unwrap();
+        server.offloaded();
+        client.writer().write_all(b"hello").unwrap();
+        assert_eq!(talk(&mut client, &mut server, 3), b"hello");
+        assert!(server.passes(250 << 30) && !server.is_ended() && !server.sends_alert());
+        if is_asked {
+            ask_for_new_key(&mut client, &mut server);
+            assert!(server.is_ended() && server.close());
+        }
+        assert!(!server.passes(if is_asked { 1 } else { 6 << 30 }));
+        assert_eq!(sealed(&mut server, b"too late"), CLOSE_NOTIFY);
+        assert!(server.sends_alert() && !server.wants_send(true) && !server.close());
+        assert_eq!(sealed(&mut server, b"too late"), b"");
+    }
 }
