@@ -1,5 +1,12 @@
 //! Input from hostile or broken peers: each gets its answer, and nobody else notices.
+//!
+//! The tests here go into detail on plain TCP. The tables in the modules run on every kind of listener.
 
+mod bytes;
+mod encryption;
+mod messages;
+mod site;
+#[path = "../support/mod.rs"]
 mod support;
 
 use common::transport::{FrameKind, Framing};
