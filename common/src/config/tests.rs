@@ -161,6 +161,7 @@ fn values_come_where_they_belong() {
         retained_ttl: Duration::from_secs(60),
         history_memory_max: 3 << 20,
         history_event_max: 2 << 10,
+        ..Limits::default()
     };
     assert_eq!(config.limits, limits);
     let timeouts = Timeouts {

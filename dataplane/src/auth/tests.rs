@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use common::config::Logins;
 use common::ids::Match;
 use common::security::credential::Secret;
+use common::security::token::{self, Claims};
 use common::security::{
     Grant, Group, Network, Permission, PermissionSet, Policy, Resource, Roles, Source, VerifyingKey,
 };
@@ -185,7 +186,7 @@ fn sign(extra: &OwnedValue, challenge: &Challenge, password: &str) -> String {
         Credential::client_key(password, kdf, salt).unwrap()
     };
     match &challenge.task {
-        Task::Secret => password.to_owned(),
+        Task::Secret | Task::Dynamic(_) => password.to_owned(),
         Task::WampCra { text: signed } => {
             assert_eq!(text("challenge"), signed);
             let key = BASE64_STANDARD.encode(salted(text("salt")));
@@ -296,7 +297,10 @@ fn passwords_of_unknown_users_are_hashed_too() {
         let proof = Proof { signature: "wrong".into(), ..Proof::default() };
         let request = Request { shard: SHARD, conn: CONN, step: Step::Authenticate(challenge, proof) };
         let Reaction::Hash(hashing) = desk.auth.request(desk.now, request) else { panic!("{name}") };
-        assert_eq!(hashing.credential.kdf, PBKDF2, "{name}");
+        assert!(
+            matches!(&hashing.costly, Costly::Password(credential) if credential.kdf == PBKDF2),
+            "{name}"
+        );
         assert!(!format!("{hashing:?}").contains("wrong"));
     }
 }
@@ -417,7 +421,7 @@ fn signed_tickets_count_for_their_user_until_they_end_or_are_revoked() {
     }
     let other = Claims { issuer: "https://login.example.com".into(), ..ticket() };
     let outcome = desk.log_in(hello("joe", Method::Ticket), &token(other, "other"));
-    assert_eq!(refusal(outcome), Refusal::Failed, "a bearer token is no ticket");
+    assert_eq!(admitted(outcome).provider, "token", "for clients without the method jwt");
 }
 
 #[test]

@@ -120,7 +120,7 @@ impl Sessions {
         if self.questions.log_limiter.admit(self.router.cx.core.now, 0).is_some() {
             let decider = &open.question.decider;
             let (realm, procedure) = (shown(&decider.realm), shown(&decider.procedure));
-            tracing::warn!(%realm, %procedure, error, "a deciding procedure gave no answer; clients are refused");
+            tracing::warn!(%realm, %procedure, error, "a deciding procedure gave no answer");
         }
         self.decide(open, Decision::Unavailable);
     }
