@@ -16,6 +16,7 @@ use crate::io::wake::Waker;
 use crate::machine::Machine;
 use crate::secrets::ListenerTls;
 use crate::shard::{HttpConfig, RelayConfig, Shard, ShardConfig};
+use crate::usage::Usage;
 use common::config::{Config, Listener, Timeouts, Transport};
 use common::ids::{BootEpoch, SHARDS_MAX, ShardId};
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -130,7 +131,9 @@ pub enum SpawnError {
 /// # Errors
 /// See [`SpawnError`]. No thread is left running.
 pub fn spawn_shards(plan: Plan) -> Result<Running, SpawnError> {
-    spawn_machines(plan, Accepting::NotYet, Shard::new)
+    let usage = Usage::default();
+    let make = move |config, now| Shard::new(ShardConfig { usage: usage.clone(), ..config }, now);
+    spawn_machines(plan, Accepting::NotYet, make)
 }
 
 /// Like [`spawn_shards`], for any machine. `make` creates it on the shard's own thread. Used by tests and
