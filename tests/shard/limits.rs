@@ -78,6 +78,17 @@ fn behind_a_proxy_the_address_of_the_client_counts() {
 }
 
 #[test]
+fn only_listed_proxies_may_connect() {
+    for (network, is_admitted) in [("127.0.0.0/8", true), ("127.0.0.2", false)] {
+        let mut rig = Rig::new(1, |config| {
+            config.listeners[RAWSOCKET].proxy_protocol = true;
+            config.listeners[RAWSOCKET].proxy_from = vec![network.to_owned()];
+        });
+        assert_eq!(rig.connect(0, RAWSOCKET).is_some(), is_admitted);
+    }
+}
+
+#[test]
 fn sessions_count_for_their_user_and_realm_also_if_they_are_older_than_the_limit() {
     let mut rig = rig(RealmLimits::default());
     let (first, _) = log_in(&mut rig, 0, "joe");

@@ -9,8 +9,9 @@ use super::value::{self, Value};
 use crate::choice::choice;
 use crate::http::is_request;
 use crate::limits::MESSAGE_BYTES_MAX;
+use crate::security::network::Network;
 use crate::transport::request::admits;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use toml::de::DeValue;
 
@@ -107,8 +108,16 @@ table! {
         /// Each connection begins with a PROXY header (version 1 or 2), whose address is taken for the
         /// client's.
         ///
-        /// Whoever can connect can write such a header: use it only where nobody but the proxy can.
+        /// Whoever can connect can write such a header: name the proxy in `proxy_from`.
         proxy_protocol: bool = false, Kind::Boolean, Data;
+        /// With `proxy_protocol`: the addresses and networks that may connect; `[]`: all.
+        ///
+        /// Sources, limits and the audit log believe the address in the header.
+        proxy_from: Vec<String> = [], Kind::List {
+            max: 64,
+            allowed: "networks, such as [\"10.0.0.0/24\"]",
+            is_valid: |text| text.parse::<Network>().is_ok(),
+        }, Data;
         /// WebSocket messages return as they came, and no WAMP is spoken. For test suites; only for
         /// websocket.
         echo: bool = false, Kind::Boolean, Data;
@@ -298,6 +307,12 @@ impl Listener {
     /// True when the list has this origin itself, and not only `*`.
     pub fn names(&self, origin: &[u8]) -> bool {
         self.origins.iter().any(|named| named.as_bytes().eq_ignore_ascii_case(origin))
+    }
+
+    /// Whether a proxy at this address may tell where its clients are.
+    pub fn trusts_proxy(&self, address: IpAddr) -> bool {
+        let has = |text: &String| text.parse::<Network>().is_ok_and(|network| network.contains(address));
+        self.proxy_from.is_empty() || self.proxy_from.iter().any(has)
     }
 
     /// `None`: connections are not encrypted.

@@ -164,9 +164,7 @@ impl Machine for Shard {
             cx.core.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        // Behind a proxy the address comes with the first bytes.
-        let is_proxied = cx.core.config.listeners[listener].proxy_protocol;
-        if !is_proxied && !cx.clients.admit_address(&mut cx.core, conn.slot, origin) {
+        if !cx.clients.admit_peer(&mut cx.core, &state) {
             return false;
         }
         cx.core.metrics.count(Counter::ConnectionsAccepted);

@@ -1,5 +1,6 @@
 //! Limits on the connections of one address.
 
+use crate::shard::conn::Conn;
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
@@ -15,6 +16,21 @@ pub(crate) struct Addresses {
 }
 
 impl Conns {
+    /// Whether a connection that was just accepted may stay. Behind a proxy, the client's address is counted
+    /// when it comes with the first bytes.
+    pub(crate) fn admit_peer(&mut self, core: &mut Core, conn: &Conn) -> bool {
+        let listener = conn.listener_config(core);
+        match conn.origin {
+            origin if !listener.proxy_protocol => self.admit_address(core, conn.id.slot, origin),
+            Origin::Ip(address) if !listener.trusts_proxy(address) => {
+                core.metrics.count(Counter::ProxyHeadersRefused);
+                self.log_refusal(core, conn.origin, &"it is not in listener.proxy_from");
+                false
+            }
+            _ => true,
+        }
+    }
+
     /// Counts a new connection. Returns false if its address has too many, and logs that.
     pub(crate) fn admit_address(&mut self, core: &mut Core, slot: u32, origin: Origin) -> bool {
         let Some(network) = origin.network() else { return true };
