@@ -100,6 +100,11 @@ impl PasswordOptions {
         Ok(Self { only_scram, kdf })
     }
 
+    /// These options for a user's next password, unless they would store it less safely than the last one.
+    pub fn after(self, last: Option<&Credential>) -> Self {
+        last.filter(|last| last.is_only_scram() && !self.only_scram).map_or(self, Self::of)
+    }
+
     pub fn of(credential: &Credential) -> Self {
         Self { only_scram: credential.is_only_scram(), kdf: credential.kdf }
     }

@@ -197,6 +197,16 @@ fn a_user_is_stored_sent_and_shown_without_its_password() {
 }
 
 #[test]
+fn a_new_password_stays_for_scram_only() {
+    let mut node = Node::new();
+    let data = json!({"username": "ann", "password": "secret 1", "password_opts": {"protocol": "scram"}});
+    node.done("user.add", json!([REALM, data]));
+    node.done("user.change_password", json!([REALM, "ann", "secret 2"]));
+    node.done("user.update", json!([REALM, "ann", {"password": "secret 3"}]));
+    assert!(node.user(REALM, "ann").unwrap().password.unwrap().is_only_scram());
+}
+
+#[test]
 fn an_answer_waits_until_the_data_plane_has_the_change_but_not_for_ever() {
     let mut node = Node::new();
     node.confirms = false;

@@ -99,7 +99,7 @@ impl StoredUser {
         }
         let options = match data.take("password_opts") {
             Some(wanted) if !wanted.is_null() => options.with(wanted)?,
-            _ => options,
+            _ => options.after(user.password.as_ref()),
         };
         match data.take("password") {
             None => {}

@@ -218,7 +218,8 @@ pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets)
         }
     }
     let mut user = before.clone();
-    user.user.password = secrets.derive(&name, wanted.to_owned(), context.directory.passwords(realm))?;
+    let options = context.directory.passwords(realm).after(before.user.password.as_ref());
+    user.user.password = secrets.derive(&name, wanted.to_owned(), options)?;
     user.end_tickets(context.wall_ms);
     let mut draft = Draft::new(context);
     draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
