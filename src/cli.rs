@@ -63,6 +63,15 @@ pub enum Command {
     },
     /// Show what the running node does
     Status,
+    /// Show a live table of the cores of the running node, and the nodes of its cluster
+    Top {
+        /// Seconds between two tables
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+        interval: u64,
+        /// Print so many tables and end [default: 1 if the output is no terminal]
+        #[arg(long)]
+        count: Option<u64>,
+    },
     /// Make the running node read its configuration again; shows what changed and what needs a restart
     Reload,
     /// Use renewed certificates

@@ -24,6 +24,7 @@ use log::{Log, print_message};
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -57,6 +58,9 @@ impl Cli {
                 Ok(ExitCode::SUCCESS)
             }
             Command::Status => Ok(commands::status(&options.load()?)),
+            Command::Top { interval, count } => {
+                Ok(commands::top(&options.load()?, Duration::from_secs(interval), count))
+            }
             Command::Reload => Ok(commands::reload(&options.load()?)),
             Command::Tls { command: TlsCommand::Reload } => Ok(commands::tls_reload(&options.load()?)),
             Command::Restart { command: RestartCommand::Data } => {

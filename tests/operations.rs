@@ -263,3 +263,25 @@ fn a_cpu_quota_gives_as_many_shards_as_it_is_worth() {
     assert!(text.contains("the CPU quota of the cgroup is worth fewer CPUs than there are"), "{text}");
     assert_eq!(text.matches("shard runs").count(), 1, "{text}");
 }
+
+#[test]
+fn each_core_reports_its_time_and_its_messages() {
+    let node = Node::start();
+    let mut client = Client::join(&node, Wire::all().next().expect("a wire"));
+    (0..10).for_each(|_| _ = client.publish_acknowledged("com.example.t", &json!([])));
+    // HELLO, ten publications, and their answers.
+    node.await_metric("signalbox_message_seconds_count", |count| count == 22.0);
+    for name in ["busy_microseconds_total", "idle_microseconds_total", "inputs_total", "message_seconds_sum"]
+    {
+        node.await_metric(&format!("signalbox_{name}"), |value| value > 0.0);
+    }
+    let output = node.command(&["top"]).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.starts_with("SHARD  CPU  SESSIONS"), "{output:?}");
+    let rows = text.lines().skip(1).take_while(|line| !line.is_empty());
+    let sessions: Vec<u64> = rows.filter_map(|row| row.split_whitespace().nth(2)?.parse().ok()).collect();
+    assert!(
+        node.status()["data_plane"]["shards"] == sessions.len() && sessions.iter().sum::<u64>() == 1,
+        "{text}"
+    );
+}

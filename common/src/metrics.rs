@@ -198,6 +198,26 @@ table! {
         "Calls of authenticators and authorisers, by result.";
     DecisionsMissing "signalbox_decisions_total" ["result=\"unavailable\""]
         "Calls of authenticators and authorisers, by result.";
+    BusyMicros "signalbox_busy_microseconds_total" "CPU time of the shard's thread, in the kernel too.";
+    IdleMicros "signalbox_idle_microseconds_total" "Time in which it slept or another thread had its CPU.";
+    Inputs "signalbox_inputs_total" "Completions of the ring and batches of other shards that turns took.";
+    MeshBatchesSent "signalbox_mesh_batches_sent_total" "Batches sent to other shards.";
+    InsideMicros "signalbox_message_seconds"
+        "Time from the start of a message's turn until its sends are ready.";
+    Inside5 "signalbox_message_seconds" ["le=\"0.000005\""] "A bucket.";
+    Inside10 "signalbox_message_seconds" ["le=\"0.000010\""] "A bucket.";
+    Inside25 "signalbox_message_seconds" ["le=\"0.000025\""] "A bucket.";
+    Inside50 "signalbox_message_seconds" ["le=\"0.000050\""] "A bucket.";
+    Inside100 "signalbox_message_seconds" ["le=\"0.000100\""] "A bucket.";
+    Inside250 "signalbox_message_seconds" ["le=\"0.000250\""] "A bucket.";
+    Inside500 "signalbox_message_seconds" ["le=\"0.000500\""] "A bucket.";
+    Inside1000 "signalbox_message_seconds" ["le=\"0.001000\""] "A bucket.";
+    Inside2500 "signalbox_message_seconds" ["le=\"0.002500\""] "A bucket.";
+    Inside5000 "signalbox_message_seconds" ["le=\"0.005000\""] "A bucket.";
+    Inside10000 "signalbox_message_seconds" ["le=\"0.010000\""] "A bucket.";
+    Inside25000 "signalbox_message_seconds" ["le=\"0.025000\""] "A bucket.";
+    Inside100000 "signalbox_message_seconds" ["le=\"0.100000\""] "A bucket.";
+    InsideLonger "signalbox_message_seconds" ["le=\"+Inf\""] "A bucket.";
 }
 
 table! {
@@ -249,7 +269,22 @@ impl Default for Metrics {
     }
 }
 
+/// The slots of the histogram of [`Counter::InsideMicros`]. Each counts its own bucket only.
+pub const INSIDE_SLOTS: std::ops::Range<usize> =
+    Counter::Inside5 as usize..Counter::InsideLonger as usize + 1;
+/// The upper bounds of all but the last, in microseconds.
+pub const INSIDE_MICROS: [u64; INSIDE_SLOTS.end - INSIDE_SLOTS.start - 1] =
+    [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000];
+
 impl Metrics {
+    /// Counts messages that have spent so long in the shard.
+    #[inline]
+    pub fn add_inside(&mut self, messages: u64, nanos: u64) {
+        let bucket = INSIDE_MICROS.iter().take_while(|micros| **micros * 1_000 < nanos).count();
+        self.counters[INSIDE_SLOTS.start + bucket] += messages;
+        self.add(Counter::InsideMicros, (messages * nanos + 500) / 1_000);
+    }
+
     #[inline]
     pub fn add(&mut self, counter: Counter, n: u64) {
         self.counters[counter as usize] += n;

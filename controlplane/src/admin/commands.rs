@@ -6,10 +6,12 @@ mod changes;
 mod cluster;
 mod connection;
 mod orders;
+mod top;
 
 pub use changes::{reload, restart_data, tls_reload};
 pub use cluster::{conflicts, forget, join, leave, members, status as cluster_status};
 pub use orders::{Show, Wanted, order, session_kill, session_list};
+pub use top::top;
 
 use crate::admin::access::OPERATOR_FILE;
 use crate::admin::orders::LONG_ORDER_MAX;

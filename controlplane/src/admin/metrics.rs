@@ -11,7 +11,7 @@ use crate::io::swim::MembershipView;
 use crate::node::Stats;
 use crate::objects::store::{COMMIT_MS, Store};
 use crate::objects::value::Rule;
-use common::metrics::{Counter, Gauge};
+use common::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
 use num_traits::AsPrimitive;
 use prometheus::TextEncoder;
 use prometheus::proto::{self, Bucket, Histogram, LabelPair, Metric, MetricFamily, MetricType};
@@ -32,7 +32,9 @@ pub fn render(view: &View<'_>, store: &Store, facts: &Facts, cluster: Option<&Me
         replication::render(&mut text, &view.cluster());
     }
     if let Some(data) = view.node.data_plane() {
-        let names = Counter::ALL.iter().enumerate();
+        time_inside(&mut text, &data.stats);
+        let histogram = Counter::InsideMicros as usize..INSIDE_SLOTS.end;
+        let names = Counter::ALL.iter().enumerate().filter(|(slot, _)| !histogram.contains(slot));
         shards(
             &mut text,
             MetricType::COUNTER,
@@ -164,18 +166,10 @@ fn stored(text: &mut Text, store: &Store) {
     text.gauge("signalbox_store_used_bytes", "Bytes of the store in use.", get(&stats.used_bytes));
     let name = "signalbox_store_commit_seconds";
     text.head(name, MetricType::HISTOGRAM, "Time of a commit, flush included.");
-    let (mut total, mut buckets) = (0, vec![]);
-    for (ms, count) in COMMIT_MS.iter().zip(&stats.commit_buckets) {
-        total += get(count);
-        let mut bucket = Bucket::default();
-        bucket.set_upper_bound(*ms as f64 / 1_000.0);
-        bucket.set_cumulative_count(total);
-        buckets.push(bucket);
-    }
-    let mut histogram = Histogram::default();
-    histogram.set_bucket(buckets);
+    let counts: Vec<_> = stats.commit_buckets.iter().map(get).collect();
+    let mut histogram =
+        histogram(&COMMIT_MS.map(|ms| ms as f64 / 1e3), &counts, get(&stats.commit_us_sum) as f64 / 1e6);
     histogram.set_sample_count(get(&stats.commits));
-    histogram.set_sample_sum(get(&stats.commit_us_sum) as f64 / 1e6);
     let mut metric = Metric::default();
     metric.set_histogram(histogram);
     text.add(metric);
@@ -239,6 +233,49 @@ fn shards(
     }
 }
 
+/// One histogram a shard, unless the data plane is too old to have it.
+fn time_inside(text: &mut Text, stats: &[Option<Stats>]) {
+    let (name, _, help) = Counter::InsideMicros.describe();
+    text.head(name, MetricType::HISTOGRAM, help);
+    for (shard, stats) in stats.iter().enumerate() {
+        let Some(Stats { cpu, counters, .. }) = stats else { continue };
+        let Some(counts) = counters.get(INSIDE_SLOTS) else { continue };
+        let bounds = INSIDE_MICROS.map(|micros| micros as f64 / 1e6);
+        let mut metric = labelled(&[("shard", &shard.to_string()), ("cpu", &cpu.to_string())]);
+        metric.set_histogram(histogram(
+            &bounds,
+            counts,
+            counters[Counter::InsideMicros as usize] as f64 / 1e6,
+        ));
+        text.add(metric);
+    }
+}
+
+/// `counts` has one for each bound, and one for the rest.
+fn histogram(bounds: &[f64], counts: &[u64], sum: f64) -> Histogram {
+    let bucket = |(at, bound): (usize, &f64)| {
+        let mut bucket = Bucket::default();
+        bucket.set_upper_bound(*bound);
+        bucket.set_cumulative_count(counts[..=at].iter().sum());
+        bucket
+    };
+    let mut histogram = Histogram::default();
+    histogram.set_bucket(bounds.iter().enumerate().map(bucket).collect());
+    histogram.set_sample_count(counts.iter().sum());
+    histogram.set_sample_sum(sum);
+    histogram
+}
+
+fn labelled(labels: &[(&str, &str)]) -> Metric {
+    let pair = |(name, value): &(&str, &str)| {
+        let mut pair = LabelPair::default();
+        pair.set_name((*name).to_owned());
+        pair.set_value((*value).to_owned());
+        pair
+    };
+    Metric::from_label(labels.iter().map(pair).collect())
+}
+
 /// Metrics by family, in the order of the text.
 #[derive(Default)]
 struct Text(Vec<MetricFamily>);
@@ -258,13 +295,7 @@ impl Text {
     }
 
     fn sample(&mut self, labels: &[(&str, &str)], value: impl AsPrimitive<f64>) {
-        let pair = |(name, value): &(&str, &str)| {
-            let mut pair = LabelPair::default();
-            pair.set_name((*name).to_owned());
-            pair.set_value((*value).to_owned());
-            pair
-        };
-        let mut metric = Metric::from_label(labels.iter().map(pair).collect());
+        let mut metric = labelled(labels);
         if self.0.last().is_some_and(|family| family.get_field_type() == MetricType::COUNTER) {
             let mut counter = proto::Counter::default();
             counter.set_value(value.as_());

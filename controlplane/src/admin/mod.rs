@@ -1,7 +1,7 @@
 //! The admin endpoint: HTTP/1.1 for operators and scrapers. Never on a request's path.
 //!
 //! ```text
-//! GET /ping /ready /metrics /status /realms /cluster /cluster/conflicts   anybody who reaches the address
+//! GET /ping /ready /metrics /status /cores /realms /cluster /cluster/conflicts   anybody who reaches the address
 //! PUT, DELETE /realms/{name}                                   loopback peers or a token, see `access`
 //! POST /reload, /restart/data                                  the same
 //! POST /cluster/join, /cluster/leave, /cluster/forget/{node}   the same
@@ -17,6 +17,7 @@ mod backup;
 mod changes;
 mod cluster;
 pub mod commands;
+mod cores;
 pub mod files;
 mod fingerprints;
 pub mod first;
@@ -100,6 +101,7 @@ impl Admin {
             .route("/ready", get(pages::ready))
             .route("/metrics", read(get(pages::metrics)))
             .route("/status", read(get(pages::status)))
+            .route("/cores", read(get(cores::show)))
             .route("/reload", change(post(changes::reload)))
             .route("/restart/data", change(post(changes::restart_data)))
             .route("/realms", read(get(realms::list)))

@@ -100,7 +100,7 @@ impl Buffers {
     }
 
     #[inline]
-    pub fn request_session(&mut self, id: u16) {
+    pub fn give_back(&mut self, id: u16) {
         self.free.push(id);
     }
 
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(buffers.offered, 64, "offered buffers cannot be withdrawn");
         for id in 0..64 {
             buffers.take();
-            buffers.request_session(id);
+            buffers.give_back(id);
             buffers.refill();
         }
         assert_eq!(buffers.offered, OFFERED_MIN);

@@ -24,6 +24,7 @@ use crate::shard::{ConnId, Output};
 use common::ids::ShardId;
 use common::metrics::Counter;
 use crossbeam_channel::{Receiver, Sender};
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -66,6 +67,8 @@ pub struct Turn<M: Machine> {
     accepting: Accepting,
     accept_retry_at: Option<Instant>,
     clock_update_at: Instant,
+    /// When the loop began, and the CPU time of its thread then.
+    started: (Instant, Duration),
 }
 
 /// Connections that will read again once buffers are free, in the order in which the kernel gets them.
@@ -149,6 +152,7 @@ impl<M: Machine> Turn<M> {
             accepting: Accepting::NotYet,
             accept_retry_at: None,
             clock_update_at: now,
+            started: (now, cpu_time()),
         };
         turn.watch_waker()?;
         Ok(turn)
@@ -157,6 +161,7 @@ impl<M: Machine> Turn<M> {
     /// Handles the available input, up to the limits, and the machine's outputs.
     pub fn run(&mut self) -> io::Result<()> {
         self.update_clock();
+        let handled = self.messages();
         let inputs = self.take_completions()? + usize::from(self.take_feed()?);
         let due = self.machine.deadline().is_some_and(|deadline| deadline <= self.now);
         if due {
@@ -176,10 +181,32 @@ impl<M: Machine> Turn<M> {
         self.send_logins();
         self.send_feed();
         let enters = self.ring.enters;
+        let messages = self.messages() - handled;
         let metrics = self.machine.metrics_mut();
+        if messages > 0 {
+            metrics.add_inside(messages, self.now.elapsed().as_nanos() as u64);
+        }
+        metrics.add(Counter::Inputs, inputs as u64);
         metrics.count(Counter::Turns);
         metrics.counters[Counter::Enters as usize] = enters;
         Ok(())
+    }
+
+    /// Messages from and to clients so far.
+    fn messages(&mut self) -> u64 {
+        let metrics = self.machine.metrics_mut();
+        metrics.get(Counter::MessagesReceived) + metrics.get(Counter::MessagesSent)
+    }
+
+    /// Updates busy and idle time. The kernel counts CPU time anyway, so turns pay nothing for it.
+    fn count_time(&mut self) {
+        let (busy, all) = (cpu_time().saturating_sub(self.started.1), self.started.0.elapsed());
+        let counters = &mut self.machine.metrics_mut().counters;
+        for (counter, time) in [(Counter::BusyMicros, busy), (Counter::IdleMicros, all.saturating_sub(busy))]
+        {
+            // The two clocks differ a little, and a counter must not go back.
+            counters[counter as usize] = counters[counter as usize].max(time.as_micros() as u64);
+        }
     }
 
     /// When to run the next turn if nothing else happens.
@@ -277,4 +304,8 @@ impl<M: Machine> Turn<M> {
         self.run_again = true;
         Ok(())
     }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

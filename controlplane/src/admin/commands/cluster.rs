@@ -48,7 +48,7 @@ pub fn forget(config: &Config, node: Uuid) -> ExitCode {
     report(answer.map(|_| format!("node {node} forgotten by this node; others may still list it\n")))
 }
 
-fn show_members(cluster: &Value) -> String {
+pub(super) fn show_members(cluster: &Value) -> String {
     if let Some(text) = none_configured(cluster) {
         return text;
     }

@@ -55,6 +55,7 @@ impl<M: Machine> Turn<M> {
             }
             let batch = self.machine.take_batch(to);
             self.machine.metrics_mut().count(Counter::MeshBatches);
+            self.machine.metrics_mut().count(Counter::MeshBatchesSent);
             if let Some(wake) = self.mesh.push(to, batch) {
                 self.wake(to, wake)?;
             }
@@ -108,6 +109,9 @@ impl<M: Machine> Turn<M> {
                     | FeedDown::Retained(_)
                     | FeedDown::Stored { .. }
             );
+            if matches!(down, FeedDown::Stats) {
+                self.count_time();
+            }
             self.machine.feed(self.now, down);
             if drain {
                 self.stop_accepting()?;

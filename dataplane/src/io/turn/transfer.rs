@@ -46,7 +46,7 @@ impl<M: Machine> Turn<M> {
             error => !matches!(-error, libc::ECANCELED | libc::EINTR | libc::EAGAIN),
         };
         if let Some(buffer) = buffer {
-            self.buffers.request_session(buffer);
+            self.buffers.give_back(buffer);
         }
         if ended {
             self.on_ended(id);
