@@ -203,7 +203,7 @@ fn a_new_password_stays_for_scram_only() {
     node.done("user.add", json!([REALM, data]));
     node.done("user.change_password", json!([REALM, "ann", "secret 2"]));
     node.done("user.update", json!([REALM, "ann", {"password": "secret 3"}]));
-    assert!(node.user(REALM, "ann").unwrap().password.unwrap().is_only_scram());
+    assert!(node.user(REALM, "ann").unwrap().password.as_ref().unwrap().is_only_scram());
 }
 
 #[test]
