@@ -204,7 +204,8 @@ fn architecture_gives_a_reason_for_every_dependency() {
     let mut missing = vec![];
     for (manifest, _) in MEMBERS {
         for name in dependencies(&read(manifest)) {
-            let own = ["common", "dataplane", "controlplane", "signalbox"].contains(&name.as_str());
+            let own =
+                ["common", "dataplane", "controlplane", "loadgen", "signalbox"].contains(&name.as_str());
             if !own && !text.lines().any(|line| line.starts_with('|') && line.contains(&format!("`{name}`")))
             {
                 missing.push(format!("{manifest}: {name}"));

@@ -26,7 +26,7 @@ use serde_json::Value;
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 
 /// CPU of the first node, and of the second if they share one.
@@ -229,7 +229,7 @@ fn compare(arguments: &[String]) -> Result<(), Box<dyn Error>> {
             other => return Err(format!("unknown option {other}").into()),
         }
     }
-    let loadgen = build_loadgen()?;
+    let loadgen = Path::new(env!("CARGO_BIN_EXE_loadgen"));
     println!("128 B, RawSocket, MessagePack; messages per CPU-second; medians of {rounds}");
     for place in Place::ALL {
         let [near, far] = place.cpus();
@@ -242,8 +242,8 @@ fn compare(arguments: &[String]) -> Result<(), Box<dyn Error>> {
         for (name, load) in LOADS {
             let mut figures = Vec::new();
             for _ in 0..rounds {
-                let [near, far, ratio] = nodes.ratio(&loadgen, load, seconds)?;
-                figures.push([near, far, ratio, relays.ratio(&loadgen, load, seconds)?[2]]);
+                let [near, far, ratio] = nodes.ratio(loadgen, load, seconds)?;
+                figures.push([near, far, ratio, relays.ratio(loadgen, load, seconds)?[2]]);
             }
             let [near, far, ratio, bare] =
                 [0, 1, 2, 3].map(|at| median(&figures.iter().map(|figures| figures[at]).collect::<Vec<_>>()));
@@ -257,16 +257,4 @@ fn median(of: &[f64]) -> f64 {
     let mut sorted = of.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[sorted.len() / 2]
-}
-
-/// Builds the load generator with the profile of this benchmark.
-fn build_loadgen() -> Result<PathBuf, Box<dyn Error>> {
-    let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["build", "--release", "--quiet", "--package", "loadgen", "--manifest-path"])
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"))
-        .status()?;
-    if !built.success() {
-        return Err("the load generator does not build".into());
-    }
-    Ok(Path::new(env!("CARGO_BIN_EXE_signalbox")).with_file_name("loadgen"))
 }

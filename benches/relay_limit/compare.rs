@@ -34,7 +34,7 @@ impl Drop for Server {
 /// A program does not start or answer, or messages are lost.
 pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    let loadgen = Loadgen::optimised(LOAD_CPU)?;
+    let loadgen = Loadgen::on(LOAD_CPU);
     let servers = [start_relay("bare")?, start_relay("driven")?, start_router(folder.path())?];
     println!(
         "servers on CPU {SERVER_CPU}, load on CPU {LOAD_CPU}; 128 B, RawSocket, MessagePack; \

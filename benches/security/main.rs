@@ -33,15 +33,14 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 struct Part {
     name: &'static str,
     run: fn(&Bench) -> Result<()>,
-    needs_loadgen: bool,
 }
 
 const PARTS: [Part; 5] = [
-    Part { name: "permissions", run: throughput::permissions, needs_loadgen: true },
-    Part { name: "tls", run: throughput::tls, needs_loadgen: true },
-    Part { name: "flood", run: flood::run, needs_loadgen: true },
-    Part { name: "grants", run: changes::grants, needs_loadgen: false },
-    Part { name: "users", run: changes::users, needs_loadgen: false },
+    Part { name: "permissions", run: throughput::permissions },
+    Part { name: "tls", run: throughput::tls },
+    Part { name: "flood", run: flood::run },
+    Part { name: "grants", run: changes::grants },
+    Part { name: "users", run: changes::users },
 ];
 
 struct Size {
@@ -113,16 +112,16 @@ impl Bench {
         let is_measured = arguments.iter().any(|argument| argument == "--bench");
         let cpus = dataplane::cpus::allowed()?;
         let [shard_cpu, load_cpu, spare_cpu] = [0, 1, 2].map(|index| cpus[index.min(cpus.len() - 1)]);
-        let (size, options, loadgen) = if is_measured {
-            (FULL, Options::parse(&arguments)?, Loadgen::optimised(load_cpu)?)
+        let (size, options) = if is_measured {
+            (FULL, Options::parse(&arguments)?)
         } else {
             // Arguments of `cargo test` that are meant for other tests are no error.
             let only = Options::parse(&arguments).map(|options| options.only).unwrap_or_default();
-            (SMOKE, Options { rounds: 1, seconds: 0.05, only }, Loadgen::prebuilt(load_cpu))
+            (SMOKE, Options { rounds: 1, seconds: 0.05, only })
         };
         let binary = std::env::var_os("SIGNALBOX_BIN").map_or(Setup::default().binary, PathBuf::from);
         let binary = binary.canonicalize().map_err(|error| format!("{}: {error}", binary.display()))?;
-        Ok(Self { is_measured, size, options, binary, loadgen, shard_cpu, spare_cpu })
+        Ok(Self { is_measured, size, options, binary, loadgen: Loadgen::on(load_cpu), shard_cpu, spare_cpu })
     }
 
     fn run(&self) -> Result<()> {
@@ -131,11 +130,7 @@ impl Bench {
             return Err(format!("the parts are {}", PARTS.map(|part| part.name).join(", ")).into());
         }
         for part in parts {
-            if part.needs_loadgen && !self.loadgen.path.exists() {
-                println!("skipped security, {}: {} is not built", part.name, self.loadgen.path.display());
-            } else {
-                (part.run)(self)?;
-            }
+            (part.run)(self)?;
         }
         Ok(())
     }

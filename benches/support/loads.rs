@@ -3,7 +3,7 @@
 use serde_json::Value;
 use std::error::Error;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// A load and its requirement.
@@ -107,24 +107,10 @@ pub struct Loadgen {
 }
 
 impl Loadgen {
-    /// The executable that `LOADGEN_BIN` names, or else one that is built now.
-    pub fn optimised(cpu: u32) -> Result<Self, Box<dyn Error>> {
-        if std::env::var_os(LOADGEN_BIN).is_none() {
-            let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-                .args(["build", "--release", "--quiet", "--package", "loadgen", "--manifest-path"])
-                .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"))
-                .status()?;
-            if !built.success() {
-                return Err("the load generator does not build".into());
-            }
-        }
-        Ok(Self::prebuilt(cpu))
-    }
-
-    /// The executable that `LOADGEN_BIN` names, or else the one next to the router's. It may be missing.
-    pub fn prebuilt(cpu: u32) -> Self {
-        let beside = Path::new(env!("CARGO_BIN_EXE_signalbox")).with_file_name("loadgen");
-        Self { path: std::env::var_os(LOADGEN_BIN).map_or(beside, PathBuf::from), cpu }
+    /// The executable that `LOADGEN_BIN` names, or else the one built with the bench.
+    pub fn on(cpu: u32) -> Self {
+        let built = env!("CARGO_BIN_EXE_loadgen").into();
+        Self { path: std::env::var_os(LOADGEN_BIN).map_or(built, PathBuf::from), cpu }
     }
 
     /// Runs a load with the defaults (128 bytes, RawSocket, MessagePack) and returns the report.

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Without a command: one publisher, one subscriber, 128 bytes, RawSocket with MessagePack, 1024 in flight.
 /// Exit codes: 0 everything arrived once and in order; 1 it did not, or the run failed; 2 invalid options.
 #[derive(Parser, Debug)]
-#[command(name = "loadgen", version, args_conflicts_with_subcommands = true)]
+#[command(name = "loadgen", bin_name = "loadgen", version, args_conflicts_with_subcommands = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub scenario: Option<Scenario>,
