@@ -7,6 +7,7 @@
 //! relay preamble ──────────────────────────────────────────────────────────▶ established
 //! ```
 
+use crate::peer::{PeerPlan, PeerSession};
 use common::limits::{MESSAGE_BYTES_MAX, UPGRADE_BYTES_MAX};
 use common::transport::{
     Frame, FrameError, FrameKind, Framer, Framing, Role, rawsocket, upgrade, write_client_frame,
@@ -31,6 +32,8 @@ pub enum Opening {
     Session { realm: String, authid: Option<String>, host: String, path: String, setup: Setup },
     /// No WAMP session: these bytes, followed by frames (for the `relay_limit` benchmark).
     Relay { preamble: [u8; 8] },
+    /// A connection to a broker of another protocol.
+    Peer(PeerPlan),
 }
 
 /// Everything needed to open a connection, any number of times.
@@ -44,8 +47,8 @@ pub struct ClientPlan {
 }
 
 impl ClientPlan {
-    pub const fn is_relay(&self) -> bool {
-        matches!(self.opening, Opening::Relay { .. })
+    pub const fn is_wamp(&self) -> bool {
+        matches!(self.opening, Opening::Session { .. })
     }
 }
 
@@ -68,6 +71,7 @@ enum Stage {
     Established,
     Leaving,
     Gone,
+    Peer(PeerSession),
 }
 
 #[derive(Debug)]
@@ -114,6 +118,8 @@ pub enum ClientError {
     Refused { request: &'static str, error: String, text: String },
     #[error("the router sent {message} instead of {expected}")]
     Unexpected { message: &'static str, expected: &'static str },
+    #[error("the broker sent {0}")]
+    Peer(String),
 }
 
 impl Client {
@@ -121,6 +127,7 @@ impl Client {
     pub fn open(plan: &ClientPlan, seed: u64, out: &mut Vec<u8>) -> Self {
         let mut mask = fastrand::Rng::with_seed(seed);
         let stage = match &plan.opening {
+            Opening::Peer(plan) => Stage::Peer(PeerSession::open(plan, out)),
             Opening::Relay { preamble } => {
                 out.extend_from_slice(preamble);
                 Stage::Established
@@ -162,6 +169,9 @@ impl Client {
     ) -> Result<Step<'b>, ClientError> {
         if matches!(self.stage, Stage::RawHandshake { .. } | Stage::Upgrade { .. }) {
             return self.step_handshake(chunk, out);
+        }
+        if let Stage::Peer(ref mut session) = self.stage {
+            return session.step(chunk, out);
         }
         let (framing, serializer) = (self.framing, self.serializer);
         match self.framer.next(chunk)? {
@@ -324,7 +334,7 @@ const fn request_name(kind: u64) -> &'static str {
 }
 
 /// Removes up to `count` bytes from the front of `chunk`.
-fn take<'a>(chunk: &mut &'a mut [u8], count: usize) -> &'a mut [u8] {
+pub fn take<'a>(chunk: &mut &'a mut [u8], count: usize) -> &'a mut [u8] {
     let count = count.min(chunk.len());
     let (taken, rest) = std::mem::take(chunk).split_at_mut(count);
     *chunk = rest;

@@ -1,6 +1,6 @@
 //! Moves bytes between the sockets and the sessions of one thread, with epoll. Also provides the clock.
 
-use crate::client::{Client, ClientError, ClientPlan, Step};
+use crate::client::{Client, ClientError, ClientPlan, Opening, Step};
 use crate::outbox::Outbox;
 use crate::tls::{Tls, TlsTarget};
 use crate::workload::{Turn, Workload};
@@ -192,7 +192,7 @@ impl Driver {
             return;
         }
         connection.leaving = true;
-        if self.plans[index].is_relay() || !connection.ready {
+        if !self.plans[index].is_wamp() || !connection.ready {
             self.drop_connection(index);
             return;
         }
@@ -223,6 +223,9 @@ impl Driver {
             let tls = self.target.tls.as_ref().map(TlsTarget::connect).transpose();
             let tls = tls.map_err(|source| IoError::Tls { connection: index, source })?.map(Box::new);
             let client = Client::open(&self.plans[index], self.seed, &mut self.outbox.queue(index).bytes);
+            if let Opening::Peer(plan) = &self.plans[index].opening {
+                self.outbox.queue(index).envelope = plan.publish.clone().map(Box::new);
+            }
             let ready = client.is_established();
             self.connections[index] = Some(Connection { socket, tls, client, ready, leaving: false });
             // The socket becomes writable once it is connected.

@@ -16,6 +16,7 @@ mod idle;
 mod io;
 mod options;
 mod outbox;
+mod peer;
 mod process;
 mod pubsub;
 mod report;
@@ -79,7 +80,7 @@ fn quoted_workload(common: Common) -> Scenario {
         topics: 1,
         acknowledge: false,
         publisher_serializer: None,
-        load: Load { payload: 128, window: 1_024, rate: None, relay: false },
+        load: Load { payload: 128, window: 1_024, rate: None, relay: false, peer: None },
         common,
     })
 }
@@ -103,7 +104,7 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 what += ", acknowledged";
             }
             let parts = scenario::pubsub(options, &endpoint)?;
-            execute_parts("pubsub", "events", what, parts, &endpoint, &options.common, options.load.relay)
+            execute_parts("pubsub", "events", what, parts, &endpoint, &options.common, Some(&options.load))
         }
         Scenario::Rpc(options) => {
             let endpoint = options.common.endpoint()?;
@@ -117,7 +118,7 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 what += &format!(", callees {serializer:?}");
             }
             let parts = scenario::rpc(options, &endpoint)?;
-            execute_parts("rpc", "results", what, parts, &endpoint, &options.common, options.load.relay)
+            execute_parts("rpc", "results", what, parts, &endpoint, &options.common, Some(&options.load))
         }
         Scenario::Connect(options) => {
             let endpoint = options.common.endpoint()?;
@@ -129,7 +130,7 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 options.churn
             );
             let parts = scenario::connect(options, &endpoint)?;
-            execute_parts("connect", "renewals", what, parts, &endpoint, &options.common, false)
+            execute_parts("connect", "renewals", what, parts, &endpoint, &options.common, None)
         }
     }
 }
@@ -141,14 +142,16 @@ fn execute_parts<W: Workload>(
     parts: Vec<Part<W>>,
     endpoint: &Endpoint,
     common: &Common,
-    relay: bool,
+    load: Option<&Load>,
 ) -> Result<bool, Failure> {
     let sessions = scenario::connections(&parts);
     let target = scenario::target(sessions, endpoint)?;
     if let Some(note) = scenario::thread_note(common, parts.len()) {
         eprintln!("loadgen: {note}");
     }
-    let router = find_router(common, relay)?;
+    let relay = load.is_some_and(|load| load.relay);
+    let is_node = !relay && load.is_none_or(|load| load.peer.is_none());
+    let router = find_router(common, is_node)?;
     let timing = Timing {
         warmup: common.warmup,
         duration: common.duration,
@@ -172,12 +175,12 @@ fn execute_parts<W: Workload>(
 }
 
 /// The router's process. Unless `--router-pid` is given, a missing answer of the node is only a warning.
-fn find_router(common: &Common, relay: bool) -> Result<Option<RouterProcess>, Failure> {
+fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcess>, Failure> {
     let pid = match common.router_pid {
         Some(RouterPid::Pid(pid)) => Some(pid),
         Some(RouterPid::Auto) => Some(status::data_plane_pid(&common.admin)?),
         Some(RouterPid::None) => None,
-        None if relay => None,
+        None if !is_node => None,
         None => match status::data_plane_pid(&common.admin) {
             Ok(pid) => Some(pid),
             Err(error) => {
@@ -206,7 +209,11 @@ fn describe(load: &Load, common: &Common, endpoint: &Endpoint) -> String {
         Some(rate) => format!("{rate}/s"),
         None => format!("{} in flight each", load.window),
     };
-    let transport = if load.relay { "bare relay".into() } else { describe_transport(common, endpoint) };
+    let transport = match load.peer {
+        Some(protocol) => format!("{protocol:?}"),
+        None if load.relay => "bare relay".into(),
+        None => describe_transport(common, endpoint),
+    };
     format!("{} B, {transport}, {pace}", load.payload)
 }
 

@@ -1,5 +1,6 @@
 //! The command line and its validation.
 
+use crate::peer::Protocol;
 use crate::tls::TlsTarget;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use common::transport::Framing;
@@ -43,10 +44,10 @@ pub struct PubSubOptions {
     #[arg(short = 'T', long, default_value_t = 1)]
     pub topics: u32,
     /// Request PUBLISHED; a message then also stays in the window until it is acknowledged.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "peer")]
     pub acknowledge: bool,
     /// Serializer of the publishers [default: that of --serializer].
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, conflicts_with = "peer")]
     pub publisher_serializer: Option<SerializerName>,
     #[command(flatten)]
     pub load: Load,
@@ -66,7 +67,7 @@ pub struct RpcOptions {
     #[arg(short = 'R', long)]
     pub procedures: Option<u32>,
     /// Serializer of the callees [default: that of --serializer].
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, conflicts_with = "peer")]
     pub callee_serializer: Option<SerializerName>,
     #[command(flatten)]
     pub load: Load,
@@ -104,6 +105,10 @@ pub struct Load {
     /// The target is a relay without WAMP: the same frames without a session.
     #[arg(long)]
     pub relay: bool,
+    /// The target is a broker of this protocol, at --address. Calls and results use a pair of topics.
+    #[arg(long, value_enum, requires = "address")]
+    #[arg(conflicts_with_all = ["relay", "serializer", "transport", "authid", "far_address"])]
+    pub peer: Option<Protocol>,
 }
 
 #[derive(Args, Clone, Debug)]

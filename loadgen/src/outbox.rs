@@ -1,5 +1,6 @@
 //! The send queues of the connections, and requests to renew connections.
 
+use crate::peer::Envelope;
 use common::transport::{FrameKind, Framing, write_client_frame};
 use common::wamp::Serializer;
 
@@ -20,6 +21,8 @@ pub struct Outbox {
 pub struct Queue {
     framing: Framing,
     serializer: Serializer,
+    /// Replaces the framing on a connection to a broker of another protocol.
+    pub envelope: Option<Box<Envelope>>,
     pub bytes: Vec<u8>,
     /// How many of `bytes` were sent.
     pub sent: usize,
@@ -33,6 +36,7 @@ impl Outbox {
         let queue = |(framing, serializer)| Queue {
             framing,
             serializer,
+            envelope: None,
             bytes: Vec::new(),
             sent: 0,
             dirty: false,
@@ -45,14 +49,18 @@ impl Outbox {
     pub fn message(&mut self, connection: usize, message: &[u8]) {
         let mask = self.mask.u32(..).to_le_bytes();
         let queue = &mut self.queues[connection];
-        write_client_frame(
-            queue.framing,
-            queue.serializer,
-            FrameKind::Message,
-            message,
-            mask,
-            &mut queue.bytes,
-        );
+        if let Some(envelope) = &queue.envelope {
+            envelope.write(message, &mut queue.bytes);
+        } else {
+            write_client_frame(
+                queue.framing,
+                queue.serializer,
+                FrameKind::Message,
+                message,
+                mask,
+                &mut queue.bytes,
+            );
+        }
         self.mark(connection);
     }
 

@@ -32,6 +32,8 @@ pub struct Plan {
     pub pace: Pace,
     /// The target is a relay without WAMP, so subscribers receive the PUBLISH itself.
     pub relay: bool,
+    /// The target is a broker of another protocol, so messages arrive as bare payloads.
+    pub peer: bool,
     pub topic_prefix: String,
 }
 
@@ -341,6 +343,10 @@ impl Workload for PubSub {
     ) -> Result<(), ClientError> {
         let expected = if self.plan.relay { code::PUBLISH } else { code::EVENT };
         if connection < self.subscribers.len() {
+            if self.plan.peer {
+                self.event(connection, message, now_ns);
+                return Ok(());
+            }
             let head = read_head(self.shape.serializer, message);
             return match (head, self.shape.payload_at_end(message)) {
                 (Some((code, _)), Some(payload)) if code == expected => {
@@ -421,6 +427,7 @@ mod tests {
             acknowledge: false,
             pace,
             relay: false,
+            peer: false,
             topic_prefix: "t".into(),
         }
     }

@@ -34,6 +34,8 @@ pub struct Plan {
     pub pace: Pace,
     /// The target is a relay without WAMP: the callee receives the CALL itself and sends it back.
     pub relay: bool,
+    /// The target is a broker of another protocol, so messages arrive as bare payloads.
+    pub peer: bool,
     pub procedure_prefix: String,
 }
 
@@ -205,7 +207,7 @@ impl Rpc {
             return;
         }
         let (sequence, verdict) = caller.results.accept(stamp.sequence, coding.sequence_bits());
-        if sequence + 1 != request {
+        if sequence + 1 != request && !self.plan.peer {
             self.misrouted("a result answers another call");
             return;
         }
@@ -305,6 +307,15 @@ impl Workload for Rpc {
         outbox: &mut Outbox,
     ) -> Result<(), ClientError> {
         let callee = connection < self.plan.callees.len();
+        if self.plan.peer {
+            // Other protocols have no request ids.
+            if callee {
+                self.invocation(connection, 0, message, message, outbox);
+            } else {
+                self.result(connection, 0, message, now_ns);
+            }
+            return Ok(());
+        }
         // A relayed frame has the caller's format, even at the callee.
         let shape = if callee && !self.plan.relay { &self.callee_shape } else { &self.caller_shape };
         let expected = match (self.plan.relay, callee) {
@@ -396,6 +407,7 @@ mod tests {
             payload_bytes: 24,
             pace,
             relay: false,
+            peer: false,
             procedure_prefix: "t".into(),
         }
     }

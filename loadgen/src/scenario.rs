@@ -5,6 +5,7 @@ use crate::client::{ClientPlan, Opening, Setup};
 use crate::idle::Idle;
 use crate::io::{SOURCE_CONNECTIONS_MAX, Target};
 use crate::options::{Common, ConnectOptions, Endpoint, Load, OptionsError, PubSubOptions, RpcOptions};
+use crate::peer::{Envelope, PeerPlan, Protocol};
 use crate::pubsub::{self, Pace, PubSub};
 use crate::rpc::{self, Rpc};
 use crate::run::Part;
@@ -29,7 +30,8 @@ const fn preamble(role: RelayRole, group: u32) -> [u8; 8] {
 struct Connections<'a> {
     endpoint: &'a Endpoint,
     common: &'a Common,
-    relay: bool,
+    /// `None` for idle sessions.
+    load: Option<&'a Load>,
     /// The address for subscribers and callees, if they use another node.
     far: Option<SocketAddr>,
 }
@@ -37,7 +39,17 @@ struct Connections<'a> {
 impl Connections<'_> {
     fn plan(&self, serializer: Serializer, setup: Setup, role: RelayRole, group: u32) -> ClientPlan {
         let serves = matches!(setup, Setup::Subscribe { .. } | Setup::Register { .. });
-        let opening = if self.relay {
+        let opening = if let Some(&Load { peer: Some(protocol), payload, .. }) = self.load {
+            let topic = |kind: &str| format!("{}.{kind}.{group}", self.common.prefix);
+            let (subscribe, publish) = match role {
+                RelayRole::Sink => (Some("topic"), None),
+                RelayRole::Source => (None, Some("topic")),
+                RelayRole::Both if serves => (Some("call"), Some("result")),
+                RelayRole::Both => (Some("result"), Some("call")),
+            };
+            let publish = publish.map(|kind| Envelope::new(protocol, &topic(kind), payload));
+            Opening::Peer(PeerPlan { protocol, subscribe: subscribe.map(topic), publish })
+        } else if self.load.is_some_and(|load| load.relay) {
             Opening::Relay { preamble: preamble(role, group) }
         } else {
             Opening::Session {
@@ -75,7 +87,7 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
     let connections = Connections {
         endpoint,
         common: &options.common,
-        relay: options.load.relay,
+        load: Some(&options.load),
         far: options.common.far()?,
     };
     let threads = options.common.threads.clamp(1, topics);
@@ -93,6 +105,7 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
             acknowledge: options.acknowledge,
             pace: pace(&options.load, mine(publishers).count(), publishers),
             relay: options.load.relay,
+            peer: options.load.peer.is_some(),
             topic_prefix: options.common.prefix.clone(),
         };
         let subscriber = |index: &u32| {
@@ -127,13 +140,19 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
     if options.load.relay && (callers != callees || callers != procedures || callers > 1 << 16) {
         return refuse("--relay needs equal numbers of callers, callees and procedures, at most 65536");
     }
+    if options.load.peer.is_some() && (callers != callees || callers != procedures) {
+        return refuse("--peer needs equal numbers of callers, callees and procedures");
+    }
+    if options.load.peer == Some(Protocol::Redis) {
+        return refuse("--peer redis has no calls: a connection that subscribes cannot publish");
+    }
     let caller_serializer: Serializer = options.common.serializer.into();
     let callee_serializer = options.callee_serializer.unwrap_or(options.common.serializer).into();
     let coding = Coding::for_serializers([caller_serializer, callee_serializer]);
     let connections = Connections {
         endpoint,
         common: &options.common,
-        relay: options.load.relay,
+        load: Some(&options.load),
         far: options.common.far()?,
     };
     let threads = options.common.threads.clamp(1, callees);
@@ -152,6 +171,7 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
             coding,
             payload_bytes: options.load.payload,
             relay: options.load.relay,
+            peer: options.load.peer.is_some(),
             procedure_prefix: options.common.prefix.clone(),
         };
         let callee = |index: &u32| {
@@ -177,7 +197,7 @@ pub fn connect(options: &ConnectOptions, endpoint: &Endpoint) -> Result<Vec<Part
         return refuse("--churn must be zero or a number of sessions per second");
     }
     let serializer = options.common.serializer.into();
-    let connections = Connections { endpoint, common: &options.common, relay: false, far: None };
+    let connections = Connections { endpoint, common: &options.common, load: None, far: None };
     let threads = options.common.threads.clamp(1, options.sessions);
     let part = |thread: u32| {
         let mine: Vec<u32> = (thread..options.sessions).step_by(threads as usize).collect();
@@ -375,7 +395,7 @@ mod tests {
 
     #[test]
     fn rates_are_divided_among_threads() {
-        let options = Load { payload: 128, window: 1, rate: Some(100.0), relay: false };
+        let options = Load { payload: 128, window: 1, rate: Some(100.0), relay: false, peer: None };
         assert_eq!(pace(&options, 1, 4), Pace::Rate(25.0));
     }
 
