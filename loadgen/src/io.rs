@@ -144,7 +144,8 @@ impl Driver {
     }
 
     /// Sends queued bytes, opens pending connections, then waits until `deadline_ns` at most and receives.
-    /// Replies to one connection's input are sent before the next connection is read.
+    /// Replies to one connection's input are sent before the next connection is read. Returns whether any
+    /// socket was ready.
     ///
     /// # Errors
     /// A connection failed unexpectedly.
@@ -153,7 +154,7 @@ impl Driver {
         deadline_ns: u64,
         sending: bool,
         workload: &mut impl Workload,
-    ) -> Result<(), IoError> {
+    ) -> Result<bool, IoError> {
         self.renew();
         self.open_pending(workload)?;
         self.flush(workload)?;
@@ -177,7 +178,7 @@ impl Driver {
                 self.flush(workload)?;
             }
         }
-        Ok(())
+        Ok(count > 0)
     }
 
     fn renew(&mut self) {

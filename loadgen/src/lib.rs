@@ -58,6 +58,9 @@ enum Failure {
 /// Runs the command line.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
+    if cli.scenario.is_none() && cli.default.pin.is_empty() && !cli.default.quiet {
+        eprintln!("{PINNING}");
+    }
     let scenario = cli.scenario.unwrap_or_else(|| quoted_workload(cli.default));
     match execute(&scenario) {
         Ok(true) => ExitCode::SUCCESS,
@@ -69,6 +72,12 @@ pub fn main() -> ExitCode {
     }
 }
 
+const PINNING: &str = "\
+For figures that you can repeat, give the router and the load a core each:
+  router  cores = \"0\" in a file, then signalbox run --config FILE
+  load    loadgen --pin 1 --spin
+loadgen --help lists other loads, and reports with charts.
+";
 const EXIT_FAULTS: u8 = 1;
 const EXIT_OPTIONS: u8 = 2;
 

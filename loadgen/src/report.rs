@@ -24,6 +24,8 @@ pub struct Report {
     pub router_fault: Option<String>,
     /// CPUs used by this program. If this is close to its number of threads, the program was the bottleneck.
     pub own_cpus: Option<f64>,
+    /// The share of the time in which its busiest thread had work. Idle polls of `--spin` are no work.
+    pub own_busy: Option<f64>,
     pub connecting: Connecting,
     pub faults: Faults,
     /// Whether everything arrived once, intact and in order.
@@ -117,6 +119,7 @@ impl Report {
             router,
             router_fault: outcome.router_fault.clone(),
             own_cpus: outcome.own_cpu.as_ref().map(|cpu| cpu.seconds / seconds),
+            own_busy: outcome.own_busy,
             connecting: Connecting::of(sessions, outcome),
             faults: Faults {
                 sent: tally.sent,
@@ -239,6 +242,9 @@ impl Report {
         if let Some(cpus) = self.own_cpus {
             writeln!(out, "  load CPU    {cpus:.3} CPUs")?;
         }
+        if let Some(warning) = self.own_busy.and_then(limit_warning) {
+            writeln!(out, "  warning     {warning}")?;
+        }
         Ok(())
     }
 
@@ -285,6 +291,14 @@ impl Report {
     }
 }
 
+/// The warning for a generator that was too busy to show what the router can do.
+pub fn limit_warning(own_busy: f64) -> Option<String> {
+    let percent = own_busy * 100.0;
+    let advice = "spread the load with --threads";
+    (own_busy >= OWN_BUSY_MAX)
+        .then(|| format!("loadgen's own core was {percent:.0} % busy and may be the limit: {advice}"))
+}
+
 /// Formats a number with thousands separators.
 fn grouped(number: f64) -> String {
     let digits = format!("{:.0}", number.max(0.0));
@@ -298,6 +312,7 @@ fn grouped(number: f64) -> String {
     text
 }
 
+const OWN_BUSY_MAX: f64 = 0.9;
 const MIB: f64 = 1_048_576.0;
 const THREADS_SHOWN: usize = 8;
 /// Threads that use less than this share of a CPU are not listed.
@@ -327,6 +342,7 @@ mod tests {
             connecting: Duration::from_millis(20),
             cpu: Some(cpu.clone()),
             own_cpu: None,
+            own_busy: Some(0.5),
             connecting_cpu: Some(cpu),
             memory: Some((1_048_576, 3_145_728)),
             router_fault: None,
@@ -359,6 +375,15 @@ mod tests {
         assert_eq!(json["faults"]["lost"], 1);
         assert!(json["latency_us"]["p99.9"].as_f64().unwrap() > 99.0);
         assert_eq!(json["ok"], false);
+    }
+
+    #[test]
+    fn only_a_busy_generator_warns() {
+        for (own_busy, warns) in [(None, false), (Some(0.5), false), (Some(0.97), true)] {
+            let report =
+                Report::new("rpc", "results", String::new(), 2, None, &Outcome { own_busy, ..outcome() });
+            assert_eq!(report.to_string().contains("may be the limit"), warns);
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub struct Outcome {
     pub cpu: Option<CpuUse>,
     /// This program's own CPU time, which shows whether it was the bottleneck.
     pub own_cpu: Option<CpuUse>,
+    /// The share of the time in which the busiest thread of this program had work.
+    pub own_busy: Option<f64>,
     pub connecting_cpu: Option<CpuUse>,
     /// The router's memory (PSS) in bytes, before the first connection and with all connections.
     pub memory: Option<(u64, u64)>,
@@ -86,6 +88,8 @@ struct Counters {
     sent: AtomicU64,
     delivered: AtomicU64,
     in_flight: AtomicU64,
+    /// Time of the measurement spent in polls that neither sent nor received.
+    idle_ns: AtomicU64,
 }
 
 impl Shared {
@@ -163,9 +167,24 @@ pub fn run<W: Workload>(
         }
         match (shared.take_failure(), observed) {
             (Some(error), _) | (None, Err(error)) => Err(error),
-            (None, Ok(observed)) => Ok(observer.outcome(tally, observed)),
+            (None, Ok(observed)) => {
+                let own_busy = own_busy(&observed, timing, &shared);
+                Ok(observer.outcome(tally, observed, own_busy))
+            }
         }
     })
+}
+
+/// A thread that spins always uses a whole CPU, so its idle polls count instead of its CPU time.
+fn own_busy(observed: &Observed, timing: &Timing, shared: &Shared) -> Option<f64> {
+    let share = if timing.spin {
+        let idle_ns = shared.workers.iter().map(|worker| worker.idle_ns.load(Ordering::Relaxed)).min()?;
+        1.0 - idle_ns as f64 / timing.duration.as_nanos() as f64
+    } else {
+        let seconds = observed.own_cpu.as_ref()?.threads.iter().map(|thread| thread.seconds);
+        seconds.fold(0.0, f64::max) / observed.measured.as_secs_f64()
+    };
+    share.is_finite().then(|| share.clamp(0.0, 1.0))
 }
 
 fn work<W: Workload>(
@@ -221,10 +240,15 @@ fn exchange<W: Workload>(
 ) -> Result<(), RunError> {
     let patience_ns = timing.patience.as_nanos() as u64;
     let mut progress = (workload.tally().delivered, shared.clock.now_ns());
+    let mut idle_since_ns: Option<u64> = None;
     loop {
         let now_ns = shared.clock.now_ns();
+        if let Some(since_ns) = idle_since_ns {
+            counters.idle_ns.fetch_add(now_ns - since_ns, Ordering::Relaxed);
+        }
         let stopped = shared.stopped.load(Ordering::Acquire);
         let sending = now_ns >= phases.start_ns && !stopped;
+        let sent = workload.tally().sent;
         let due_ns = workload.turn(Turn { now_ns, sending }, driver.outbox());
         let delivered = workload.tally().delivered;
         let in_flight = workload.in_flight();
@@ -251,7 +275,8 @@ fn exchange<W: Workload>(
         } else {
             due_ns.unwrap_or(u64::MAX).min(now_ns + BARRIER_POLL_NS)
         };
-        driver.turn(deadline_ns, sending, workload)?;
+        let has_worked = driver.turn(deadline_ns, sending, workload)? || workload.tally().sent != sent;
+        idle_since_ns = (!has_worked && phases.measures(now_ns)).then_some(now_ns);
     }
 }
 
@@ -366,7 +391,7 @@ impl<'a> Observer<'a> {
         })
     }
 
-    fn outcome(self, tally: Tally, observed: Observed) -> Outcome {
+    fn outcome(self, tally: Tally, observed: Observed, own_busy: Option<f64>) -> Outcome {
         Outcome {
             tally,
             measured: observed.measured,
@@ -375,6 +400,7 @@ impl<'a> Observer<'a> {
             connecting: observed.connecting,
             cpu: observed.cpu,
             own_cpu: observed.own_cpu,
+            own_busy,
             connecting_cpu: observed.connecting_cpu,
             memory: observed.memory,
             router_fault: self.fault,
