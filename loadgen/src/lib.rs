@@ -4,12 +4,14 @@
 //! ```text
 //! options ▶ scenario ▶ run ▶ io ◀▶ client (sessions, no IO)
 //!                            │◀▶ pubsub | rpc | idle (workloads, no IO) ▶ template, window, checker
-//!                            └▶ process (the router's CPU and memory) ▶ report
+//!                            └▶ process (the router's CPU and memory), cores ▶ report ▶ results
 //! ```
 
 mod blob;
 mod checker;
 mod client;
+mod context;
+mod cores;
 #[cfg(test)]
 mod fake;
 mod idle;
@@ -20,6 +22,7 @@ mod peer;
 mod process;
 mod pubsub;
 mod report;
+mod results;
 mod rpc;
 mod run;
 mod scenario;
@@ -33,7 +36,7 @@ mod workload;
 
 use clap::Parser;
 use common::transport::Framing;
-use options::{Cli, Common, Endpoint, Load, OptionsError, PubSubOptions, RouterPid, Scenario};
+use options::{Cli, Command, Common, Endpoint, Load, OptionsError, PubSubOptions, RouterPid, Scenario};
 use process::RouterProcess;
 use report::Report;
 use run::{Part, RunError, Timing};
@@ -58,11 +61,16 @@ enum Failure {
 /// Runs the command line.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    if cli.scenario.is_none() && cli.default.pin.is_empty() && !cli.default.quiet {
+    if cli.command.is_none() && cli.default.pin.is_empty() && !cli.default.quiet {
         eprintln!("{PINNING}");
     }
-    let scenario = cli.scenario.unwrap_or_else(|| quoted_workload(cli.default));
-    match execute(&scenario) {
+    let done = match cli.command {
+        None => execute(quoted_workload(cli.default)),
+        Some(Command::Run(scenario)) => execute(scenario),
+        Some(Command::Report(options)) => results::collect::report(&options),
+        Some(Command::Compare(options)) => results::compare::compare(&options),
+    };
+    match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_FAULTS),
         Err(error) => {
@@ -95,7 +103,17 @@ fn quoted_workload(common: Common) -> Scenario {
 }
 
 /// Runs a scenario and prints the report. Returns whether there were no faults.
-fn execute(scenario: &Scenario) -> Result<bool, Failure> {
+fn execute(mut scenario: Scenario) -> Result<bool, Failure> {
+    let json = scenario.common_mut().json.take();
+    let report = measure(&scenario)?;
+    let on_stdout = write_json(&report, json.as_deref())?;
+    if !on_stdout {
+        println!("{report}");
+    }
+    Ok(report.ok)
+}
+
+fn measure(scenario: &Scenario) -> Result<Report, Failure> {
     match scenario {
         Scenario::Pubsub(options) => {
             let endpoint = options.common.endpoint()?;
@@ -113,7 +131,7 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 what += ", acknowledged";
             }
             let parts = scenario::pubsub(options, &endpoint)?;
-            execute_parts("pubsub", "events", what, parts, &endpoint, &options.common, Some(&options.load))
+            measure_parts("pubsub", "events", what, parts, &endpoint, &options.common, Some(&options.load))
         }
         Scenario::Rpc(options) => {
             let endpoint = options.common.endpoint()?;
@@ -127,7 +145,7 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 what += &format!(", callees {serializer:?}");
             }
             let parts = scenario::rpc(options, &endpoint)?;
-            execute_parts("rpc", "results", what, parts, &endpoint, &options.common, Some(&options.load))
+            measure_parts("rpc", "results", what, parts, &endpoint, &options.common, Some(&options.load))
         }
         Scenario::Connect(options) => {
             let endpoint = options.common.endpoint()?;
@@ -139,12 +157,12 @@ fn execute(scenario: &Scenario) -> Result<bool, Failure> {
                 options.churn
             );
             let parts = scenario::connect(options, &endpoint)?;
-            execute_parts("connect", "renewals", what, parts, &endpoint, &options.common, None)
+            measure_parts("connect", "renewals", what, parts, &endpoint, &options.common, None)
         }
     }
 }
 
-fn execute_parts<W: Workload>(
+fn measure_parts<W: Workload>(
     scenario: &'static str,
     unit: &'static str,
     what: String,
@@ -152,7 +170,7 @@ fn execute_parts<W: Workload>(
     endpoint: &Endpoint,
     common: &Common,
     load: Option<&Load>,
-) -> Result<bool, Failure> {
+) -> Result<Report, Failure> {
     let sessions = scenario::connections(&parts);
     let target = scenario::target(sessions, endpoint)?;
     if let Some(note) = scenario::thread_note(common, parts.len()) {
@@ -162,7 +180,7 @@ fn execute_parts<W: Workload>(
     let is_node = !relay && load.is_none_or(|load| load.peer.is_none());
     let router = find_router(common, is_node)?;
     let timing = Timing {
-        warmup: common.warmup,
+        warmup: if common.by_core { common.warmup.max(cores::WARMUP_MIN) } else { common.warmup },
         duration: common.duration,
         patience: common.patience,
         settle: match common.far_address {
@@ -173,14 +191,12 @@ fn execute_parts<W: Workload>(
         cpus: common.pin.clone(),
         spin: common.spin,
         progress: !common.quiet,
+        sampler: common
+            .by_core
+            .then(|| cores::Sampler { admin: is_node.then(|| common.admin.clone()), router }),
     };
     let outcome = run::run(parts, &target, &timing, router.as_ref())?;
-    let report = Report::new(scenario, unit, what, sessions, router.map(|router| router.pid), &outcome);
-    let on_stdout = write_json(&report, common.json.as_deref())?;
-    if !on_stdout {
-        println!("{report}");
-    }
-    Ok(report.ok)
+    Ok(Report::new(scenario, unit, what, sessions, router.map(|router| router.pid), &outcome))
 }
 
 /// The router's process. Unless `--router-pid` is given, a missing answer of the node is only a warning.
@@ -209,8 +225,12 @@ fn write_json(report: &Report, path: Option<&str>) -> Result<bool, Failure> {
         println!("{json}");
         return Ok(true);
     }
-    std::fs::write(path, json + "\n").map_err(|source| Failure::Write { path: path.into(), source })?;
+    write_file(path, &json)?;
     Ok(false)
+}
+
+fn write_file(path: &str, text: &str) -> Result<(), Failure> {
+    std::fs::write(path, format!("{text}\n")).map_err(|source| Failure::Write { path: path.into(), source })
 }
 
 fn describe(load: &Load, common: &Common, endpoint: &Endpoint) -> String {

@@ -1,6 +1,8 @@
 //! The command line and its validation.
 
 use crate::peer::Protocol;
+use crate::results::collect::ReportOptions;
+use crate::results::compare::CompareOptions;
 use crate::tls::TlsTarget;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use common::transport::Framing;
@@ -17,9 +19,19 @@ use std::time::Duration;
 #[command(name = "loadgen", bin_name = "loadgen", version, args_conflicts_with_subcommands = true)]
 pub struct Cli {
     #[command(subcommand)]
-    pub scenario: Option<Scenario>,
+    pub command: Option<Command>,
     #[command(flatten)]
     pub default: Common,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum Command {
+    #[command(flatten)]
+    Run(Scenario),
+    /// Runs a set of loads, or takes saved results, and writes JSON and an HTML page with figures by core.
+    Report(ReportOptions),
+    /// Says what changed beyond the noise between two results; exits with 1 on a regression.
+    Compare(CompareOptions),
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -166,12 +178,15 @@ pub struct Common {
     /// is auto, but without an answer the run continues.
     #[arg(long)]
     pub router_pid: Option<RouterPid>,
-    /// The node's admin address, for --router-pid auto.
+    /// The node's admin address, for --router-pid auto and for figures by core.
     #[arg(long, default_value = "127.0.0.1:18081")]
     pub admin: String,
     /// Also write the result as JSON to a file; with -, write JSON to standard output instead of the text.
     #[arg(long)]
     pub json: Option<String>,
+    /// Add figures by core to the JSON, for loadgen report. The warm-up then takes at least 1.2s.
+    #[arg(long, requires = "json")]
+    pub by_core: bool,
     /// First part of all topics and procedures.
     #[arg(long, default_value = "loadgen")]
     pub prefix: String,
@@ -214,6 +229,25 @@ pub struct Endpoint {
     pub host: String,
     pub path: String,
     pub tls: Option<TlsTarget>,
+}
+
+impl Cli {
+    pub fn scenario(&self) -> Option<Scenario> {
+        match &self.command {
+            Some(Command::Run(scenario)) => Some(scenario.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl Scenario {
+    pub fn common_mut(&mut self) -> &mut Common {
+        match self {
+            Self::Pubsub(options) => &mut options.common,
+            Self::Rpc(options) => &mut options.common,
+            Self::Connect(options) => &mut options.common,
+        }
+    }
 }
 
 impl Common {
@@ -356,7 +390,7 @@ mod tests {
     #[test]
     fn no_argument_is_a_valid_command_line() {
         let cli = parse(&[]).unwrap();
-        assert!(cli.scenario.is_none());
+        assert!(cli.scenario().is_none());
         let endpoint = cli.default.endpoint().unwrap();
         assert_eq!((endpoint.framing, endpoint.address.port()), (Framing::RawSocket, 18_082));
         assert_eq!(parse(&["--duration", "250ms"]).unwrap().default.duration, Duration::from_millis(250));
@@ -375,7 +409,7 @@ mod tests {
     #[test]
     fn urls_name_transport_and_path() {
         let url = |url: &str| parse(&["pubsub", "--url", url]).unwrap();
-        let endpoint = |cli: Cli| match cli.scenario {
+        let endpoint = |cli: Cli| match cli.scenario() {
             Some(Scenario::Pubsub(options)) => options.common.endpoint(),
             other => panic!("{other:?}"),
         };

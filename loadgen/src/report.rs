@@ -1,5 +1,7 @@
 //! The report of a run, as text and as JSON.
 
+use crate::context::Context;
+use crate::cores::Cores;
 use crate::process::{CpuUse, ThreadUse};
 use crate::run::Outcome;
 use hdrhistogram::Histogram;
@@ -30,6 +32,9 @@ pub struct Report {
     pub faults: Faults,
     /// Whether everything arrived once, intact and in order.
     pub ok: bool,
+    pub context: Context,
+    /// Only with `--by-core`.
+    pub cores: Option<Cores>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -135,6 +140,8 @@ impl Report {
                 first: tally.first_fault.clone(),
             },
             ok: tally.is_clean(),
+            context: Context::here(),
+            cores: outcome.cores.clone(),
         }
     }
 }
@@ -300,7 +307,7 @@ pub fn limit_warning(own_busy: f64) -> Option<String> {
 }
 
 /// Formats a number with thousands separators.
-fn grouped(number: f64) -> String {
+pub fn grouped(number: f64) -> String {
     let digits = format!("{:.0}", number.max(0.0));
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -313,7 +320,7 @@ fn grouped(number: f64) -> String {
 }
 
 const OWN_BUSY_MAX: f64 = 0.9;
-const MIB: f64 = 1_048_576.0;
+pub const MIB: f64 = 1_048_576.0;
 const THREADS_SHOWN: usize = 8;
 /// Threads that use less than this share of a CPU are not listed.
 const THREAD_SHARE_MIN: f64 = 0.005;
@@ -346,6 +353,7 @@ mod tests {
             connecting_cpu: Some(cpu),
             memory: Some((1_048_576, 3_145_728)),
             router_fault: None,
+            cores: None,
         }
     }
 

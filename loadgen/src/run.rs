@@ -4,6 +4,7 @@
 //! connect ─▶ (all ready) ─▶ warm up ─▶ measure ─▶ drain ─▶ goodbye
 //! ```
 
+use crate::cores::{self, Cores, Sampler};
 use crate::io::{Clock, Driver, IoError, Target};
 use crate::process::{CpuUse, ProcessError, RouterProcess};
 use crate::tally::Tally;
@@ -32,6 +33,8 @@ pub struct Timing {
     /// Never sleep while waiting.
     pub spin: bool,
     pub progress: bool,
+    /// Collects figures by core.
+    pub sampler: Option<Sampler>,
 }
 
 #[derive(Debug)]
@@ -52,6 +55,7 @@ pub struct Outcome {
     pub memory: Option<(u64, u64)>,
     /// Why CPU time or memory is missing.
     pub router_fault: Option<String>,
+    pub cores: Option<Cores>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -308,6 +312,7 @@ struct Observer<'a> {
 }
 
 struct Observed {
+    cores: Option<Cores>,
     connecting: Duration,
     connecting_cpu: Option<CpuUse>,
     memory: Option<(u64, u64)>,
@@ -368,18 +373,24 @@ impl<'a> Observer<'a> {
         let start_ns = clock.now_ns() + START_LEAD_NS;
         shared.start_ns.store(start_ns, Ordering::Release);
         let measure_ns = start_ns + timing.warmup.as_nanos() as u64;
-        let end_ns = measure_ns + timing.duration.as_nanos() as u64;
         let mut line = Progress::new(timing.progress, start_ns);
+        let first_sample = timing.sampler.as_ref().map(|sampler| {
+            line.until(measure_ns.saturating_sub(cores::LEAD.as_nanos() as u64), "warm up", shared);
+            (sampler, sampler.sample())
+        });
         line.until(measure_ns, "warm up", shared);
         let own = RouterProcess { pid: std::process::id(), far: None };
         let own_before = own.cpu().ok();
         let (before, cpu_before) = (Counts::read(shared), self.cpu());
-        line.until(end_ns, "measure", shared);
+        // A slow sample must not shorten the measurement.
+        line.until(before.now_ns + timing.duration.as_nanos() as u64, "measure", shared);
         let (after, cpu_after) = (Counts::read(shared), self.cpu());
         let own_after = own.cpu().ok();
+        let cores = first_sample.map(|(sampler, first)| sampler.finish(&first));
         // The load must last until the router's CPU time has been read.
         shared.stopped.store(true, Ordering::Release);
         Ok(Observed {
+            cores,
             connecting,
             connecting_cpu,
             memory,
@@ -404,6 +415,7 @@ impl<'a> Observer<'a> {
             connecting_cpu: observed.connecting_cpu,
             memory: observed.memory,
             router_fault: self.fault,
+            cores: observed.cores,
         }
     }
 }
@@ -503,7 +515,7 @@ mod tests {
         address: SocketAddr,
     ) -> Result<Outcome, RunError> {
         let line = std::iter::once("loadgen").chain(line.split(' '));
-        let scenario = Cli::try_parse_from(line).unwrap().scenario.unwrap();
+        let scenario = Cli::try_parse_from(line).unwrap().scenario().unwrap();
         let endpoint =
             Endpoint { framing, address, host: address.to_string(), path: "/ws".into(), tls: None };
         let target = scenario::target(64, &endpoint).unwrap();
@@ -515,6 +527,7 @@ mod tests {
             cpus: Vec::new(),
             spin: false,
             progress: false,
+            sampler: None,
         };
         let this = RouterProcess { pid: std::process::id(), far: None };
         match scenario {

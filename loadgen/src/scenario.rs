@@ -321,7 +321,7 @@ mod tests {
     }
 
     fn scenario(line: &str) -> Scenario {
-        Cli::try_parse_from(std::iter::once("loadgen").chain(line.split(' '))).unwrap().scenario.unwrap()
+        Cli::try_parse_from(std::iter::once("loadgen").chain(line.split(' '))).unwrap().scenario().unwrap()
     }
 
     fn pubsub_parts(line: &str) -> Result<Vec<Part<PubSub>>, OptionsError> {

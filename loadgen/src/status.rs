@@ -1,4 +1,4 @@
-//! Asks a node's admin endpoint for the pid of its data plane.
+//! Asks a node's admin endpoint for the pid of its data plane, and for its metrics.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
-    #[error("cannot ask http://{admin}/status: {source}")]
-    Io { admin: String, source: io::Error },
-    #[error("http://{admin}/status answered {line}")]
-    Refused { admin: String, line: String },
+    #[error("cannot ask http://{admin}/{path}: {source}")]
+    Io { admin: String, path: &'static str, source: io::Error },
+    #[error("http://{admin}/{path} answered {line}")]
+    Refused { admin: String, path: &'static str, line: String },
     #[error("http://{admin}/status does not name the data plane's pid")]
     NoPid { admin: String },
 }
@@ -19,22 +19,30 @@ pub enum StatusError {
 /// # Errors
 /// There was no valid answer within two seconds.
 pub fn data_plane_pid(admin: &str) -> Result<u32, StatusError> {
-    let answer = get(admin).map_err(|source| StatusError::Io { admin: admin.into(), source })?;
+    pid_in(&page(admin, "status")?).ok_or_else(|| StatusError::NoPid { admin: admin.into() })
+}
+
+/// The body of `http://admin/path`.
+///
+/// # Errors
+/// There was no valid answer within two seconds.
+pub fn page(admin: &str, path: &'static str) -> Result<String, StatusError> {
+    let answer = get(admin, path).map_err(|source| StatusError::Io { admin: admin.into(), path, source })?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     let line = head.lines().next().unwrap_or_default();
     if !line.contains(" 200") {
-        return Err(StatusError::Refused { admin: admin.into(), line: line.into() });
+        return Err(StatusError::Refused { admin: admin.into(), path, line: line.into() });
     }
-    pid_in(body).ok_or_else(|| StatusError::NoPid { admin: admin.into() })
+    Ok(body.into())
 }
 
-fn get(admin: &str) -> io::Result<String> {
+fn get(admin: &str, path: &str) -> io::Result<String> {
     let address = admin.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
     let mut stream = TcpStream::connect_timeout(&address, TIME_OUT)?;
     stream.set_read_timeout(Some(TIME_OUT))?;
     stream.set_write_timeout(Some(TIME_OUT))?;
     // With HTTP/1.0, the answer is not chunked and the connection closes after it.
-    stream.write_all(format!("GET /status HTTP/1.0\r\nHost: {admin}\r\n\r\n").as_bytes())?;
+    stream.write_all(format!("GET /{path} HTTP/1.0\r\nHost: {admin}\r\n\r\n").as_bytes())?;
     let mut answer = Vec::new();
     stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
@@ -48,7 +56,7 @@ fn pid_in(body: &str) -> Option<u32> {
 
 const PID_POINTER: &str = "/data_plane/pid";
 const TIME_OUT: Duration = Duration::from_secs(2);
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,157 @@
+//! `loadgen report`: runs a set of loads or reads saved results, and writes them as JSON and as a page.
+
+use super::{Load, Results, number, page};
+use crate::options::{Cli, Common, OptionsError, Scenario};
+use crate::{Failure, context, measure, write_file};
+use clap::{Args, Parser, ValueEnum};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("json", |json| json.hide(true)), mut_arg("by_core", |flag| flag.hide(true)))]
+pub struct ReportOptions {
+    /// Saved results of --json or of report, instead of a run. Results of one workload become its rounds.
+    #[arg(conflicts_with_all = ["set", "rounds"])]
+    files: Vec<PathBuf>,
+    /// The loads to run.
+    #[arg(long, value_enum, default_value_t = Set::Standard)]
+    set: Set,
+    /// How often each load runs; the loads take turns.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    rounds: u32,
+    /// Write NAME.json and NAME.html.
+    #[arg(long, value_name = "NAME", default_value = "loadgen-report")]
+    out: String,
+    /// The heading of the page.
+    #[arg(long)]
+    title: Option<String>,
+    /// The commit of the router [default for a run: that of the working directory].
+    #[arg(long)]
+    commit: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Set {
+    /// Events among 16 pairs.
+    Quick,
+    /// Idle sessions, 1 to 1, 1 to 100, 100 pairs, and calls.
+    Standard,
+    /// 1 to 1, 1 to 100 and 100 pairs with 16 B and 1 KiB, and calls.
+    Throughput,
+    /// Events and calls at fixed rates.
+    Latency,
+}
+
+impl Set {
+    fn scenarios(self, common: &Common) -> Vec<Scenario> {
+        let lines: &[&str] = match self {
+            Self::Quick => &["pubsub -P 16 -S 16 -T 16 --window 64"],
+            Self::Standard => &[
+                "connect -N 1000 --subscribe",
+                "pubsub",
+                "pubsub -S 100 --window 64",
+                "pubsub -P 100 -S 100 -T 100 --window 64",
+                "rpc --window 256",
+            ],
+            Self::Throughput => &[
+                "pubsub --payload 16",
+                "pubsub --payload 1024",
+                "pubsub -S 100 --window 64 --payload 16",
+                "pubsub -S 100 --window 64 --payload 1024",
+                "pubsub -P 100 -S 100 -T 100 --window 64 --payload 16",
+                "pubsub -P 100 -S 100 -T 100 --window 64 --payload 1024",
+                "rpc --window 256 --payload 16",
+            ],
+            Self::Latency => &[
+                "pubsub --rate 2000",
+                "pubsub -S 100 --rate 200",
+                "pubsub -P 100 -S 100 -T 100 --rate 30000",
+                "rpc --rate 10000",
+            ],
+        };
+        let scenario = |line: &&str| {
+            let cli = Cli::parse_from(["loadgen"].into_iter().chain(line.split(' ')));
+            let mut scenario = cli.scenario().expect("each line names a scenario");
+            *scenario.common_mut() = Common { by_core: true, quiet: true, ..common.clone() };
+            scenario
+        };
+        lines.iter().map(scenario).collect()
+    }
+}
+
+/// Returns whether there were no faults.
+pub fn report(options: &ReportOptions) -> Result<bool, Failure> {
+    let name = options.out.trim_end_matches(".html").trim_end_matches(".json");
+    let (json, html) = (format!("{name}.json"), format!("{name}.html"));
+    check_paths(options, Path::new(&json))?;
+    let mut results = if options.files.is_empty() { run(options)? } else { Results::default() };
+    for file in &options.files {
+        results.merge(Results::read(file)?);
+    }
+    results.title = options.title.clone().or(results.title);
+    results.commit = options.commit.clone().or(results.commit);
+    write_file(&json, &serde_json::to_string_pretty(&results)?)?;
+    write_file(&html, &page::render(&results))?;
+    for load in &results.loads {
+        println!("{}", load.workload.escape_debug());
+        for (figure, summary) in load.figures() {
+            println!(
+                "  {:<24}{:>13}  spread {}",
+                figure.name,
+                number(summary.median),
+                number(summary.spread)
+            );
+        }
+        for warning in page::warnings(load) {
+            println!("  warning: {}", warning.replace(char::is_control, " "));
+        }
+    }
+    println!("wrote {json} and {html}");
+    Ok(results.loads.iter().all(Load::is_ok))
+}
+
+/// Finds mistakes before the loads run, and before a saved result is overwritten.
+fn check_paths(options: &ReportOptions, json: &Path) -> Result<(), OptionsError> {
+    let is_input =
+        |json: PathBuf| options.files.iter().any(|file| file.canonicalize().is_ok_and(|file| file == json));
+    let why = if options.common.json.is_some() {
+        "report takes saved results as plain arguments, and --out names its files: leave out --json".into()
+    } else if json.canonicalize().is_ok_and(is_input) {
+        format!("the report would overwrite its input {}: choose another --out", json.display())
+    } else if !json.with_file_name(".").is_dir() {
+        format!("--out {}: no such folder", options.out)
+    } else {
+        return Ok(());
+    };
+    Err(OptionsError(why))
+}
+
+fn run(options: &ReportOptions) -> Result<Results, Failure> {
+    let mut results = Results { commit: context::commit(), ..Results::default() };
+    let scenarios = options.set.scenarios(&options.common);
+    for round in 1..=options.rounds {
+        for scenario in &scenarios {
+            let report = measure(scenario)?;
+            if !options.common.quiet {
+                eprintln!("round {round} of {}: {}", options.rounds, report.workload);
+            }
+            results.add(serde_json::to_value(report)?);
+        }
+    }
+    Ok(results)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_load_of_every_set_takes_the_users_options() {
+        let common = Cli::parse_from(["loadgen", "--realm", "other"]).default;
+        for mut scenario in Set::value_variants().iter().flat_map(|set| set.scenarios(&common)) {
+            let common = scenario.common_mut();
+            assert!(common.realm == "other" && common.by_core);
+        }
+    }
+}

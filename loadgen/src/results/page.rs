@@ -1,0 +1,166 @@
+//! The report as one HTML page, without scripts or other files. Text enters it only through `chart`, which
+//! escapes it.
+
+use super::chart::{bars, element};
+use super::{Load, Results, UNKNOWN, number, percent};
+use crate::report::{MIB, limit_warning};
+use serde_json::Value;
+
+pub fn render(results: &Results) -> String {
+    let title = results.title.as_deref().unwrap_or("Signalbox load report");
+    let facts = ["host", "kernel", "processor", "loadgen", "options"].map(|key| (key, results.context(key)));
+    let commit = ("commit", results.commit.clone().unwrap_or_else(|| UNKNOWN.into()));
+    let facts: String =
+        facts.iter().chain([&commit]).map(|(key, text)| element("dt", key) + &element("dd", text)).collect();
+    let sections: String = results.loads.iter().map(section).collect();
+    format!(
+        "{HEAD}{}\n{}\n<dl>{facts}</dl>\n{sections}</html>",
+        element("title", title),
+        element("h1", title)
+    )
+}
+
+/// What a reader must know before trusting the figures of a load.
+pub fn warnings(load: &Load) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (index, round) in (1..).zip(&load.rounds).filter(|(_, round)| round["ok"] != true) {
+        warnings.push(format!("round {index} had faults: {}", round["faults"]));
+    }
+    warnings.extend(load.summary("/own_busy").and_then(|busy| limit_warning(busy.median)));
+    for pointer in ["/router_fault", "/cores/shards_fault"] {
+        warnings
+            .extend(load.rounds.iter().find_map(|round| round.pointer(pointer)?.as_str()).map(String::from));
+    }
+    warnings
+}
+
+fn section(load: &Load) -> String {
+    let mut html = element("h2", &load.workload);
+    html.extend(warnings(load).iter().map(|warning| element("aside", warning)));
+    let rows = load
+        .figures()
+        .map(|(figure, summary)| vec![figure.name.into(), number(summary.median), number(summary.spread)]);
+    html += &table(&format!("Rounds: {}", load.rounds.len()), &["figure", "median", "spread"], rows);
+    // Sessions land on other shards in each round, so medians by core would hide an uneven spread.
+    let (index, round) = middle_round(load);
+    let cores = &round["cores"];
+    html += &format!("<div class=\"charts\">{}{}</div>\n", load_charts(load), core_charts(round));
+    for (key, caption, columns) in TABLES {
+        let heads: Vec<_> = columns.iter().map(|(head, ..)| *head).collect();
+        let rows = list(&cores[key])
+            .map(|row| columns.iter().map(|(_, key, format)| cell(&row[key], *format)).collect());
+        html += &table(caption, &heads, rows);
+    }
+    let note = if cores.is_null() {
+        "This result has no figures by core: loadgen --by-core records them.".into()
+    } else {
+        format!("Figures by core and by thread are from round {index}, the one with the median throughput.")
+    };
+    format!("<section>{html}{}</section>\n", element("p", &note))
+}
+
+fn middle_round(load: &Load) -> (usize, &Value) {
+    let rate = |round: &Value| round["delivered_per_second"].as_f64().unwrap_or_default();
+    let mut rounds: Vec<_> = (1..).zip(&load.rounds).collect();
+    rounds.sort_by(|(_, one), (_, two)| rate(one).total_cmp(&rate(two)));
+    rounds[rounds.len() / 2]
+}
+
+fn load_charts(load: &Load) -> String {
+    let median = |label: &str, pointer: &str| {
+        Some((label.to_owned(), load.summary(pointer)?.median)).filter(|(_, median)| *median > 0.0)
+    };
+    let latencies: Vec<_> =
+        PERCENTILES.iter().filter_map(|name| median(name, &format!("/latency_us/{name}"))).collect();
+    let memory: Vec<_> = MEMORY.iter().filter_map(|(label, pointer)| median(label, pointer)).collect();
+    bars("Latency percentiles", &latencies, 1.0, |us| number(us) + " µs")
+        + &bars("Memory of the router", &memory, 1.0, |bytes| format!("{:.1} MiB", bytes / MIB))
+}
+
+fn core_charts(round: &Value) -> String {
+    let by_cpu = |part: &str, key: &str| -> Vec<_> {
+        let rows = list(&round["cores"][part]);
+        rows.filter_map(|row| Some((format!("CPU {}", row["cpu"]), row[key].as_f64()?))).collect()
+    };
+    let thread = |thread: &Value| {
+        let share = thread["seconds"].as_f64()? / round["measured_seconds"].as_f64()?;
+        Some((thread["name"].as_str()?.to_owned(), share))
+    };
+    let threads: Vec<_> = list(&round["router"]["threads"]).filter_map(thread).collect();
+    [
+        bars("Busy time of each shard", &by_cpu("shards", "busy"), 1.0, percent),
+        bars("Messages that each shard sent per second", &by_cpu("shards", "sent_per_second"), 1.0, number),
+        bars("Busy time of each CPU, all processes", &by_cpu("cpus", "busy"), 1.0, percent),
+        bars("CPU time of the router by thread", &threads, 1.0, percent),
+    ]
+    .concat()
+}
+
+/// A table, or nothing if it has no rows.
+fn table(caption: &str, heads: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut body = String::new();
+    for row in rows {
+        body += &format!("<tr>{}</tr>\n", row.iter().map(|cell| element("td", cell)).collect::<String>());
+    }
+    if body.is_empty() {
+        return body;
+    }
+    let heads: String = heads.iter().map(|head| element("th", head)).collect();
+    format!(
+        "<div class=\"table\"><table>{}<tr>{heads}</tr>\n{body}</table></div>\n",
+        element("caption", caption)
+    )
+}
+
+fn cell(value: &Value, format: fn(f64) -> String) -> String {
+    value.as_f64().map_or_else(|| value.as_str().unwrap_or("–").into(), format)
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// The heading, the field, and how to format it if it is a number.
+type Column = (&'static str, &'static str, fn(f64) -> String);
+
+const HEAD: &str = include_str!("head.html");
+const PERCENTILES: [&str; 6] = ["p50", "p90", "p99", "p99.9", "p99.99", "max"];
+const MEMORY: [(&str, &str); 3] = [
+    ("before (PSS)", "/connecting/memory_before_bytes"),
+    ("connected (PSS)", "/connecting/memory_bytes"),
+    ("under load (RSS)", "/cores/memory_bytes"),
+];
+const TABLES: [(&str, &str, &[Column]); 3] = [
+    ("shards", "Shards, from the node", SHARDS),
+    ("cpus", "CPUs of loadgen's host, from the kernel", CPUS),
+    ("threads", "Threads of the router, from the kernel", THREADS),
+];
+const SHARDS: &[Column] = &[
+    ("shard", "shard", number),
+    ("CPU", "cpu", number),
+    ("busy", "busy", percent),
+    ("received/s", "received_per_second", number),
+    ("sent/s", "sent_per_second", number),
+    ("cross-core", "cross_core", percent),
+    ("batches sent/s", "batches_sent_per_second", number),
+    ("inputs a turn", "inputs_per_turn", number),
+    ("queued bytes", "queued_bytes", number),
+    ("dropped", "dropped", number),
+    ("inside p50, µs", "inside_us_p50", number),
+    ("inside p99, µs", "inside_us_p99", number),
+];
+const CPUS: &[Column] = &[
+    ("CPU", "cpu", number),
+    ("user", "user", percent),
+    ("system", "system", percent),
+    ("in interrupts", "interrupt", percent),
+    ("stolen", "steal", percent),
+    ("interrupts/s", "interrupts_per_second", number),
+];
+const THREADS: &[Column] = &[
+    ("thread", "name", number),
+    ("allowed CPUs", "allowed_cpus", number),
+    ("CPU time", "busy", percent),
+    ("voluntary switches/s", "voluntary_switches_per_second", number),
+    ("forced switches/s", "forced_switches_per_second", number),
+];
