@@ -1,45 +1,25 @@
 //! Runs each load against each of the three servers in turn, for several rounds, and prints the medians.
 
 use crate::loads::{Figure, LOADS, Load, Loadgen, Options, median};
+use crate::servers::{Cpus, START_TIME, Server, signalbox};
 use std::error::Error;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
-
-const SERVER_CPU: u32 = 0;
-const LOAD_CPU: u32 = 1;
-const START_TIME: Duration = Duration::from_secs(20);
-
-struct Server {
-    name: &'static str,
-    address: SocketAddr,
-    extra: Vec<String>,
-    child: Child,
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // On SIGTERM the router ends both of its processes.
-        let pid = rustix::process::Pid::from_child(&self.child);
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        let _ = self.child.wait();
-    }
-}
+use std::net::TcpStream;
+use std::time::Duration;
 
 /// Runs all loads and prints the table.
 ///
 /// # Errors
 /// A program does not start or answer, or messages are lost.
 pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let loadgen = Loadgen::on(LOAD_CPU);
-    let servers = [start_relay("bare")?, start_relay("driven")?, start_router(folder.path())?];
+    let cpus = Cpus::allowed()?;
+    let relay = |name| Server::relay(name, "--relay", cpus.server);
+    let loadgen = Loadgen::on(cpus.load);
+    let servers = [relay("bare")?, relay("driven")?, Server::node("router", &signalbox(), cpus)?];
     println!(
-        "servers on CPU {SERVER_CPU}, load on CPU {LOAD_CPU}; 128 B, RawSocket, MessagePack; \
+        "servers on CPU {}, load on CPU {}; 128 B, RawSocket, MessagePack; \
          {} rounds of {} s, medians",
-        options.rounds, options.seconds
+        cpus.server, cpus.load, options.rounds, options.seconds
     );
     println!(
         "{:<26}{:>18}{:>18}{:>18}{:>9}{:>9}  wanted",
@@ -65,7 +45,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
 /// The bytes do not arrive unchanged.
 pub fn smoke() -> Result<(), Box<dyn Error>> {
     for kind in ["bare", "driven"] {
-        let server = start_relay(kind)?;
+        let server = Server::relay(kind, "--relay", Cpus::allowed()?.server)?;
         let connect = |preamble: &[u8; 8]| -> Result<TcpStream, Box<dyn Error>> {
             let mut stream = TcpStream::connect(server.address)?;
             stream.set_read_timeout(Some(START_TIME))?;
@@ -121,55 +101,4 @@ fn print_row(load: &Load, figures: &[Vec<f64>]) -> bool {
 fn measure(loadgen: &Loadgen, load: &Load, server: &Server, seconds: f64) -> Result<f64, Box<dyn Error>> {
     let report = loadgen.run(load.arguments, server.address, &server.extra, seconds);
     load.figure.of(&report.map_err(|error| format!("{}: {error}", server.name))?)
-}
-
-fn start_relay(kind: &'static str) -> Result<Server, Box<dyn Error>> {
-    let address = free_address()?;
-    let child = Command::new(std::env::current_exe()?)
-        .args(["--serve", kind, &address.to_string(), &SERVER_CPU.to_string()])
-        .spawn()?;
-    let extra = vec!["--relay".into(), "--router-pid".into(), child.id().to_string()];
-    let server = Server { name: kind, address, extra, child };
-    wait_for(&server, address)?;
-    Ok(server)
-}
-
-fn start_router(folder: &Path) -> Result<Server, Box<dyn Error>> {
-    let (address, admin) = (free_address()?, free_address()?);
-    let config = folder.join("signalbox.toml");
-    let mut file = std::fs::File::create(&config)?;
-    writeln!(
-        file,
-        "data_dir = {:?}\ncores = \"{SERVER_CPU}\"\ncontrol.cpus = \"{LOAD_CPU}\"\n\
-         admin.address = \"{admin}\"\n\
-         [[listener]]\ntransport = \"rawsocket\"\naddress = \"{address}\"",
-        folder.join("data"),
-    )?;
-    let child = Command::new(env!("CARGO_BIN_EXE_signalbox"))
-        .args(["run", "--config"])
-        .arg(&config)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
-    let extra = ["--router-pid", "auto", "--admin", &admin.to_string()].map(String::from).to_vec();
-    let server = Server { name: "router", address, extra, child };
-    wait_for(&server, address)?;
-    wait_for(&server, admin)?;
-    Ok(server)
-}
-
-/// An address that is not in use at the moment.
-fn free_address() -> Result<SocketAddr, Box<dyn Error>> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
-}
-
-fn wait_for(server: &Server, address: SocketAddr) -> Result<(), Box<dyn Error>> {
-    let deadline = Instant::now() + START_TIME;
-    while TcpStream::connect(address).is_err() {
-        if Instant::now() > deadline {
-            return Err(format!("{} does not answer on {address}", server.name).into());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
 }

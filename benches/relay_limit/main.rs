@@ -20,6 +20,9 @@ mod driven;
 mod hub;
 #[path = "../support/loads.rs"]
 mod loads;
+#[allow(dead_code, reason = "these relays pin themselves")]
+#[path = "../support/servers.rs"]
+mod servers;
 
 use std::error::Error;
 use std::net::{SocketAddr, TcpListener};
@@ -40,8 +43,6 @@ fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
     match arguments {
         [serve, kind, address, cpu] if serve == "--serve" => {
             let (address, cpu): (SocketAddr, u32) = (address.parse()?, cpu.parse()?);
-            // Do not outlive an interrupted run.
-            rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
             match kind.as_str() {
                 "bare" => Ok(bare::relay(TcpListener::bind(address)?, cpu, None)?),
                 "driven" => Ok(driven::serve(address, cpu)?),
