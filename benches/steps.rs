@@ -1,0 +1,204 @@
+//! Counts the instructions and allocations of a message in a shard. Neither depends on how busy the machine
+//! is, so both are gates.
+//!
+//! `cargo bench -p dataplane --bench steps --profile release` runs each case under callgrind and fails if one
+//! exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs one
+//! case, for a profiler.
+
+#[path = "support/shards.rs"]
+mod shards;
+
+use common::ids::{BootEpoch, RealmId};
+use common::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
+use common::wamp::message::code;
+use common::wamp::{OwnedValue, Payload, decode, encode};
+use dataplane::feed::{FeedDown, RealmPolicy};
+use dataplane::shard::{ConnId, Machine, Shard};
+use shards::{ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::hint::black_box;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+type Step = Box<dyn FnMut()>;
+
+/// Name, messages of a step, most instructions of a message on x86-64, and what makes the step from the
+/// number of its messages. The limits are a tenth above what was counted.
+type Case = (&'static str, usize, u64, fn(usize) -> Step);
+
+const CASES: [Case; 11] = [
+    ("parse", 1, 0, |_| parse()),
+    ("encode", 1, 0, |_| encode()),
+    ("route", 100, 0, route),
+    ("publish", 1, 0, |count| publish(Node::new(1), count, 16)),
+    ("publish-granted", 1, 0, |count| publish(Node::new(1).secured(), count, 16)),
+    ("publish-burst", 256, 0, |count| publish(Node::new(1), count, 16)),
+    ("publish-burst-1KiB", 64, 0, |count| publish(Node::new(1), count, 1 << 10)),
+    ("fan-out", 1, 0, |count| publish(Node::new(100), count, 4 << 10)),
+    ("fan-out-burst", 64, 0, |count| publish(Node::new(100), count, 16)),
+    ("call", 1, 0, call),
+    ("call-burst", 256, 0, call),
+];
+
+fn main() -> ExitCode {
+    if let [_, run, name, steps, ..] = &std::env::args().collect::<Vec<_>>()[..]
+        && run == "--run"
+    {
+        let (_, messages, _, make) = CASES.iter().find(|case| case.0 == name).expect("a case");
+        let (mut step, steps, start) = (make(*messages), steps.parse().expect("a number"), Instant::now());
+        (0..steps).for_each(|_| step());
+        println!("{name}: {:.1} ns a message", start.elapsed().as_nanos() as f64 / (steps * messages) as f64);
+        return ExitCode::SUCCESS;
+    }
+    let mut has_failed = false;
+    for (name, messages, limit, make) in CASES {
+        let mut step = make(messages);
+        (0..STEPS).for_each(|_| step());
+        let before = ALLOCATIONS.load(Relaxed);
+        (0..STEPS).for_each(|_| step());
+        let allocations = ALLOCATIONS.load(Relaxed) - before;
+        print!("{name:<20} {allocations} allocations");
+        has_failed |= allocations > 0;
+        if is_measured() {
+            // The difference of two runs leaves the start out.
+            let each =
+                (instructions(name, 3 * STEPS) - instructions(name, STEPS)) / (2 * STEPS * messages) as u64;
+            print!(", {each:>6} instructions a message, at most {limit}");
+            has_failed |= cfg!(target_arch = "x86_64") && each > limit;
+        }
+        println!();
+    }
+    if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+fn instructions(case: &str, steps: usize) -> u64 {
+    let output = Command::new("valgrind")
+        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .arg(std::env::current_exe().expect("a running program has a path"))
+        .args(["--run", case, &steps.to_string()])
+        .output()
+        .expect("valgrind must be installed");
+    let text = String::from_utf8_lossy(&output.stderr);
+    let count = text.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
+    count.filter(|_| output.status.success()).unwrap_or_else(|| panic!("callgrind failed: {text}"))
+}
+
+fn parse() -> Step {
+    let mut bytes = Vec::new();
+    encode::publish(SERIALIZER, &mut bytes, 100_000, &[], URI, payload(&args(16)));
+    Box::new(move || assert!(black_box(&decode(SERIALIZER, black_box(&bytes))).is_ok()))
+}
+
+fn encode() -> Step {
+    let (args, mut out) = (args(16), Vec::new());
+    Box::new(move || {
+        out.clear();
+        let id = black_box(ID_PLACEHOLDER);
+        encode::event(SERIALIZER, black_box(&mut out), id, id, &[], payload(&args));
+    })
+}
+
+/// Publications to so many topics in turn, which nobody has subscribed to.
+fn route(topics: usize) -> Step {
+    let publish =
+        |n| frame(|out| encode::publish(SERIALIZER, out, 1, &[], &format!("{URI}{n}"), Payload::default()));
+    let (mut node, mut bytes): (_, Vec<u8>) = (Node::new(1), (0..topics).flat_map(publish).collect());
+    Box::new(move || assert_eq!(node.receive(0, &mut bytes), None))
+}
+
+fn publish(mut node: Node, count: usize, bytes: usize) -> Step {
+    let mut bytes =
+        frame(|out| encode::publish(SERIALIZER, out, 100_000, &[], URI, payload(&args(bytes)))).repeat(count);
+    Box::new(move || assert!(node.receive(0, &mut bytes) > Some(0)))
+}
+
+/// Calls with their results.
+fn call(count: usize) -> Step {
+    let (mut node, args, mut next) = (Node::new(1), args(16), 1);
+    let mut calls =
+        Numbered::new(count, |out| encode::call(SERIALIZER, out, ID_PLACEHOLDER, &[], URI, payload(&args)));
+    let mut results =
+        Numbered::new(count, |out| encode::yield_(SERIALIZER, out, ID_PLACEHOLDER, &[], payload(&args)));
+    Box::new(move || {
+        assert_eq!(node.receive(0, calls.number(next)), Some(1));
+        assert_eq!(node.receive(1, results.number(next)), Some(0));
+        next += count as u64;
+    })
+}
+
+/// A shard with a sender in slot 0, subscribers in the others, and a callee in slot 1.
+struct Node {
+    shard: Shard,
+    now: Instant,
+}
+
+impl Node {
+    fn new(subscribers: u32) -> Self {
+        let now = Instant::now();
+        let mut node = Self { shard: shards::shard(config(0, 1, BootEpoch(1)), now), now };
+        let request = |code| frame(|out| encode::id_dict_uri(SERIALIZER, out, code, 1, &[], URI));
+        for slot in 0..=subscribers {
+            let mut bytes = connect(&mut node.shard, now, ConnId { slot, generation: 1 }, &[]);
+            bytes.extend(request(code::SUBSCRIBE).into_iter().filter(|_| slot > 0));
+            node.receive(slot, &mut bytes);
+        }
+        node.receive(1, &mut request(code::REGISTER));
+        node
+    }
+
+    fn secured(mut self) -> Self {
+        let resources = vec![Resource { policy: Default::default(), uri: URI.into() }];
+        let grant = Grant {
+            roles: Roles::All,
+            permissions: PermissionSet::of(Permission::ALL),
+            resources,
+            denies: false,
+        };
+        let policy = Some(Policy::new(Arc::new(RealmSecurity { grants: vec![grant], ..Default::default() })));
+        let policy = RealmPolicy { policy, ..RealmPolicy::none(RealmId::of("realm1")) };
+        self.shard.feed(self.now, FeedDown::Policy(Arc::new(policy)));
+        self.shard.timeout(self.now);
+        self
+    }
+
+    /// Hands bytes over as the driver's buffers would. Returns the last slot that was sent something.
+    fn receive(&mut self, slot: u32, bytes: &mut [u8]) -> Option<u32> {
+        let conn = ConnId { slot, generation: 1 };
+        let sent = bytes.chunks_mut(32 << 10).map(|chunk| receive(&mut self.shard, self.now, conn, chunk));
+        sent.fold(None, |last, to| to.map(|to| to.slot).or(last))
+    }
+}
+
+fn args(bytes: usize) -> Vec<u8> {
+    OwnedValue::list([vec![7_u8; bytes]]).to_bytes(SERIALIZER)
+}
+
+fn payload(args: &[u8]) -> Payload<'_> {
+    Payload { args: Some(args), kwargs: None }
+}
+
+const URI: &str = "com.example.news";
+const STEPS: usize = 200;
+
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: it passes each call on to the system's allocator.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.fetch_add(1, Relaxed);
+        // SAFETY: the caller keeps the same contract.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        // SAFETY: the pointer came from `System.alloc`.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}
