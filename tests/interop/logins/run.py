@@ -17,6 +17,7 @@ import time
 
 from nacl.signing import SigningKey
 
+import deciders
 from node import Authority, Node
 
 HERE = pathlib.Path(__file__).parent
@@ -248,8 +249,10 @@ def main(binary, node_modules):
         urls = node.await_urls()
         table = cases(populate(node), authority, stranger)
         check_all([client.ready() for client in clients], table, urls, "")
+        stack.callback(deciders.serve(node, urls["ws"]))
         node.kill("control")
         check_all(clients, table, urls, ", control plane away")
+        check_all(clients, deciders.cases(authority, WELCOME, FAILED), urls, ", procedures decide")
 
 
 if __name__ == "__main__":
