@@ -113,12 +113,23 @@ impl Buffers {
         self.raised = self.offered_goal < usize::from(self.count);
         self.offered_goal = (self.offered_goal * 2).min(usize::from(self.count));
         if !self.raised {
-            self.scarce = SCARCE_REFILLS;
+            self.ration();
         }
         self.raised
     }
 
-    /// Whether the kernel ran out of buffers recently although all were offered.
+    /// Makes the buffers count as scarce for a while.
+    pub fn ration(&mut self) {
+        self.scarce = SCARCE_REFILLS;
+    }
+
+    /// Whether a receive with this result has filled its buffer.
+    #[inline]
+    pub fn is_full(&self, result: i32) -> bool {
+        usize::try_from(result) == Ok(self.bytes_each)
+    }
+
+    /// Whether the kernel ran out of buffers recently although all were offered, or clients flood the shard.
     #[inline]
     pub fn are_scarce(&self) -> bool {
         self.scarce > 0

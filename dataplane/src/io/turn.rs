@@ -77,6 +77,11 @@ struct Rearm {
     /// Connections that got no buffer. They go first because they have waited longest.
     starved: Vec<ConnId>,
     served: Vec<ConnId>,
+    /// Connections that filled their buffer while buffers were scarce. Only a few of them are read in a turn,
+    /// so that turns stay short for the clients that send little.
+    flooding: VecDeque<ConnId>,
+    /// Buffers that were filled in this turn.
+    filled: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -175,7 +180,7 @@ impl<M: Machine> Turn<M> {
             return Ok(());
         }
         // `take_feed` may have left messages for the next turn.
-        self.run_again = self.feed.woken;
+        self.run_again = self.feed.woken || !self.rearm.flooding.is_empty();
         self.handle_outputs()?;
         self.send_mesh()?;
         self.send_logins();

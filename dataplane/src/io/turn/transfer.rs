@@ -10,6 +10,12 @@ use crate::shard::{ConnId, Flow};
 use common::metrics::Counter;
 use std::io;
 
+/// More full buffers in one turn are a flood. It lasts as long as so many connections fill theirs.
+const FLOOD_BUFFERS: usize = 64;
+const FLOODERS_MIN: usize = 3;
+/// So many of them are read in a turn.
+const TURN_FLOODERS_MAX: usize = 16;
+
 impl<M: Machine> Turn<M> {
     pub(super) fn on_receive(&mut self, completion: &Completion) -> io::Result<()> {
         let (id, conn) = self.conns.of(completion.token);
@@ -48,8 +54,12 @@ impl<M: Machine> Turn<M> {
         if let Some(buffer) = buffer {
             self.buffers.give_back(buffer);
         }
+        let is_full = self.buffers.is_full(completion.result);
+        self.rearm.filled += usize::from(is_full);
         if ended {
             self.on_ended(id);
+        } else if is_full && !completion.more() && self.buffers.are_scarce() {
+            self.rearm.flooding.push_back(id);
         } else if !completion.more() {
             let rearm = if starved { &mut self.rearm.starved } else { &mut self.rearm.served };
             rearm.push(id);
@@ -111,7 +121,11 @@ impl<M: Machine> Turn<M> {
 
     pub(super) fn rearm_reads(&mut self) -> io::Result<()> {
         let mut rearm = std::mem::take(&mut self.rearm);
-        for id in rearm.starved.drain(..).chain(rearm.served.drain(..)) {
+        if std::mem::take(&mut rearm.filled) > FLOOD_BUFFERS || rearm.flooding.len() >= FLOODERS_MIN {
+            self.buffers.ration();
+        }
+        let flooding = rearm.flooding.drain(..rearm.flooding.len().min(TURN_FLOODERS_MAX));
+        for id in rearm.starved.drain(..).chain(rearm.served.drain(..)).chain(flooding) {
             self.arm_reads(id)?;
         }
         // Keep the allocated memory.
