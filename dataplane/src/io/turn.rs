@@ -80,8 +80,8 @@ struct Rearm {
     /// Connections that filled their buffer while buffers were scarce. Only a few of them are read in a turn,
     /// so that turns stay short for the clients that send little.
     flooding: VecDeque<ConnId>,
-    /// Buffers that were filled in this turn.
-    filled: usize,
+    /// The connection of each buffer that was filled in this turn.
+    filled: Vec<ConnId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,8 @@ use crate::shard::{ConnId, Flow};
 use common::metrics::Counter;
 use std::io;
 
-/// More full buffers in one turn are a flood. It lasts as long as so many connections fill theirs.
+/// More full buffers in one turn are a flood if they come from so many connections, and it lasts while so
+/// many fill theirs. A single stream is cheaper to read in long turns.
 const FLOOD_BUFFERS: usize = 64;
 const FLOODERS_MIN: usize = 3;
 /// So many of them are read in a turn.
@@ -55,7 +56,7 @@ impl<M: Machine> Turn<M> {
             self.buffers.give_back(buffer);
         }
         let is_full = self.buffers.is_full(completion.result);
-        self.rearm.filled += usize::from(is_full);
+        self.rearm.filled.extend(is_full.then_some(id));
         if ended {
             self.on_ended(id);
         } else if is_full && !completion.more() && self.buffers.are_scarce() {
@@ -121,7 +122,10 @@ impl<M: Machine> Turn<M> {
 
     pub(super) fn rearm_reads(&mut self) -> io::Result<()> {
         let mut rearm = std::mem::take(&mut self.rearm);
-        if std::mem::take(&mut rearm.filled) > FLOOD_BUFFERS || rearm.flooding.len() >= FLOODERS_MIN {
+        let is_flood =
+            rearm.filled.len() > FLOOD_BUFFERS && rearm.filled.chunk_by(ConnId::eq).count() >= FLOODERS_MIN;
+        rearm.filled.clear();
+        if is_flood || rearm.flooding.len() >= FLOODERS_MIN {
             self.buffers.ration();
         }
         let flooding = rearm.flooding.drain(..rearm.flooding.len().min(TURN_FLOODERS_MAX));
