@@ -64,6 +64,9 @@ pub enum Command {
     /// Show what the running node does
     Status,
     /// Show a live table of the cores of the running node, and the nodes of its cluster
+    ///
+    /// BUSY is the CPU time of the shard. CROSS is the share of its output that goes to other shards. P99 is
+    /// the time from the start of a message's turn until its sends are ready.
     Top {
         /// Seconds between two tables
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3_600))]

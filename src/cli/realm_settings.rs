@@ -22,7 +22,7 @@ pub enum SettingCommand {
         #[arg(long, value_delimiter = ',', required_unless_present = "off", conflicts_with = "off")]
         roles: Vec<String>,
     },
-    /// Make all nodes forget the cached answers of a realm's authenticator and authorizer
+    /// Make all nodes forget what a realm's deciding procedures said; what gets no new yes is revoked
     ClearDecisions { name: String },
     /// Limit the sessions and requests of a realm on each node; 0 is no limit, and omitted limits stay
     Limits {

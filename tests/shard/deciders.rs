@@ -296,15 +296,28 @@ fn what_was_approved_outlives_new_grants_but_not_a_denial_or_a_new_verdict() {
 }
 
 #[test]
+fn an_error_in_a_review_revokes_only_what_it_is_about() {
+    everywhere(|realm| {
+        let ann = realm.guest();
+        for topic in ["a.one", "a.two"] {
+            realm.request(ann, json!([32, 1, {}, topic]), json!(true));
+        }
+        realm.secure(security(1));
+        let asked = [json!({"error": "a.b"}), json!(true)].map(|verdict| realm.decide(verdict));
+        assert_eq!(asked.map(|args| realm.gets_event(ann, args[1].as_str().unwrap())), [false, true]);
+    });
+}
+
+#[test]
 fn a_testament_is_decided_like_its_publication() {
     everywhere(|realm| {
         let ann = realm.guest();
         realm.send(realm.backend, json!([32, 1, {"match": "prefix"}, "a."]));
         let testament = |topic| json!([48, 1, {}, "wamp.session.add_testament", [topic, [], {}]]);
         assert_eq!(realm.request(ann, testament("a.no"), json!(false))[4], FORBIDDEN);
-        assert_eq!(realm.request(ann, testament("a.yes"), json!(true))[0], 50);
+        assert_eq!(realm.request(ann, testament("a.yes"), json!({"allow": true, "disclose": true}))[0], 50);
         realm.rig.close(ann);
         let [event] = realm.hears(realm.backend).try_into().expect("one event");
-        assert_eq!(event[3]["topic"], "a.yes");
+        assert_eq!([&event[3]["topic"], &event[3]["publisher_authid"]], ["a.yes", "ann"]);
     });
 }

@@ -134,7 +134,10 @@ impl Auth {
     pub(super) fn decided(&mut self, now: Now, challenge: &Challenge, decision: Decision) -> Outcome {
         let Challenge { hello, method, task } = challenge;
         let principal = match decision {
-            Decision::Answer(answer) => Principal::read(answer, &hello.realm),
+            Decision::Answer(answer) => Principal::read(answer, &hello.realm).or_else(|| {
+                self.log_cause(now, hello, format_args!("the authenticator named no `role` in this realm"));
+                None
+            }),
             Decision::Error => None,
             Decision::Unavailable => return Outcome::Refused(Refusal::Undecided),
         };

@@ -28,6 +28,7 @@ use crate::shard::values::identity::NAME_BYTES_MAX;
 use attempts::{Attempt, Attempts};
 use common::config::Logins;
 use common::ids::ShardId;
+use common::log_limiter::LogLimiter;
 use common::noise::Entropy;
 use common::security::credential::Kdf;
 use common::security::object::folded;
@@ -39,6 +40,7 @@ use dynamic::{Principals, Stage};
 use principal::{Principal, Salting};
 use ring::hmac;
 use scram::{Dialect, Exchange};
+use std::cell::RefCell;
 use std::time::Instant;
 use values::{
     Admitted, AdmittedUser, Answer, Challenge, Client, GroupSource, Hello, Outcome, Proof, Refusal, Request,
@@ -59,6 +61,7 @@ pub struct Auth {
     directory: Directory,
     attempts: Attempts,
     principals: Principals,
+    log_limiter: RefCell<LogLimiter<1>>,
     entropy: Entropy,
     /// What made-up credentials follow from.
     secret: [u8; 32],
@@ -104,6 +107,7 @@ impl Auth {
             directory: Directory::default(),
             attempts: Attempts::new(limits, now),
             principals: Principals::default(),
+            log_limiter: RefCell::default(),
             entropy: Entropy::new(seed),
             secret,
         }
@@ -165,6 +169,13 @@ impl Auth {
     pub fn too_busy(&mut self, hashing: &Hashing) -> (ShardId, Answer) {
         self.attempts.restore(hashing.attempt);
         (hashing.shard, Answer { conn: hashing.conn, outcome: Outcome::Refused(Refusal::Busy) })
+    }
+
+    /// Tells the operator the cause of a refusal, which the client must not learn.
+    fn log_cause(&self, now: Now, hello: &Hello, cause: std::fmt::Arguments<'_>) {
+        if self.log_limiter.borrow_mut().admit(now.at, 0).is_some() {
+            tracing::info!(realm = hello.realm, "{cause}");
+        }
     }
 
     fn attempt(&self, hello: &Hello) -> Attempt {

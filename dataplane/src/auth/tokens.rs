@@ -15,7 +15,7 @@ impl Auth {
             Ok(claims) if method != Method::Jwt => self.ticket(security, hello, method, &claims),
             Ok(_) => Outcome::Refused(Refusal::Failed),
             Err(error) => {
-                tracing::debug!(realm = hello.realm, %error, "refused a token");
+                self.log_cause(now, hello, format_args!("a token does not count: {error}"));
                 Outcome::Refused(Refusal::Failed)
             }
         }

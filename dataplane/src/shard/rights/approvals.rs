@@ -33,6 +33,9 @@ pub(crate) struct Action {
 impl Approvals {
     pub fn cover(&self, permission: Permission, policy: Match, uri: &str) -> bool {
         let mut is_covered = self.passing.has(permission);
+        // The authoriser has seen the options of a testament.
+        let permission =
+            if permission == Permission::DisclosePublisher { Permission::Publish } else { permission };
         if let Some(lasting) = self.lasting.get(&permission) {
             lasting.for_each_cover(policy, uri, |_| is_covered = true);
         }

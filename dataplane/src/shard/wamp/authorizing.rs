@@ -80,6 +80,7 @@ impl Sessions {
                 (wamp::UNAVAILABLE, "this session holds too much that the authoriser has allowed".to_owned())
             }
             Some(Verdict::Given { .. }) => (wamp::NOT_AUTHORIZED, forbidden(name, &action.uri)),
+            Some(Verdict::Absent) => (wamp::AUTHORIZATION_FAILED, "the authoriser gave no answer".to_owned()),
             Some(Verdict::Failed) => (wamp::AUTHORIZATION_FAILED, "the authoriser has failed".to_owned()),
         };
         self.router.cx.core.metrics.count(counter);
@@ -139,6 +140,10 @@ impl Sessions {
         let (options, disclosure) = match (&mut message, permission) {
             (Message::Publish { options, .. }, _) => (options, Permission::DisclosePublisher),
             (Message::Call { options, .. }, Permission::Call) => (options, Permission::DiscloseCaller),
+            (Message::Call { .. }, _) if disclose => {
+                let count = self.router.cx.clients.session(slot).testaments.len();
+                return self.request(slot, &message).map(|()| self.disclose_testament(slot, count));
+            }
             _ => return self.request(slot, &message),
         };
         if disclose {
@@ -234,7 +239,8 @@ impl Sessions {
         gate.is_asking = false;
         gate.verdict = Some(match decision {
             Decision::Answer(answer) => Verdict::read(answer),
-            Decision::Error | Decision::Unavailable => Verdict::Failed,
+            Decision::Error => Verdict::Failed,
+            Decision::Unavailable => Verdict::Absent,
         });
         self.gates.ready.push_back(slot);
     }
@@ -255,7 +261,7 @@ impl Sessions {
         if held_bytes > core.replies_max() || core.partial_bytes as u64 > core.config.memory_max / 2 {
             core.metrics.count(Counter::LimitReached);
             self.abort(slot, wamp::UNAVAILABLE, "too many requests wait for the authoriser");
-        } else if held_bytes > PAUSE_BYTES {
+        } else if held_bytes > PAUSE_BYTES + self.gate(slot).held.front().map_or(0, Held::size) {
             self.pause_for_gate(slot, true);
         }
     }
@@ -314,8 +320,9 @@ impl Sessions {
         let lost = match gate.verdict.take() {
             None => return self.ask_authorizer(slot, &action),
             Some(Verdict::Given { allow, .. }) => gate.reviews.pop().filter(|_| !allow).into_iter().collect(),
+            Some(Verdict::Failed) => gate.reviews.pop().into_iter().collect(),
             // Else each of them would stay for one more time-out.
-            Some(Verdict::Failed) => std::mem::take(&mut gate.reviews),
+            Some(Verdict::Absent) => std::mem::take(&mut gate.reviews),
         };
         gate.has_losses |= !lost.is_empty();
         let must_recheck = gate.reviews.is_empty() && std::mem::take(&mut gate.has_losses);
@@ -381,7 +388,7 @@ fn describe(permission: Permission) -> (&'static str, Counter) {
 /// Longest options of a request, and of one whose approval is kept with them.
 const OPTIONS_BYTES_MAX: usize = 64 << 10;
 const HELD_OPTIONS_BYTES_MAX: usize = 1 << 10;
-/// Bytes of held messages at which their client is read no further.
+/// Bytes of held messages behind the first at which their client is read no further.
 const PAUSE_BYTES: usize = 64 << 10;
 /// Fewer unused approvals are kept.
 const UNUSED_MAX: usize = 64;

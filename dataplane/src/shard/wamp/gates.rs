@@ -63,8 +63,10 @@ pub(super) enum Verdict {
         disclose: bool,
         cache: bool,
     },
-    /// The authoriser gave no answer, or none that can be read.
+    /// The authoriser raised an error, or its answer cannot be read.
     Failed,
+    /// It gave no answer.
+    Absent,
 }
 
 impl Verdict {

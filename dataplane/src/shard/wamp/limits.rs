@@ -120,6 +120,10 @@ impl Sessions {
         if !matches!(message, Publish { .. } | Call { .. } | Subscribe { .. } | Register { .. }) {
             return Ok(true);
         }
+        // The traffic of others must not let a session expire.
+        if matches!(message, Call { procedure, .. } if **procedure == *"wamp.session.renew_token") {
+            return Ok(true);
+        }
         let rates = self.rates(slot);
         let Some(Places { address, user, realm }) = self.limited.sessions.get(slot) else { return Ok(true) };
         let core = &mut self.router.cx.core;

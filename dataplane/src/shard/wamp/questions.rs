@@ -5,6 +5,7 @@
 use crate::auth::values::{Challenge, Decision, Question, Step};
 use crate::shard::core::text::shown;
 use crate::shard::wamp::Sessions;
+use crate::shard::wamp::gates::Verdict;
 use common::ids::RealmId;
 use common::log_limiter::LogLimiter;
 use common::metrics::Counter;
@@ -96,6 +97,9 @@ impl Sessions {
             };
             let Some(open) = self.questions.remove(token) else { continue };
             match answer {
+                Some(Ok(value)) if open.login.is_none() && Verdict::read(&value) == Verdict::Failed => {
+                    self.give_up_question(open, "its result has no boolean `allow`", Decision::Error);
+                }
                 Some(Ok(value)) => self.decide(open, Decision::Answer(value)),
                 // After a restart, clients may be back before their authenticator is.
                 Some(Err(uri))
@@ -105,24 +109,27 @@ impl Sessions {
                 {
                     self.questions.insert(token, Open { due: now + RETRY_TIME, ..open });
                 }
-                Some(Err(uri)) if UNANSWERED.contains(&uri.as_str()) => self.give_up_question(open, &uri),
+                Some(Err(uri)) if UNANSWERED.contains(&uri.as_str()) => {
+                    self.give_up_question(open, &uri, Decision::Unavailable)
+                }
+                Some(Err(uri)) if open.login.is_none() => self.give_up_question(open, &uri, Decision::Error),
                 Some(Err(_)) => self.decide(open, Decision::Error),
                 None if now < open.until => self.call_decider(open),
                 None => {
                     self.router.dealer.cancel_own(&mut self.router.cx, token);
-                    self.give_up_question(open, wamp::TIMEOUT);
+                    self.give_up_question(open, wamp::TIMEOUT, Decision::Unavailable);
                 }
             }
         }
     }
 
-    fn give_up_question(&mut self, open: Open, error: &str) {
+    fn give_up_question(&mut self, open: Open, error: &str, decision: Decision) {
         if self.questions.log_limiter.admit(self.router.cx.core.now, 0).is_some() {
             let decider = &open.question.decider;
-            let (realm, procedure) = (shown(&decider.realm), shown(&decider.procedure));
-            tracing::warn!(%realm, %procedure, error, "a deciding procedure gave no answer");
+            let [realm, procedure, error] = [&decider.realm, &decider.procedure, error].map(shown);
+            tracing::warn!(%realm, %procedure, %error, "a deciding procedure has failed");
         }
-        self.decide(open, Decision::Unavailable);
+        self.decide(open, decision);
     }
 
     fn decide(&mut self, Open { slot, login, .. }: Open, decision: Decision) {

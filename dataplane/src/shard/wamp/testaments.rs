@@ -82,6 +82,21 @@ impl Sessions {
         Ok(())
     }
 
+    /// Makes the testament at this place, if there is one, tell who its publisher is.
+    pub(super) fn disclose_testament(&mut self, slot: u32, at: usize) {
+        let conn = self.router.cx.clients.at(slot);
+        let Some((_, publish)) = conn.session.as_mut().and_then(|it| it.testaments.get_mut(at)) else {
+            return;
+        };
+        if let Ok(OwnedValue::List(mut parts)) = OwnedValue::decode(conn.serializer, publish)
+            && let Some(OwnedValue::Dict(options)) = parts.get_mut(2)
+        {
+            options.retain(|(key, _)| key != "disclose_me");
+            options.push(("disclose_me".to_owned(), true.into()));
+            *publish = OwnedValue::List(parts).to_bytes(conn.serializer);
+        }
+    }
+
     /// Checks that the session may publish the testament, since an error could not be reported later.
     fn check_testament(&mut self, slot: u32, publish: &[u8]) -> Result<(), Refused> {
         let serializer = self.router.cx.clients.at(slot).serializer;

@@ -122,12 +122,15 @@ impl Sessions {
 
     fn set_identity(&mut self, slot: u32, identity: Rc<Identity>) {
         let session = self.router.cx.clients.session(slot);
+        let [old, new] = [&session.identity, &identity].map(|it| it.user.as_ref().map(|user| &user.groups));
+        if old != new {
+            self.gates.outdate(slot);
+        }
         session.identity = identity.clone();
         // The rules of its role are made again before the next message.
         (session.rules_at, session.unrestricted_at) = (0, 0);
         self.router.broker.set_identity(slot, identity);
         self.groups_changed(slot);
-        self.gates.outdate(slot);
     }
 
     /// Handles a call of `wamp.session.renew_token`: has its token checked like that of a login.
