@@ -35,7 +35,7 @@ pub struct Plain<'a> {
 /// Most messages of a burst.
 pub const BURST_MAX: usize = 128;
 
-/// Gives the first message to `taker`, or the burst that begins with it, and returns how many these are. Returns
+/// Gives the first message to `taker`, or the burst that begins with it, and returns their number. Returns
 /// 0 for other messages, for wrong ones and for those written in an unusual way: [`decode`](super::decode)
 /// tells them apart.
 #[inline]

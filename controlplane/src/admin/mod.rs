@@ -1,7 +1,7 @@
 //! The admin endpoint: HTTP/1.1 for operators and scrapers. Never on a request's path.
 //!
 //! ```text
-//! GET /ping /ready /metrics /status /cores /realms /cluster /cluster/conflicts   anybody who reaches the address
+//! GET /ping /ready /metrics /status /cores /realms /cluster /cluster/conflicts   anybody who reaches it
 //! PUT, DELETE /realms/{name}                                   loopback peers or a token, see `access`
 //! POST /reload, /restart/data                                  the same
 //! POST /cluster/join, /cluster/leave, /cluster/forget/{node}   the same

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Shows `count` tables, one each `interval`. Without a count: until it is interrupted, or one if the output is
-/// no terminal.
+/// Shows `count` tables, one each `interval`. Without a count: until it is interrupted, or one if the output
+/// is no terminal.
 pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode {
     let mut out = io::stdout();
     let is_live = out.is_terminal() && count.is_none();
