@@ -29,17 +29,17 @@ type Step = Box<dyn FnMut()>;
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
 const CASES: [Case; 11] = [
-    ("parse", 1, 0, |_| parse()),
-    ("encode", 1, 0, |_| encode()),
-    ("route", 100, 0, route),
-    ("publish", 1, 0, |count| publish(Node::new(1), count, 16)),
-    ("publish-granted", 1, 0, |count| publish(Node::new(1).secured(), count, 16)),
-    ("publish-burst", 256, 0, |count| publish(Node::new(1), count, 16)),
-    ("publish-burst-1KiB", 64, 0, |count| publish(Node::new(1), count, 1 << 10)),
-    ("fan-out", 1, 0, |count| publish(Node::new(100), count, 4 << 10)),
-    ("fan-out-burst", 64, 0, |count| publish(Node::new(100), count, 16)),
-    ("call", 1, 0, call),
-    ("call-burst", 256, 0, call),
+    ("parse", 1, 400, |_| parse()),
+    ("encode", 1, 210, |_| encode()),
+    ("route", 100, 1_010, route),
+    ("publish", 1, 3_070, |count| publish(Node::new(1), count, 16)),
+    ("publish-granted", 1, 3_190, |count| publish(Node::new(1).secured(), count, 16)),
+    ("publish-burst", 256, 390, |count| publish(Node::new(1), count, 16)),
+    ("publish-burst-1KiB", 64, 690, |count| publish(Node::new(1), count, 1 << 10)),
+    ("fan-out", 1, 74_200, |count| publish(Node::new(100), count, 4 << 10)),
+    ("fan-out-burst", 64, 1_480, |count| publish(Node::new(100), count, 16)),
+    ("call", 1, 5_690, call),
+    ("call-burst", 256, 960, call),
 ];
 
 fn main() -> ExitCode {
