@@ -14,6 +14,7 @@ const derived = new Map();
 const autobahnJs = {
   signers: {
     wampcra(secret, { salt, iterations, keylen, challenge }) {
+      if (!salt) return autobahn.auth_cra.sign(secret, challenge);
       const inputs = [secret, salt, iterations, keylen];
       if (!derived.has(`${inputs}`)) derived.set(`${inputs}`, autobahn.auth_cra.derive_key(...inputs));
       return autobahn.auth_cra.sign(derived.get(`${inputs}`), challenge);
