@@ -149,7 +149,7 @@ table! {
         /// list such as `["a.pem", "b.pem"]` has one for each name: clients get the first that is for the
         /// name they ask for, and else the first of all.
         ///
-        /// TLS costs a shard about four of ten short messages a second. Changes of the files for TLS apply
+        /// TLS costs a shard about 3 of 10 short messages a second. Changes of the files for TLS apply
         /// to new connections when the configuration is read again. With `proxy_protocol` the PROXY header
         /// comes first, in the clear.
         tls_certificate: Vec<PathBuf> = "", PEM_FILES, Now;
