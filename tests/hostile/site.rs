@@ -2,7 +2,7 @@
 
 use crate::Witness;
 use crate::support::tls::{Authority, Folder, plain_client};
-use crate::support::{Node, PATIENCE, Setup};
+use crate::support::{Node, PATIENCE, Setup, eventually};
 use rustls::{ClientConfig, ClientConnection};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -87,8 +87,10 @@ impl Site {
             }
             visit(self, &endpoint);
             self.witness.check();
-            let grown = resident(&self.node).saturating_sub(self.resident_at_start);
-            assert!(grown < GROWTH_BYTES_MAX, "{grown} bytes more after {endpoint:?}");
+            // The allocator returns freed pages over ten seconds.
+            eventually(&format!("memory is within its bound after {endpoint:?}"), || {
+                (resident(&self.node) < self.resident_at_start + GROWTH_BYTES_MAX).then_some(())
+            });
         }
         self.run("status");
         assert!(!self.node.log().contains("panicked"));
