@@ -39,6 +39,8 @@ impl Segment {
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     pub buffers: Vec<Vec<u8>>,
+    /// The capacity of `buffers` together.
+    buffer_bytes: usize,
     pub spares: Spares,
     sends: Vec<SendBuf>,
     /// Memory of shared frames, the oldest first, by the power of two that is its size. So a slow receiver
@@ -48,6 +50,8 @@ pub(crate) struct Pool {
 
 /// Maximum number of buffers kept.
 const POOL_BUFFERS_MAX: usize = 256;
+/// Maximum capacity of all buffers kept.
+const POOL_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum capacity of a buffer that is kept.
 pub(crate) const POOL_BUFFER_BYTES_MAX: usize = 128 * 1024;
@@ -57,7 +61,9 @@ const SHARED_BYTES_MAX: usize = 512 * 1024;
 impl Pool {
     #[inline]
     pub fn buffer(&mut self) -> Vec<u8> {
-        self.buffers.pop().unwrap_or_default()
+        let buffer = self.buffers.pop().unwrap_or_default();
+        self.buffer_bytes -= buffer.capacity();
+        buffer
     }
 
     pub fn send_buf(&mut self) -> SendBuf {
@@ -66,7 +72,9 @@ impl Pool {
 
     #[inline]
     pub fn put_back(&mut self, mut buffer: Vec<u8>) {
-        if buffer.capacity() <= POOL_BUFFER_BYTES_MAX && self.buffers.len() < POOL_BUFFERS_MAX {
+        let room = POOL_BUFFER_BYTES_MAX.min(POOL_BYTES_MAX - self.buffer_bytes);
+        if buffer.capacity() <= room && self.buffers.len() < POOL_BUFFERS_MAX {
+            self.buffer_bytes += buffer.capacity();
             buffer.clear();
             self.buffers.push(buffer);
         }
