@@ -1,4 +1,4 @@
-//! What permissions and TLS cost a message.
+//! Measures the cost of permissions and TLS for each message.
 
 use crate::loads::{Figure, LOADS, Load, median, number};
 use crate::support::tls::{Authority, Folder};

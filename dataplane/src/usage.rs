@@ -1,4 +1,4 @@
-//! What each address, user and realm uses of its limits, counted over all shards of the node.
+//! Counts usage against the limits of each address, user and realm, over all shards of the node.
 //!
 //! These limits cannot be divided among the shards like the others: a user with one session is on one shard.
 //! So shards share a counter, but only for a limit that is set. A lock is taken to find the counter, once for

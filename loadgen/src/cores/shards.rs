@@ -1,4 +1,4 @@
-//! What each shard did between two readings of `/metrics`. Figures that the node does not count are `None`.
+//! Activity by shard between two readings of `/metrics`. Figures that the node does not count are `None`.
 
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What the authoriser has allowed one session. It counts like a grant, so denials outweigh it.
+//! Actions that the authoriser allowed for one session. They count as grants, so denials win.
 
 use common::ids::Match;
 use common::pattern::PatternMap;

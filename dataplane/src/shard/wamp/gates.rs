@@ -45,7 +45,7 @@ pub(super) struct Held {
     pub fate: Fate,
 }
 
-/// What is left to do with a held message.
+/// The next step for a held message.
 #[derive(Debug)]
 pub(super) enum Fate {
     /// Everything: it has only waited for its turn.
