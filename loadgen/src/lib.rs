@@ -18,6 +18,7 @@ mod idle;
 mod io;
 mod options;
 mod outbox;
+mod output;
 mod peer;
 mod process;
 mod pubsub;
@@ -62,7 +63,7 @@ enum Failure {
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.command.is_none() && cli.default.pin.is_empty() && !cli.default.quiet {
-        eprintln!("{PINNING}");
+        output::note(format_args!("{PINNING}"));
     }
     let done = match cli.command {
         None => execute(quoted_workload(cli.default)),
@@ -74,7 +75,7 @@ pub fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_FAULTS),
         Err(error) => {
-            eprintln!("loadgen: {error}");
+            output::note(format_args!("loadgen: {error}"));
             ExitCode::from(if matches!(error, Failure::Options(_)) { EXIT_OPTIONS } else { EXIT_FAULTS })
         }
     }
@@ -108,7 +109,7 @@ fn execute(mut scenario: Scenario) -> Result<bool, Failure> {
     let report = measure(&scenario)?;
     let on_stdout = write_json(&report, json.as_deref())?;
     if !on_stdout {
-        println!("{report}");
+        output::line(format_args!("{report}"))?;
     }
     Ok(report.ok)
 }
@@ -174,7 +175,7 @@ fn measure_parts<W: Workload>(
     let sessions = scenario::connections(&parts);
     let target = scenario::target(sessions, endpoint)?;
     if let Some(note) = scenario::thread_note(common, parts.len()) {
-        eprintln!("loadgen: {note}");
+        output::note(format_args!("loadgen: {note}"));
     }
     let relay = load.is_some_and(|load| load.relay);
     let is_node = !relay && load.is_none_or(|load| load.peer.is_none());
@@ -195,8 +196,23 @@ fn measure_parts<W: Workload>(
             .by_core
             .then(|| cores::Sampler { admin: is_node.then(|| common.admin.clone()), router }),
     };
-    let outcome = run::run(parts, &target, &timing, router.as_ref())?;
-    Ok(Report::new(scenario, unit, what, sessions, router.map(|router| router.pid), &outcome))
+    let is_from_admin = router.is_some() && matches!(common.router_pid, None | Some(RouterPid::Auto));
+    let received = is_from_admin.then(|| status::messages_received(&common.admin)).flatten();
+    let mut outcome = run::run(parts, &target, &timing, router.as_ref())?;
+    if received.is_some_and(|before| status::stayed_idle(&common.admin, before)) {
+        (outcome.cpu, outcome.connecting_cpu, outcome.memory) = (None, None, None);
+        let advice = "give --admin the address of the node under load";
+        outcome.router_fault =
+            Some(format!("the node at {} received none of the load: {advice}", common.admin));
+    }
+    Ok(Report::new(
+        scenario,
+        unit,
+        report::with_singulars(&what),
+        sessions,
+        router.map(|router| router.pid),
+        &outcome,
+    ))
 }
 
 /// The router's process. Unless `--router-pid` is given, a missing answer of the node is only a warning.
@@ -209,7 +225,7 @@ fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcess>, 
         None => match status::data_plane_pid(&common.admin) {
             Ok(pid) => Some(pid),
             Err(error) => {
-                eprintln!("loadgen: cannot measure the router: {error}");
+                output::note(format_args!("loadgen: cannot measure the router: {error}"));
                 None
             }
         },
@@ -222,7 +238,7 @@ fn write_json(report: &Report, path: Option<&str>) -> Result<bool, Failure> {
     let Some(path) = path else { return Ok(false) };
     let json = serde_json::to_string_pretty(report)?;
     if path == "-" {
-        println!("{json}");
+        output::line(format_args!("{json}"))?;
         return Ok(true);
     }
     write_file(path, &json)?;

@@ -306,6 +306,14 @@ pub fn limit_warning(own_busy: f64) -> Option<String> {
         .then(|| format!("loadgen's own core was {percent:.0} % busy and may be the limit: {advice}"))
 }
 
+/// Turns "1 topics" into "1 topic" in the name of a workload.
+pub fn with_singulars(workload: &str) -> String {
+    let nouns = ["topic", "caller", "callee", "session"];
+    nouns
+        .iter()
+        .fold(workload.into(), |name, noun| name.replace(&format!(" 1 {noun}s,"), &format!(" 1 {noun},")))
+}
+
 /// Formats a number with thousands separators.
 pub fn grouped(number: f64) -> String {
     let digits = format!("{:.0}", number.max(0.0));

@@ -6,6 +6,7 @@
 
 use crate::cores::{self, Cores, Sampler};
 use crate::io::{Clock, Driver, IoError, Target};
+use crate::output;
 use crate::process::{CpuUse, ProcessError, RouterProcess};
 use crate::tally::Tally;
 use crate::workload::{Phases, Turn, Workload};
@@ -66,8 +67,8 @@ pub enum RunError {
     Connecting { ready: usize, connections: usize },
     #[error("nothing arrived for {} s with {in_flight} messages in flight; {counts}", patience.as_secs_f64())]
     Stalled { in_flight: u64, patience: Duration, counts: String },
-    #[error("cannot pin a thread to CPU {cpu}: {source}")]
-    Pin { cpu: usize, source: std::io::Error },
+    #[error("cannot pin a thread to CPU {cpu}: {source}; allowed CPUs: {allowed}")]
+    Pin { cpu: usize, allowed: &'static str, source: std::io::Error },
     #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
 }
@@ -294,7 +295,14 @@ fn stalled(in_flight: u64, patience: Duration, tally: Tally) -> RunError {
 }
 
 fn pin(cpu: usize) -> Result<(), RunError> {
-    let failed = |source| RunError::Pin { cpu, source };
+    // Read once, before the first call narrows the set.
+    static ALLOWED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    let allowed = ALLOWED.get_or_init(|| {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+        list.unwrap_or("unknown").trim().into()
+    });
+    let failed = |source| RunError::Pin { cpu, allowed, source };
     if cpu >= rustix::thread::CpuSet::MAX_CPU {
         return Err(failed(std::io::ErrorKind::InvalidInput.into()));
     }
@@ -367,7 +375,10 @@ impl<'a> Observer<'a> {
         std::thread::sleep(timing.settle);
         let memory = self.memory_at_begin.zip(self.memory());
         if timing.progress {
-            eprintln!("{connections} sessions ready after {:.2} s", connecting.as_secs_f64());
+            output::note(format_args!(
+                "{connections} sessions ready after {:.2} s",
+                connecting.as_secs_f64()
+            ));
         }
 
         let start_ns = clock.now_ns() + START_LEAD_NS;
@@ -471,13 +482,13 @@ impl Progress {
         let last = self.last.replace(now).unwrap_or(Counts { now_ns: self.start_ns, sent: 0, delivered: 0 });
         if self.on {
             let seconds = now.now_ns.saturating_sub(last.now_ns).max(1) as f64 / 1e9;
-            eprintln!(
+            output::note(format_args!(
                 "{:5.0} s  {phase:8} {:>12.0} sent/s {:>12.0} delivered/s {:>9} in flight",
                 now.now_ns.saturating_sub(self.start_ns) as f64 / 1e9,
                 (now.sent - last.sent) as f64 / seconds,
                 (now.delivered - last.delivered) as f64 / seconds,
                 shared.sum(|worker| &worker.in_flight),
-            );
+            ));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
@@ -20,6 +20,25 @@ pub enum StatusError {
 /// There was no valid answer within two seconds.
 pub fn data_plane_pid(admin: &str) -> Result<u32, StatusError> {
     pid_in(&page(admin, "status")?).ok_or_else(|| StatusError::NoPid { admin: admin.into() })
+}
+
+/// The number of messages that the node has received from clients, if it reports one.
+pub fn messages_received(admin: &str) -> Option<u64> {
+    let metrics = page(admin, "metrics").ok()?;
+    let series = metrics.lines().filter(|line| line.starts_with("signalbox_messages_received_total{"));
+    series.filter_map(|line| line.rsplit_once(' ')?.1.parse().ok()).reduce(u64::saturating_add)
+}
+
+/// Whether [`messages_received`] still equals `before` after the shards' next report.
+pub fn stayed_idle(admin: &str, before: u64) -> bool {
+    let until = Instant::now() + REPORT_TIME;
+    while messages_received(admin) == Some(before) {
+        if Instant::now() >= until {
+            return true;
+        }
+        std::thread::sleep(POLL);
+    }
+    false
 }
 
 /// The body of `http://admin/path`.
@@ -54,6 +73,9 @@ fn pid_in(body: &str) -> Option<u32> {
     u32::try_from(pid).ok()
 }
 
+/// Shards report once a second.
+const REPORT_TIME: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(100);
 const PID_POINTER: &str = "/data_plane/pid";
 const TIME_OUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 16 << 20;

@@ -1,7 +1,9 @@
 //! `loadgen report` and `loadgen compare` on saved results, and the page in a browser.
 
 use serde_json::{Value, json};
-use std::process::Command;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Stdio};
 
 struct Folder(tempfile::TempDir);
 
@@ -98,6 +100,110 @@ fn mistakes_exit_with_2_and_a_reason() {
 }
 
 #[test]
+fn a_comparison_notes_what_may_mislead() {
+    let (folder, mut old, mut new) = (Folder::new(), run(0, 50), run(100, 50));
+    (old["workload"], new["workload"]) = ("on 1 topics, 8 B".into(), "on 1 topic, 8 B".into());
+    old["ok"] = false.into();
+    old["context"] = json!({"options": "--pin=1 --json a"});
+    new["context"] = json!({"options": "--spin --pin 1 --json b"});
+    folder.write("a", old.to_string());
+    folder.write("b", new.to_string());
+    let text = folder.loadgen("compare a b", 0);
+    for note in ["option only", "in b: --spin", "baseline had faults", "baseline is 0"] {
+        assert_eq!(text.matches(note).count(), 1, "{text}");
+    }
+}
+
+#[test]
+fn a_repeated_file_is_one_round_without_a_spread() {
+    let folder = Folder::new();
+    folder.write("a", run(100, 50).to_string());
+    assert!(folder.loadgen("report a ./a", 0).contains("spread –"));
+}
+
+#[test]
+fn a_closed_pipe_is_silent_and_a_full_output_fails() {
+    let folder = Folder::new();
+    folder.write("a", run(100, 50).to_string());
+    for line in ["report a", "compare a a"] {
+        let closed = Stdio::from(std::io::pipe().unwrap().1);
+        for (out, status) in [(closed, 0), (std::fs::File::create("/dev/full").unwrap().into(), 1)] {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen-standalone"));
+            let output = command.args(line.split(' ')).current_dir(&folder.0).stdout(out).output().unwrap();
+            assert_eq!((output.status.code(), output.stderr.is_empty()), (Some(status), status == 0));
+        }
+    }
+}
+
+/// Serves this many connections on a free port, and returns the address.
+fn serve(connections: usize, answer: fn(TcpStream) -> std::io::Result<()>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().take(connections) {
+            std::thread::spawn(move || answer(stream?));
+        }
+    });
+    address
+}
+
+/// A RawSocket router for JSON that only confirms sessions and subscriptions.
+fn router(mut stream: TcpStream) -> std::io::Result<()> {
+    let mut head = [0; 4];
+    stream.read_exact(&mut head)?;
+    stream.write_all(&head)?;
+    loop {
+        stream.read_exact(&mut head)?;
+        let message: Value = serde_json::from_reader((&stream).take(u32::from_be_bytes(head).into()))?;
+        let answer = match message[0].as_u64() {
+            Some(1) => "[2,1,{}]".into(),
+            Some(32) => format!("[33,{},1]", message[1]),
+            _ => return Ok(()),
+        };
+        stream.write_all(&[&[0, 0, 0, answer.len() as u8], answer.as_bytes()].concat())?;
+    }
+}
+
+fn idle_admin(mut stream: TcpStream) -> std::io::Result<()> {
+    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+    let request: String = lines.take_while(|line| !line.is_empty()).collect();
+    let body = if request.contains("/status") {
+        json!({"data_plane": {"pid": std::process::id()}}).to_string()
+    } else {
+        "signalbox_messages_received_total{shard=\"0\"} 7".into()
+    };
+    write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}")
+}
+
+fn mock_node(sessions: usize) -> String {
+    let (address, admin) = (serve(sessions, router), serve(200, idle_admin));
+    format!("--address {address} --admin {admin} --serializer json --warmup 0 --duration 50ms")
+}
+
+#[test]
+fn an_idle_other_node_gives_a_warning_and_no_figures() {
+    let text = Folder::new().loadgen(&format!("connect -N 1 --json - {}", mock_node(1)), 0);
+    assert!(text.contains("none of the load") && text.contains("\"router\": null"), "{text}");
+}
+
+#[test]
+fn a_failed_report_keeps_its_finished_runs() {
+    // The mock holds a socket for each of the 1,000 idle sessions.
+    let files = rustix::process::Resource::Nofile;
+    let mut limit = rustix::process::getrlimit(files);
+    limit.current = limit.maximum;
+    rustix::process::setrlimit(files, limit).unwrap();
+    let folder = Folder::new();
+    folder.loadgen(&format!("report --out a --router-pid none {}", mock_node(1_002)), 1);
+    assert!(folder.loadgen("report a.json", 0).contains("connect 1000 sessions"));
+}
+
+#[test]
+fn a_wrong_pin_names_the_allowed_cpus() {
+    assert!(Folder::new().loadgen(&format!("--pin 99999 {}", mock_node(2)), 1).contains("allowed CPUs: "));
+}
+
+#[test]
 fn a_browser_finds_the_charts_and_users_text_stays_text() {
     const MARKUP: &str = "</title></svg><i>&amp;";
     let (folder, mut saved) = (Folder::new(), run(100, 50));
@@ -105,14 +211,17 @@ fn a_browser_finds_the_charts_and_users_text_stays_text() {
     saved["context"] = json!({"host": MARKUP});
     saved["measured_seconds"] = 1.into();
     saved["router"] = json!({"threads": [{"name": MARKUP, "seconds": 1}]});
-    let shards = json!([{"cpu": 2, "busy": 0.5}, {"cpu": 3, "busy": 0.25}]);
+    saved["connecting"] = json!({"memory_bytes": 1 << 19});
+    let shards =
+        json!([{"cpu": 2, "busy": 0.5, "sent_per_second": 0, "inside_us_p50": 25}, {"cpu": 3, "busy": 0.25}]);
     saved["cores"] = json!({"shards": shards, "threads": [{"name": MARKUP}], "memory_bytes": 1 << 20});
     folder.write("saved", saved.to_string());
     folder.loadgen(&format!("report saved --out page --title {MARKUP} --commit {MARKUP}"), 0);
     let page = folder.0.path().join("page.html");
     let check = |html: &str| {
         assert!(!html.contains("<i>"), "{html}");
-        assert_eq!(html.matches("&lt;i&gt;&amp;amp;").count(), 7, "{html}");
+        assert_eq!(html.matches("&lt;i&gt;&amp;amp;").count(), 8, "{html}");
+        assert!(html.contains("≤ 25") && !html.contains("each shard sent"), "{html}");
         for (title, bars) in [("Latency percentiles", 2), ("Busy time of each shard", 2), ("Memory of", 1)] {
             let (_, rest) = html.split_once(&format!("<svg role=\"img\" aria-label=\"{title}")).expect(title);
             assert_eq!(rest.split_once("</svg>").unwrap().0.matches("class=\"bar\"").count(), bars);
@@ -131,7 +240,7 @@ fn a_browser_finds_the_charts_and_users_text_stays_text() {
     if output.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
         // The test harness would capture `println!`.
         let line = b"\nskipped the report in a browser: chromium is not on the PATH\n";
-        return std::io::Write::write_all(&mut std::io::stdout(), line).unwrap();
+        return std::io::stdout().write_all(line).unwrap();
     }
     let output = output.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -6,11 +6,12 @@ pub fn element(tag: &str, text: &str) -> String {
 }
 
 /// One horizontal bar for each row. The scale ends at `full` or at the largest value, whichever is more.
+/// Returns nothing if no bar would be visible.
 pub fn bars(title: &str, rows: &[(String, f64)], full: f64, format: fn(f64) -> String) -> String {
-    if rows.is_empty() {
+    let full = rows.iter().map(|(_, value)| *value).fold(full, f64::max);
+    if rows.iter().all(|(_, value)| value / full * BAR_WIDTH < 1.0) {
         return String::new();
     }
-    let full = rows.iter().map(|(_, value)| *value).fold(full, f64::max);
     let mut shapes = String::new();
     for (index, (label, value)) in rows.iter().enumerate() {
         let top = index * ROW_HEIGHT;

@@ -2,8 +2,9 @@
 
 use super::{Load, Results, number, page};
 use crate::options::{Cli, Common, OptionsError, Scenario};
-use crate::{Failure, context, measure, write_file};
+use crate::{Failure, context, measure, output, write_file};
 use clap::{Args, Parser, ValueEnum};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug)]
@@ -85,29 +86,34 @@ pub fn report(options: &ReportOptions) -> Result<bool, Failure> {
     let name = options.out.trim_end_matches(".html").trim_end_matches(".json");
     let (json, html) = (format!("{name}.json"), format!("{name}.html"));
     check_paths(options, Path::new(&json))?;
-    let mut results = if options.files.is_empty() { run(options)? } else { Results::default() };
-    for file in &options.files {
-        results.merge(Results::read(file)?);
-    }
-    results.title = options.title.clone().or(results.title);
-    results.commit = options.commit.clone().or(results.commit);
-    write_file(&json, &serde_json::to_string_pretty(&results)?)?;
-    write_file(&html, &page::render(&results))?;
+    let save = |results: &mut Results| {
+        results.title = options.title.clone().or(results.title.take());
+        results.commit = options.commit.clone().or(results.commit.take());
+        replace_file(&json, &serde_json::to_string_pretty(results)?)?;
+        replace_file(&html, &page::render(results))
+    };
+    let results = if options.files.is_empty() {
+        run(options, save)?
+    } else {
+        let mut results = read(&options.files)?;
+        save(&mut results)?;
+        results
+    };
     for load in &results.loads {
-        println!("{}", load.workload.escape_debug());
+        output::line(format_args!("{}", load.workload.escape_debug()))?;
         for (figure, summary) in load.figures() {
-            println!(
+            output::line(format_args!(
                 "  {:<24}{:>13}  spread {}",
                 figure.name,
                 number(summary.median),
-                number(summary.spread)
-            );
+                summary.show_spread()
+            ))?;
         }
         for warning in page::warnings(load) {
-            println!("  warning: {}", warning.replace(char::is_control, " "));
+            output::line(format_args!("  warning: {}", warning.replace(char::is_control, " ")))?;
         }
     }
-    println!("wrote {json} and {html}");
+    output::line(format_args!("wrote {json} and {html}"))?;
     Ok(results.loads.iter().all(Load::is_ok))
 }
 
@@ -127,16 +133,39 @@ fn check_paths(options: &ReportOptions, json: &Path) -> Result<(), OptionsError>
     Err(OptionsError(why))
 }
 
-fn run(options: &ReportOptions) -> Result<Results, Failure> {
+/// Writes atomically, so an interruption leaves the earlier rounds readable.
+fn replace_file(path: &str, text: &str) -> Result<(), Failure> {
+    let temporary = format!("{path}.tmp");
+    write_file(&temporary, text)?;
+    std::fs::rename(&temporary, path).map_err(|source| Failure::Write { path: path.into(), source })
+}
+
+fn read(files: &[PathBuf]) -> Result<Results, Failure> {
+    let (mut results, mut seen) = (Results::default(), HashSet::new());
+    for file in files {
+        if seen.insert(file.canonicalize().unwrap_or_else(|_| file.clone())) {
+            results.merge(Results::read(file)?);
+        } else {
+            output::note(format_args!("loadgen: {} is repeated and counts once", file.display()));
+        }
+    }
+    Ok(results)
+}
+
+fn run(
+    options: &ReportOptions,
+    save: impl Fn(&mut Results) -> Result<(), Failure>,
+) -> Result<Results, Failure> {
     let mut results = Results { commit: context::commit(), ..Results::default() };
     let scenarios = options.set.scenarios(&options.common);
     for round in 1..=options.rounds {
         for scenario in &scenarios {
             let report = measure(scenario)?;
             if !options.common.quiet {
-                eprintln!("round {round} of {}: {}", options.rounds, report.workload);
+                output::note(format_args!("round {round} of {}: {}", options.rounds, report.workload));
             }
             results.add(serde_json::to_value(report)?);
+            save(&mut results)?;
         }
     }
     Ok(results)

@@ -4,9 +4,10 @@
 //! estimate a distribution, and this rule errs towards reporting no change.
 
 use super::{Load, Results, number, percent};
-use crate::Failure;
 use crate::options::OptionsError;
+use crate::{Failure, output};
 use clap::Args;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 #[derive(Args, Clone, Debug)]
@@ -29,12 +30,22 @@ pub fn compare(options: &CompareOptions) -> Result<bool, Failure> {
     for key in ["host", "kernel", "processor"] {
         let (then, now) = (before.context(key), after.context(key));
         if then != now {
-            println!("note: the {key} differs: {then:?} and {now:?}");
+            output::line(format_args!("note: the {key} differs: {then:?} and {now:?}"))?;
+        }
+    }
+    let (then, now) = (run_options(&before), run_options(&after));
+    for (one, other, path) in [(&then, &now, &options.before), (&now, &then, &options.after)] {
+        for option in one.difference(other) {
+            output::line(format_args!(
+                "note: option only in {}: -{}",
+                path.display(),
+                option.escape_debug()
+            ))?;
         }
     }
     for (one, other, path) in [(&before, &after, &options.before), (&after, &before, &options.after)] {
         for load in one.loads.iter().filter(|load| same_load(other, load).is_none()) {
-            println!("note: only in {}: {}", path.display(), load.workload.escape_debug());
+            output::line(format_args!("note: only in {}: {}", path.display(), load.workload.escape_debug()))?;
         }
     }
     let pairs: Vec<_> =
@@ -44,14 +55,27 @@ pub fn compare(options: &CompareOptions) -> Result<bool, Failure> {
     }
     let mut regressions = 0;
     for (before, after) in pairs {
-        regressions += compare_load(before, after, options.threshold / 100.0);
+        regressions += compare_load(before, after, options.threshold / 100.0)?;
     }
     for load in after.loads.iter().filter(|load| !load.is_ok()) {
-        println!("WORSE: faults in {}", load.workload.escape_debug());
+        output::line(format_args!("WORSE: faults in {}", load.workload.escape_debug()))?;
         regressions += 1;
     }
-    println!("regressions: {regressions}");
+    output::line(format_args!("regressions: {regressions}"))?;
     Ok(regressions == 0)
+}
+
+/// The options that may affect the figures, each with its value and without its first dash.
+fn run_options(results: &Results) -> BTreeSet<String> {
+    let mut options = BTreeSet::new();
+    for line in results.rounds().filter_map(|round| round["context"]["options"].as_str()) {
+        options.extend(format!(" {line}").split(" -").skip(1).map(|option| option.replacen('=', " ", 1)));
+    }
+    options.retain(|option| {
+        let name = option.trim_start_matches('-').split(' ').next().unwrap_or_default();
+        !name.is_empty() && !IGNORED_OPTIONS.contains(&name)
+    });
+    options
 }
 
 fn same_load<'a>(results: &'a Results, load: &Load) -> Option<&'a Load> {
@@ -59,17 +83,25 @@ fn same_load<'a>(results: &'a Results, load: &Load) -> Option<&'a Load> {
 }
 
 /// Prints a line for each figure, and returns the number of regressions.
-fn compare_load(before: &Load, after: &Load, threshold: f64) -> usize {
-    println!("{}", before.workload.escape_debug());
+fn compare_load(before: &Load, after: &Load, threshold: f64) -> Result<usize, Failure> {
+    output::line(format_args!("{}", before.workload.escape_debug()))?;
+    if !before.is_ok() {
+        output::line(format_args!("  note: the baseline had faults, so its figures may mislead"))?;
+    }
     if before.rounds.len().min(after.rounds.len()) < ROUNDS_MIN {
-        println!("  note: fewer than {ROUNDS_MIN} rounds tell little about the noise");
+        output::line(format_args!("  note: fewer than {ROUNDS_MIN} rounds tell little about the noise"))?;
     }
     let mut regressions = 0;
-    for (figure, then) in before.figures().filter(|(_, then)| then.median > 0.0) {
+    for (figure, then) in before.figures() {
         let Some(now) = after.summary(figure.pointer) else {
-            println!("  {:<24} was not measured again", figure.name);
+            output::line(format_args!("  {:<24} was not measured again", figure.name))?;
             continue;
         };
+        if then.median <= 0.0 {
+            let (name, now) = (figure.name, number(now.median));
+            output::line(format_args!("  {name:<24}{:>12} to {now:>12}  not judged: the baseline is 0", 0))?;
+            continue;
+        }
         let change = now.median / then.median - 1.0;
         let noise = threshold.max((then.spread + now.spread) / then.median);
         let verdict = if change.abs() <= noise {
@@ -82,9 +114,12 @@ fn compare_load(before: &Load, after: &Load, threshold: f64) -> usize {
         };
         let (name, then, now) = (figure.name, number(then.median), number(now.median));
         let (change, noise) = (change * 100.0, percent(noise));
-        println!("  {name:<24}{then:>12} to {now:>12} {change:>+7.1} %  noise {noise:>7}  {verdict}");
+        output::line(format_args!(
+            "  {name:<24}{then:>12} to {now:>12} {change:>+7.1} %  noise {noise:>7}  {verdict}"
+        ))?;
     }
-    regressions
+    Ok(regressions)
 }
 
+const IGNORED_OPTIONS: [&str; 8] = ["out", "json", "title", "commit", "rounds", "router-pid", "quiet", "q"];
 const ROUNDS_MIN: usize = 3;

@@ -9,7 +9,7 @@ mod page;
 
 use crate::Failure;
 use crate::options::OptionsError;
-use crate::report::grouped;
+use crate::report::{grouped, with_singulars};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::Path;
@@ -34,6 +34,7 @@ struct Summary {
     median: f64,
     /// From the lowest round to the highest.
     spread: f64,
+    rounds: usize,
 }
 
 struct Figure {
@@ -68,7 +69,8 @@ impl Results {
     }
 
     fn add(&mut self, round: Value) {
-        let workload = round["workload"].as_str().unwrap_or_default().to_owned();
+        // Older files say "1 topics".
+        let workload = with_singulars(round["workload"].as_str().unwrap_or_default());
         match self.loads.iter_mut().find(|load| load.workload == workload) {
             Some(load) => load.rounds.push(round),
             None => self.loads.push(Load { workload, rounds: vec![round] }),
@@ -97,6 +99,12 @@ impl Results {
     }
 }
 
+impl Summary {
+    fn show_spread(self) -> String {
+        if self.rounds > 1 { number(self.spread) } else { DASH.into() }
+    }
+}
+
 impl Load {
     fn is_ok(&self) -> bool {
         self.rounds.iter().all(|round| round["ok"] == true)
@@ -107,7 +115,8 @@ impl Load {
             self.rounds.iter().filter_map(|round| round.pointer(pointer)?.as_f64()).collect();
         values.sort_by(f64::total_cmp);
         let spread = values.last()? - values[0];
-        Some(Summary { median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), spread })
+        let rounds = values.len();
+        Some(Summary { median: values[(rounds - 1) / 2].midpoint(values[rounds / 2]), spread, rounds })
     }
 
     /// The figures by which this load is judged.
@@ -138,6 +147,7 @@ fn percent(share: f64) -> String {
     format!("{:.1} %", share * 100.0)
 }
 
+const DASH: &str = "–";
 const UNKNOWN: &str = "unknown";
 const MESSAGE_FIGURES: &[Figure] = &[
     Figure {

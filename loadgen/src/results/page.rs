@@ -2,7 +2,7 @@
 //! escapes it.
 
 use super::chart::{bars, element};
-use super::{Load, Results, UNKNOWN, number, percent};
+use super::{DASH, Figure, Load, MESSAGE_FIGURES, Results, SESSION_FIGURES, UNKNOWN, number, percent};
 use crate::report::{MIB, limit_warning};
 use serde_json::Value;
 
@@ -12,9 +12,11 @@ pub fn render(results: &Results) -> String {
     let commit = ("commit", results.commit.clone().unwrap_or_else(|| UNKNOWN.into()));
     let facts: String =
         facts.iter().chain([&commit]).map(|(key, text)| element("dt", key) + &element("dd", text)).collect();
+    let overview = overview(results, "Message loads, medians", MESSAGE_FIGURES)
+        + &overview(results, "Session loads, medians", SESSION_FIGURES);
     let sections: String = results.loads.iter().map(section).collect();
     format!(
-        "{HEAD}{}\n{}\n<dl>{facts}</dl>\n{sections}</html>",
+        "{HEAD}{}\n{}\n<dl>{facts}</dl>\n{overview}{sections}</html>",
         element("title", title),
         element("h1", title)
     )
@@ -34,12 +36,26 @@ pub fn warnings(load: &Load) -> Vec<String> {
     warnings
 }
 
+/// A row for each load that is judged by these figures.
+fn overview(results: &Results, caption: &str, figures: &[Figure]) -> String {
+    let names: Vec<_> = figures.iter().map(|figure| figure.name).collect();
+    let has_figures = |load: &&Load| load.figures().any(|(figure, _)| names.contains(&figure.name));
+    let rows = results.loads.iter().filter(has_figures).map(|load| {
+        let summaries = figures.iter().map(|figure| load.summary(figure.pointer));
+        let mut row = vec![load.workload.clone()];
+        row.extend(summaries.map(|summary| summary.map_or_else(|| DASH.into(), |it| number(it.median))));
+        row.push(warnings(load).len().to_string());
+        row
+    });
+    table(caption, &[&["load"], &names[..], &["warnings"]].concat(), rows)
+}
+
 fn section(load: &Load) -> String {
     let mut html = element("h2", &load.workload);
     html.extend(warnings(load).iter().map(|warning| element("aside", warning)));
     let rows = load
         .figures()
-        .map(|(figure, summary)| vec![figure.name.into(), number(summary.median), number(summary.spread)]);
+        .map(|(figure, summary)| vec![figure.name.into(), number(summary.median), summary.show_spread()]);
     html += &table(&format!("Rounds: {}", load.rounds.len()), &["figure", "median", "spread"], rows);
     // Sessions land on other shards in each round, so medians by core would hide an uneven spread.
     let (index, round) = middle_round(load);
@@ -50,6 +66,12 @@ fn section(load: &Load) -> String {
         let rows = list(&cores[key])
             .map(|row| columns.iter().map(|(_, key, format)| cell(&row[key], *format)).collect());
         html += &table(caption, &heads, rows);
+        if key == "shards" && list(&cores[key]).next().is_some() {
+            html += &element("p", SHARDS_LEGEND);
+        }
+    }
+    if let Some(rss) = load.summary("/cores/memory_bytes") {
+        html += &element("p", &format!("Resident memory (RSS) under load: {:.1} MiB.", rss.median / MIB));
     }
     let note = if cores.is_null() {
         "This result has no figures by core: loadgen --by-core records them.".into()
@@ -74,7 +96,7 @@ fn load_charts(load: &Load) -> String {
         PERCENTILES.iter().filter_map(|name| median(name, &format!("/latency_us/{name}"))).collect();
     let memory: Vec<_> = MEMORY.iter().filter_map(|(label, pointer)| median(label, pointer)).collect();
     bars("Latency percentiles", &latencies, 1.0, |us| number(us) + " µs")
-        + &bars("Memory of the router", &memory, 1.0, |bytes| format!("{:.1} MiB", bytes / MIB))
+        + &bars("Memory of the router (PSS)", &memory, 1.0, |bytes| format!("{:.1} MiB", bytes / MIB))
 }
 
 fn core_charts(round: &Value) -> String {
@@ -113,7 +135,11 @@ fn table(caption: &str, heads: &[&str], rows: impl Iterator<Item = Vec<String>>)
 }
 
 fn cell(value: &Value, format: fn(f64) -> String) -> String {
-    value.as_f64().map_or_else(|| value.as_str().unwrap_or("–").into(), format)
+    value.as_f64().map_or_else(|| value.as_str().unwrap_or(DASH).into(), format)
+}
+
+fn upper_bound(value: f64) -> String {
+    format!("≤ {}", number(value))
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -125,16 +151,15 @@ type Column = (&'static str, &'static str, fn(f64) -> String);
 
 const HEAD: &str = include_str!("head.html");
 const PERCENTILES: [&str; 6] = ["p50", "p90", "p99", "p99.9", "p99.99", "max"];
-const MEMORY: [(&str, &str); 3] = [
-    ("before (PSS)", "/connecting/memory_before_bytes"),
-    ("connected (PSS)", "/connecting/memory_bytes"),
-    ("under load (RSS)", "/cores/memory_bytes"),
-];
+const MEMORY: [(&str, &str); 2] =
+    [("before", "/connecting/memory_before_bytes"), ("connected", "/connecting/memory_bytes")];
 const TABLES: [(&str, &str, &[Column]); 3] = [
     ("shards", "Shards, from the node", SHARDS),
     ("cpus", "CPUs of loadgen's host, from the kernel", CPUS),
     ("threads", "Threads of the router, from the kernel", THREADS),
 ];
+const SHARDS_LEGEND: &str = "A turn is one pass of a shard's event loop; more inputs a turn mean better \
+    batching. Inside is a message's time in the shard, as the upper bound of its histogram bucket.";
 const SHARDS: &[Column] = &[
     ("shard", "shard", number),
     ("CPU", "cpu", number),
@@ -142,12 +167,12 @@ const SHARDS: &[Column] = &[
     ("received/s", "received_per_second", number),
     ("sent/s", "sent_per_second", number),
     ("cross-core", "cross_core", percent),
-    ("batches sent/s", "batches_sent_per_second", number),
+    ("batches to other shards/s", "batches_sent_per_second", number),
     ("inputs a turn", "inputs_per_turn", number),
     ("queued bytes", "queued_bytes", number),
     ("dropped", "dropped", number),
-    ("inside p50, µs", "inside_us_p50", number),
-    ("inside p99, µs", "inside_us_p99", number),
+    ("inside p50, µs", "inside_us_p50", upper_bound),
+    ("inside p99, µs", "inside_us_p99", upper_bound),
 ];
 const CPUS: &[Column] = &[
     ("CPU", "cpu", number),
