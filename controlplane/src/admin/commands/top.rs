@@ -25,8 +25,12 @@ pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode 
             Err(error) if is_live => format!("{error}\n"),
             Err(error) => return report(Err(error)),
         };
-        if writeln!(out, "{}{text}", if is_live { CLEAR } else { "" }).is_err() {
-            break;
+        match writeln!(out, "{}{text}", if is_live { CLEAR } else { "" }) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+            Err(error) => {
+                return report(Err(OperatorError::Refused(format!("cannot write standard output: {error}"))));
+            }
         }
     }
     ExitCode::SUCCESS
