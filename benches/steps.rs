@@ -28,7 +28,7 @@ type Step = Box<dyn FnMut()>;
 /// number of its messages. The limits are a tenth above what was counted.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
-const CASES: [Case; 11] = [
+const CASES: [Case; 13] = [
     ("parse", 1, 400, |_| parse()),
     ("encode", 1, 210, |_| encode()),
     ("route", 100, 1_010, route),
@@ -36,6 +36,8 @@ const CASES: [Case; 11] = [
     ("publish-granted", 1, 3_190, |count| publish(Node::new(1).secured(), count, 16)),
     ("publish-burst", 256, 390, |count| publish(Node::new(1), count, 16)),
     ("publish-burst-1KiB", 64, 690, |count| publish(Node::new(1), count, 1 << 10)),
+    ("publish-5KiB", 16, 1_870, |count| publish(Node::new(1), count, 5 << 10)),
+    ("publish-64KiB", 3, 258_000, |count| publish(Node::new(1), count, 64 << 10)),
     ("fan-out", 1, 74_200, |count| publish(Node::new(100), count, 4 << 10)),
     ("fan-out-burst", 64, 1_480, |count| publish(Node::new(100), count, 16)),
     ("call", 1, 5_690, call),

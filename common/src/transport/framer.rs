@@ -13,6 +13,7 @@
 //! ```
 
 use super::frame::{Frame, FrameError, FrameKind, Framing, HEADER_BYTES_MAX, Role};
+use super::spares::Spares;
 use super::websocket::{self, Opcode};
 use super::{deflate, rawsocket};
 use crate::limits::{BEGINNING_BYTES_MAX, FRAGMENT_BYTES, FRAGMENTS_MAX, MESSAGE_BYTES_MAX};
@@ -77,14 +78,6 @@ struct Head {
     mask: [u8; 4],
     payload_bytes: u32,
 }
-
-/// Buffers that framers share for messages that lie across the end of a chunk, as one of each does in a busy
-/// stream.
-#[derive(Debug, Default)]
-pub struct Spares(Vec<Vec<u8>>);
-
-const SPARE_BYTES: usize = 2 << 10;
-const SPARES_MAX: usize = 256;
 
 /// A whole frame and where its payload is.
 enum Found<'c> {
@@ -152,17 +145,20 @@ impl Framer {
         self.gathered.capacity()
     }
 
-    /// Takes a buffer for what the next call may have to gather.
-    pub fn borrow_from(&mut self, spares: &mut Spares) {
-        if self.gathered.capacity() == 0 {
-            self.gathered = spares.0.pop().unwrap_or_else(|| Vec::with_capacity(SPARE_BYTES));
-        }
+    /// Takes a buffer for what the next call may have to gather from a chunk of this length.
+    pub fn borrow_from(&mut self, spares: &mut Spares, chunk_bytes: usize) {
+        let coming = match self.step {
+            Step::Payload(_) if self.is_skipped => return,
+            Step::Payload(head) => chunk_bytes.min(head.payload_bytes as usize),
+            _ => chunk_bytes,
+        };
+        spares.reserve(&mut self.gathered, coming);
     }
 
     /// Returns that buffer if nothing in it is needed.
     #[inline]
     pub fn give_back(&mut self, spares: &mut Spares) {
-        if self.gathered.capacity() != SPARE_BYTES {
+        if self.gathered.capacity() == 0 {
             return;
         }
         if matches!(self.step, Step::Spent) {
@@ -170,8 +166,7 @@ impl Framer {
             self.gathered.truncate(self.message_bytes as usize);
         }
         if self.gathered.is_empty() {
-            let spare = std::mem::take(&mut self.gathered);
-            spares.0.extend((spares.0.len() < SPARES_MAX).then_some(spare));
+            spares.keep(std::mem::take(&mut self.gathered));
         }
     }
 

@@ -11,6 +11,7 @@ mod framer;
 pub mod proxy;
 pub mod rawsocket;
 pub(crate) mod request;
+mod spares;
 mod subprotocol;
 pub mod upgrade;
 pub mod websocket;
@@ -18,7 +19,8 @@ mod write;
 
 pub use credentials::Credentials;
 pub use frame::{Frame, FrameError, FrameKind, Framing, HEADER_BYTES_MAX, Role};
-pub use framer::{Framer, Spares};
+pub use framer::Framer;
+pub use spares::Spares;
 pub use subprotocol::Subprotocol;
 pub use write::{
     HEADER_ROOM, finish_frame, is_compressed, walk_own_frame, write_client_frame, write_client_message,

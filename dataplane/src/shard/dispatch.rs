@@ -110,7 +110,7 @@ impl Shard {
                     whole.push(message);
                 }
                 if whole.is_empty() && !chunk.is_empty() {
-                    framer.borrow_from(&mut cx.core.pool.spares);
+                    framer.borrow_from(&mut cx.core.pool.spares, chunk.len());
                 }
             }
             match if whole.is_empty() { framer.next(&mut chunk) } else { Ok(None) } {
