@@ -39,13 +39,16 @@ pub struct Rates {
 }
 
 impl Flood {
-    /// Pairs of sessions, each with its own topic.
-    pub fn through(router: SocketAddr, pairs: usize) -> Result<Self> {
-        Self::new(pairs, |topic, publish| {
+    /// Pairs of sessions, each with its own topics. Publishers use theirs in turn.
+    pub fn through(router: SocketAddr, pairs: usize, topics: usize) -> Result<Self> {
+        Self::new(pairs, topics, |topics, publish| {
             let (mut publisher, mut subscriber) = (join(router)?, join(router)?);
-            subscriber
-                .write_all(&frame(|out| encode::id_dict_uri(MSGPACK, out, code::SUBSCRIBE, 1, &[], topic)))?;
-            expect(&mut subscriber, code::SUBSCRIBED)?;
+            for topic in topics {
+                subscriber.write_all(&frame(|out| {
+                    encode::id_dict_uri(MSGPACK, out, code::SUBSCRIBE, 1, &[], topic)
+                }))?;
+                expect(&mut subscriber, code::SUBSCRIBED)?;
+            }
             publisher.write_all(&publish.repeat(2))?;
             // All events of a topic have one size, but for a rare publication id that is short.
             let event_bytes =
@@ -57,25 +60,28 @@ impl Flood {
     /// Pairs without a router between them, which show how much the publishers can offer.
     pub fn direct(pairs: usize) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        Self::new(pairs, |_, publish| {
+        Self::new(pairs, 1, |_, publish| {
             Ok((TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0, publish.len()))
         })
     }
 
     fn new(
         pairs: usize,
-        connect: impl Fn(&str, &[u8]) -> Result<(TcpStream, TcpStream, usize)>,
+        topics: usize,
+        connect: impl Fn(&[String], &[u8]) -> Result<(TcpStream, TcpStream, usize)>,
     ) -> Result<Self> {
         // A list with one byte string.
         let args = [&[0x91, 0xc4, PAYLOAD_BYTES][..], &[7; PAYLOAD_BYTES as usize]].concat();
         let pair = |index| {
-            let (topic, payload) = (format!("f.{index}"), Payload { args: Some(&args), kwargs: None });
-            let publish = frame(|out| encode::publish(MSGPACK, out, 1, &[], &topic, payload));
-            let (publisher, subscriber, event_bytes) = connect(&topic, &publish)?;
+            let topics: Vec<_> = (0..topics).map(|topic| format!("f{topic}.{index}")).collect();
+            let payload = Payload { args: Some(&args), kwargs: None };
+            let publish = |topic: &String| frame(|out| encode::publish(MSGPACK, out, 1, &[], topic, payload));
+            let publishes: Vec<_> = topics.iter().map(publish).collect();
+            let (publisher, subscriber, event_bytes) = connect(&topics, &publishes[0])?;
             publisher.set_nodelay(true)?;
             // Closing discards the backlog.
             sockopt::set_socket_linger(&publisher, Some(Duration::ZERO))?;
-            let block = publish.repeat(BLOCK_MESSAGES);
+            let block = publishes.concat().repeat(BLOCK_MESSAGES / topics.len());
             Ok(Pair { publisher, subscriber, block, event_bytes, sent_bytes: 0, received_bytes: 0 })
         };
         Ok(Self { pairs: (0..pairs).map(pair).collect::<Result<_>>()?, sink: vec![0; 4 << 20] })

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let (arguments, cpus): (Vec<String>, _) = (std::env::args().skip(1).collect(), Cpus::allowed()?);
     if !arguments.iter().any(|argument| argument == "--bench") {
-        Bench { cpus, pairs: 2, seconds: 0.05, nice: 0 }.round(&WINDOWS[..1])?;
+        Bench { cpus, pairs: 2, topics: 2, seconds: 0.05, nice: 0 }.round(&WINDOWS[..1])?;
         println!("overload: events and calls get through a flood");
         return Ok(());
     }
@@ -49,14 +49,19 @@ fn run() -> Result<()> {
          medians of {rounds} rounds of {seconds} s",
         cpus.server, cpus.load
     );
-    let bench = Bench { cpus, pairs: PAIRS, seconds, nice: 10 };
-    print(&(0..rounds).map(|_| bench.round(&WINDOWS)).collect::<Result<Vec<_>>>()?);
+    for (topics, title) in [(2, "two topics in turn"), (1, "one topic, so bursts")] {
+        println!("\n== {title}");
+        let bench = Bench { cpus, pairs: PAIRS, topics, seconds, nice: 10 };
+        print(&(0..rounds).map(|_| bench.round(&WINDOWS)).collect::<Result<Vec<_>>>()?);
+    }
     Ok(())
 }
 
 struct Bench {
     cpus: Cpus,
     pairs: usize,
+    /// Topics of each publisher.
+    topics: usize,
     seconds: f64,
     /// Lowers the priority of the flood, so that the caller does not wait for the CPU that they share.
     nice: i32,
@@ -87,7 +92,7 @@ impl Bench {
     /// Each phase has a new node, so it inherits no backlog.
     fn phase(&self, window: Option<usize>) -> Result<Phase> {
         let node = Server::node("signalbox", &servers::signalbox(), self.cpus)?;
-        let mut flood = Flood::through(node.address, self.pairs)?;
+        let mut flood = Flood::through(node.address, self.pairs, self.topics)?;
         // Fills the buffers of the sockets.
         self.on_load_cpu(|| flood.run(window, |time| time.as_secs_f64() > self.seconds.min(0.5)))?;
         std::thread::scope(|scope| {

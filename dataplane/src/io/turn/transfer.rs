@@ -9,12 +9,16 @@ use crate::machine::Machine;
 use crate::shard::{ConnId, Flow};
 use common::metrics::Counter;
 use std::io;
+use std::time::Duration;
 
 /// More full buffers in one turn are a flood if they come from so many connections, and it lasts while so
 /// many fill theirs. A single stream is cheaper to read in long turns.
 const FLOOD_BUFFERS: usize = 64;
 const FLOODERS_MIN: usize = 3;
-/// So many of them are read in a turn.
+/// Fewer buffers are a flood too if their messages take this long.
+const FLOOD_TIME: Duration = Duration::from_millis(2);
+/// A turn reads as many of them as fit into this time, judging by the last turn.
+const TURN_FLOOD_TIME: Duration = Duration::from_micros(700);
 const TURN_FLOODERS_MAX: usize = 16;
 
 impl<M: Machine> Turn<M> {
@@ -122,13 +126,17 @@ impl<M: Machine> Turn<M> {
 
     pub(super) fn rearm_reads(&mut self) -> io::Result<()> {
         let mut rearm = std::mem::take(&mut self.rearm);
-        let is_flood =
-            rearm.filled.len() > FLOOD_BUFFERS && rearm.filled.chunk_by(ConnId::eq).count() >= FLOODERS_MIN;
+        let filled = rearm.filled.len();
+        let is_calm = filled < FLOODERS_MIN && rearm.flooding.is_empty();
+        let took = if is_calm { Duration::ZERO } else { self.now.elapsed() };
+        let fitting = TURN_FLOOD_TIME.as_nanos() as usize * filled.max(1) / (took.as_nanos() as usize + 1);
+        let is_flood = (filled > FLOOD_BUFFERS || took > FLOOD_TIME)
+            && rearm.filled.chunk_by(ConnId::eq).count() >= FLOODERS_MIN;
         rearm.filled.clear();
         if is_flood || rearm.flooding.len() >= FLOODERS_MIN {
             self.buffers.ration();
         }
-        let flooding = rearm.flooding.drain(..rearm.flooding.len().min(TURN_FLOODERS_MAX));
+        let flooding = rearm.flooding.drain(..rearm.flooding.len().min(fitting.clamp(1, TURN_FLOODERS_MAX)));
         for id in rearm.starved.drain(..).chain(rearm.served.drain(..)).chain(flooding) {
             self.arm_reads(id)?;
         }
