@@ -19,8 +19,8 @@ use common::transport::{Framing, HEADER_BYTES_MAX, write_message};
 use common::wamp::encode::{self, Field, Fields};
 use common::wamp::{Payload, Serializer, transcode};
 
-/// Events of at least this length are shared by their receivers instead of copied.
-pub(super) const SHARE_BYTES_MIN: usize = 2_048;
+/// Events of at least this length are shared by their receivers instead of copied (tuning.md).
+pub(super) const SHARE_BYTES_MIN: usize = 1_024;
 
 /// Buffers reused from message to message.
 #[derive(Debug, Default)]
