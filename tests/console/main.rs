@@ -1,0 +1,4 @@
+//! Administration over HTTP and the console, on real nodes.
+
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,4 @@
+//! The API gateway and the bridge, on real nodes.
+
+#[path = "../support/mod.rs"]
+mod support;
