@@ -13,6 +13,7 @@ pub mod jwks;
 pub mod method;
 pub mod network;
 pub mod object;
+pub mod opaque;
 pub mod order;
 pub mod permission;
 pub mod policy;
@@ -24,7 +25,7 @@ pub use decider::{Authenticator, Authorizer, Decider};
 pub use method::Method;
 pub use network::Network;
 pub use object::{
-    Grant, Group, RealmLimits, RealmSecurity, Resource, Roles, Source, User, VerifyingKey, folded,
+    ApiKey, Grant, Group, RealmLimits, RealmSecurity, Resource, Roles, Source, User, VerifyingKey, folded,
 };
 pub use permission::{Permission, PermissionSet};
 pub use policy::{Access, Coverage, Policy};

@@ -67,6 +67,18 @@ pub struct User {
     pub tickets_since_ms: u64,
     /// And so are those issued exactly at these times.
     pub revoked_tickets: Vec<u64>,
+    pub api_keys: Vec<ApiKey>,
+}
+
+/// A secret with which HTTP requests log in as a user.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApiKey {
+    pub name: String,
+    /// See [`super::opaque::digest`].
+    pub digest: String,
+    pub created_ms: u64,
+    pub expires_ms: Option<u64>,
 }
 
 /// A group of users, who have its grants and those of its own groups.

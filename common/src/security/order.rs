@@ -43,6 +43,17 @@ impl fmt::Debug for Order {
     }
 }
 
+impl Asker {
+    /// The API gateway itself. Nobody can pose as it: callers have a name, and an address as their origin.
+    pub fn gateway(realm: &str) -> Self {
+        Self { realm: realm.to_owned(), origin: GATEWAY.to_owned(), ..Self::default() }
+    }
+
+    pub fn is_gateway(&self) -> bool {
+        self.authid.is_empty() && self.origin == GATEWAY
+    }
+}
+
 impl Order {
     /// Whether it changes nothing. Viewers may give such orders only, and the audit log leaves them out.
     pub fn is_reading(&self) -> bool {
@@ -76,6 +87,8 @@ impl Reply {
         rmp_serde::from_slice(bytes)
     }
 }
+
+const GATEWAY: &str = "gateway";
 
 /// The last parts of the names of procedures that only read.
 const READING: [&str; 12] = [

@@ -32,6 +32,8 @@ pub struct Claims {
     pub expires_ms: u64,
     /// None: the token says nothing about groups.
     pub groups: Option<Vec<String>>,
+    /// The OAuth2 client of an access token; else empty.
+    pub client: String,
 }
 
 /// Why a token does not count. The texts are for logs of this node only.
@@ -65,6 +67,19 @@ pub fn is_token(text: &str) -> bool {
 /// # Errors
 /// The token does not count.
 pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> Result<Claims, TokenError> {
+    verify_whole(token, keys, realm, unix_ms).map(|(claims, _)| claims)
+}
+
+/// As [`verify`], and returns all claims as JSON too.
+///
+/// # Errors
+/// The token does not count.
+pub fn verify_whole(
+    token: &str,
+    keys: &[VerifyingKey],
+    realm: &str,
+    unix_ms: u64,
+) -> Result<(Claims, Value), TokenError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(TokenError::Malformed);
     }
@@ -101,14 +116,16 @@ pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> 
         path => Some(claim(&claims, path)),
     };
     let subject = claim(&claims, if key.authid_claim.is_empty() { "sub" } else { &key.authid_claim });
-    Ok(Claims {
+    let known = Claims {
         issuer: key.issuer.clone(),
         subject: subject.as_str().ok_or(TokenError::Malformed)?.to_owned(),
         audience: realm.to_owned(),
         issued_ms: time(&claims["iat"]).unwrap_or_default(),
         expires_ms,
         groups: groups.map(|groups| texts(groups).map(str::to_owned).take(GROUPS_MAX).collect()),
-    })
+        client: claims["client_id"].as_str().unwrap_or_default().to_owned(),
+    };
+    Ok((known, claims))
 }
 
 /// Signs a ticket with a key that others find by `id`; see [`VerifyingKey`].
@@ -130,6 +147,9 @@ pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]
     if !claims.issuer.is_empty() {
         body["iss"] = json!(claims.issuer);
     }
+    if !claims.client.is_empty() {
+        body["client_id"] = json!(claims.client);
+    }
     if let Some(groups) = &claims.groups {
         body["groups"] = json!(groups);
     }
@@ -140,7 +160,7 @@ pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]
 }
 
 /// The claim at a path such as `realm_access.roles`, or null. Names may have dots; the longest one counts.
-fn claim<'a>(mut claims: &'a Value, mut path: &str) -> &'a Value {
+pub fn claim<'a>(mut claims: &'a Value, mut path: &str) -> &'a Value {
     loop {
         if let Some(found) = claims.get(path) {
             return found;
@@ -153,7 +173,7 @@ fn claim<'a>(mut claims: &'a Value, mut path: &str) -> &'a Value {
 }
 
 /// A text, or the texts of a list.
-fn texts(claim: &Value) -> impl Iterator<Item = &str> {
+pub fn texts(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 

@@ -40,9 +40,14 @@ impl Credentials {
 
     /// The value of the cookie that holds a ticket for this realm.
     pub fn ticket(&self, realm: &str) -> Option<&str> {
+        Self::ticket_in(&self.cookie, realm)
+    }
+
+    /// As [`Credentials::ticket`], in the value of a `Cookie` header.
+    pub fn ticket_in<'a>(header: &'a str, realm: &str) -> Option<&'a str> {
         let is_ticket =
             |name: &str| matches!(name.strip_suffix(realm), Some("signalbox_ticket_" | "bondy_ticket_"));
-        let mut cookies = self.cookie.split(';').filter_map(|cookie| cookie.trim().split_once('='));
+        let mut cookies = header.split(';').filter_map(|cookie| cookie.trim().split_once('='));
         cookies.find(|(name, _)| is_ticket(name)).map(|(_, value)| value.trim_matches('"'))
     }
 

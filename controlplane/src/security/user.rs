@@ -33,6 +33,7 @@ impl StoredUser {
             authorized_keys: keys.collect(),
             tickets_since_ms: document.number(TICKETS_SINCE),
             revoked_tickets: document.elements("ticket/").filter_map(|(ms, _)| ms.parse().ok()).collect(),
+            api_keys: Vec::new(),
         };
         Self { user, sso_realm: document.text("sso_realm") }
     }

@@ -194,7 +194,14 @@ impl Users {
         self.keys.extend(user.authorized_keys.iter().map(|key| (head(key), name())));
         let hasher = &self.hasher;
         self.records.insert_unique(hash, record, |record| hasher.hash_one(record.name()));
-        let is_renewed = before.is_none_or(|old| old.groups != user.groups || old.is_disabled);
+        // Sessions of HTTP requests log in again when a credential may have gone.
+        let is_renewed = before.is_none_or(|old| {
+            old.groups != user.groups
+                || old.is_disabled
+                || old.tickets_since_ms != user.tickets_since_ms
+                || old.revoked_tickets != user.revoked_tickets
+                || old.api_keys != user.api_keys
+        });
         match user.is_disabled {
             true => Some(None),
             false => is_renewed.then(|| Some(user.groups.into())),

@@ -84,7 +84,7 @@ impl Auth {
         })
     }
 
-    fn authenticator(&self, hello: &Hello, method: Method) -> Option<(&RealmSecurity, &Decider)> {
+    pub(super) fn authenticator(&self, hello: &Hello, method: Method) -> Option<(&RealmSecurity, &Decider)> {
         let (_, security) = self.directory.realm(&hello.realm)?;
         let authenticator = security.authenticator.as_ref().filter(|it| it.methods.contains(&method))?;
         let is_open = security.allows_connections && security.methods.contains(&method);
@@ -92,7 +92,7 @@ impl Auth {
     }
 
     /// Has the procedure called, unless its answer is cached.
-    fn consult(
+    pub(super) fn consult(
         &self,
         now: Now,
         hello: &Hello,

@@ -16,6 +16,7 @@ mod directory;
 mod dynamic;
 mod principal;
 mod record;
+mod requests;
 mod scram;
 mod sources;
 #[cfg(test)]
@@ -91,6 +92,17 @@ pub struct Hashing {
     attempt: Attempt,
     costly: Costly,
     signature: String,
+    purpose: Purpose,
+    at: Instant,
+}
+
+/// The step that brought a password. Attempts of HTTP requests count only after the hashing, because a client
+/// opens many connections at once; of many guesses at once, those beyond the limit learn nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Authenticate,
+    Request,
+    Verify,
 }
 
 enum Costly {
@@ -128,13 +140,25 @@ impl Auth {
             Step::Hello(hello) => self.hello(now, *hello),
             Step::Decided(challenge, decision) => self.decided(now, &challenge, decision),
             Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
+            Step::Request(hello, presented) => return self.by_request(now, (shard, conn), *hello, presented),
+            Step::Verify(hello, proof) => {
+                return self.by_password(now, (shard, conn), *hello, proof.signature, Purpose::Verify);
+            }
             Step::Authenticate(challenge, proof) => {
                 let attempt = self.attempt(&challenge.hello);
                 if !self.attempts.begin(now.at, attempt) {
                     Outcome::Refused(Refusal::Limited)
                 } else if let Some(costly) = self.costly(&challenge, &proof) {
-                    let hashing =
-                        Hashing { shard, conn, challenge, attempt, costly, signature: proof.signature };
+                    let hashing = Hashing {
+                        shard,
+                        conn,
+                        challenge,
+                        attempt,
+                        costly,
+                        signature: proof.signature,
+                        purpose: Purpose::Authenticate,
+                        at: now.at,
+                    };
                     return Reaction::Hash(Box::new(hashing));
                 } else {
                     let outcome = self.authenticate(now, &challenge, &proof);
@@ -147,13 +171,20 @@ impl Auth {
 
     /// Goes on after a password was checked.
     pub fn hashed(&mut self, hashing: &Hashing, is_right: bool) -> (ShardId, Answer) {
-        let Hashing { shard, conn, challenge, attempt, .. } = hashing;
+        let Hashing { shard, conn, challenge, attempt, purpose, .. } = hashing;
+        if *purpose != Purpose::Authenticate && !self.attempts.begin(hashing.at, *attempt) {
+            return (*shard, Answer { conn: *conn, outcome: Outcome::Refused(Refusal::Limited) });
+        }
         let Challenge { hello, method, .. } = &**challenge;
         let outcome = match &hashing.costly {
             Costly::Password(credential) => {
                 // The password may have been replaced since.
                 let is_right = is_right && self.credential(challenge) == *credential;
                 match self.known_user(challenge).filter(|_| is_right) {
+                    Some(user) if *purpose == Purpose::Verify => {
+                        let since = (values::TICKETS_SINCE.to_owned(), user.tickets_since_ms.into());
+                        admit(hello, *method, user, vec![since])
+                    }
                     Some(user) => admit(hello, *method, user, Vec::new()),
                     None => Outcome::Refused(Refusal::Failed),
                 }
@@ -167,7 +198,9 @@ impl Auth {
 
     /// Too many passwords wait to be checked, so this one is not.
     pub fn too_busy(&mut self, hashing: &Hashing) -> (ShardId, Answer) {
-        self.attempts.restore(hashing.attempt);
+        if hashing.purpose == Purpose::Authenticate {
+            self.attempts.restore(hashing.attempt);
+        }
         (hashing.shard, Answer { conn: hashing.conn, outcome: Outcome::Refused(Refusal::Busy) })
     }
 
@@ -357,7 +390,7 @@ impl Seat<'_> {
         }
         let allows = |method| sources::allows(self.security, method, (name, groups), ip);
         let takes_token = matches!(method, Method::Ticket | Method::Jwt)
-            && self.security.keys.iter().any(|key| !key.issuer.is_empty())
+            && self.security.keys.iter().any(|key| method == Method::Jwt || !key.issuer.is_empty())
             && allows(Method::Jwt);
         if !takes_token && !allows(method) {
             return None;

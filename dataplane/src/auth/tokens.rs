@@ -12,7 +12,9 @@ impl Auth {
         let Some((_, security)) = realm else { return Outcome::Refused(Refusal::Failed) };
         match token::verify(text, &security.keys, &hello.realm, now.unix_ms) {
             Ok(claims) if !claims.issuer.is_empty() => self.bearer(security, hello, method, claims),
-            Ok(claims) if method != Method::Jwt => self.ticket(security, hello, method, &claims),
+            Ok(claims) if method != Method::Jwt || !claims.client.is_empty() => {
+                self.ticket(security, hello, method, &claims)
+            }
             Ok(_) => Outcome::Refused(Refusal::Failed),
             Err(error) => {
                 self.log_cause(now, hello, format_args!("a token does not count: {error}"));
@@ -44,16 +46,21 @@ impl Auth {
     }
 
     fn ticket(&self, security: &RealmSecurity, hello: &Hello, method: Method, ticket: &Claims) -> Outcome {
+        let is_access_token = !ticket.client.is_empty();
+        let authextra =
+            Vec::from_iter(is_access_token.then(|| ("client_id".to_owned(), ticket.client.as_str().into())));
         let is_valid = |user: &User| {
+            let allows =
+                |method| sources::allows(security, method, (&user.name, &user.groups), hello.client.ip);
             folded(&ticket.subject) == user.name
                 && !user.is_disabled
                 && ticket.issued_ms >= user.tickets_since_ms
                 && !user.revoked_tickets.contains(&ticket.issued_ms)
-                && sources::allows(security, method, (&user.name, &user.groups), hello.client.ip)
+                && (allows(method) || is_access_token && method == Method::Ticket && allows(Method::Jwt))
         };
         match self.directory.user(security, hello.authid.as_ref().unwrap_or(&ticket.subject)).filter(is_valid)
         {
-            Some(user) => expiring(admit(hello, method, user, Vec::new()), ticket.expires_ms),
+            Some(user) => expiring(admit(hello, method, user, authextra), ticket.expires_ms),
             None => Outcome::Refused(Refusal::Failed),
         }
     }
@@ -88,7 +95,7 @@ impl Auth {
 }
 
 /// The session ends at this time.
-fn expiring(mut outcome: Outcome, at_ms: u64) -> Outcome {
+pub(super) fn expiring(mut outcome: Outcome, at_ms: u64) -> Outcome {
     if let Outcome::Welcome(admitted) = &mut outcome
         && let Some(user) = &mut admitted.user
     {

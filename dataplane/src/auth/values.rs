@@ -25,6 +25,28 @@ pub enum Step {
     Decided(Box<Challenge>, Decision),
     /// A session shows a later ticket or token of its user.
     Renew(Box<Hello>, Proof),
+    /// An HTTP request wants a session. It is never challenged.
+    Request(Box<Hello>, Presented),
+    /// Checks the password of a stored user for the OAuth2 server. No session follows; the `authextra` of the
+    /// answer has [`TICKETS_SINCE`].
+    Verify(Box<Hello>, Proof),
+}
+
+/// Key of [`common::security::User::tickets_since_ms`] as it was when the password was right.
+pub const TICKETS_SINCE: &str = "tickets_since_ms";
+
+/// The credentials of an HTTP request.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Presented {
+    Nothing,
+    Basic {
+        user: String,
+        password: String,
+    },
+    Bearer(String),
+    ApiKey(String),
+    /// The whole header.
+    Cookie(String),
 }
 
 /// HELLO and what is known of its sender.
@@ -222,4 +244,4 @@ macro_rules! debug_by_name {
 }
 pub(super) use debug_by_name;
 
-debug_by_name!(Proof, Question, Decision);
+debug_by_name!(Presented, Proof, Question, Decision);

@@ -1,0 +1,147 @@
+//! Logins of HTTP requests, which bring their proof along and cannot be challenged.
+
+use super::tokens::expiring;
+use super::values::{Answer, Challenge, Hello, Outcome, Presented, Refusal, Task};
+use super::{Auth, Costly, Hashing, Now, PASSWORD_BYTES_MAX, Purpose, Reaction, admit, is_name, sources};
+use crate::shard::ConnId;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use common::ids::ShardId;
+use common::security::token::TOKEN_BYTES_MAX;
+use common::security::{Method, opaque};
+use common::transport::Credentials;
+use common::wamp::{OwnedValue, Serializer};
+
+impl Presented {
+    /// Reads the value of `Authorization`. `None`: it is malformed, or of another scheme.
+    pub fn of_authorization(value: &str) -> Option<Self> {
+        let (scheme, rest) = value.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Self::Bearer(rest.trim().to_owned()));
+        }
+        let bytes =
+            BASE64_STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        // Some clients send ISO 8859-1 (RFC 7617, B.2).
+        let text = String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
+        let (user, password) = text.split_once(':')?;
+        Some(Self::Basic { user: user.to_owned(), password: password.to_owned() })
+    }
+}
+
+impl Auth {
+    pub(super) fn by_request(
+        &mut self,
+        now: Now,
+        (shard, conn): (ShardId, ConnId),
+        hello: Hello,
+        presented: Presented,
+    ) -> Reaction {
+        let authextra = Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack));
+        let hello = Hello { authid: None, methods: vec![Method::Tls, Method::Anonymous], authextra, ..hello };
+        let outcome = match presented {
+            Presented::Nothing => self.hello(now, hello),
+            Presented::Basic { user, password } => {
+                let hello = Hello { authid: Some(user), ..hello };
+                return self.by_password(now, (shard, conn), hello, password, Purpose::Request);
+            }
+            Presented::Bearer(text) => self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, &text)),
+            Presented::ApiKey(text) => {
+                // In `Authorization` a scheme stands before the key.
+                let key = text.rsplit(' ').next().unwrap_or_default();
+                self.counted(now, &hello, |auth| auth.by_api_key(now, &hello, key).unwrap_or(FAILED))
+            }
+            Presented::Cookie(header) => match Credentials::ticket_in(&header, &hello.realm) {
+                Some(text) => {
+                    self.counted(now, &hello, |auth| auth.by_token(now, &hello, Method::Cookie, text))
+                }
+                None => self.hello(now, hello),
+            },
+        };
+        Reaction::Answer(shard, Answer { conn, outcome })
+    }
+
+    /// Checks the password of the user that `hello` names, by a method that takes one as text.
+    pub(super) fn by_password(
+        &self,
+        now: Now,
+        (shard, conn): (ShardId, ConnId),
+        hello: Hello,
+        password: String,
+        purpose: Purpose,
+    ) -> Reaction {
+        let answer = |outcome| Reaction::Answer(shard, Answer { conn, outcome });
+        if let Some(refusal) = self.barred(now, &hello) {
+            return answer(Outcome::Refused(refusal));
+        }
+        let name =
+            hello.authid.as_deref().filter(|name| is_name(name) && password.len() <= PASSWORD_BYTES_MAX);
+        let Some((name, (_, security))) = name.zip(self.directory.realm(&hello.realm)) else {
+            return answer(FAILED);
+        };
+        let mut methods = [Method::Password, Method::Ticket].into_iter();
+        let method = match self.directory.user(security, name) {
+            Some(user) => {
+                methods.find(|it| sources::allows(security, *it, (&user.name, &user.groups), hello.client.ip))
+            }
+            None if purpose == Purpose::Verify => None,
+            None => match methods.find(|it| self.authenticator(&hello, *it).is_some()) {
+                Some(method) => return answer(self.consult(now, &hello, method, Some(&password), [0; 32])),
+                None => None,
+            },
+        };
+        // Without a method the login fails after the hashing, so its time tells nothing.
+        let challenge =
+            Box::new(Challenge { hello, method: method.unwrap_or(Method::Password), task: Task::Secret });
+        let (attempt, costly) =
+            (self.attempt(&challenge.hello), Costly::Password(self.credential(&challenge)));
+        let hashing =
+            Hashing { shard, conn, challenge, attempt, costly, signature: password, purpose, at: now.at };
+        Reaction::Hash(Box::new(hashing))
+    }
+
+    /// The refusal that holds whatever the proof is.
+    fn barred(&self, now: Now, hello: &Hello) -> Option<Refusal> {
+        match self.directory.realm(&hello.realm) {
+            Some((_, security)) if !security.allows_connections => Some(Refusal::Closed),
+            _ => self.attempts.is_limited(now.at, self.attempt(hello)).then_some(Refusal::Limited),
+        }
+    }
+
+    /// Runs a check within the limits on failed logins.
+    fn counted(&mut self, now: Now, hello: &Hello, check: impl FnOnce(&Self) -> Outcome) -> Outcome {
+        let outcome = self.barred(now, hello).map_or_else(|| check(self), Outcome::Refused);
+        if matches!(outcome, Outcome::Refused(Refusal::Failed)) {
+            self.attempts.begin(now.at, self.attempt(hello));
+        }
+        outcome
+    }
+
+    fn by_bearer(&self, now: Now, hello: &Hello, text: &str) -> Outcome {
+        if text.starts_with(opaque::API_KEY) {
+            return self.by_api_key(now, hello, text).unwrap_or(FAILED);
+        }
+        match self.by_token(now, hello, Method::Ticket, text) {
+            Outcome::Refused(Refusal::Failed) if text.len() <= TOKEN_BYTES_MAX => {
+                self.consult(now, hello, Method::Ticket, Some(text), [0; 32])
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn by_api_key(&self, now: Now, hello: &Hello, text: &str) -> Option<Outcome> {
+        let ((name, _), digest) = (opaque::split(opaque::API_KEY, text)?, opaque::digest(text));
+        let (_, security) = self.directory.realm(&hello.realm)?;
+        let user = self.directory.user(security, &name).filter(|user| !user.is_disabled)?;
+        let expires_ms = user.api_keys.iter().find(|key| key.digest == digest)?.expires_ms;
+        let is_allowed =
+            sources::allows(security, Method::Ticket, (&user.name, &user.groups), hello.client.ip);
+        let outcome = is_allowed.then(|| admit(hello, Method::Ticket, user, Vec::new()))?;
+        match expires_ms {
+            Some(at_ms) => (now.unix_ms < at_ms).then(|| expiring(outcome, at_ms)),
+            None => Some(outcome),
+        }
+    }
+}
+
+const FAILED: Outcome = Outcome::Refused(Refusal::Failed);
