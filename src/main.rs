@@ -54,8 +54,7 @@ impl Cli {
                 check_file(&Options { config: file.or(options.config), ..options }, elsewhere)
             }
             Command::Config { command: ConfigCommand::Default } => {
-                print!("{}", common::config::default_text());
-                Ok(ExitCode::SUCCESS)
+                Ok(commands::print(common::config::default_text()))
             }
             Command::Status => Ok(commands::status(&options.load()?)),
             Command::Top { interval, count } => {
@@ -119,10 +118,7 @@ impl Cli {
                     ClusterCommand::Forget { node } => commands::forget(&config, node),
                 })
             }
-            Command::Version => {
-                println!("signalbox {}", env!("CARGO_PKG_VERSION"));
-                Ok(ExitCode::SUCCESS)
-            }
+            Command::Version => Ok(commands::print(format!("signalbox {}\n", env!("CARGO_PKG_VERSION")))),
             Command::Completions { shell } => exit_code(manual::print_completions(shell)),
             Command::Manual { folder } => exit_code(
                 manual::write_pages(&folder)

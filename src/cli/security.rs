@@ -230,6 +230,9 @@ pub enum TokenCommand {
         name: String,
         #[arg(long, value_enum, default_value_t = TokenRole::Administrator)]
         role: TokenRole,
+        /// Limit the token to this realm
+        #[arg(long)]
+        realm: Option<String>,
         /// Days until it is void; without it, it stays valid until it is removed
         #[arg(long, value_name = "DAYS")]
         days: Option<u32>,
@@ -410,13 +413,13 @@ impl TokenCommand {
             Ok(Wanted { procedure, args, kwargs, show, json })
         };
         match self {
-            Self::Add { name, role, days } => {
+            Self::Add { name, role, realm, days } => {
                 let role = match role {
                     TokenRole::Administrator => "administrator",
                     TokenRole::Viewer => "viewer",
                 };
                 let expires_in = days.map(|days| u64::from(days) * 86_400);
-                let words = json!({ "name": name, "role": role, "expires_in": expires_in });
+                let words = json!({ "name": name, "role": role, "realm": realm, "expires_in": expires_in });
                 order("token.create", json!([]), words, Show::Field("token"), false)
             }
             Self::List { json } => order("token.list", json!([]), json!({}), Show::Table(TOKENS), json),

@@ -1,10 +1,4 @@
-//! Who sends a request to the admin endpoint.
-//!
-//! | request | needs |
-//! | --- | --- |
-//! | `/`, `/ping`, `/ready` | nothing |
-//! | what was there before tokens | a token, or `admin.open`; for changes see `guard` too |
-//! | everything else | a token |
+//! Finds out who sends a request to the admin endpoint, and holds that against the [`Need`] of the route.
 //!
 //! The node's own operator has a token too: the file [`OPERATOR_FILE`], new at each start, which only the
 //! owner of the data folder can read.
@@ -16,7 +10,7 @@ use crate::io::driver::wall_us;
 use crate::security::names::ANONYMOUS;
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -26,14 +20,35 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// What a request needs.
+/// The credentials that a route needs: see [`Need::describe`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Need {
-    /// What could always be read.
+    Nothing,
     Read,
-    /// What this machine's clients could always change.
+    /// The handler must keep the administrator of one realm to that realm.
+    ReadRealm,
     Change,
+    /// The handler or procedure must check role and realm.
     Token,
+    Operator,
+}
+
+impl Need {
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Nothing => "Needs no token.",
+            Self::Read => "Needs a token for all realms, or `admin.open`.",
+            Self::ReadRealm => "Needs a token, or `admin.open`.",
+            Self::Change => "Needs a token for all realms, or `admin.open` and a local client.",
+            Self::Token => "Needs a token.",
+            Self::Operator => "Needs a token for all realms.",
+        }
+    }
+
+    /// Whether `admin.open` admits requests without a token.
+    pub const fn may_be_open(self) -> bool {
+        matches!(self, Self::Read | Self::ReadRealm | Self::Change)
+    }
 }
 
 /// Middleware: lets the request pass with an [`Asker`], or refuses it.
@@ -49,8 +64,8 @@ pub(super) async fn check(
     };
     let refusal = match &asker {
         Some(asker) => refusal_of_asker(asker, need, &request),
-        None if need == Need::Token || !admin.is_open => return needs_token(),
-        None if need == Need::Read => None,
+        None if !need.may_be_open() || !admin.is_open => return needs_token(),
+        None if need != Need::Change => None,
         None => {
             guard::check_change(&admin.facts, client, request.headers()).err().map(|error| error.to_string())
         }
@@ -60,7 +75,8 @@ pub(super) async fn check(
         Asker { realm, authid, origin, is_operator: true, is_viewer: need != Need::Change }
     });
     // Procedures leave their own lines.
-    let entry = (need == Need::Change).then(|| {
+    let is_refused_change = refusal.is_some() && !request.method().is_safe();
+    let entry = (need == Need::Change || is_refused_change).then(|| {
         let who = (asker.realm.as_str(), asker.authid.as_str(), asker.origin.as_str());
         Entry::new(who, request.method().as_str(), vec![request.uri().path().into()])
     });
@@ -80,11 +96,27 @@ pub(super) async fn check(
 }
 
 fn refusal_of_asker(asker: &Asker, need: Need, request: &Request) -> Option<String> {
-    // A page of the web has no token, but a browser may have been given one.
-    if !request.method().is_safe() && request.headers().contains_key(ORIGIN) {
-        return Some("requests of web pages are refused".to_owned());
-    }
-    (need == Need::Change && asker.is_viewer).then(|| "you may read only".to_owned())
+    let (changes, headers) = (!request.method().is_safe(), request.headers());
+    let refusal = match need {
+        _ if changes && headers.contains_key(ORIGIN) && !is_own_page(headers) => {
+            "requests of web pages are refused"
+        }
+        Need::Token | Need::ReadRealm => return None,
+        _ if !asker.is_operator => "this is for administrators of all realms",
+        _ if changes && asker.is_viewer => "you may read only",
+        _ => return None,
+    };
+    Some(refusal.to_owned())
+}
+
+/// Whether a page of this endpoint sends the request with a bearer token. A password does not count, because
+/// browsers add it by themselves.
+fn is_own_page(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let is_bearer = text(AUTHORIZATION.as_str()).to_ascii_lowercase().starts_with("bearer ");
+    let is_host =
+        text(ORIGIN.as_str()).split_once("://").is_some_and(|(_, host)| host == text(HOST.as_str()));
+    is_bearer && (is_host || text("sec-fetch-site") == "same-origin")
 }
 
 /// None: the request names nobody.

@@ -2,12 +2,23 @@
 //! ask for them by network cannot choose which file is written.
 
 use crate::admin::orders::{Given, unknown};
+use crate::admin::route::{Passed, Route};
 use crate::objects::store::{Store, reset};
+use crate::security::page::Page;
 use common::security::order::{Order, Reply};
 use common::uri::wamp;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::calls("GET /backups", "backup.list", Passed::Keywords, "List backups")
+            .paged()
+            .answers("[Backup]"),
+        Route::calls("POST /backups", "backup.create", Passed::Nothing, "Create a backup").answers("Backup"),
+    ]
+}
 
 pub async fn perform(store: &Store, data_dir: &Path, order: Order) -> Result<Value, Reply> {
     match order.procedure.as_str() {
@@ -15,10 +26,7 @@ pub async fn perform(store: &Store, data_dir: &Path, order: Order) -> Result<Val
             Given::of_operator(order, 0)?;
             create(store, data_dir).await
         }
-        "backup.list" => {
-            Given::of_operator(order, 0)?;
-            Ok(list(data_dir).into())
-        }
+        "backup.list" => Ok(list(data_dir, &Given::of_operator(order, 0)?.page()?).into()),
         other => Err(unknown(other)),
     }
 }
@@ -33,14 +41,14 @@ async fn create(store: &Store, data_dir: &Path) -> Result<Value, Reply> {
     Ok(json!({ "file": file, "bytes": bytes }))
 }
 
-fn list(data_dir: &Path) -> Vec<Value> {
+fn list(data_dir: &Path, page: &Page) -> Vec<Value> {
     let Ok(entries) = std::fs::read_dir(data_dir.join(FOLDER)) else { return Vec::new() };
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|suffix| suffix == SUFFIX));
     files.sort();
     let bytes = |file: &PathBuf| std::fs::metadata(file).map_or(0, |file| file.len());
     let show = |file: &PathBuf| json!({ "file": file, "bytes": bytes(file) });
-    files.iter().map(show).collect()
+    page.select(files.iter().map(|file| (file.to_string_lossy(), file))).map(show).collect()
 }
 
 /// In the data folder.

@@ -1,13 +1,26 @@
 //! `/reload` and `/restart/data`: changes of the configuration come into force.
 
 use crate::admin::Admin;
+use crate::admin::access::Need;
 use crate::admin::pages::{Answer, fail, stopping};
+use crate::admin::route::Route;
 use crate::reload::{Pending, Reloaded, RestartError};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use common::config::Change;
 use serde_json::{Value, json};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("POST /reload", reload, "Reload the configuration")
+            .needs(Need::Change)
+            .answers("{changed: [Setting], needs_restart: NeedsRestart, note: string|null}"),
+        Route::handled("POST /restart/data", restart_data, "Restart the data plane")
+            .needs(Need::Change)
+            .answers("{epoch: string, supervised: boolean}"),
+    ]
+}
 
 /// Reloads the configuration in both planes; the data plane applies it a moment later.
 pub async fn reload(State(admin): State<Admin>) -> Answer {

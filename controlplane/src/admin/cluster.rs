@@ -1,7 +1,8 @@
 //! `/cluster`: the nodes as this one sees them, and how far they agree; join, leave and forget.
 
-use crate::admin::access::is_named;
+use crate::admin::access::{Need, is_named};
 use crate::admin::pages::{Answer, fail, stopping};
+use crate::admin::route::Route;
 use crate::admin::{Admin, read_body};
 use crate::cluster::swim::identity::Identity;
 use crate::cluster::swim::{ForgetError, State};
@@ -9,6 +10,7 @@ use crate::cluster::{BroadcastStatus, ClaimsStatus, ClusterStatus, ExchangeStatu
 use crate::io::driver::View;
 use crate::io::swim::{JoinError, MembershipView};
 use crate::objects::conflict::{Conflict, Sibling};
+use crate::security::page::Page;
 use axum::body::Body;
 use axum::extract::{Path, State as From};
 use axum::http::StatusCode;
@@ -23,6 +25,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 use uuid::Uuid;
 
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /cluster", show, "Show the cluster").needs(Need::Read).answers("Cluster"),
+        Route::handled("GET /cluster/conflicts", conflicts, "Show recent conflicts")
+            .needs(Need::Read)
+            .query("limit", "integer", "Most entries in the answer")
+            .query("search", "string", "A part of the object's name")
+            .answers("{conflicts: [Conflict], total: integer, competing: integer}"),
+        Route::handled("POST /cluster/join", join, "Join a cluster")
+            .needs(Need::Change)
+            .takes("{target: string}")
+            .answers("{asked: [string]}"),
+        Route::handled("POST /cluster/leave", leave, "Leave the cluster")
+            .needs(Need::Change)
+            .answers("{left: boolean}"),
+        Route::handled("POST /cluster/forget/{node}", forget, "Forget a node")
+            .needs(Need::Change)
+            .answers("{forgotten: string}"),
+    ]
+}
+
 pub async fn show(From(admin): From<Admin>) -> Answer {
     let Some(membership) = &admin.membership else {
         return Ok(Json(json!({ "configured": false, "nodes": [], "note": NOT_CONFIGURED })));
@@ -34,11 +57,13 @@ pub async fn show(From(admin): From<Admin>) -> Answer {
 }
 
 /// The last conflicts of stored objects, the newest first.
-pub async fn conflicts(From(admin): From<Admin>, Extension(asker): Extension<Asker>) -> Answer {
+pub async fn conflicts(From(admin): From<Admin>, Extension(asker): Extension<Asker>, page: Page) -> Answer {
     let listed = admin.store.conflicts().await;
     let listed = listed.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
     let stats = admin.store.stats();
-    let rows: Vec<_> = listed.iter().rev().map(|found| conflict(found, is_named(&asker))).collect();
+    let rows = listed.iter().rev().map(|found| conflict(found, is_named(&asker)));
+    let is_wanted = |row: &Value| page.finds(row["name"].as_str().unwrap_or_default());
+    let rows: Vec<_> = rows.filter(is_wanted).take(page.limit).collect();
     let total: u64 = stats.conflicts.iter().map(|count| count.load(Relaxed)).sum();
     Ok(Json(json!({ "conflicts": rows, "total": total, "competing": stats.siblings.load(Relaxed) })))
 }

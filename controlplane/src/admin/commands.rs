@@ -42,6 +42,8 @@ enum OperatorError {
     NotANode { address: SocketAddr, reason: String },
     #[error("{0}")]
     Refused(String),
+    #[error("cannot write standard output: {0}")]
+    Output(io::Error),
 }
 
 /// `signalbox status`
@@ -89,14 +91,24 @@ pub fn store_reset(config: &Config) -> ExitCode {
     report(reset.map(told).map_err(|error| OperatorError::Refused(chain(&error))))
 }
 
+/// Writes to standard output. False: the reader went away, which is no failure of the command.
+fn write_out(text: &str) -> Result<bool, OperatorError> {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(OperatorError::Output(error)),
+    }
+}
+
+/// The whole of a command that only prints a text.
+pub fn print(text: impl Into<String>) -> ExitCode {
+    report(Ok(text.into()))
+}
+
 fn report(result: Result<String, OperatorError>) -> ExitCode {
-    match result {
-        Ok(text) => {
-            let mut out = io::stdout().lock();
-            // A reader that went away is no failure of the command.
-            let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-            ExitCode::SUCCESS
-        }
+    match result.and_then(|text| write_out(&text)) {
+        Ok(_) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("signalbox: {error}");
             ExitCode::FAILURE

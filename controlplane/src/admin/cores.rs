@@ -1,7 +1,9 @@
 //! `/cores`: what each shard has done since its start, as of its last report.
 
 use crate::admin::Admin;
+use crate::admin::access::Need;
 use crate::admin::pages::{Answer, stopping};
+use crate::admin::route::Route;
 use crate::io::driver::View;
 use crate::node::Stats;
 use axum::Json;
@@ -35,6 +37,14 @@ pub struct Core {
     pub queued_bytes: u64,
     /// Messages by the time that they spent in the shard.
     pub inside: Vec<u64>,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /cores", show, "Show the cores")
+            .needs(Need::Read)
+            .answers("{pid: integer|null, inside_us: [integer], cores: [Core]}"),
+    ]
 }
 
 pub async fn show(State(admin): State<Admin>) -> Answer {

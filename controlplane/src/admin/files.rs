@@ -1,8 +1,10 @@
 //! Loads the realms of security files, each by the procedure `realm.load`.
 
+use crate::admin::access::Need;
 use crate::admin::fingerprints::Fingerprints;
 use crate::admin::orders::{Orders, invalid, own_order, value};
 use crate::admin::pages::{Answer, fail, stopping};
+use crate::admin::route::Route;
 use crate::admin::routes::refusal;
 use crate::admin::{Admin, read_bounded};
 use crate::io::security_files::BYTES_MAX;
@@ -61,15 +63,21 @@ async fn load(orders: &Orders, one: &Declared, order: Order) -> Result<u64, Repl
     }
 }
 
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("POST /security", post, "Load a security file")
+            .needs(Need::Operator)
+            .takes("[SecurityInput]")
+            .answers("{realms: integer, changed: integer}"),
+    ]
+}
+
 /// `POST /security`: the body is a security file in JSON.
 pub(super) async fn post(
     State(admin): State<Admin>,
     Extension(asker): Extension<Asker>,
     body: Body,
 ) -> Answer {
-    if asker.is_viewer {
-        return Err(fail(StatusCode::FORBIDDEN, "you may read only"));
-    }
     let busy = |_| fail(StatusCode::TOO_MANY_REQUESTS, "another file is being loaded; try again later");
     let turn = admin.loading.try_lock_owned().map_err(busy)?;
     let (bytes, orders) = (read_bounded(body, BYTES_MAX).await?, admin.orders);

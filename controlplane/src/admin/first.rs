@@ -5,9 +5,10 @@
 //! start. Whoever can read the data folder needs no token: `signalbox user password admin --realm
 //! signalbox.admin`.
 
-use crate::admin::access::write_secret;
+use crate::admin::access::{Need, write_secret};
 use crate::admin::orders::{Orders, invalid, joining, own_order, value};
 use crate::admin::pages::Answer;
+use crate::admin::route::Route;
 use crate::admin::routes::refusal;
 use crate::admin::{Admin, Client, read_body, tokens};
 use crate::security::administrators::{self, USER};
@@ -130,6 +131,15 @@ impl FirstAdmin {
         let _ = std::fs::remove_file(&self.file);
         Ok(json!({ "realm": ADMIN_REALM, "username": USER }))
     }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("POST /first-admin", post, "Set the first password")
+            .needs(Need::Nothing)
+            .takes("{token: string, password: string}")
+            .answers("{realm: string, username: string}"),
+    ]
 }
 
 /// `POST /first-admin`

@@ -12,6 +12,7 @@ use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
 use crate::security::administrators;
+use crate::security::page::Page;
 use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use common::uri::wamp;
 use serde_json::{Map, Value, json};
@@ -183,6 +184,10 @@ impl Given {
     /// An argument that must be a text.
     pub fn text(&self, at: usize, what: &str) -> Result<&str, Reply> {
         self.at(at).as_str().ok_or_else(|| invalid(format!("argument {at} must be a text: {what}")))
+    }
+
+    pub fn page(&self) -> Result<Page, Reply> {
+        Ok(Page::or_all(&self.kwargs)?)
     }
 
     /// A keyword that is not null.

@@ -1,5 +1,7 @@
 //! The read-only pages.
 
+use crate::admin::access::Need;
+use crate::admin::route::Route;
 use crate::admin::{Admin, Facts, changes, metrics, realms};
 use crate::io::driver::View;
 use crate::io::{placement, proc};
@@ -17,19 +19,22 @@ use std::sync::atomic::Ordering::Relaxed;
 /// What most pages answer with.
 pub type Answer = Result<Json<Value>, Response>;
 
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /", index, "Show the start page").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /ping", ping, "Ping the node").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /ready", ready, "Check readiness").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /metrics", metrics, "Show metrics").needs(Need::Read).answers_as("text/plain"),
+        Route::handled("GET /status", status, "Show the status").needs(Need::Read).answers("Status"),
+    ]
+}
+
 pub async fn index() -> &'static str {
     "Signalbox. See /ping, /ready, /metrics, /status, /realms and /cluster.\n"
 }
 
 pub async fn ping() -> &'static str {
     "pong"
-}
-
-pub async fn not_found() -> Response {
-    fail(
-        StatusCode::NOT_FOUND,
-        "there is no such page; see /ping, /ready, /metrics, /status, /realms and /cluster",
-    )
 }
 
 /// 200 while clients are served, 503 with the reason while they are not. A second line reports a wrong clock.
@@ -66,9 +71,18 @@ pub async fn status(State(admin): State<Admin>) -> Answer {
     Ok(Json(status))
 }
 
-/// An error as JSON.
+/// An error as JSON. Its code is the one that procedures use for this status.
 pub fn fail(status: StatusCode, error: impl ToString) -> Response {
-    (status, Json(json!({ "error": error.to_string() }))).into_response()
+    let code = match status {
+        StatusCode::BAD_REQUEST => "invalid_argument".to_owned(),
+        StatusCode::UNAUTHORIZED => "not_authenticated".to_owned(),
+        StatusCode::FORBIDDEN => "not_authorized".to_owned(),
+        StatusCode::PAYLOAD_TOO_LARGE => "payload_size_exceeded".to_owned(),
+        StatusCode::SERVICE_UNAVAILABLE => "unavailable".to_owned(),
+        _ => status.canonical_reason().unwrap_or_default().to_lowercase().replace(' ', "_"),
+    };
+    let message = error.to_string();
+    (status, Json(json!({ "code": code, "message": message, "error": message }))).into_response()
 }
 
 pub fn stopping() -> Response {
@@ -94,7 +108,7 @@ fn render(view: &View<'_>, store: &Store, facts: &Facts) -> Value {
             "admin": facts.address.to_string(),
         },
         "data_plane": node.data_plane().map(|data| data_plane(view, data)),
-        "realms": realms::rows(view, REALMS_SHOWN_MAX),
+        "realms": realms::rows(view, realms::listed(view).take(REALMS_SHOWN_MAX)),
         "realms_total": node.catalog().counted(),
         "sessions": registry.sessions_len(),
         "routes": registry.routes_len(),

@@ -3,12 +3,14 @@
 //! A put or removal is checked, stored, then put in force; it is answered when every shard of the data plane
 //! uses it, so a client can use the realm as soon as the command returns.
 
-use crate::admin::access::{is_named, needs_token};
+use crate::admin::access::{Need, is_named, needs_token};
 use crate::admin::pages::{Answer, fail, stopping};
+use crate::admin::route::Route;
 use crate::admin::{Admin, read_body, rules};
 use crate::io::driver::{Change, ChangeError, View};
 use crate::objects::catalog::{Entry, RealmError};
 use crate::objects::store::StoreError;
+use crate::security::page::Page;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -90,9 +92,43 @@ impl Default for Wanted {
     }
 }
 
-pub async fn list(State(admin): State<Admin>) -> Answer {
-    let realms = admin.handle.view(|view| rows(view, usize::MAX)).await.ok_or_else(stopping)?;
-    Ok(Json(json!({ "realms": realms })))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /realms", list, "List realms")
+            .needs(Need::ReadRealm)
+            .paged()
+            .answers("{realms: [Realm]}"),
+        Route::handled("GET /realms/{realm}", get, "Show a realm").needs(Need::ReadRealm).answers("Realm"),
+        Route::handled("PUT /realms/{realm}", put, "Put a realm")
+            .needs(Need::Change)
+            .takes("RealmInput")
+            .answers("RealmChange"),
+        Route::handled("DELETE /realms/{realm}", remove, "Remove a realm")
+            .needs(Need::Change)
+            .answers("RealmChange"),
+    ]
+}
+
+async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>, page: Page) -> Answer {
+    let realms = admin.handle.view(move |view| {
+        let named = listed(view).map(|entry| (&entry.config.name, entry));
+        rows(view, page.select(named.filter(|(name, _)| asker.is_operator || **name == asker.realm)))
+    });
+    Ok(Json(json!({ "realms": realms.await.ok_or_else(stopping)? })))
+}
+
+async fn get(
+    State(admin): State<Admin>,
+    Extension(asker): Extension<Asker>,
+    Path(name): Path<String>,
+) -> Answer {
+    if !asker.is_operator && name != asker.realm {
+        return Err(fail(StatusCode::FORBIDDEN, "you may administer your own realm only"));
+    }
+    let realm =
+        admin.handle.view(move |view| rows(view, listed(view).filter(|entry| entry.config.name == name)));
+    let realm = realm.await.ok_or_else(stopping)?.pop();
+    realm.map(Json).ok_or_else(|| fail(StatusCode::NOT_FOUND, "there is no such realm"))
 }
 
 /// Whoever deletes a realm deletes its users, and whoever puts it says whom it admits. So where there are
@@ -132,12 +168,16 @@ pub async fn remove(
     in_force(&name, change).await
 }
 
-/// The first realms of the node as JSON, without that of the administrators.
-pub fn rows(view: &View<'_>, count: usize) -> Vec<Value> {
+/// The realms of the node, without that of the administrators.
+pub fn listed<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Entry> {
+    view.node.catalog().iter().filter(|entry| entry.config.name != ADMIN_REALM)
+}
+
+/// Realms as JSON.
+pub fn rows<'a>(view: &View<'_>, realms: impl Iterator<Item = &'a Entry>) -> Vec<Value> {
     let sessions = view.node.registry().sessions_by_realm();
     let sessions = |entry: &Entry| sessions.get(&RealmId::of(&entry.config.name)).copied().unwrap_or(0);
-    let realms = view.node.catalog().iter().filter(|entry| entry.config.name != ADMIN_REALM);
-    realms.take(count).map(|entry| show(entry, sessions(entry))).collect()
+    realms.map(|entry| show(entry, sessions(entry))).collect()
 }
 
 /// A realm as JSON.

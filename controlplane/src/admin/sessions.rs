@@ -1,6 +1,7 @@
 //! Lists and ends sessions of the whole cluster, by the meta API of the data plane.
 
 use crate::admin::orders::{Given, invalid, unknown, value};
+use crate::admin::route::{Passed, Route};
 use crate::io::driver::Handle;
 use crate::security::refusal::Refusal;
 use common::security::Network;
@@ -8,6 +9,30 @@ use common::security::order::{Asker, Order, Reply};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use tokio::task::JoinSet;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::calls("GET /realms/{realm}/sessions", "session.list", Passed::Keywords, "List sessions")
+            .paged_by_id()
+            .query("user", "string", "Only sessions of this user")
+            .query("address", "string", "Only sessions from this address or network")
+            .answers("{sessions: [Session], more: boolean, partial: boolean, after: integer}"),
+        Route::calls(
+            "GET /realms/{realm}/sessions/{session}",
+            "session.get",
+            Passed::Nothing,
+            "Show a session",
+        )
+        .answers("Session"),
+        Route::calls("DELETE /realms/{realm}/sessions", "session.kill", Passed::Keywords, "End sessions")
+            .query("session", "integer", "Only this session; give one of session, user and address")
+            .query("user", "string", "Only sessions of this user")
+            .query("address", "string", "Only sessions from this address or network")
+            .query("reason", "string", "A URI for the clients")
+            .query("message", "string", "A text for the clients")
+            .answers("{ended: integer}"),
+    ]
+}
 
 pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
     match order.procedure.as_str() {

@@ -6,9 +6,12 @@
 //!
 //! `NAME.SECRET`, where the user is `token:NAME`.
 
-use crate::admin::orders::{Given, invalid, unknown, value};
+use crate::admin::orders::{Given, invalid, own_order, unknown, value};
+use crate::admin::route::{Passed, Route};
 use crate::io::driver::{Handle, wall_us};
 use crate::labels::labels;
+use crate::security::administrators::{self, TOKEN_PREFIX};
+use axum::{Extension, Json};
 use blake3::Hash;
 use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use common::time::iso_8601;
@@ -25,6 +28,20 @@ labels! {
     }
 }
 
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /me", me, "Show the caller")
+            .answers("{name: string, role: Role, realm: string|null}"),
+        Route::calls("GET /tokens", "token.list", Passed::Keywords, "List tokens").paged().answers(
+            "[{name: string, role: Role, realm: string|null, expires: string|null, enabled: boolean}]",
+        ),
+        Route::calls("POST /tokens", "token.create", Passed::Keywords, "Create a token")
+            .takes("{name: string, role?: Role, realm?: string, expires_in?: integer}")
+            .answers("{name: string, role: Role, realm: string|null, expires: string|null, token: string}"),
+        Route::calls("DELETE /tokens/{name}", "token.revoke", Passed::Nothing, "Revoke a token"),
+    ]
+}
+
 pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
     match order.procedure.as_str() {
         "token.create" => create(handle, &Given::of_operator(order, 0)?).await,
@@ -38,8 +55,7 @@ pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
     }
 }
 
-/// Keywords: `name`, `role` and `expires_in` (seconds). The answer is the only place where the token is
-/// shown.
+/// Keywords: `name`, `role`, `realm` and `expires_in` (seconds). Only this answer shows the token.
 async fn create(handle: &Handle, given: &Given) -> Result<Value, Reply> {
     let name = given.named_text("name")?.ok_or_else(|| invalid("a token needs a name"))?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
@@ -51,37 +67,47 @@ async fn create(handle: &Handle, given: &Given) -> Result<Value, Reply> {
     let expires_ms = given
         .named_number("expires_in")?
         .map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
+    let realm = given.named_text("realm")?;
+    if let Some(realm) = realm {
+        check_realm(handle, realm).await?;
+    }
     let secret = random();
-    let meta =
-        json!({ "token": hash(&secret).to_hex().as_str(), "role": role.name(), "expires_ms": expires_ms });
+    let mut meta = json!({ "role": role.name(), "realm": realm, "expires_ms": expires_ms });
+    meta[hash_key(realm)] = hash(&secret).to_hex().as_str().into();
     let user = json!({ "username": user_of(name), "meta": meta });
     ask(handle, &given.asker, "user.add", json!([ADMIN_REALM, user])).await?;
     let expires = expires_ms.map(iso_8601);
-    Ok(json!({ "name": name, "role": role.name(), "expires": expires, "token": format!("{name}.{secret}") }))
+    let token = format!("{name}.{secret}");
+    Ok(json!({ "name": name, "role": role.name(), "realm": realm, "expires": expires, "token": token }))
+}
+
+async fn check_realm(handle: &Handle, realm: &str) -> Result<(), Reply> {
+    if realm == ADMIN_REALM {
+        return Err(invalid("leave the realm out to get a token for all realms"));
+    }
+    value(handle.order(own_order("realm.get", &json!([realm]))).await).map(drop)
 }
 
 async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let (mut tokens, mut after) = (Vec::new(), PREFIX.to_owned());
-    loop {
-        let asker = given.asker.clone();
-        let page = json!({ "limit": PAGE, "after": after });
-        let (args, kwargs) = (json!([ADMIN_REALM]).to_string(), page.to_string());
-        let users = handle.order(Order { asker, procedure: "user.list".to_owned(), args, kwargs }).await;
-        let Value::Array(users) = value(users)? else { return Ok(tokens.into()) };
-        for user in &users {
-            let name = user["username"].as_str().unwrap_or_default();
-            name.clone_into(&mut after);
-            let Some(name) = name.strip_prefix(PREFIX) else { return Ok(tokens.into()) };
-            let meta = &user["meta"];
-            let expires = meta["expires_ms"].as_u64().map(iso_8601);
-            tokens.push(json!({
-                "name": name, "role": meta["role"], "expires": expires, "enabled": user["enabled"],
-            }));
-        }
-        if users.len() < PAGE {
-            return Ok(tokens.into());
-        }
-    }
+    let page = given.page()?;
+    let show = |(name, user): (&str, Value)| {
+        let meta = &user["meta"];
+        json!({
+            "name": name, "role": meta["role"], "realm": meta["realm"], "enabled": user["enabled"],
+            "expires": meta["expires_ms"].as_u64().map(iso_8601),
+        })
+    };
+    let listed = handle.view(move |view| {
+        let tokens = administrators::tokens(view.control_plane.security().directory());
+        page.select(tokens.map(|(name, user)| (name, (name, user.show())))).map(show).collect()
+    });
+    listed.await.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))
+}
+
+async fn me(Extension(asker): Extension<Asker>) -> Json<Value> {
+    let role = if asker.is_viewer { Role::Viewer } else { Role::Administrator };
+    let realm = (!asker.is_operator).then_some(asker.realm);
+    Json(json!({ "name": asker.authid, "role": role.name(), "realm": realm }))
 }
 
 /// Whoever has this token.
@@ -93,15 +119,24 @@ pub async fn find(handle: &Handle, token: &str) -> Option<Asker> {
     let reader = Asker { realm: ADMIN_REALM.to_owned(), is_operator: true, ..Asker::default() };
     let user = ask(handle, &reader, "user.get", json!([ADMIN_REALM, user_of(name)])).await.ok()?;
     let meta = &user["meta"];
+    let realm = meta["realm"].as_str();
     // Hashes are compared in constant time.
-    let is_it = Hash::from_hex(meta["token"].as_str()?).ok()? == hash(secret);
+    let is_it = Hash::from_hex(meta[hash_key(realm)].as_str()?).ok()? == hash(secret);
     let is_over = meta["expires_ms"].as_u64().is_some_and(|end| end <= now_ms());
     let is_viewer = meta["role"] != Role::Administrator.name();
     (is_it && !is_over && user["enabled"] == true).then(|| Asker {
         authid: user_of(name),
+        realm: realm.unwrap_or(ADMIN_REALM).to_owned(),
+        is_operator: realm.is_none(),
         is_viewer,
         ..reader
     })
+}
+
+/// The key of the hash in `meta`. Earlier releases would accept the token of one realm for all realms, so
+/// they must not find its hash.
+const fn hash_key(realm: Option<&str>) -> &'static str {
+    if realm.is_some() { "realm_token" } else { "token" }
 }
 
 /// 244 random bits as text.
@@ -131,7 +166,7 @@ async fn ask(handle: &Handle, asker: &Asker, procedure: &str, args: Value) -> Re
 }
 
 fn user_of(name: &str) -> String {
-    format!("{PREFIX}{name}")
+    format!("{TOKEN_PREFIX}{name}")
 }
 
 const fn is_plain(byte: u8) -> bool {
@@ -142,6 +177,4 @@ fn now_ms() -> u64 {
     wall_us() / 1_000
 }
 
-const PREFIX: &str = "token:";
 const NAME_BYTES_MAX: usize = 64;
-const PAGE: usize = 100;

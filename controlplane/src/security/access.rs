@@ -12,7 +12,6 @@ use crate::security::users;
 use common::security::{Permission, PermissionSet, Policy, folded};
 use serde_json::{Value, json};
 use std::net::IpAddr;
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 pub fn add_source(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
@@ -58,11 +57,16 @@ fn sources_at<'a>(context: Context<'a>, call: &Call) -> Result<Vec<&'a StoredSou
     Ok(found)
 }
 
-/// By `after`, which is the method, network and user of an entry, each after a space.
+/// Sorted by `id`, which is the method, network and user of an entry.
 pub fn list_sources(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (limit, after) = call.page()?;
-    let sources = context.members(&call.realm).sources.range::<str, _>((Excluded(after), Unbounded));
-    Ok(Plan::answer(sources.take(limit).map(|(_, source)| source.show()).collect()))
+    let page = call.page()?;
+    let sources = context.members(&call.realm).sources.range::<str, _>(page.range());
+    let show = |source: &StoredSource| {
+        let mut shown = source.show();
+        shown["id"] = source.name().into();
+        shown
+    };
+    Ok(Plan::answer(page.select(sources).map(show).collect()))
 }
 
 /// The sources by which a user may log in, from anywhere or from an address, the most specific first.

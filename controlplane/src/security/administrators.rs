@@ -1,6 +1,7 @@
 //! The realm of the administrators as it begins.
 
 use crate::security::directory::Directory;
+use crate::security::user::StoredUser;
 use crate::security::user::show_meta;
 use common::security::User;
 use common::security::order::ADMIN_REALM;
@@ -41,6 +42,14 @@ pub fn is_unclaimed(directory: &Directory) -> bool {
     members.users.get(USER).is_some_and(|first| !first.user.is_disabled)
         && !members.users.values().any(|stored| administers(&stored.user))
 }
+
+/// The bearer tokens by name, each with the user that stands for it.
+pub fn tokens(directory: &Directory) -> impl Iterator<Item = (&str, &StoredUser)> {
+    let users = directory.get(ADMIN_REALM).into_iter().flat_map(|members| &members.users);
+    users.filter_map(|(name, user)| Some((name.strip_prefix(TOKEN_PREFIX)?, user)))
+}
+
+pub const TOKEN_PREFIX: &str = "token:";
 
 pub const USER: &str = "admin";
 const METHODS: [&str; 6] = ["cryptosign", "wamp-scram", "scram", "wampcra", "ticket", "password"];

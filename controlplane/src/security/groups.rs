@@ -11,7 +11,6 @@ use crate::security::{group, names};
 use common::security::{Group, folded};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
 
 pub fn add(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
@@ -93,9 +92,9 @@ pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, R
 }
 
 pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (limit, after) = call.page()?;
-    let groups = context.members(&call.realm).groups.range::<str, _>((Excluded(after), Unbounded));
-    Ok(Plan::answer(groups.take(limit).map(|(_, found)| group::show(found)).collect()))
+    let page = call.page()?;
+    let groups = context.members(&call.realm).groups.range::<str, _>(page.range());
+    Ok(Plan::answer(page.select(groups).map(group::show).collect()))
 }
 
 /// Its members leave it, or they would be members of a later group of that name. Realms that inherit it have

@@ -21,6 +21,7 @@ pub mod group;
 pub mod groups;
 pub mod issuer;
 pub mod names;
+pub mod page;
 pub mod password;
 pub mod plan;
 pub mod procedures;

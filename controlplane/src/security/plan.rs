@@ -5,6 +5,7 @@ use crate::objects::document::{Fields, Patch};
 use crate::objects::record::KEY_BYTES_MAX;
 use crate::objects::value::Kind;
 use crate::security::directory::{Directory, Members};
+use crate::security::page::Page;
 use crate::security::password::PasswordOptions;
 use crate::security::refusal::Refusal;
 use crate::security::settings::Settings;
@@ -202,20 +203,8 @@ impl Call {
         self.kwargs.get(keyword).and_then(Value::as_bool).unwrap_or(false)
     }
 
-    /// The part of a list that the caller wants: at most so many, and those after this name.
-    pub fn page(&self) -> Result<(usize, &str), Refusal> {
-        let limit = match self.kwargs.get("limit") {
-            None | Some(Value::Null) => PAGE_MAX,
-            Some(limit) => {
-                let limit = limit.as_u64().filter(|limit| *limit > 0);
-                limit.ok_or_else(|| Refusal::invalid_argument("limit must be a number from 1"))? as usize
-            }
-        };
-        let after = match self.kwargs.get("after") {
-            None | Some(Value::Null) => "",
-            Some(after) => after.as_str().ok_or_else(|| Refusal::invalid_argument("after must be a name"))?,
-        };
-        Ok((limit.min(PAGE_MAX), after))
+    pub fn page(&self) -> Result<Page, Refusal> {
+        Page::of(&self.kwargs)
     }
 }
 
@@ -244,7 +233,7 @@ pub fn shown(name: &str) -> String {
     name.chars().take(NAME_SHOWN_CHARS_MAX).collect()
 }
 
-static NOBODY: Members = Members {
+pub static NOBODY: Members = Members {
     is_secured: false,
     settings: None,
     users: BTreeMap::new(),
@@ -255,6 +244,4 @@ static NOBODY: Members = Members {
     keys: BTreeMap::new(),
 };
 
-/// Entries of a list in one answer.
-const PAGE_MAX: usize = 1_000;
 const NAME_SHOWN_CHARS_MAX: usize = 64;

@@ -7,11 +7,12 @@ use crate::security::access::{put_grants, put_sources};
 use crate::security::data::Data;
 use crate::security::directory::Directory;
 use crate::security::password::Secrets;
-use crate::security::plan::{Call, Context, Draft, Plan, Put, Write, shown};
+use crate::security::plan::{Call, Context, Draft, NOBODY, Plan, Put, Write, shown};
 use crate::security::refusal::Refusal;
 use crate::security::roles::grants_of;
 use crate::security::settings::Settings;
-use crate::security::{deciders, groups, users};
+use crate::security::user::show_meta;
+use crate::security::{administrators, deciders, groups, users};
 use common::config::RealmConfig;
 use common::limits::URI_BYTES_MAX;
 use common::security::order::ADMIN_REALM;
@@ -184,14 +185,18 @@ pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan
 /// goes after them: grants before denials, users before sources, and last the settings, without which nothing
 /// is checked.
 pub fn remove(directory: &Directory, realm: &str) -> Vec<Write> {
-    let Some(members) = directory.get(realm) else { return Vec::new() };
+    let members = directory.get(realm).unwrap_or(&NOBODY);
+    let tokens = administrators::tokens(directory).map(|(_, stored)| &stored.user);
+    let tokens = tokens.filter(|user| show_meta(&user.meta)["realm"] == realm);
     let key = |name: &String| format!("{realm} {name}");
     let grants = |denies: bool| {
         let grants = members.grants.iter().filter(move |(_, grant)| grant.denies == denies);
         grants.map(|(name, _)| (Kind::Grant, key(name)))
     };
     let users = members.users.keys().map(|name| (Kind::User, key(name)));
-    let names = users
+    let names = tokens
+        .map(|user| (Kind::User, format!("{ADMIN_REALM} {}", user.name)))
+        .chain(users)
         .chain(grants(false))
         .chain(grants(true))
         .chain(members.groups.keys().map(|name| (Kind::Group, key(name))))
@@ -206,9 +211,9 @@ pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, R
 }
 
 pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (limit, after) = call.page()?;
-    let realms = context.catalog.after(after).take(limit);
-    Ok(Plan::answer(realms.map(|entry| show(context.directory, &entry.config.name)).collect()))
+    let page = call.page()?;
+    let realms = context.catalog.after(&page.after).map(|entry| (&entry.config.name, entry));
+    Ok(Plan::answer(page.select(realms).map(|entry| show(context.directory, &entry.config.name)).collect()))
 }
 
 pub fn grants(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {

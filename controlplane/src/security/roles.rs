@@ -7,7 +7,6 @@ use crate::security::plan::{Call, Context, Draft, Plan, key, shown};
 use crate::security::refusal::Refusal;
 use common::security::folded;
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
 
 /// Whether there is such a group, whatever the case of its letters. It may be the prototype's.
 pub fn is_group(draft: &mut Draft<'_>, realm: &str, name: &str) -> bool {
@@ -55,7 +54,7 @@ pub fn grants_of(
     call: &Call,
     role: Option<(&str, &[String])>,
 ) -> Result<Plan, Refusal> {
-    let (limit, after) = call.page()?;
+    let page = call.page()?;
     let roles = role.map(|(name, groups)| {
         let mut roles = BTreeSet::from([ALL.to_owned(), name.to_owned()]);
         let mut open = groups.to_vec();
@@ -77,12 +76,13 @@ pub fn grants_of(
     let mut found: Vec<_> = [Some(own), prototype]
         .into_iter()
         .flatten()
-        .flat_map(|members| members.grants.range::<str, _>((Excluded(after), Unbounded)))
+        .flat_map(|members| members.grants.range::<str, _>(page.range()))
         .filter(|(_, grant)| roles.as_ref().is_none_or(|roles| roles.contains(&grant.role)))
         .filter(|(_, grant)| grant.permissions.0 != 0)
+        .filter(|(_, grant)| page.finds(&grant.role) || page.finds(&grant.resource.uri))
         .collect();
     found.sort_unstable_by_key(|(id, _)| *id);
-    Ok(Plan::answer(found.into_iter().take(limit).map(|(_, grant)| grant.show()).collect()))
+    Ok(Plan::answer(found.into_iter().take(page.limit).map(|(_, grant)| grant.show()).collect()))
 }
 
 /// Deletes what is granted to a role that goes, and from where it may log in.

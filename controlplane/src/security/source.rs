@@ -41,6 +41,8 @@ impl StoredSource {
     /// One for each user that the client names: `{"usernames": "all"|[..], "cidr", "authmethod", "meta"}`.
     pub fn parse(value: Value) -> Result<Vec<Self>, Refusal> {
         let mut data = Data::new("source", value)?;
+        // Only listed sources have one.
+        data.take("id");
         let users = names_or_all(&mut data, "usernames")?;
         let network = parse_network(&data.required("cidr", BYTES_MAX)?)?;
         let method = data.required("authmethod", BYTES_MAX)?;

@@ -147,10 +147,15 @@ pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, R
 }
 
 pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (limit, after) = call.page()?;
-    let users = &context.members(&call.realm).users;
-    let names = context.directory.users_after(&call.realm, after).take(limit);
-    Ok(Plan::answer(names.filter_map(|name| users.get(name)).map(StoredUser::show).collect()))
+    let page = call.page()?;
+    let mut filter = Data::new("filter", call.kwargs.clone().into())?;
+    let (group, enabled) =
+        (filter.text("group", names::BYTES_MAX)?.unwrap_or_default(), filter.flag("enabled")?);
+    let users = context.members(&call.realm).users.range::<str, _>(page.range());
+    let users = users.filter(|(_, StoredUser { user, .. })| {
+        (group.is_empty() || user.groups.contains(&group)) && enabled != Some(user.is_disabled)
+    });
+    Ok(Plan::answer(page.select(users).map(StoredUser::show).collect()))
 }
 
 /// With what it has in realms that are linked to this SSO realm, or a later user of that name would have it.

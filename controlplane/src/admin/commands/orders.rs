@@ -1,6 +1,7 @@
 //! Commands that call a procedure of the node, and what they print.
 
 use crate::admin::commands::{OperatorError, call, report, table};
+use crate::security::page::PAGE_MAX;
 use common::config::Config;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
@@ -30,7 +31,23 @@ pub enum Show {
 }
 
 pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
-    report(perform(config, wanted).map(|result| wanted.text(&result) + &without_effect(config, wanted)))
+    report(perform_all(config, wanted).map(|result| wanted.text(&result) + &without_effect(config, wanted)))
+}
+
+/// As [`perform`], with all pages of a list.
+fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
+    let mut all = perform(config, wanted)?;
+    let mut next = wanted.clone();
+    while let Some(rows) = all.as_array_mut().filter(|rows| rows.len().is_multiple_of(PAGE_MAX))
+        && let Some(last) = rows.last().and_then(|row| PAGE_KEYS.iter().find_map(|key| row.get(key)))
+        && next.kwargs["after"] != *last
+    {
+        next.kwargs["after"] = last.clone();
+        if let Value::Array(page) = perform(config, &next)? {
+            rows.extend(page);
+        }
+    }
+    Ok(all)
 }
 
 /// What to say after a grant for a realm in which everything is allowed.
@@ -107,19 +124,10 @@ fn realms(config: &Config, realm: Option<String>) -> Result<Vec<String>, Operato
     if let Some(realm) = realm {
         return Ok(vec![realm]);
     }
-    let mut names = Vec::new();
-    loop {
-        let (args, kwargs) = (json!([]), json!({ "after": names.last() }));
-        let page = perform(
-            config,
-            &Wanted { procedure: "realm.list", args, kwargs, show: Show::Fields, json: false },
-        )?;
-        let before = names.len();
-        names.extend(page.as_array().into_iter().flatten().map(|realm| cell(&realm["uri"])));
-        if names.len() == before {
-            return Ok(names);
-        }
-    }
+    let (args, kwargs) = (json!([]), json!({}));
+    let wanted = Wanted { procedure: "realm.list", args, kwargs, show: Show::Fields, json: false };
+    let realms = perform_all(config, &wanted)?;
+    Ok(realms.as_array().into_iter().flatten().map(|realm| cell(&realm["uri"])).collect())
 }
 
 fn of_realm(procedure: &'static str, realm: &str, words: Map<String, Value>) -> Wanted {
@@ -171,6 +179,8 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
+/// A list is sorted by the first of these keys that its entries have.
+const PAGE_KEYS: [&str; 4] = ["id", "username", "name", "uri"];
 const SESSIONS: &[(&str, &str)] = &[
     ("SESSION", "session"),
     ("REALM", "realm"),

@@ -1,10 +1,10 @@
 //! `signalbox top`: a live table of the cores, and the nodes below it.
 
 use crate::admin::commands::cluster::show_members;
-use crate::admin::commands::{OperatorError, call, columns, report, show_bytes};
+use crate::admin::commands::{OperatorError, call, columns, report, show_bytes, write_out};
 use crate::admin::cores::{Core, Cores};
 use common::config::Config;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 /// Shows `count` tables, one each `interval`. Without a count: until it is interrupted, or one if the output
 /// is no terminal.
 pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode {
-    let mut out = io::stdout();
-    let is_live = out.is_terminal() && count.is_none();
+    let is_live = io::stdout().is_terminal() && count.is_none();
     let mut before = match cores(config) {
         Ok(cores) => cores,
         Err(error) => return report(Err(error)),
@@ -25,12 +24,10 @@ pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode 
             Err(error) if is_live => format!("{error}\n"),
             Err(error) => return report(Err(error)),
         };
-        match writeln!(out, "{}{text}", if is_live { CLEAR } else { "" }) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
-            Err(error) => {
-                return report(Err(OperatorError::Refused(format!("cannot write standard output: {error}"))));
-            }
+        match write_out(&format!("{}{text}\n", if is_live { CLEAR } else { "" })) {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(error) => return report(Err(error)),
         }
     }
     ExitCode::SUCCESS
