@@ -2,6 +2,7 @@
 //!
 //! No IO, no clock, no thread, no store lives here: everything takes its input as arguments.
 
+pub mod api;
 mod choice;
 pub mod config;
 pub mod features;
