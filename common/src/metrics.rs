@@ -218,6 +218,10 @@ table! {
     Inside25000 "signalbox_message_seconds" ["le=\"0.025000\""] "A bucket.";
     Inside100000 "signalbox_message_seconds" ["le=\"0.100000\""] "A bucket.";
     InsideLonger "signalbox_message_seconds" ["le=\"+Inf\""] "A bucket.";
+    Gateway2xx "signalbox_gateway_responses_total" ["class=\"2xx\""] "Responses of the API gateway.";
+    Gateway3xx "signalbox_gateway_responses_total" ["class=\"3xx\""] "Responses of the API gateway.";
+    Gateway4xx "signalbox_gateway_responses_total" ["class=\"4xx\""] "Responses of the API gateway.";
+    Gateway5xx "signalbox_gateway_responses_total" ["class=\"5xx\""] "Responses of the API gateway.";
 }
 
 table! {
@@ -254,6 +258,7 @@ table! {
         "Calls to and from other nodes that wait for an answer.";
     RelayConnectionsMissing "signalbox_relay_connections_missing"
         "Connections to live nodes that are wanted and cannot be made, or not yet.";
+    GatewayConnections "signalbox_gateway_connections" "Open connections of the API gateway.";
 }
 
 /// The values of one shard at one moment.

@@ -2,6 +2,7 @@
 
 use super::cluster::{Aae, Cluster, Discovery, Relay};
 use super::cores::Cores;
+use super::gateway::Gateway;
 use super::key::Table;
 use super::listener::Listener;
 use super::node::{self, Admin, Audit, Control, Io, Log, Memory, SnapshotConfig};
@@ -24,6 +25,7 @@ pub const TABLES: &[&Table] = &[
     Limits::TABLE,
     Timeouts::TABLE,
     Http::TABLE,
+    Gateway::TABLE,
     SlowReceiver::TABLE,
     Resume::TABLE,
     Logins::TABLE,
@@ -52,6 +54,7 @@ pub struct Config {
     pub limits: Limits,
     pub timeouts: Timeouts,
     pub http: Http,
+    pub gateway: Gateway,
     pub slow_receiver: SlowReceiver,
     pub resume: Resume,
     pub logins: Logins,
@@ -72,6 +75,14 @@ impl Default for Config {
 }
 
 impl Config {
+    /// `[gateway]` with its realm filled in.
+    pub fn gateway_in_use(&self) -> Gateway {
+        match self.realms.first().filter(|_| self.gateway.realm.is_empty()) {
+            Some(first) => Gateway { realm: first.name.clone(), ..self.gateway.clone() },
+            None => self.gateway.clone(),
+        }
+    }
+
     /// Where the relay listens. Port 0: the kernel chooses.
     pub fn relay_address(&self) -> SocketAddr {
         let cluster = self.cluster.address;

@@ -3,6 +3,7 @@
 use super::cluster::{Aae, Cluster, Relay};
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
+use super::gateway::Gateway;
 use super::node::{Admin, Audit, Control, Io, Log, Memory, ROOT, SnapshotConfig};
 use super::reader::Source;
 use super::security::SecurityConfig;
@@ -38,6 +39,7 @@ impl Config {
             limits: Limits::read(&source.section(Limits::TABLE), limits),
             timeouts: Timeouts::read(&source.section(Timeouts::TABLE), Timeouts::default()),
             http: Http::read(&source.section(Http::TABLE), Http::default()),
+            gateway: Gateway::read(&source.section(Gateway::TABLE), Gateway::default()),
             slow_receiver: SlowReceiver::read(&source.section(SlowReceiver::TABLE), SlowReceiver::default()),
             resume: Resume::read(&source.section(Resume::TABLE), Resume::default()),
             logins: Logins::read(&source.section(Logins::TABLE), Logins::default()),

@@ -76,6 +76,7 @@ impl Config {
             self.limits.settings(),
             self.timeouts.settings(),
             self.http.settings(),
+            self.gateway.settings(),
             self.slow_receiver.settings(),
             self.resume.settings(),
             self.logins.settings(),

@@ -59,6 +59,14 @@ impl Body {
         Ok(Self { bytes: Vec::new(), bytes_max, step })
     }
 
+    /// Its length, if that is known and nothing has been taken yet.
+    pub fn untouched_length(&self) -> Option<usize> {
+        match self.step {
+            Step::Bytes(length) if self.bytes.is_empty() => Some(length as usize),
+            _ => None,
+        }
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.bytes.capacity()
     }

@@ -88,50 +88,61 @@ pub struct Head {
     pub credentials: Option<Box<Credentials>>,
 }
 
-/// Reads a whole head: `bytes` end with its empty line.
-pub(super) fn parse(bytes: &[u8]) -> Result<Head, Problem> {
-    let mut headers = [httparse::EMPTY_HEADER; UPGRADE_HEADERS_MAX];
-    let mut request = httparse::Request::new(&mut headers);
+impl Head {
+    /// Reads a whole head: `bytes` end with its empty line.
+    pub fn parse(bytes: &[u8]) -> Result<Self, Problem> {
+        let mut headers = [httparse::EMPTY_HEADER; UPGRADE_HEADERS_MAX];
+        let mut request = httparse::Request::new(&mut headers);
+        let fields = check(&mut request, bytes)?;
+        let is_1_1 = request.version == Some(1);
+        let method = match request.method {
+            Some("GET") => Method::Get,
+            Some("POST") => Method::Post,
+            Some("OPTIONS") => Method::Options,
+            _ => Method::Other,
+        };
+        let target = Target::parse(request.path.unwrap_or_default());
+        let opening = target.filter(|target| target.action == Action::Open);
+        Ok(Self {
+            method,
+            target,
+            credentials: opening.and_then(|_| Credentials::read(request.headers)),
+            keep_alive: fields.keep_alive(is_1_1),
+            is_1_1,
+            origin: fields.origin()?.map(Box::from),
+            length: fields.length(is_1_1)?,
+            content: fields.content_type.map_or(Content::Unsaid, Content::read),
+            expects_continue: fields.expects_continue(is_1_1)?,
+        })
+    }
+}
+
+/// Parses a whole head into `request` and checks the rules that hold for every path.
+pub(super) fn check<'b>(
+    request: &mut httparse::Request<'_, 'b>,
+    bytes: &'b [u8],
+) -> Result<Fields<'b>, Problem> {
     match request.parse(bytes) {
         Ok(httparse::Status::Complete(_)) => {}
         Err(httparse::Error::TooManyHeaders) => return Err(Problem::HeadTooLarge),
         Err(httparse::Error::Version) => return Err(Problem::Version),
         _ => return Err(Problem::Malformed("the request head is not HTTP")),
     }
-    let is_1_1 = request.version == Some(1);
-    let method = match request.method {
-        Some("GET") => Method::Get,
-        Some("POST") => Method::Post,
-        Some("OPTIONS") => Method::Options,
-        _ => Method::Other,
-    };
     let fields = Fields::read(request.headers)?;
     let host_is_right = match fields.host {
         Some(host) => is_host(host),
-        None => !is_1_1,
+        None => request.version != Some(1),
     };
     if !host_is_right {
         return Err(Problem::Malformed("Host is missing or is not a host and port"));
     }
-    let target = Target::parse(request.path.unwrap_or_default());
-    let opening = target.filter(|target| target.action == Action::Open);
-    Ok(Head {
-        method,
-        target,
-        credentials: opening.and_then(|_| Credentials::read(request.headers)),
-        keep_alive: !fields.closes && (is_1_1 || fields.keeps_alive),
-        is_1_1,
-        origin: fields.origin()?,
-        length: fields.length(is_1_1)?,
-        content: fields.content_type.map_or(Content::Unsaid, Content::read),
-        expects_continue: fields.expects_continue(is_1_1)?,
-    })
+    Ok(fields)
 }
 
 /// The headers that matter. Others are ignored.
 #[derive(Default)]
-struct Fields<'h> {
-    host: Option<&'h [u8]>,
+pub(super) struct Fields<'h> {
+    pub host: Option<&'h [u8]>,
     origin: Option<&'h [u8]>,
     content_length: Option<&'h [u8]>,
     content_type: Option<&'h [u8]>,
@@ -177,18 +188,22 @@ impl<'h> Fields<'h> {
         Ok(fields)
     }
 
-    fn origin(&self) -> Result<Option<Box<str>>, Problem> {
+    pub const fn keep_alive(&self, is_1_1: bool) -> bool {
+        !self.closes && (is_1_1 || self.keeps_alive)
+    }
+
+    pub fn origin(&self) -> Result<Option<&'h str>, Problem> {
         let Some(origin) = self.origin else { return Ok(None) };
         match str::from_utf8(origin) {
             // It is sent back in a header of the answer.
             Ok(text) if !text.is_empty() && text.bytes().all(|octet| octet.is_ascii_graphic()) => {
-                Ok(Some(text.into()))
+                Ok(Some(text))
             }
             _ => Err(Problem::Malformed("Origin is no origin")),
         }
     }
 
-    fn length(&self, is_1_1: bool) -> Result<Length, Problem> {
+    pub fn length(&self, is_1_1: bool) -> Result<Length, Problem> {
         match (self.transfer_encoding, self.content_length) {
             // A proxy in front may have used the other one.
             (Some(_), Some(_)) => Err(Problem::Malformed("both Content-Length and Transfer-Encoding")),
@@ -208,7 +223,7 @@ impl<'h> Fields<'h> {
         }
     }
 
-    fn expects_continue(&self, is_1_1: bool) -> Result<bool, Problem> {
+    pub fn expects_continue(&self, is_1_1: bool) -> Result<bool, Problem> {
         match self.expect {
             None => Ok(false),
             Some(expect) if expect.trim_ascii().eq_ignore_ascii_case(b"100-continue") => Ok(is_1_1),

@@ -1,4 +1,4 @@
-//! HTTP/1 as far as the HTTP transports of WAMP need it (WAMP, advanced profile, "HTTP Longpoll Transport";
+//! HTTP/1 for the gateway and for WAMP's HTTP transports (WAMP, advanced profile, "HTTP Longpoll Transport";
 //! RFC 9110 and 9112; server-sent events as in the HTML standard, 9.2). The server's side, sans-IO.
 //!
 //! ```text
@@ -14,6 +14,8 @@ mod id;
 mod open;
 mod problem;
 mod reader;
+mod request;
+pub mod response;
 mod target;
 
 pub use head::{Content, Head, Length, media_type};
@@ -21,7 +23,8 @@ pub use id::TransportId;
 pub use open::{OPEN_BYTES_MAX, Opening, opened, parse_open};
 pub use problem::Problem;
 pub use reader::Reader;
-pub use target::{Action, Kind, Method, Target, is_request};
+pub use request::{HeaderRoom, Request, requested_path, unescaped};
+pub use target::{Action, Kind, Method, Target, is_request, is_transport_path};
 
 #[cfg(test)]
 mod tests;

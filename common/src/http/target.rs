@@ -85,6 +85,11 @@ impl Target {
     }
 }
 
+/// Whether a path is below those of the transports.
+pub fn is_transport_path(path: &str) -> bool {
+    Kind::ALL.iter().any(|kind| path.starts_with(kind.base()))
+}
+
 /// Longest request method, and longest host of a target in absolute form, that [`is_request`] looks past.
 const METHOD_BYTES_MAX: usize = 16;
 const HOST_BYTES_MAX: usize = 512;

@@ -151,6 +151,15 @@ pub fn id_dict_uri(
         .write(serializer, out);
 }
 
+/// A dictionary by itself.
+pub fn dict(serializer: Serializer, out: &mut Vec<u8>, fields: Fields<'_>) {
+    match serializer {
+        Serializer::Json => Json::dict(out, fields, put::<Json>),
+        Serializer::MsgPack => MsgPack::dict(out, fields, put::<MsgPack>),
+        Serializer::Cbor => Cbor::dict(out, fields, put::<Cbor>),
+    }
+}
+
 /// A list of dictionaries, for a payload.
 pub fn list_of_dicts(serializer: Serializer, out: &mut Vec<u8>, dicts: &[Vec<(&str, Field<'_>)>]) {
     match serializer {

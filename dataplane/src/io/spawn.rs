@@ -260,6 +260,7 @@ impl<B: Send + 'static> ThreadSetup<B> {
             relay: plan.relays.get(index).cloned(),
             tls: plan.tls.clone(),
             http: plan.https.get(index).cloned(),
+            hosted_max: plan.config.gateway.sessions_max.div_ceil(plan.cores.len() as u32),
             ..ShardConfig::new(&plan.config, self.shard, plan.cores.len(), plan.epoch, secret, seed)
         };
         let io = &plan.config.io;

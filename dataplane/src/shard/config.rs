@@ -3,9 +3,10 @@
 use crate::secrets::{ListenerTls, Secrets};
 use crate::shard::tls::TlsConfig;
 use crate::usage::Usage;
-use common::config::{Config, Http, Limits, Listener, Resume, SlowReceiver, Timeouts};
+use common::config::{Config, Gateway, Http, Limits, Listener, Resume, SlowReceiver, Timeouts};
 use common::ids::{BootEpoch, ShardId};
 use common::noise::{Entropy, Terms};
+use std::ops::Range;
 use std::time::Duration;
 
 /// The configuration of a shard.
@@ -31,6 +32,9 @@ pub struct ShardConfig {
     pub relay: Option<RelayConfig>,
     /// `None` if no listener serves HTTP clients.
     pub http: Option<HttpConfig>,
+    pub gateway: Gateway,
+    /// This shard's share of `gateway.sessions_max`.
+    pub hosted_max: u32,
     /// This shard's share of `memory.max`, in bytes.
     pub memory_max: u64,
     /// Seed for session ids, publication ids and hashes.
@@ -63,13 +67,23 @@ impl ShardConfig {
             resume: ResumeConfig::new(&config.resume, shards, secret),
             relay: None,
             http: None,
+            gateway: config.gateway_in_use(),
+            hosted_max: 0,
             memory_max: config.memory.max / shards as u64,
             seed,
         }
     }
 
-    /// The first slot that the driver may use; lower ones belong to HTTP transports.
+    /// The first slot that the driver may use; lower ones belong to HTTP transports and hosted sessions.
     pub fn first_slot(&self) -> u32 {
+        self.hosted_slots().end
+    }
+
+    pub(crate) fn hosted_slots(&self) -> Range<u32> {
+        self.transport_slots()..self.transport_slots() + self.hosted_max
+    }
+
+    pub(crate) fn transport_slots(&self) -> u32 {
         self.http.as_ref().map_or(0, |http| http.transports_max)
     }
 }

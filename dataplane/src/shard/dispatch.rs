@@ -5,6 +5,7 @@ use crate::shard::Shard;
 use crate::shard::conn::Phase;
 use crate::shard::conn::away::Carrier;
 use crate::shard::conn::handshake::Opened;
+use crate::shard::conn::http_side::Http;
 use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::Tick;
 use crate::shard::dealer::lost::LostCalls;
@@ -77,14 +78,15 @@ impl Shard {
                 Opened::Rest(rest) => self.take_bytes(slot, rest),
                 Opened::Http(requests) => {
                     self.transports.begin_http(&mut self.sessions, slot);
-                    self.transports.http(&mut self.sessions, slot, &requests);
+                    self.receive_http(slot, &requests);
                 }
+                Opened::Gateway(requests) => self.gateway.begin(&mut self.sessions, slot, &requests),
             },
             Phase::Login | Phase::Resuming | Phase::Open | Phase::Carrying | Phase::Leaving => {
                 self.frames(slot, bytes);
             }
             Phase::Echo => cx.clients.echo(&mut cx.core, slot, bytes),
-            Phase::Http => self.transports.http(&mut self.sessions, slot, bytes),
+            Phase::Http => self.receive_http(slot, bytes),
             Phase::Flushing | Phase::Lingering => {}
         }
     }
@@ -315,7 +317,7 @@ impl Shard {
     /// As [`Shard::hold_partial`]; `encrypted` bytes are held by TLS.
     #[inline]
     fn hold_partial_beside(&mut self, conn: ConnId, encrypted: usize) {
-        let http = self.transports.buffered_bytes(conn.slot);
+        let http = self.transports.buffered_bytes(conn.slot) + self.gateway.buffered_bytes(conn.slot);
         let cx = self.cx();
         if !cx.clients.hold_partial(&mut cx.core, conn, http + encrypted) {
             self.refuse_partial(conn.slot);
@@ -324,6 +326,7 @@ impl Shard {
 
     #[cold]
     fn refuse_partial(&mut self, slot: u32) {
+        let is_gateway = self.is_gateway(slot);
         let cx = self.cx();
         cx.core.metrics.count(Counter::LimitReached);
         match cx.clients.at(slot).phase {
@@ -331,6 +334,7 @@ impl Shard {
                 let text = "the node has no memory left for messages that come in pieces";
                 self.sessions.abort(slot, wamp::UNAVAILABLE, text);
             }
+            Phase::Http if is_gateway => self.gateway.refuse_request(&mut self.sessions, slot),
             Phase::Http => self.transports.refuse_request(&mut self.sessions, slot),
             _ => self.resumption.hang_up(&mut self.sessions, slot, 1008),
         }
@@ -339,6 +343,48 @@ impl Shard {
         conn.framer = None;
         cx.core.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
         cx.clients.login_places -= u32::from(std::mem::take(&mut cx.clients.at(slot).login_places));
+    }
+}
+
+/// HTTP connections, which change between the gateway and the transports as their requests demand.
+impl Shard {
+    fn is_gateway(&mut self, slot: u32) -> bool {
+        self.cx().clients.at(slot).http == Some(Http::Gateway)
+    }
+
+    #[inline(never)]
+    fn receive_http(&mut self, slot: u32, bytes: &[u8]) {
+        if !self.is_gateway(slot) {
+            self.transports.http(&mut self.sessions, slot, bytes);
+            self.pass_to_gateway(slot);
+        } else if let Some(mut unread) = self.gateway.receive(&mut self.sessions, slot, bytes) {
+            self.take_bytes(slot, &mut unread);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn sent_http(&mut self, slot: u32) {
+        if self.is_gateway(slot) {
+            return self.gateway.go_on(&mut self.sessions, slot);
+        }
+        self.transports.sent_http(&mut self.sessions, slot);
+        self.pass_to_gateway(slot);
+    }
+
+    /// Output was queued to a connection that is sending or has no socket.
+    #[inline(never)]
+    pub(super) fn queued_http(&mut self, slot: u32) {
+        match self.cx().clients.at(slot).http {
+            Some(Http::Hosted { host, .. }) => self.gateway.go_on(&mut self.sessions, host),
+            _ => self.transports.ready(&mut self.sessions, slot),
+        }
+        self.end_input();
+    }
+
+    fn pass_to_gateway(&mut self, slot: u32) {
+        if let Some(unread) = self.transports.take_misdirected(slot) {
+            self.gateway.begin(&mut self.sessions, slot, &unread);
+        }
     }
 }
 
@@ -475,6 +521,7 @@ impl Shard {
         }
         while let Some(ended) = self.cx().clients.ended_transports.pop() {
             self.transports.ended(&mut self.sessions, &ended);
+            self.gateway.ended(&mut self.sessions, &ended);
         }
         self.sessions.router.finish_drain();
         self.resume();
@@ -529,7 +576,7 @@ impl Shard {
     }
 
     pub(super) fn continue_drain(&mut self) {
-        self.drain.go_on(&mut self.sessions, &mut self.resumption, &mut self.transports);
+        self.drain.go_on(&mut self.sessions, &mut self.resumption, &mut self.transports, &mut self.gateway);
     }
 
     pub(super) fn has_due(&self) -> bool {
@@ -562,6 +609,9 @@ impl Shard {
         }
         if conn.has_left_tls() && conn.deadline <= tick {
             return self.resumption.lose(&mut self.sessions, id.slot);
+        }
+        if conn.http == Some(Http::Gateway) {
+            return self.gateway.check(&mut self.sessions, id.slot);
         }
         if conn.http.is_some() {
             return self.transports.check_http(&mut self.sessions, id.slot);

@@ -1,8 +1,10 @@
 //! Drains a shard: ends its sessions slot by slot, while those not yet reached are served as usual.
 
 use crate::shard::conn::Phase;
+use crate::shard::conn::http_side::Http;
 use crate::shard::core::Core;
 use crate::shard::core::timers::{TICK, Tick, ticks};
+use crate::shard::gateway::Gateway;
 use crate::shard::http::Transports;
 use crate::shard::resume::Resumption;
 use crate::shard::wamp::Sessions;
@@ -46,13 +48,14 @@ impl Drain {
         sessions: &mut Sessions,
         resumption: &mut Resumption,
         transports: &mut Transports,
+        gateway: &mut Gateway,
     ) {
         let Some(Progress { mut next, until }) = self.0.take() else { return };
         while !sessions.router.cx.core.budget.is_spent() {
             let Some(slot) = sessions.router.cx.clients.slots.get(next as usize) else { return };
             sessions.router.cx.core.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
             if let Some(phase) = slot.as_ref().map(|conn| conn.phase) {
-                end(sessions, resumption, transports, (next, phase), until);
+                end(sessions, resumption, transports, gateway, (next, phase), until);
             }
             next += 1;
         }
@@ -64,11 +67,16 @@ fn end(
     sessions: &mut Sessions,
     resumption: &mut Resumption,
     transports: &mut Transports,
+    gateway: &mut Gateway,
     (slot, phase): (u32, Phase),
     until: Tick,
 ) {
     let left = TICK * until.saturating_sub(sessions.router.cx.core.tick).max(1);
+    let conn = sessions.router.cx.clients.at(slot);
     match phase {
+        // Its host ends it after the current request.
+        _ if conn.is_hosted() => {}
+        Phase::Http if conn.http == Some(Http::Gateway) => gateway.drain(sessions, slot, left),
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
             if sessions.router.cx.clients.session(slot).strict {

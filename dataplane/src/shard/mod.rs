@@ -20,6 +20,7 @@ pub(crate) mod core;
 pub(crate) mod dealer;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
+pub(crate) mod gateway;
 pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod meta;
@@ -49,6 +50,7 @@ pub use crate::shard::core::origin::Origin;
 pub use crate::shard::core::output::{ConnId, Dial, Flow, Output};
 pub use crate::shard::core::pool::{Segment, SendBuf};
 use crate::shard::drain::Drain;
+use crate::shard::gateway::Gateway;
 use crate::shard::http::Transports;
 use crate::shard::jobs::{Job, JobRotation};
 use crate::shard::resume::Resumption;
@@ -68,6 +70,7 @@ pub struct Shard {
     sessions: Sessions,
     resumption: Resumption,
     transports: Transports,
+    gateway: Gateway,
     upkeep: Upkeep,
     drain: Drain,
     jobs: JobRotation,
@@ -82,6 +85,7 @@ impl Shard {
             resumption: Resumption::default(),
             sessions: Sessions::new(Router::new(core)),
             transports: Transports::default(),
+            gateway: Gateway::default(),
             upkeep: Upkeep::default(),
             drain: Drain::default(),
             jobs: JobRotation::default(),
@@ -105,6 +109,7 @@ impl Shard {
     pub fn remains(&self) -> Vec<(&'static str, usize)> {
         let mut all = self.sessions.remains();
         all.extend(self.resumption.remains());
+        all.extend(self.gateway.remains());
         all.retain(|(_, count)| *count > 0);
         all
     }
@@ -134,6 +139,7 @@ impl Shard {
         self.sessions.router.report(&[
             (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
+            (Gauge::GatewayConnections, self.gateway.len() as u64),
             (Gauge::SnapshotVersion, self.upkeep.version.0),
         ]);
     }
@@ -266,7 +272,7 @@ impl Machine for Shard {
         }
         cx.clients.queued_bytes -= sent;
         if speaks_http {
-            self.transports.sent_http(&mut self.sessions, conn.slot);
+            self.sent_http(conn.slot);
             self.hold_partial(conn);
             return self.end_input();
         }
@@ -436,8 +442,7 @@ impl Machine for Shard {
             let id = conn.id;
             if conn.sending {
                 if conn.http.is_some() {
-                    self.transports.ready(&mut self.sessions, slot);
-                    self.end_input();
+                    self.queued_http(slot);
                 } else if conn.away.is_some() {
                     self.resumption.carry_on(&mut self.sessions, slot);
                 }

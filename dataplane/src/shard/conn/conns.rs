@@ -202,6 +202,12 @@ impl Conns {
         self.mark_dirty(slot);
     }
 
+    /// Queues a part of an HTTP response.
+    pub fn push_unframed(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+        self.queued_bytes += self.at(slot).out.write_unframed(&mut core.pool, write);
+        self.mark_dirty(slot);
+    }
+
     /// Queues a GOODBYE, with details only if `message` is not empty.
     pub fn goodbye(&mut self, core: &mut Core, slot: u32, reason: &str, message: &str) {
         let details = [("message", Field::Str(message))];
@@ -255,7 +261,7 @@ impl Conns {
         }
         let place = &mut self.slots[slot as usize];
         assert!(place.is_none(), "the driver reuses a slot only after Output::Close");
-        self.by_listener[usize::from(conn.listener)] += 1;
+        self.by_listener[usize::from(conn.listener)] += u32::from(!conn.is_hosted());
         *place = Some(Box::new(conn));
         self.len += 1;
         self.logins += 1;

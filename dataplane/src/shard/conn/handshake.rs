@@ -2,6 +2,7 @@
 
 use crate::shard::conn::Phase;
 use crate::shard::conn::conns::Conns;
+use crate::shard::conn::http_side::is_for_gateway;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
 use common::config::{Listener, Transport};
@@ -21,6 +22,8 @@ pub(crate) enum Opened<'b> {
     Rest(&'b mut [u8]),
     /// The client speaks HTTP; these are the bytes received so far.
     Http(Cow<'b, [u8]>),
+    /// The client asks the gateway; these are the bytes received so far.
+    Gateway(Vec<u8>),
 }
 
 impl Conns {
@@ -47,6 +50,21 @@ impl Conns {
                 Some(_) => self.open_websocket(core, slot, bytes),
                 None => Opened::Nothing,
             },
+        }
+    }
+
+    /// Lets a connection of the gateway begin a transport handshake; proxies reuse connections for any path.
+    pub(crate) fn reopen(&mut self, core: &mut Core, slot: u32) {
+        let conn = self.at(slot);
+        (conn.phase, conn.http) = (Phase::Opening, None);
+        let origin = conn.origin;
+        self.logins += 1;
+        self.set_deadline(core, slot, core.config.timeouts.login);
+        self.addresses.closed(slot);
+        if self.logins > core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32)
+            || !self.admit_address(core, slot, origin)
+        {
+            self.close(core, slot, 1008);
         }
     }
 
@@ -126,6 +144,9 @@ impl Conns {
         let taken = bytes.len().min(UPGRADE_BYTES_MAX + 1 - held);
         conn.handshake.extend_from_slice(&bytes[..taken]);
         let head = std::mem::take(&mut conn.handshake);
+        if is_for_gateway(core, &core.config.listeners[listener], &head) {
+            return Opened::Gateway([&head, &bytes[taken..]].concat());
+        }
         if core.config.listeners[listener].http {
             match http::is_request(&head) {
                 None => {

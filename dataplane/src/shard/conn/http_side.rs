@@ -1,8 +1,14 @@
 //! HTTP state of a connection, which either receives requests or is a transport made of them.
 
 use crate::shard::conn::Conn;
+use crate::shard::core::Core;
 use crate::shard::core::output::ConnId;
-use common::http::Kind;
+use common::config::Listener;
+use common::http::{Kind, is_transport_path, requested_path};
+
+/// The paths that the gateway serves without a specification.
+pub(crate) const CALL_PATH: &str = "/call/";
+pub(crate) const PUBLISH_PATH: &str = "/publish/";
 
 /// The role of a connection in HTTP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,6 +17,11 @@ pub(crate) enum Http {
     Requests { feeds: bool },
     /// Has no socket: the session's messages travel in requests on other connections.
     Transport { kind: Kind, violated: bool, close_code: u16 },
+    /// Receives requests for the gateway.
+    Gateway,
+    /// Has no socket: the front end of the connection in slot `host` speaks for the session. `is_limited`:
+    /// its last request or login exceeded a limit.
+    Hosted { host: u32, is_limited: bool },
 }
 
 /// The end of an HTTP connection or transport, for those that wait for it.
@@ -39,6 +50,22 @@ impl Conn {
         }
     }
 
+    pub const fn is_hosted(&self) -> bool {
+        matches!(self.http, Some(Http::Hosted { .. }))
+    }
+
+    /// Records that a limit causes the next refusal, which WAMP's error URIs do not tell.
+    pub const fn note_limited(&mut self) {
+        if let Some(Http::Hosted { is_limited, .. }) = &mut self.http {
+            *is_limited = true;
+        }
+    }
+
+    pub fn take_limited(&mut self) -> bool {
+        let Some(Http::Hosted { is_limited, .. }) = &mut self.http else { return false };
+        std::mem::take(is_limited)
+    }
+
     /// Records a protocol violation, to be reported in the answer to the current request.
     pub const fn note_violation(&mut self) {
         if let Some(Http::Transport { violated, .. }) = &mut self.http {
@@ -64,9 +91,22 @@ impl Conn {
     pub fn http_end(&self, keeps_slot: bool) -> Option<Ended> {
         let close_code = match self.http? {
             Http::Transport { close_code, .. } => close_code,
-            Http::Requests { .. } => 0,
+            Http::Requests { .. } | Http::Gateway | Http::Hosted { .. } => 0,
         };
         let is_with_driver = self.sending && self.out.is_empty();
         Some(Ended { id: self.id, close_code, is_with_driver, keeps_slot })
     }
+}
+
+/// Whether a path belongs to one of the listener's WAMP transports.
+pub(crate) fn is_wamp_path(listener: &Listener, path: &str) -> bool {
+    path == listener.path || listener.http && is_transport_path(path)
+}
+
+/// Whether the request that begins with `bytes` is known to be one for the gateway.
+pub(crate) fn is_for_gateway(core: &Core, listener: &Listener, bytes: &[u8]) -> bool {
+    requested_path(bytes).filter(|path| !listener.echo && !is_wamp_path(listener, path)).is_some_and(|path| {
+        let is_direct = path.starts_with(CALL_PATH) || path.starts_with(PUBLISH_PATH);
+        is_direct && core.config.gateway.direct || !core.apis.is_empty()
+    })
 }

@@ -78,9 +78,15 @@ impl Outbound {
 
     /// Appends the answer to a handshake, which precedes all frames.
     pub fn append_unframed(&mut self, pool: &mut Pool, bytes: &[u8]) -> usize {
+        self.write_unframed(pool, |out| out.extend_from_slice(bytes))
+    }
+
+    /// As [`Outbound::append_unframed`], for bytes that `write` appends.
+    pub fn write_unframed(&mut self, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) -> usize {
         debug_assert_eq!(self.bytes, self.unframed, "the answer to a handshake comes first");
-        self.unframed += bytes.len();
-        self.append(pool, |out| out.extend_from_slice(bytes))
+        let bytes = self.append(pool, write);
+        self.unframed += bytes;
+        bytes
     }
 
     /// Puts a complete frame before all others. Returns its length.
@@ -132,7 +138,7 @@ impl Outbound {
             head: self.head.split_off(whole + 1),
             tail: std::mem::take(&mut self.tail),
             bytes: self.bytes - bytes,
-            unframed: 0,
+            unframed: self.unframed.saturating_sub(bytes),
             has_no_events: self.has_no_events,
         };
         self.bytes = bytes;

@@ -215,7 +215,7 @@ impl Conns {
         self.watches.remove(&slot);
         self.addresses.closed(slot);
         if conn.away.is_none() {
-            self.by_listener[usize::from(conn.listener)] -= 1;
+            self.by_listener[usize::from(conn.listener)] -= u32::from(!conn.is_hosted());
         } else {
             self.seated -= 1;
         }
@@ -223,7 +223,7 @@ impl Conns {
         core.partial_bytes -= conn.partial_bytes as usize;
         self.login_places -= u32::from(conn.login_places);
         self.context_bytes -= conn.context_bytes();
-        if conn.transport_kind().is_none() {
+        if conn.transport_kind().is_none() && !conn.is_hosted() {
             core.outputs.push_back(Output::Close(conn.id));
         }
         self.ended_transports.extend(conn.http_end(false));

@@ -24,12 +24,14 @@ use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::Pool;
 use crate::shard::core::timers::{TICK, Tick};
 use crate::shard::jobs::{Budget, LONG_PAUSE};
+use common::api::Table;
 use common::ids::{ID_MAX, ShardId, ShardSet};
 use common::metrics::{Counter, Gauge, Metrics};
 use common::resume::ResumeToken;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Fraction of a shard's memory available for events of detached sessions.
@@ -56,6 +58,8 @@ pub(crate) struct Core {
     pub neighbours: Neighbours,
     /// The other nodes of the cluster.
     pub nodes: Nodes,
+    /// The routes of all API specifications.
+    pub apis: Arc<Table>,
     /// Changes for the control plane.
     pub claims: Claims,
     pub reports: VecDeque<FeedUp>,
@@ -89,6 +93,7 @@ impl Core {
             outputs: VecDeque::new(),
             neighbours: Neighbours::new(config.shards),
             nodes: Nodes::default(),
+            apis: Arc::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),
             logins: VecDeque::new(),

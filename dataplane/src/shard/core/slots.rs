@@ -1,4 +1,6 @@
-//! A sparse map from slots to values.
+//! A sparse map from slots to values, and a pool of slots.
+
+use crate::shard::core::output::ConnId;
 
 /// An empty slot costs one pointer.
 #[derive(Debug)]
@@ -49,5 +51,52 @@ impl<T> Slots<T> {
         let held = self.places.get_mut(slot as usize)?.take();
         self.len -= usize::from(held.is_some());
         held
+    }
+}
+
+/// Allocates the slots of connections without a socket.
+#[derive(Debug, Default)]
+pub(crate) struct SlotPool {
+    /// The generation of the next connection in each slot used so far.
+    generations: Vec<u32>,
+    free: Vec<u32>,
+}
+
+impl SlotPool {
+    pub fn len(&self) -> usize {
+        self.generations.len() - self.free.len()
+    }
+
+    /// Takes a free slot.
+    pub fn take(&mut self, slots_max: u32) -> Option<ConnId> {
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
+            None if self.generations.len() < slots_max as usize => {
+                self.generations.push(0);
+                self.generations.len() as u32 - 1
+            }
+            None => return None,
+        };
+        Some(ConnId { slot, generation: self.generations[slot as usize] })
+    }
+
+    pub fn give_back(&mut self, slot: u32) {
+        let generation = &mut self.generations[slot as usize];
+        *generation = generation.wrapping_add(1);
+        self.free.push(slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_are_bounded_and_reused_with_another_generation() {
+        let mut slots = SlotPool::default();
+        let id = |slot, generation| Some(ConnId { slot, generation });
+        assert_eq!([slots.take(2), slots.take(2), slots.take(2)], [id(0, 0), id(1, 0), None]);
+        slots.give_back(0);
+        assert_eq!((slots.len(), slots.take(2)), (1, id(0, 1)));
     }
 }

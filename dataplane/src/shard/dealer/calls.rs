@@ -11,6 +11,7 @@ use crate::shard::dealer::{Call, Dealer, Invoked};
 use crate::shard::relay::lanes::Queued;
 use crate::shard::routes::resolve::Callee;
 use crate::shard::values::details::Details;
+use crate::shard::values::options::is_passthru;
 use crate::shard::values::{Calling, Route};
 use common::ids::{ID_MAX, Match, ShardId};
 use common::metrics::Counter;
@@ -427,7 +428,7 @@ impl Dealer {
         let abilities = self.party(slot).abilities;
         let lacks = if calling.terms.is(Terms::PROGRESS) && !abilities.takes_parts {
             "progressive call invocations"
-        } else if !calling.ppt.is_empty() && !abilities.takes_passthru {
+        } else if is_passthru(calling.ppt) && !abilities.takes_passthru {
             "payload passthru mode"
         } else {
             return true;

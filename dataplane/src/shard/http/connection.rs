@@ -2,7 +2,7 @@
 
 use crate::mesh::{TransportAnswer, TransportRequest};
 use crate::shard::conn::Phase;
-use crate::shard::conn::http_side::{Ended, Http};
+use crate::shard::conn::http_side::{Ended, Http, is_for_gateway};
 use crate::shard::core::output::ConnId;
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::http::{Requester, Transports};
@@ -57,6 +57,8 @@ enum Step {
     Stream,
     /// Sends the complete response before reading on.
     Answered,
+    /// The held bytes begin with a request for the gateway.
+    Misdirected,
 }
 
 impl Default for HttpConnection {
@@ -114,6 +116,12 @@ impl Transports {
         }
     }
 
+    /// Gives up a connection whose next request is for the gateway, and returns its unread bytes.
+    pub(crate) fn take_misdirected(&mut self, slot: u32) -> Option<Vec<u8>> {
+        self.connections.get(slot).filter(|connection| connection.step == Step::Misdirected)?;
+        self.connections.remove(slot).map(|connection| connection.held)
+    }
+
     fn hold(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
         let connection = self.connection(slot);
         let cx = &mut sessions.router.cx;
@@ -142,13 +150,19 @@ impl Transports {
             },
             _ => {
                 let was_idle = connection.reader.is_idle();
-                let head = connection.reader.head(bytes)?;
+                let head = connection.reader.head_in_place(bytes)?;
                 if was_idle && (head.is_some() || !connection.reader.is_idle()) {
                     let cx = &mut sessions.router.cx;
                     cx.clients.set_deadline(&cx.core, slot, cx.core.config.timeouts.login);
                 }
                 let Some(head) = head else { return Ok(false) };
-                self.take_head(sessions, slot, &head)?;
+                let cx = &mut sessions.router.cx;
+                if is_for_gateway(&cx.core, cx.clients.at(slot).listener_config(&cx.core), &head) {
+                    connection.held = [&head[..], std::mem::take(bytes)].concat();
+                    connection.step = Step::Misdirected;
+                    return Ok(false);
+                }
+                self.take_head(sessions, slot, &Head::parse(&head)?)?;
                 Ok(true)
             }
         }

@@ -10,9 +10,8 @@
 //! connection ─▶ connection (requests, answers) ─HttpAsk─▶ transport ─▶ login | session
 //!                       ▲────────────────HttpTell──────┘ ▲── outbound queue ◀─┘
 //! ```
-//! Invariants: a connection handles one request at a time, and a transport has one response in flight; slots
-//! below
-//! `ShardConfig::first_slot` belong to transports only; a transport's connection always counts as sending,
+//! Invariants: a connection handles one request at a time, and a transport has one response in flight; the
+//! lowest slots belong to transports only; a transport's connection always counts as sending,
 //! so that its queue is never handed to the driver.
 
 pub(crate) mod connection;
@@ -22,7 +21,7 @@ pub(crate) mod transport;
 use crate::mesh::{Batch, Item, TransportAnswer, TransportRequest};
 use crate::shard::conn::http_side::{Ended, Http};
 use crate::shard::core::output::ConnId;
-use crate::shard::core::slots::Slots;
+use crate::shard::core::slots::{SlotPool, Slots};
 use crate::shard::wamp::Sessions;
 use common::http::{Kind, TransportId};
 use common::ids::ShardId;
@@ -47,39 +46,6 @@ impl Transports {
 
     pub fn len(&self) -> usize {
         self.slot_pool.len()
-    }
-}
-
-/// Allocates the slots of transports.
-#[derive(Debug, Default)]
-struct SlotPool {
-    /// The generation of the next connection in each slot used so far.
-    generations: Vec<u32>,
-    free: Vec<u32>,
-}
-
-impl SlotPool {
-    fn len(&self) -> usize {
-        self.generations.len() - self.free.len()
-    }
-
-    /// Takes a free slot.
-    fn take(&mut self, slots_max: u32) -> Option<ConnId> {
-        let slot = match self.free.pop() {
-            Some(slot) => slot,
-            None if self.generations.len() < slots_max as usize => {
-                self.generations.push(0);
-                self.generations.len() as u32 - 1
-            }
-            None => return None,
-        };
-        Some(ConnId { slot, generation: self.generations[slot as usize] })
-    }
-
-    fn give_back(&mut self, slot: u32) {
-        let generation = &mut self.generations[slot as usize];
-        *generation = generation.wrapping_add(1);
-        self.free.push(slot);
     }
 }
 
@@ -145,7 +111,7 @@ impl Transports {
         match sessions.router.cx.clients.at(slot).http {
             Some(Http::Requests { .. }) => self.check_connection(sessions, slot),
             Some(Http::Transport { .. }) => self.check_transport(sessions, slot),
-            None => {}
+            _ => {}
         }
     }
 
@@ -157,19 +123,5 @@ impl Transports {
         } else if !ended.keeps_slot {
             self.connection_ended(sessions, ended);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slots_are_bounded_and_reused_with_another_generation() {
-        let mut slots = SlotPool::default();
-        let id = |slot, generation| Some(ConnId { slot, generation });
-        assert_eq!([slots.take(2), slots.take(2), slots.take(2)], [id(0, 0), id(1, 0), None]);
-        slots.give_back(0);
-        assert_eq!((slots.len(), slots.take(2)), (1, id(0, 1)));
     }
 }

@@ -67,7 +67,7 @@ impl Transports {
             cx.core.metrics.count(Counter::ConnectionsRefused);
             return None;
         }
-        let Some(id) = self.slot_pool.take(cx.core.config.first_slot()) else {
+        let Some(id) = self.slot_pool.take(cx.core.config.transport_slots()) else {
             cx.core.metrics.count(Counter::LimitReached);
             return None;
         };

@@ -38,6 +38,7 @@ pub(crate) fn session_details(conn: &Conn, session: &Session) -> OwnedValue {
 
 pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
     let transport = match (conn.transport_kind(), conn.shown_framing()) {
+        _ if conn.is_hosted() => "gateway",
         (Some(kind), _) => kind.name(),
         (None, Framing::RawSocket) => "rawsocket",
         (None, _) => "websocket",

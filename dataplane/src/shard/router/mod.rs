@@ -100,6 +100,7 @@ impl Router {
         own.timeouts.clone_from(&config.timeouts);
         own.memory_max = config.memory.max / own.shards as u64;
         own.resume.renew(&config.resume, own.shards);
+        own.gateway = config.gateway_in_use();
         if let Some(http) = &mut own.http {
             http.settings.clone_from(&config.http);
         }

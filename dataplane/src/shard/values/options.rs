@@ -97,9 +97,31 @@ pub(crate) fn passthru(dict: &Dict<'_>, message: &'static str, strict: bool) -> 
     Ok(packed)
 }
 
+/// The option and detail that brings a request's `Idempotency-Key` to its callee.
+pub(crate) const IDEMPOTENCY_KEY: &str = "_idempotency_key";
+pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+/// Packed attributes that are all absent.
+const NO_ATTRIBUTES: &[u8] = &[u8::MAX; 2 * (PASSTHRU.len() + CODEC.len())];
+
+/// Packs the idempotency key of a call, if any. It follows the attributes, where older nodes ignore it.
+#[cold]
+pub(crate) fn idempotency_key(dict: &Dict<'_>) -> Passthru {
+    match dict.get(IDEMPOTENCY_KEY) {
+        Some(Value::Str(key)) if key.len() <= IDEMPOTENCY_KEY_BYTES_MAX => {
+            [NO_ATTRIBUTES, &(key.len() as u16).to_le_bytes(), key.as_bytes()].concat()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether packed attributes say something about the payload.
+pub(crate) fn is_passthru(packed: &[u8]) -> bool {
+    !packed.is_empty() && !packed.starts_with(NO_ATTRIBUTES)
+}
+
 /// Unpacks the attributes. Stops early if the bytes are malformed.
 pub(crate) fn unpacked(mut packed: &[u8]) -> impl Iterator<Item = (&'static str, Field<'_>)> {
-    PASSTHRU.into_iter().chain(CODEC).filter_map(move |key| {
+    PASSTHRU.into_iter().chain(CODEC).chain([IDEMPOTENCY_KEY]).filter_map(move |key| {
         let (length, rest) = packed.split_first_chunk::<2>()?;
         let length = u16::from_le_bytes(*length);
         if length == ABSENT {

@@ -2,10 +2,13 @@
 //! give back.
 
 use crate::auth::cryptosign::unhex;
-use crate::auth::values::{Admitted, Answer, Client, Hello, Outcome, Proof, Refusal, Request, Step};
+use crate::auth::values::{
+    Admitted, Answer, Client, Hello, Outcome, Presented, Proof, Refusal, Request, Step,
+};
 use crate::shard::conn::Phase;
 use crate::shard::core::origin::Origin;
 use crate::shard::meta::look::transport_details;
+use crate::shard::routes::realm::Realm;
 use crate::shard::session::joining::{Former, Joining, LoggingIn};
 use crate::shard::tls::client::TlsIdentity;
 use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
@@ -16,7 +19,7 @@ use common::snapshot::Anonymous;
 use common::uri::wamp;
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
-use common::wamp::{Dict, Serializer, Value};
+use common::wamp::{Dict, OwnedValue, Serializer, Value};
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
@@ -83,8 +86,6 @@ impl Sessions {
         let cx = &mut self.router.cx;
         let credentials = cx.clients.credentials.remove(&slot);
         let conn = cx.clients.at(slot);
-        let is_local = conn.origin.is_local();
-        let anonymous = cx.routes.realms[joining.realm as usize].settings.as_ref().map(|of| of.anonymous);
         let hello = Hello {
             realm: realm.to_owned(),
             session: joining.id,
@@ -101,14 +102,33 @@ impl Sessions {
                 transport: transport_details(conn),
                 ..client(conn.origin, conn.tls_identity())
             },
-            admits_anonymous: match anonymous {
-                Some(Anonymous::Anybody) => true,
-                Some(Anonymous::Loopback) => is_local,
-                Some(Anonymous::Nobody) | None => false,
-            },
+            admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
         };
         conn.login = Some(Box::new(LoggingIn { joining, former, challenge: None }));
         self.request_login(slot, Step::Hello(Box::new(hello)));
+    }
+
+    /// Asks whether the client of a hosted session may log in with the credentials that it has sent.
+    pub(super) fn begin_hosted_login(
+        &mut self,
+        slot: u32,
+        realm: &str,
+        joining: Joining,
+        presented: Presented,
+        tls: Option<TlsIdentity>,
+    ) {
+        let cx = &mut self.router.cx;
+        let conn = cx.clients.at(slot);
+        let hello = Hello {
+            realm: realm.to_owned(),
+            session: joining.id,
+            authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
+            client: Client { transport: transport_details(conn), ..client(conn.origin, tls) },
+            admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
+            ..Hello::default()
+        };
+        conn.login = Some(Box::new(LoggingIn { joining, former: None, challenge: None }));
+        self.request_login(slot, Step::Request(Box::new(hello), presented));
     }
 
     pub(super) fn request_login(&mut self, slot: u32, step: Step) {
@@ -203,6 +223,9 @@ impl Sessions {
             Refusal::Busy => (Counter::LoginsBusy, "", "too many logins wait"),
         };
         self.router.cx.core.metrics.count(counter);
+        if refusal == Refusal::Limited {
+            self.router.cx.clients.at(slot).note_limited();
+        }
         if reason.is_empty() {
             self.router.cx.clients.refused(&self.router.cx.core, slot, &text);
             return self.hang_up(slot, LATER_CODE);
@@ -221,6 +244,14 @@ pub(super) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
         return Client { ip, ..Client::default() };
     };
     Client { ip, exporter, certificate: certificates.into_iter().next(), ..Client::default() }
+}
+
+fn admits_anonymous(realm: &Realm, origin: Origin) -> bool {
+    match realm.settings.as_ref().map(|settings| settings.anonymous) {
+        Some(Anonymous::Anybody) => true,
+        Some(Anonymous::Loopback) => origin.is_local(),
+        Some(Anonymous::Nobody) | None => false,
+    }
 }
 
 #[cfg(test)]

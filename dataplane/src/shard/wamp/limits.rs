@@ -84,6 +84,7 @@ impl Sessions {
         let Some((_, max, counter, subject)) = exceeded else { return true };
         self.limited.forget(slot);
         self.router.cx.core.metrics.count(counter);
+        self.router.cx.clients.at(slot).note_limited();
         self.abort(
             slot,
             wamp::UNAVAILABLE,
@@ -137,6 +138,7 @@ impl Sessions {
         }
         let (counter, text) = TOO_MANY[at];
         core.metrics.count(counter);
+        self.router.cx.clients.at(slot).note_limited();
         self.refuse_any(slot, message, wamp::UNAVAILABLE, text).map(|()| false)
     }
 }

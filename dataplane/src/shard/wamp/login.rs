@@ -93,7 +93,12 @@ impl Sessions {
     }
 
     /// Checks HELLO.
-    fn admit(&mut self, slot: u32, realm: &str, details: &Dict<'_>) -> Result<(Joining, Former), Refused> {
+    pub(super) fn admit(
+        &mut self,
+        slot: u32,
+        realm: &str,
+        details: &Dict<'_>,
+    ) -> Result<(Joining, Former), Refused> {
         let cx = &mut self.router.cx;
         if cx.core.draining {
             return refuse(wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);

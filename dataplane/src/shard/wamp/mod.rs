@@ -6,6 +6,7 @@ pub(crate) mod bursts;
 pub(crate) mod clients;
 pub(crate) mod endings;
 pub(crate) mod gates;
+pub(crate) mod hosted;
 pub(crate) mod leaving;
 pub(crate) mod limits;
 pub(crate) mod login;

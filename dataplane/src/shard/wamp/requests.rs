@@ -228,6 +228,9 @@ impl Sessions {
         if strict && !ppt.is_empty() && !features.has(Features::PASSTHRU) {
             return Err(unannounced("CALL", "payload_passthru_mode"));
         }
+        if ppt.is_empty() && self.router.cx.clients.at(slot).is_hosted() {
+            return Ok((terms, key, options::idempotency_key(options)));
+        }
         Ok((terms, key, ppt))
     }
 

@@ -1,0 +1,66 @@
+//! The ends that a request can come to.
+
+use common::api::{EvalError, Headers};
+use common::http::Problem;
+use common::wamp::OwnedValue;
+use std::borrow::Cow;
+
+/// Names a parked request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Token {
+    /// The slot of its connection.
+    pub slot: u32,
+    /// Unique in the shard.
+    pub number: u64,
+}
+
+/// The end of an action.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// Sent as it is. Names of headers are in lower case.
+    Response {
+        status: u16,
+        headers: Headers,
+        body: Vec<u8>,
+    },
+    /// `action.result`, for the operation's `on_result`.
+    Result(OwnedValue),
+    /// `action.error`, for the operation's `on_error`.
+    Error(OwnedValue),
+    Failed(Failure),
+}
+
+/// An error as clients get it: a status, and JSON with a code for programs and a message for people.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub status: u16,
+    pub code: Cow<'static, str>,
+    pub message: Cow<'static, str>,
+}
+
+impl Failure {
+    pub fn new(status: u16, code: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { status, code: code.into(), message: message.into() }
+    }
+
+    pub(super) fn invalid_body() -> Self {
+        Self::new(400, "invalid_body", "the body is malformed, nested too deeply, or of the wrong shape")
+    }
+
+    pub(super) fn untranslatable() -> Self {
+        Self::new(502, "invalid_result", "the result cannot be expressed in the requested format")
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        let status = problem.status()[..3].parse().expect("a status line begins with its number");
+        Self::new(status, problem.name(), problem.to_string())
+    }
+}
+
+impl From<EvalError> for Failure {
+    fn from(EvalError { status, message }: EvalError) -> Self {
+        Self::new(status, if status < 500 { "invalid_request" } else { "invalid_expression" }, message)
+    }
+}
