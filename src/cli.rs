@@ -6,8 +6,8 @@ mod security;
 
 pub use secret::Secret;
 pub use security::{
-    GrantCommand, GroupCommand, SessionCommand, SourceCommand, TicketCommand, TokenCommand, UserCommand,
-    realm_secure, realm_show,
+    ApiKeyCommand, GrantCommand, GroupCommand, SessionCommand, SourceCommand, TicketCommand, TokenCommand,
+    UserCommand, realm_secure, realm_show,
 };
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -116,6 +116,11 @@ pub enum Command {
     Session {
         #[command(subcommand)]
         command: SessionCommand,
+    },
+    /// Make, list and remove the API keys of users
+    ApiKey {
+        #[command(subcommand)]
+        command: ApiKeyCommand,
     },
     /// Make tickets for logins, or make them void
     Ticket {

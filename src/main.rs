@@ -85,6 +85,7 @@ impl Cli {
             Command::Group { command } => order(&options, command.order()),
             Command::Source { command } => order(&options, command.order()),
             Command::Grant { command } => order(&options, command.order()),
+            Command::ApiKey { command } => order(&options, command.order()),
             Command::Ticket { command } => order(&options, command.order()),
             Command::Token { command } => order(&options, command.order()),
             Command::Session { command } => {

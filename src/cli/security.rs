@@ -201,6 +201,34 @@ pub struct SessionFilter {
 }
 
 #[derive(Debug, Subcommand)]
+pub enum ApiKeyCommand {
+    /// Make a key with which HTTP requests log in as a user, and print it
+    Add {
+        user: String,
+        /// Letters, digits, - and _
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+        /// Days until it is void; without it, never
+        #[arg(long, value_name = "DAYS")]
+        days: Option<u32>,
+    },
+    /// List the API keys of a user
+    List {
+        user: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Make an API key void
+    Remove {
+        user: String,
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
 pub enum TicketCommand {
     /// Print a ticket, with which a user can log in instead of a password
     Issue {
@@ -387,6 +415,25 @@ impl SessionFilter {
         let words =
             words.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?.into())));
         words.collect()
+    }
+}
+
+impl ApiKeyCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add { user, name, at, days } => {
+                let key = json!({ "name": name, "expires_in": days.map(|days| u64::from(days) * 86_400) });
+                at.order("user.api_key.add", &[user.into(), key], Show::Field("key"))
+            }
+            Self::List { user, at } => {
+                let columns = &[("NAME", "name"), ("CREATED", "created"), ("EXPIRES", "expires")];
+                at.order("user.api_key.list", &[user.into()], Show::Table(columns))
+            }
+            Self::Remove { user, name, at } => {
+                let text = format!("API key {name} of {user} is void");
+                at.done("user.api_key.delete", &[user.into(), name.into()], text)
+            }
+        })
     }
 }
 

@@ -112,6 +112,12 @@ fn about(order: &Order) -> (Vec<Value>, usize) {
             }
             _ => 2,
         },
+        "user.api_key.delete" => {
+            // The key itself may stand in place of its name.
+            sure = args.len().saturating_sub(1);
+            NAMES_MAX
+        }
+        "oidc.admit" => 1,
         procedure if NAMING.iter().any(|prefix| procedure.starts_with(prefix)) => NAMES_MAX,
         _ => 0,
     };

@@ -15,6 +15,7 @@ mod cluster;
 pub mod commands;
 mod connections;
 mod cores;
+mod endpoints;
 pub mod files;
 mod fingerprints;
 pub mod first;

@@ -7,6 +7,7 @@
 //! ```
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
+use crate::admin::endpoints::Endpoints;
 use crate::admin::{backup, inventory, sessions, tokens};
 use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
@@ -119,7 +120,13 @@ impl Orders {
     pub async fn serve_clients(self) {
         let Some(mut asked) = self.handle.take_calls().await else { return };
         let places = Arc::new(Semaphore::new(CLIENTS_MAX));
+        let endpoints = Arc::new(Endpoints::new(self.clone()));
         while let Some(Asked { from, order }) = asked.recv().await {
+            if order.asker.is_gateway() {
+                let (endpoints, handle) = (Arc::clone(&endpoints), self.handle.clone());
+                tokio::spawn(async move { handle.answer(from, &endpoints.perform(order).await).await });
+                continue;
+            }
             let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
             let orders = self.clone();
             tokio::spawn(async move {

@@ -36,6 +36,7 @@ const SECTIONS: &[Section] = &[
     ("Groups", super::security::groups),
     ("Grants", super::security::grants),
     ("Sources", super::security::sources),
+    ("API keys", super::security::api_keys),
     ("Tickets", super::security::tickets),
     ("Sessions", super::sessions::routes),
     ("Sessions", super::inventory::routes),

@@ -227,6 +227,32 @@ pub(super) fn sources() -> Vec<Route> {
     ]
 }
 
+pub(super) fn api_keys() -> Vec<Route> {
+    vec![
+        Route::calls(
+            "GET /realms/{realm}/users/{user}/api_keys",
+            "user.api_key.list",
+            Passed::Nothing,
+            "List a user's API keys",
+        )
+        .answers("[{name: string, created: string, expires: string|null}]"),
+        Route::calls(
+            "POST /realms/{realm}/users/{user}/api_keys",
+            "user.api_key.add",
+            Passed::Body,
+            "Make an API key",
+        )
+        .takes("{name: string, expires_in?: integer}")
+        .answers("{key: string, name: string, created: string, expires: string|null}"),
+        Route::calls(
+            "DELETE /realms/{realm}/users/{user}/api_keys/{name}",
+            "user.api_key.delete",
+            Passed::Nothing,
+            "Remove an API key",
+        ),
+    ]
+}
+
 pub(super) fn tickets() -> Vec<Route> {
     vec![
         Route::calls(

@@ -85,7 +85,7 @@ pub const SHAPES: &[(&str, &str)] = &[
           allow_connections: boolean, authmethods: [string], is_prototype: boolean,
           prototype_uri: string|null, is_sso_realm: boolean, sso_realm_uri: string|null,
           password_opts: PasswordOptions, authenticator: object|null, authorizer: object|null,
-          issuers: [object], limits: Limits}",
+          issuers: [object], oauth2_opts: object, oidc_providers: object, limits: Limits}",
     ),
     (
         "SecurityInput",
@@ -94,7 +94,7 @@ pub const SHAPES: &[(&str, &str)] = &[
           prototype_uri?: string|null, is_sso_realm?: boolean, sso_realm_uri?: string|null,
           password_opts?: PasswordOptions|null, authenticator?: object|null, authorizer?: object|null,
           issuers?: [object]|null, limits?: Limits|null, users?: [UserInput], groups?: [GroupInput],
-          sources?: [Source], grants?: [GrantInput]}",
+          sources?: [Source], grants?: [GrantInput], oauth2_opts?: object|null, oidc_providers?: object|null}",
     ),
     (
         "Limits",

@@ -1,4 +1,4 @@
-//! One HTTP GET with a bounded answer. It follows no redirect; the caller bounds the time.
+//! One HTTP request with a bounded answer. It follows no redirect; the caller bounds the time.
 
 use crate::io::security_files::read_bounded;
 use crate::security::issuer::Target;
@@ -18,30 +18,48 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 /// It is only logged.
 pub type FetchError = Box<dyn std::error::Error + Send + Sync>;
 
-/// `ca_file`: the authorities to trust; empty: those of the system.
-pub async fn get(target: Target, ca_file: String, bytes_max: usize) -> Result<Vec<u8>, FetchError> {
+/// The content of a POST.
+pub struct Form {
+    pub body: String,
+    pub authorization: Option<String>,
+}
+
+/// Without a form it is a GET. `ca_file`: the authorities to trust; empty: those of the system.
+pub async fn request(
+    target: Target,
+    ca_file: String,
+    form: Option<Form>,
+    bytes_max: usize,
+) -> Result<Vec<u8>, FetchError> {
     let Target { uri, host, port, is_tls } = target;
     let addresses = lookup_host((host.clone(), port)).await?;
     let addresses: Vec<_> = addresses.filter(|address| is_tls || address.ip().is_loopback()).collect();
     let stream = TcpStream::connect(&addresses[..]).await?;
     if !is_tls {
-        return exchange(stream, &uri, bytes_max).await;
+        return exchange(stream, &uri, form, bytes_max).await;
     }
     let roots = tokio::task::spawn_blocking(move || authorities(ca_file)).await??;
     let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let stream = TlsConnector::from(Arc::new(config)).connect(ServerName::try_from(host)?, stream).await?;
-    exchange(stream, &uri, bytes_max).await
+    exchange(stream, &uri, form, bytes_max).await
 }
 
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     uri: &Uri,
+    form: Option<Form>,
     bytes_max: usize,
 ) -> Result<Vec<u8>, FetchError> {
-    let request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
+    let mut request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
         .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
-        .header(header::USER_AGENT, concat!("signalbox/", env!("CARGO_PKG_VERSION")))
-        .body(Body::empty())?;
+        .header(header::USER_AGENT, concat!("signalbox/", env!("CARGO_PKG_VERSION")));
+    if let Some(Form { authorization, .. }) = &form {
+        request = request.method("POST").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(authorization) = authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+    }
+    let request = request.body(form.map_or_else(Body::empty, |form| form.body.into()))?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let answer = async {
         let response = sender.send_request(request).await?;

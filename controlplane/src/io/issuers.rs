@@ -102,7 +102,9 @@ impl Fetcher {
                 KeySource::File(path) => {
                     Ok(spawn_blocking(move || read_bounded(path.as_ref(), BYTES_MAX)).await??)
                 }
-                KeySource::Url { url, ca_file } => fetch::get(Target::of(&url)?, ca_file, BYTES_MAX).await,
+                KeySource::Url { url, ca_file } => {
+                    fetch::request(Target::of(&url)?, ca_file, None, BYTES_MAX).await
+                }
             }
         });
         Ok(jwks::parse(&bytes.await??)?)

@@ -5,7 +5,7 @@ pub mod calls;
 pub mod child;
 pub mod cluster_events;
 pub mod driver;
-mod fetch;
+pub mod fetch;
 pub mod issuers;
 pub mod links;
 mod log;

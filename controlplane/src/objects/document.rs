@@ -94,6 +94,7 @@ impl Document {
     /// Its values without the times at which they were written, for comparisons.
     pub fn content(mut self) -> Vec<u8> {
         self.0.remove(TICKETS_SINCE);
+        self.0.retain(|name, _| !name.starts_with(CHAINS) && !name.starts_with(WITHDRAWN));
         let fields = self.0.into_iter().filter_map(|(name, field)| Some((name, Some(field.value?.1))));
         Patch { fields: fields.collect(), ..Patch::new() }.encode()
     }
@@ -312,6 +313,9 @@ const INITIAL_STAMPS: RangeInclusive<u64> = 1 << 46..=1 << 47;
 pub const INITIAL: Hlc = Hlc(1);
 /// The field of a user that holds the writer's clock, so two nodes that make the same change differ in it.
 pub const TICKETS_SINCE: &str = "tickets_since";
+/// Prefixes of the fields that logins and logouts write, on any node at any time. They are no conflicts.
+pub const CHAINS: &str = "refresh/";
+pub const WITHDRAWN: &str = "withdrawn/";
 /// Removals that a field remembers.
 pub const REMOVALS_MAX: usize = 4;
 

@@ -11,6 +11,7 @@ use crate::objects::value::Kind;
 use crate::security::grant::StoredGrant;
 use crate::security::group;
 use crate::security::issuer::{Issuer, KeySource, Keys};
+use crate::security::oauth::OAuthOptions;
 use crate::security::password::PasswordOptions;
 use crate::security::settings::{METHODS, Settings};
 use crate::security::source::StoredSource;
@@ -170,6 +171,10 @@ impl Directory {
         self.inherited(realm, |settings| settings.passwords).unwrap_or_default()
     }
 
+    pub fn oauth(&self, realm: &str) -> OAuthOptions {
+        self.inherited(realm, |settings| settings.oauth).unwrap_or_default()
+    }
+
     /// Whether permissions are checked in a realm.
     pub fn is_enabled(&self, realm: &str) -> bool {
         // A realm that has no settings behaves as before there were any.
@@ -295,16 +300,22 @@ impl Directory {
     pub fn user(&self, realm: &str, name: &str) -> Option<User> {
         let stored = self.realms.get(realm)?.users.get(name)?;
         if stored.sso_realm.is_empty() {
-            return Some(stored.user.clone());
+            return Some(stored.resolved());
         }
-        let mut user = stored.user.clone();
-        match self.realms.get(&stored.sso_realm).and_then(|members| members.users.get(name)) {
-            Some(StoredUser { user: there, .. }) => {
+        let mut user = stored.resolved();
+        match self
+            .realms
+            .get(&stored.sso_realm)
+            .and_then(|members| members.users.get(name))
+            .map(StoredUser::resolved)
+        {
+            Some(there) => {
                 user.aliases.clone_from(&there.aliases);
                 user.password.clone_from(&there.password);
                 user.authorized_keys.clone_from(&there.authorized_keys);
                 user.tickets_since_ms = user.tickets_since_ms.max(there.tickets_since_ms);
                 user.revoked_tickets.extend(&there.revoked_tickets);
+                user.api_keys.extend(there.api_keys);
                 user.is_disabled |= there.is_disabled;
             }
             None => user.is_disabled = true,

@@ -11,6 +11,7 @@
 
 pub mod access;
 pub mod administrators;
+mod api_keys;
 mod data;
 mod deciders;
 pub mod directory;
@@ -21,14 +22,18 @@ pub mod group;
 pub mod groups;
 pub mod issuer;
 pub mod names;
+pub mod oauth;
+mod oidc;
 pub mod page;
 pub mod password;
 pub mod plan;
 pub mod procedures;
+pub mod provider;
 pub mod realms;
 pub mod refusal;
 mod roles;
 pub mod settings;
+mod slots;
 pub mod source;
 pub mod ticket;
 pub mod user;

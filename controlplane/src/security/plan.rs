@@ -9,7 +9,7 @@ use crate::security::page::Page;
 use crate::security::password::PasswordOptions;
 use crate::security::refusal::Refusal;
 use crate::security::settings::Settings;
-use crate::security::user::GROUPS_MAX;
+use crate::security::user::{GROUPS_MAX, StoredUser};
 use common::security::order::Asker;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +89,13 @@ impl<'a> Context<'a> {
         self.directory.get(realm).unwrap_or(&NOBODY)
     }
 
+    /// The record of a user of this realm or of its SSO realm, and the realm that has it.
+    pub fn record(&self, realm: &'a str, name: &str) -> Result<(&'a str, &'a StoredUser), Refusal> {
+        let mut realms = [realm].into_iter().chain(self.directory.sso_realm(realm));
+        let found = realms.find_map(|realm| Some((realm, self.members(realm).users.get(name)?)));
+        found.ok_or_else(|| Refusal::not_found(format!("there is no user {:?}", shown(name))))
+    }
+
     pub fn check_realm(&self, realm: &str) -> Result<(), Refusal> {
         match self.catalog.get(realm) {
             Some(_) => Ok(()),
@@ -153,6 +160,17 @@ impl<'a> Draft<'a> {
             self.writes.remove(&(kind, key));
         }
         Ok(())
+    }
+
+    pub fn change_user(
+        &mut self,
+        realm: &str,
+        before: &StoredUser,
+        change: impl FnOnce(&mut StoredUser),
+    ) -> Result<(), Refusal> {
+        let mut after = before.clone();
+        change(&mut after);
+        self.put(Kind::User, (realm, &before.user.name), Some(before.fields()), after.fields())
     }
 
     pub fn delete(&mut self, kind: Kind, (realm, name): (&str, &str)) {

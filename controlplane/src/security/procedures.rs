@@ -3,7 +3,7 @@
 use crate::security::password::Secrets;
 use crate::security::plan::{Call, Context, Plan, shown};
 use crate::security::refusal::Refusal;
-use crate::security::{access, groups, realms, ticket, users};
+use crate::security::{access, api_keys, groups, oauth, oidc, realms, ticket, users};
 use common::security::order::Order;
 use serde_json::{Map, Value};
 
@@ -22,6 +22,8 @@ enum Access {
     Write,
     /// Only those who may administer every realm.
     Operator,
+    /// Only the API gateway; for all others it does not exist.
+    Gateway,
 }
 
 /// Whether the first argument names a realm.
@@ -73,6 +75,13 @@ procedures! {
     "user.remove_group" Write Optional 2..=2 users::remove_groups;
     "user.remove_groups" Write Optional 2..=2 users::remove_groups;
     "user.grants" Read Optional 1..=1 users::grants;
+    "user.api_key.add" Write Optional 2..=2 api_keys::add;
+    "user.api_key.list" Read Optional 1..=1 api_keys::list;
+    "user.api_key.delete" Write Optional 2..=2 api_keys::delete;
+    "oauth2.token" Gateway Optional 0..=0 oauth::token;
+    "oauth2.revoke" Gateway Optional 0..=0 oauth::revoke;
+    "oidc.admit" Gateway Optional 1..=1 oidc::admit;
+    "oidc.logout" Gateway Optional 1..=1 oidc::logout;
     "group.add" Write Optional 1..=1 groups::add;
     "group.get" Read Optional 1..=1 groups::get;
     "group.list" Read Optional 0..=0 groups::list;
@@ -105,6 +114,9 @@ impl Procedure {
         let Order { asker, procedure: name, args, kwargs } = order;
         let missing = || Refusal::no_such_procedure(format!("there is no procedure {:?}", shown(&name)));
         let procedure = PROCEDURES.iter().find(|procedure| procedure.name == name).ok_or_else(missing)?;
+        if (procedure.access == Access::Gateway) != asker.is_gateway() {
+            return Err(missing());
+        }
         if procedure.access == Access::Operator && !asker.is_operator {
             let text = format!("{name} is for administrators of all realms");
             return Err(Refusal::not_authorized(text));

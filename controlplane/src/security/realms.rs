@@ -281,6 +281,8 @@ fn show(directory: &Directory, realm: &str) -> Value {
         shown
     });
     shown["issuers"] = issuers.collect();
+    shown["oauth2_opts"] = json!(directory.oauth(realm));
+    shown["oidc_providers"] = settings.providers.iter().map(|(name, it)| (name.clone(), it.show())).collect();
     shown["limits"] = json!(directory.limits(realm));
     shown
 }

@@ -4,13 +4,16 @@
 //! `is_sso_realm` are there or not. `security`, `connections` and `methods` are there if the realm does not
 //! inherit that setting. Then `open` means that security is off, `connect` that clients may join, and
 //! `method/NAME` holds the method's rank. So of two changes at once the stricter one wins.
-//! `authenticator`, `authorizer` and `issuers` are JSON; `decisions` and `limit/NAME` are numbers.
+//! `authenticator`, `authorizer`, `issuers`, `oauth2_opts` and `oidc_providers` are JSON; `decisions` and
+//! `limit/NAME` are numbers.
 
 use crate::objects::document::{Document, Fields};
 use crate::security::data::Data;
 use crate::security::deciders::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
 use crate::security::issuer::Issuer;
+use crate::security::oauth::OAuthOptions;
 use crate::security::password::PasswordOptions;
+use crate::security::provider::{Provider, Providers};
 use crate::security::refusal::Refusal;
 use crate::security::source::unknown_method;
 use common::limits::URI_BYTES_MAX;
@@ -34,6 +37,9 @@ pub struct Settings {
     pub authenticator: Option<Authenticator>,
     pub authorizer: Option<Authorizer>,
     pub issuers: Option<Vec<Issuer>>,
+    pub oauth: Option<OAuthOptions>,
+    /// Never inherited: each has the callback of one realm.
+    pub providers: Providers,
     /// Grows each time the cached decisions are cleared.
     pub decisions: u64,
     /// In the order of [`LIMITS`].
@@ -65,6 +71,10 @@ impl Settings {
             authenticator: json("authenticator").and_then(|value| parse_authenticator(value).ok()),
             authorizer: json("authorizer").and_then(|value| parse_authorizer(value).ok()),
             issuers: json("issuers").and_then(|value| Issuer::parse_all(value).ok()),
+            oauth: json("oauth2_opts").and_then(|value| OAuthOptions::parse(value).ok()),
+            providers: json("oidc_providers")
+                .and_then(|value| Provider::parse_all(value, &Providers::new()).ok())
+                .unwrap_or_default(),
             decisions: document.number("decisions"),
             limits: LIMITS.map(limit),
             has_only_limits: document.has("only_limits"),
@@ -110,6 +120,8 @@ impl Settings {
             ("password_opts", self.passwords.map(PasswordOptions::show)),
             ("authenticator", self.authenticator.as_ref().map(show_authenticator)),
             ("authorizer", self.authorizer.as_ref().map(show_authorizer)),
+            ("oauth2_opts", self.oauth.map(|options| json!(options))),
+            ("oidc_providers", (!self.providers.is_empty()).then(|| json!(self.providers))),
             ("issuers", self.issuers.as_ref().map(|issuers| issuers.iter().map(Issuer::show).collect())),
         ];
         for (name, value) in objects {
@@ -163,6 +175,10 @@ impl Settings {
         data.replace("authenticator", &mut self.authenticator, parse_authenticator)?;
         data.replace("authorizer", &mut self.authorizer, parse_authorizer)?;
         data.replace("issuers", &mut self.issuers, Issuer::parse_all)?;
+        data.replace("oauth2_opts", &mut self.oauth, OAuthOptions::parse)?;
+        if let Some(wanted) = data.take("oidc_providers") {
+            self.providers = Provider::parse_all(wanted, &self.providers)?;
+        }
         match data.take("limits") {
             None => {}
             Some(Value::Null) => self.limits = Default::default(),

@@ -95,14 +95,7 @@ pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
         }
     };
     let (mut draft, signer) = (Draft::new(context), if is_sso { home } else { realm });
-    let newest = context.members(signer).keys.values().max_by_key(|key| (key.created_ms, &key.id));
-    let key = match newest {
-        Some(key) => key.clone(),
-        None => match put_new_key(&mut draft, signer, secrets)? {
-            Some(key) => key,
-            None => return Ok(Plan::answer(Value::Null)),
-        },
-    };
+    let Some(key) = newest_key(&mut draft, signer, secrets)? else { return Ok(Plan::answer(Value::Null)) };
     // A linked realm may have a user of its own with this name, who is somebody else.
     let linked = directory.dependents(home).map(String::as_str);
     let realms: Vec<_> = if is_sso { linked.chain([home]).collect() } else { vec![realm] };
@@ -132,6 +125,64 @@ pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
         },
     });
     Ok(Plan::write(draft, move |_| answer))
+}
+
+/// Signs a ticket for one realm; with a `client` it is an access token. None: the order is planned again.
+pub fn sign(
+    draft: &mut Draft<'_>,
+    secrets: &mut Secrets,
+    realm: &str,
+    user: &User,
+    client: &str,
+    seconds: u32,
+) -> Result<Option<(String, Claims)>, Refusal> {
+    let Some(key) = newest_key(draft, realm, secrets)? else { return Ok(None) };
+    let mut issued_ms = readable(draft.context.wall_ms.max(user.tickets_since_ms));
+    while user.revoked_tickets.contains(&issued_ms) {
+        issued_ms = readable(issued_ms + 1);
+    }
+    let claims = Claims {
+        subject: user.name.clone(),
+        audience: realm.to_owned(),
+        issued_ms,
+        expires_ms: issued_ms + u64::from(seconds) * 1_000,
+        client: client.to_owned(),
+        ..Claims::default()
+    };
+    Ok(Some((token::sign(&key.pair(), &key.id, &claims), claims)))
+}
+
+/// Makes a ticket void that its holder gives back. One that does not count, or is of another client, is
+/// ignored.
+pub fn withdraw(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    text: &str,
+    client: &str,
+) -> Result<Plan, Refusal> {
+    let (keys, mut draft) = (context.directory.ticket_keys(&call.realm), Draft::new(context));
+    if let Ok(claims) = token::verify(text, &keys, &call.realm, context.wall_ms)
+        && claims.client == client
+        && let Ok((home, before)) = context.record(&call.realm, &claims.subject)
+        && let Some([random, ..]) = secrets.random("place")
+    {
+        let lifetime = claims.issued_ms..claims.expires_ms;
+        draft.change_user(home, before, |stored| stored.withdraw(lifetime, context.wall_ms, random))?;
+    }
+    Ok(Plan::write(draft, |_| json!({})))
+}
+
+/// The key that signs for a realm, which may be its first. None: as for [`put_new_key`].
+fn newest_key(
+    draft: &mut Draft<'_>,
+    realm: &str,
+    secrets: &mut Secrets,
+) -> Result<Option<SigningKey>, Refusal> {
+    match draft.context.members(realm).keys.values().max_by_key(|key| (key.created_ms, &key.id)) {
+        Some(key) => Ok(Some(key.clone())),
+        None => put_new_key(draft, realm, secrets),
+    }
 }
 
 /// Decides the scope of a ticket, or refuses it. Users get the widest one unless they decline it;
@@ -297,7 +348,8 @@ fn put_new_key(
 }
 
 /// How long a ticket counts at most, and if nothing else is said.
-const EXPIRY_MS_MAX: u64 = 30 * 86_400_000;
+pub const EXPIRY_SECS_MAX: u32 = 30 * 86_400;
+const EXPIRY_MS_MAX: u64 = EXPIRY_SECS_MAX as u64 * 1_000;
 /// Tickets of a user that are revoked one by one.
 const REVOKED_MAX: usize = 256;
 /// Keys of a realm.

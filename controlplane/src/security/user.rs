@@ -2,21 +2,30 @@
 //!
 //! Fields: `enabled`, `alias/NAME`, `group/NAME`, `key/HEX`, `ticket/MS` are there or not; `meta` is JSON,
 //! `password` a credential in MessagePack, `sso_realm` text, `tickets_since` a number.
+//! `api_key/NAME`, `refresh/PLACE` and `withdrawn/PLACE` are MessagePack, `oidc_subject` is text.
 
-use crate::objects::document::{Document, Fields, TICKETS_SINCE};
+use crate::objects::document::{CHAINS, Document, Fields, TICKETS_SINCE, WITHDRAWN};
 use crate::security::data::Data;
 use crate::security::names;
+use crate::security::oauth::Chain;
 use crate::security::password::{PasswordOptions, Secrets};
 use crate::security::refusal::Refusal;
+use crate::security::slots::{self, Slots};
 use common::limits::URI_BYTES_MAX;
 use common::security::User;
 use serde_json::{Value, json};
+use std::ops::Range;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct StoredUser {
     pub user: User,
     /// The realm that has its credentials and aliases; empty: this one.
     pub sso_realm: String,
+    /// A digest of issuer and subject, if a login by OpenID Connect made it; else empty.
+    pub oidc_subject: String,
+    pub chains: Slots<Chain>,
+    /// The lifetimes of access tokens and cookies that their holders gave back.
+    pub withdrawn: Slots<Range<u64>>,
 }
 
 impl StoredUser {
@@ -33,9 +42,39 @@ impl StoredUser {
             authorized_keys: keys.collect(),
             tickets_since_ms: document.number(TICKETS_SINCE),
             revoked_tickets: document.elements("ticket/").filter_map(|(ms, _)| ms.parse().ok()).collect(),
-            api_keys: Vec::new(),
+            api_keys: document
+                .elements("api_key/")
+                .filter_map(|(_, key)| rmp_serde::from_slice(key).ok())
+                .collect(),
         };
-        Self { user, sso_realm: document.text("sso_realm") }
+        Self {
+            user,
+            sso_realm: document.text("sso_realm"),
+            oidc_subject: document.text("oidc_subject"),
+            chains: slots::read(document, CHAINS),
+            withdrawn: slots::read(document, WITHDRAWN),
+        }
+    }
+
+    /// The user, with withdrawn tickets among the revoked ones.
+    pub fn resolved(&self) -> User {
+        let mut user = self.user.clone();
+        user.revoked_tickets.extend(self.withdrawn.values().map(|lifetime| lifetime.start));
+        user
+    }
+
+    /// Makes the ticket with this lifetime void; if too many are, all of them.
+    pub fn withdraw(&mut self, lifetime: Range<u64>, wall_ms: u64, random: u8) {
+        if lifetime.start < self.user.tickets_since_ms
+            || self.withdrawn.values().any(|other| *other == lifetime)
+        {
+            return;
+        }
+        self.withdrawn.retain(|_, other| wall_ms < other.end);
+        match slots::free(&self.withdrawn, random) {
+            Some(at) => _ = self.withdrawn.insert(at, lifetime),
+            None => self.end_tickets(wall_ms),
+        }
     }
 
     pub fn fields(&self) -> Fields {
@@ -51,7 +90,12 @@ impl StoredUser {
         fields.extend(elements("key/", &keys));
         let tickets: Vec<_> = self.user.revoked_tickets.iter().map(u64::to_string).collect();
         fields.extend(elements("ticket/", &tickets));
-        let texts = [("meta", meta), ("sso_realm", &self.sso_realm)];
+        let api_keys = self.user.api_keys.iter();
+        fields
+            .extend(api_keys.map(|key| (format!("api_key/{}", key.name), rmp_serde::to_vec_named(key).ok())));
+        fields.extend(slots::fields(&self.chains, CHAINS));
+        fields.extend(slots::fields(&self.withdrawn, WITHDRAWN));
+        let texts = [("meta", meta), ("oidc_subject", &self.oidc_subject), ("sso_realm", &self.sso_realm)];
         let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
         fields.extend(texts.map(|(name, text)| (name.to_owned(), Some(text.clone().into_bytes()))));
         if let Some(password) = password {
@@ -141,6 +185,7 @@ impl StoredUser {
     pub fn end_tickets(&mut self, wall_ms: u64) {
         self.user.tickets_since_ms = self.user.tickets_since_ms.max(wall_ms) + TICKET_AHEAD_MS;
         self.user.revoked_tickets.clear();
+        self.withdrawn.clear();
     }
 }
 

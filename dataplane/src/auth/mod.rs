@@ -92,6 +92,8 @@ pub struct Hashing {
     attempt: Attempt,
     costly: Costly,
     signature: String,
+    /// See [`values::Password::unescaped`].
+    unescaped: Option<String>,
     purpose: Purpose,
     at: Instant,
 }
@@ -141,8 +143,8 @@ impl Auth {
             Step::Decided(challenge, decision) => self.decided(now, &challenge, decision),
             Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
             Step::Request(hello, presented) => return self.by_request(now, (shard, conn), *hello, presented),
-            Step::Verify(hello, proof) => {
-                return self.by_password(now, (shard, conn), *hello, proof.signature, Purpose::Verify);
+            Step::Verify(hello, password) => {
+                return self.by_password(now, (shard, conn), *hello, password, Purpose::Verify);
             }
             Step::Authenticate(challenge, proof) => {
                 let attempt = self.attempt(&challenge.hello);
@@ -156,6 +158,7 @@ impl Auth {
                         attempt,
                         costly,
                         signature: proof.signature,
+                        unescaped: None,
                         purpose: Purpose::Authenticate,
                         at: now.at,
                     };
@@ -521,7 +524,10 @@ impl Hashing {
     /// Takes long. Call it on a thread of low priority.
     pub fn is_right(&self) -> bool {
         match &self.costly {
-            Costly::Password(credential) => credential.is(&self.signature),
+            Costly::Password(credential) => {
+                credential.is(&self.signature)
+                    || self.unescaped.as_ref().is_some_and(|text| credential.is(text))
+            }
             Costly::Salted(principal, text) => {
                 principal.derived_key().is_some_and(|key| cra::verify(&key, text, &self.signature))
             }

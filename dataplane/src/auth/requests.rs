@@ -1,7 +1,7 @@
 //! Logins of HTTP requests, which bring their proof along and cannot be challenged.
 
 use super::tokens::expiring;
-use super::values::{Answer, Challenge, Hello, Outcome, Presented, Refusal, Task};
+use super::values::{Answer, Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
 use super::{Auth, Costly, Hashing, Now, PASSWORD_BYTES_MAX, Purpose, Reaction, admit, is_name, sources};
 use crate::shard::ConnId;
 use base64::Engine;
@@ -43,6 +43,7 @@ impl Auth {
             Presented::Nothing => self.hello(now, hello),
             Presented::Basic { user, password } => {
                 let hello = Hello { authid: Some(user), ..hello };
+                let password = Password { text: password, unescaped: None };
                 return self.by_password(now, (shard, conn), hello, password, Purpose::Request);
             }
             Presented::Bearer(text) => self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, &text)),
@@ -67,7 +68,7 @@ impl Auth {
         now: Now,
         (shard, conn): (ShardId, ConnId),
         hello: Hello,
-        password: String,
+        Password { text: password, unescaped }: Password,
         purpose: Purpose,
     ) -> Reaction {
         let answer = |outcome| Reaction::Answer(shard, Answer { conn, outcome });
@@ -95,8 +96,17 @@ impl Auth {
             Box::new(Challenge { hello, method: method.unwrap_or(Method::Password), task: Task::Secret });
         let (attempt, costly) =
             (self.attempt(&challenge.hello), Costly::Password(self.credential(&challenge)));
-        let hashing =
-            Hashing { shard, conn, challenge, attempt, costly, signature: password, purpose, at: now.at };
+        let hashing = Hashing {
+            shard,
+            conn,
+            challenge,
+            attempt,
+            costly,
+            signature: password,
+            unescaped,
+            purpose,
+            at: now.at,
+        };
         Reaction::Hash(Box::new(hashing))
     }
 

@@ -29,7 +29,14 @@ pub enum Step {
     Request(Box<Hello>, Presented),
     /// Checks the password of a stored user for the OAuth2 server. No session follows; the `authextra` of the
     /// answer has [`TICKETS_SINCE`].
-    Verify(Box<Hello>, Proof),
+    Verify(Box<Hello>, Password),
+}
+
+/// A password that came with an HTTP request.
+pub struct Password {
+    pub text: String,
+    /// Another reading of it: only some OAuth2 clients escape their secret as RFC 6749, 2.3.1 says.
+    pub unescaped: Option<String>,
 }
 
 /// Key of [`common::security::User::tickets_since_ms`] as it was when the password was right.
@@ -244,4 +251,4 @@ macro_rules! debug_by_name {
 }
 pub(super) use debug_by_name;
 
-debug_by_name!(Presented, Proof, Question, Decision);
+debug_by_name!(Password, Presented, Proof, Question, Decision);

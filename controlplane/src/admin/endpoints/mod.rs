@@ -1,0 +1,78 @@
+//! Answers the requests that the API gateway passes on: those of OAuth2 and OpenID Connect.
+//!
+//! Strangers can cause them, so they have bounds of their own and take no place from administrators.
+
+mod discovery;
+mod oidc;
+mod response;
+
+use crate::admin::orders::{Orders, value};
+use crate::security::oauth::{INVALID_GRANT, error};
+use crate::security::refusal::Refusal;
+use common::security::jwks;
+use common::security::order::{Order, Reply};
+use discovery::Discovery;
+use response::Response;
+use serde_json::json;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+pub struct Endpoints {
+    orders: Orders,
+    discovery: Discovery,
+    /// Kept apart, so that a slow provider holds up no token.
+    oauth_places: Semaphore,
+    oidc_places: Semaphore,
+}
+
+impl Endpoints {
+    pub fn new(orders: Orders) -> Self {
+        let [oauth_places, oidc_places] = [REQUESTS_MAX; 2].map(Semaphore::new);
+        Self { orders, discovery: Discovery::default(), oauth_places, oidc_places }
+    }
+
+    /// The result has `status`, `headers` and `body`.
+    pub async fn perform(&self, order: Order) -> Reply {
+        let response = self.respond(order).await.unwrap_or_else(|refused| refused);
+        Reply::Done { result: json!(response).to_string() }
+    }
+
+    async fn respond(&self, order: Order) -> Result<Response, Response> {
+        let is_oidc = order.procedure.starts_with("oidc.");
+        let places = if is_oidc { &self.oidc_places } else { &self.oauth_places };
+        let _place = places.try_acquire().map_err(|_| Response::unavailable())?;
+        if is_oidc {
+            return oidc::respond(&self.orders, &self.discovery, order).await;
+        }
+        if order.procedure != "oauth2.jwks" {
+            return Ok(self.grant_or_revoke(order).await);
+        }
+        let keys = self
+            .orders
+            .handle
+            .view(move |view| view.control_plane.security().directory().ticket_keys(&order.asker.realm));
+        Ok(Response::json(200, &jwks::show(&keys.await.ok_or_else(Response::unavailable)?)))
+    }
+
+    /// Waits a moment for a refresh token that another node may just have issued.
+    async fn grant_or_revoke(&self, order: Order) -> Response {
+        for pause_ms in PAUSES_MS {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            match value(self.orders.handle.order(order.clone()).await) {
+                Ok(body) => return Response::json(if body["error"].is_null() { 200 } else { 400 }, &body),
+                Err(Reply::Failed { uri, .. }) if uri == Refusal::not_found("").uri => {}
+                Err(_) => return Response::unavailable(),
+            }
+        }
+        match order.procedure.as_str() {
+            // RFC 7009, 2.2.
+            "oauth2.revoke" => Response::json(200, &json!({})),
+            _ => Response::json(400, &error(INVALID_GRANT)),
+        }
+    }
+}
+
+/// Requests of each of the two kinds at a time.
+const REQUESTS_MAX: usize = 64;
+/// Before each look for a refresh token.
+const PAUSES_MS: [u64; 4] = [0, 25, 125, 350];

@@ -1,0 +1,229 @@
+//! The relying party of OpenID Connect: the authorization code flow with PKCE.
+//!
+//! ```text
+//! login ─ cookie of the attempt ─▶ provider ─▶ callback ─ code ─▶ ID token ─▶ cookie with a ticket
+//! ```
+//! No node remembers an attempt. Its cookie is `SECRET.TIME.PAGE`; state, nonce and code verifier are digests
+//! of it. So any node can take the callback, and only from the browser that began.
+
+use crate::admin::endpoints::discovery::{Discovery, Metadata, encoded};
+use crate::admin::endpoints::response::Response;
+use crate::admin::orders::{Orders, value};
+use crate::io::driver::wall_us;
+use crate::io::fetch::FetchError;
+use crate::security::provider::{IdTokenError, Provider};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use common::security::opaque::digest;
+use common::security::order::{Asker, Order, Reply};
+use common::security::token::TokenError;
+use common::transport::Credentials;
+use common::uri::wamp;
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// The keywords of the gateway's order.
+#[derive(Deserialize)]
+struct Request {
+    provider: String,
+    query: Value,
+    cookies: String,
+}
+
+/// One request of a browser.
+struct Visit<'a> {
+    orders: &'a Orders,
+    discovery: &'a Discovery,
+    realm: String,
+    provider: Provider,
+    request: Request,
+}
+
+pub async fn respond(orders: &Orders, discovery: &Discovery, order: Order) -> Result<Response, Response> {
+    let request: Request = serde_json::from_str(&order.kwargs).map_err(|_| Response::unavailable())?;
+    let (realm, name) = (order.asker.realm.clone(), request.provider.clone());
+    let provider = orders.handle.view(move |view| {
+        view.control_plane
+            .security()
+            .directory()
+            .get(&realm)?
+            .settings
+            .as_ref()?
+            .providers
+            .get(&name)
+            .cloned()
+    });
+    let unknown = || Response::error(404, "unknown_provider", "the realm has no such provider");
+    let provider = provider.await.flatten().ok_or_else(unknown)?;
+    let visit = Visit { orders, discovery, realm: order.asker.realm, provider, request };
+    match order.procedure.as_str() {
+        "oidc.login" => visit.login().await,
+        "oidc.callback" => visit.callback().await,
+        "oidc.logout" => visit.logout().await,
+        _ => Err(Response::unavailable()),
+    }
+}
+
+impl Visit<'_> {
+    async fn login(&self) -> Result<Response, Response> {
+        let page = BASE64_URL_SAFE_NO_PAD.encode(self.landing()?);
+        let metadata = self.metadata().await?;
+        let mut random = [0; 32];
+        SystemRandom::new().fill(&mut random).map_err(|_| Response::unavailable())?;
+        let attempt = format!("{}.{}.{page}", digest(random), wall_us() / 1_000_000);
+        let [state, nonce, verifier] = self.derive(&attempt);
+        let location = with_query(
+            &metadata.authorization_endpoint,
+            &[
+                ("response_type", "code"),
+                ("client_id", &self.provider.client_id),
+                ("redirect_uri", &self.provider.redirect_uri),
+                ("scope", &self.provider.scopes.join(" ")),
+                ("state", &state),
+                ("nonce", &nonce),
+                ("code_challenge", &digest(verifier)),
+                ("code_challenge_method", "S256"),
+            ],
+        );
+        Ok(Response::redirect(
+            location,
+            [self.cookie(&self.attempt_name(&state), &attempt, ATTEMPT_SECS, "lax")],
+        ))
+    }
+
+    async fn callback(&self) -> Result<Response, Response> {
+        if self.parameter("error").is_some() {
+            return Err(Response::error(403, "access_denied", "the provider has refused the login"));
+        }
+        let missing = || Response::error(400, "missing_code_or_state", "the callback needs code and state");
+        let (code, state) = self.parameter("code").zip(self.parameter("state")).ok_or_else(missing)?;
+        let stale =
+            || Response::error(400, "invalid_state", "this browser has begun no such login, or too long ago");
+        let (attempt, page) = self.attempt(state).ok_or_else(stale)?;
+        let metadata = self.metadata().await?;
+        let identity = match self.identify(&metadata, code, attempt).await {
+            Ok(identity) => identity,
+            Err(cause) => {
+                self.discovery.log(&self.provider, cause.to_string()).await;
+                return Err(Response::error(
+                    400,
+                    "token_exchange_failed",
+                    "the provider gave no valid ID token",
+                ));
+            }
+        };
+        match value(self.orders.perform(self.order("oidc.admit", &identity)).await) {
+            Ok(Value::String(ticket)) => {
+                let spent = self.cookie(&self.attempt_name(state), "", 0, "lax");
+                Ok(Response::redirect(
+                    page,
+                    [self.ticket_cookie(&ticket, self.provider.ticket_expiry_secs), spent],
+                ))
+            }
+            Err(Reply::Failed { uri, text }) if uri != wamp::UNAVAILABLE => {
+                self.discovery.log(&self.provider, text).await;
+                Err(Response::error(403, "access_denied", "this user may not log in here"))
+            }
+            _ => Err(Response::unavailable()),
+        }
+    }
+
+    async fn logout(&self) -> Result<Response, Response> {
+        let mut page = self.landing()?;
+        if let Some(ticket) = Credentials::ticket_in(&self.request.cookies, &self.realm) {
+            let order = self.order("oidc.logout", &ticket.into());
+            value(self.orders.handle.order(order).await).map_err(|_| Response::unavailable())?;
+        }
+        if let Ok(metadata) = self.metadata().await
+            && let Some(url) = &metadata.end_session_endpoint
+        {
+            page = with_query(
+                url,
+                &[("client_id", &self.provider.client_id), ("post_logout_redirect_uri", &page)],
+            );
+        }
+        Ok(Response::redirect(page, [self.ticket_cookie("", 0)]))
+    }
+
+    async fn identify(&self, metadata: &Metadata, code: &str, attempt: &str) -> Result<Value, FetchError> {
+        // RFC 9207: the code of one provider must not be sent to another.
+        if self.parameter("iss").is_some_and(|issuer| issuer != self.provider.issuer) {
+            return Err("the callback names another issuer".into());
+        }
+        let [_, nonce, verifier] = self.derive(attempt);
+        let token = metadata.redeem(&self.provider, code, &verifier).await?;
+        let check =
+            |metadata: &Metadata| self.provider.identify(&token, &metadata.keys, &nonce, wall_us() / 1_000);
+        match check(metadata) {
+            Err(IdTokenError::Token(TokenError::Key)) => {
+                Ok(check(self.discovery.metadata(&self.provider, true).await.as_deref().unwrap_or(metadata))?)
+            }
+            identity => Ok(identity?),
+        }
+    }
+
+    async fn metadata(&self) -> Result<Arc<Metadata>, Response> {
+        let away = || Response::error(502, "provider_unavailable", "the provider cannot be reached");
+        self.discovery.metadata(&self.provider, false).await.ok_or_else(away)
+    }
+
+    /// State, nonce and code verifier.
+    fn derive(&self, attempt: &str) -> [String; 3] {
+        ["state", "nonce", "verifier"]
+            .map(|purpose| digest(format!("{purpose} {} {} {attempt}", self.realm, self.request.provider)))
+    }
+
+    /// The cookie of the attempt with this state, and the page that follows it.
+    fn attempt(&self, state: &str) -> Option<(&str, String)> {
+        let name = self.attempt_name(state);
+        let mut cookies = self.request.cookies.split(';').filter_map(|cookie| cookie.trim().split_once('='));
+        let (_, attempt) = cookies.find(|(other, _)| *other == name)?;
+        let (began, page) = attempt.split_once('.')?.1.split_once('.')?;
+        let page = self.provider.landing(str::from_utf8(&BASE64_URL_SAFE_NO_PAD.decode(page).ok()?).ok()?)?;
+        let is_fresh = (wall_us() / 1_000_000).abs_diff(began.parse().ok()?) <= u64::from(ATTEMPT_SECS);
+        (is_fresh && self.derive(attempt)[0] == state).then_some((attempt, page))
+    }
+
+    /// One of 16 names, so that tabs can log in side by side and cookies cannot pile up. With the prefix, no
+    /// other host of the domain can set it.
+    fn attempt_name(&self, state: &str) -> String {
+        let prefix = if self.provider.is_secure() { "__Host-" } else { "" };
+        format!("{prefix}signalbox_login_{:x}", state.bytes().fold(0, u8::wrapping_add) % 16)
+    }
+
+    fn ticket_cookie(&self, ticket: &str, seconds: u32) -> String {
+        let Provider { cookie_domain: domain, cookie_same_site, .. } = &self.provider;
+        let cookie =
+            self.cookie(&format!("signalbox_ticket_{}", self.realm), ticket, seconds, cookie_same_site);
+        if domain.is_empty() { cookie } else { format!("{cookie}; Domain={domain}") }
+    }
+
+    fn cookie(&self, name: &str, text: &str, seconds: u32, same_site: &str) -> String {
+        let secure = if self.provider.is_secure() || same_site == "none" { "; Secure" } else { "" };
+        format!("{name}={text}; Path=/; Max-Age={seconds}; HttpOnly; SameSite={same_site}{secure}")
+    }
+
+    fn landing(&self) -> Result<String, Response> {
+        let text = "redirect_uri must be a path, or a URL of one of the provider's redirect_origins";
+        let page = self.provider.landing(self.parameter("redirect_uri").unwrap_or("/"));
+        page.ok_or_else(|| Response::error(400, "invalid_redirect_uri", text))
+    }
+
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.request.query[name].as_str()
+    }
+
+    fn order(&self, procedure: &str, argument: &Value) -> Order {
+        let (asker, args) = (Asker::gateway(&self.realm), json!([argument]).to_string());
+        Order { asker, procedure: procedure.to_owned(), args, kwargs: String::new() }
+    }
+}
+
+fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
+    format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, encoded(fields))
+}
+
+/// The time that a user has at the provider.
+const ATTEMPT_SECS: u32 = 600;
