@@ -5,6 +5,7 @@ pub mod client;
 pub mod cluster;
 pub mod http;
 pub mod node;
+pub mod openapi;
 pub mod tls;
 
 pub use client::{Client, Wire};
