@@ -1,5 +1,6 @@
 //! The command line, and loading the configuration.
 
+mod api;
 mod realm_settings;
 mod secret;
 mod security;
@@ -131,6 +132,11 @@ pub enum Command {
     Token {
         #[command(subcommand)]
         command: TokenCommand,
+    },
+    /// Check, load, list or remove specifications of the API gateway
+    Api {
+        #[command(subcommand)]
+        command: api::ApiCommand,
     },
     /// Copy the store of the running node, check a copy, or put one back while the node is stopped
     Backup {

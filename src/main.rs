@@ -18,7 +18,8 @@ use common::config::{Config, Cores};
 use common::process::{Failure, Process, Starter, chain, status};
 use controlplane::admin::commands;
 use controlplane::boot::DataLaunch;
-use controlplane::io::security_files::{self, FileError};
+use controlplane::io::object_files::ObjectFiles;
+use controlplane::io::security_files::FileError;
 use dataplane::cpus;
 use log::{Log, print_message};
 use std::io;
@@ -81,6 +82,7 @@ impl Cli {
                     RealmCommand::Remove { name } => commands::realm_remove(&config, &name),
                 })
             }
+            Command::Api { command } => command.run(&options),
             Command::User { command } => order(&options, command.order()),
             Command::Group { command } => order(&options, command.order()),
             Command::Source { command } => order(&options, command.order()),
@@ -216,7 +218,7 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
     check::certificate_warnings(&config).for_each(|text| print_message(&format!("warning: {text}")));
     let mut failed = false;
-    for finding in check::findings_beside_node(&config).into_iter().chain(check_security_files(&config)) {
+    for finding in check::findings_beside_node(&config).into_iter().chain(check_object_files(&config)) {
         let fails = match finding.fault {
             Fault::File => true,
             Fault::Machine => !elsewhere,
@@ -233,8 +235,8 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     Ok(ExitCode::SUCCESS)
 }
 
-fn check_security_files(config: &Config) -> Option<check::Finding> {
-    let error = security_files::read(&config.security.files, config).err()?;
+fn check_object_files(config: &Config) -> Option<check::Finding> {
+    let error = ObjectFiles::read(config).err()?;
     let fault = match &error {
         FileError::Invalid(_) => Fault::File,
         FileError::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {

@@ -25,7 +25,7 @@ use rkyv::{Archive, Deserialize, Portable, Serialize};
 
 /// The newest version of the frames that this build speaks. The data plane says it in `Hello`, and the
 /// control plane answers with the newest that both know.
-pub const LINK_PROTOCOL: u32 = 6;
+pub const LINK_PROTOCOL: u32 = 7;
 /// The oldest one, so that the planes of a node can be upgraded one after the other.
 pub const LINK_PROTOCOL_MIN: u32 = 4;
 

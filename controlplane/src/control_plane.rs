@@ -230,7 +230,7 @@ impl ControlPlane {
     /// The security files are stored.
     pub fn files_loaded(&mut self, now: Instant) {
         if std::mem::take(&mut self.awaits_files) {
-            self.security.linked(now, self.node.speaks(SECURITY_PROTOCOL));
+            self.security.linked(now, |protocol| self.node.speaks(protocol));
             self.hold();
         }
     }
@@ -353,7 +353,7 @@ impl ControlPlane {
                     let unsent = self.retained.unsent();
                     self.data = DataPlaneState { epoch, known, unsent, ..DataPlaneState::default() };
                     self.realm_seq = 0;
-                    self.security.linked(now, !self.awaits_files && self.node.speaks(SECURITY_PROTOCOL));
+                    self.security.linked(now, |protocol| !self.awaits_files && self.node.speaks(protocol));
                     self.hold();
                     if !self.node.speaks(5) {
                         self.cluster.reach_unknown(now);
@@ -619,8 +619,6 @@ const RETAINED_SWEEP: Duration = Duration::from_secs(10);
 const RETAINED_PAUSE: Duration = Duration::from_secs(1);
 /// How soon an uplink without room is looked at again.
 const ROOM_RETRY: Duration = Duration::from_millis(2);
-/// The protocol that brought [`Down::Security`].
-const SECURITY_PROTOCOL: u32 = 6;
 
 /// The relay's name among the listeners of a data plane.
 pub const RELAY: &str = "relay";

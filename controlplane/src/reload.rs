@@ -9,13 +9,13 @@
 
 use crate::banner::{self, banner};
 use crate::io::driver::{Handle, UplinkState};
+use crate::io::object_files::ObjectFiles;
 use crate::io::placement::{self, control_cpus, shard_cpus};
-use crate::io::{child, proc, security_files};
+use crate::io::{child, proc};
 use crate::node::DataPlane;
 use crate::objects::catalog::Origin;
 use crate::objects::store::Store;
 use crate::objects::value::Kind;
-use crate::security::files::Declared;
 use crate::tls::{self, AdminTls, Validity};
 use common::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, changes, read_settings};
 use common::ids::BootEpoch;
@@ -75,8 +75,8 @@ pub enum RestartError {
     NoDataPlane,
 }
 
-/// Loads the realms of security files, given the realms of the configuration.
-pub type LoadFiles = Arc<dyn Fn(Vec<Declared>, Vec<RealmConfig>) -> Loading + Send + Sync>;
+/// Loads security files and API specifications, given the realms of the configuration.
+pub type LoadFiles = Arc<dyn Fn(ObjectFiles, Vec<RealmConfig>) -> Loading + Send + Sync>;
 type Loading = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// Cheap to clone; one at a time reads.
@@ -223,7 +223,7 @@ impl Reload {
         });
         let (tls, certificates) = tls.await?;
         // Rules go first, so that a new realm of the configuration is never without them.
-        let declared = self.read_security_files(config.clone()).await?;
+        let declared = self.read_files(config.clone()).await?;
         (self.load_files)(declared, config.realms.clone()).await?;
         let stored = self.hidden(&config).await;
         let stopping = || "the control plane is stopping".to_owned();
@@ -306,17 +306,14 @@ impl Reload {
         }
     }
 
-    /// Loads the security files that were read at start. Reloads wait for it.
-    pub async fn load_at_start(&self, declared: Vec<Declared>) -> Result<(), String> {
+    /// Loads the files that were read at start. Reloads wait for it.
+    pub async fn load_at_start(&self, declared: ObjectFiles) -> Result<(), String> {
         let state = self.state.lock().await;
         (self.load_files)(declared, state.config.realms.clone()).await
     }
 
-    async fn read_security_files(&self, config: Config) -> Result<Vec<Declared>, String> {
-        self.on_thread(move || {
-            security_files::read(&config.security.files, &config).map_err(|error| chain(&error))
-        })
-        .await
+    async fn read_files(&self, config: Config) -> Result<ObjectFiles, String> {
+        self.on_thread(move || ObjectFiles::read(&config).map_err(|error| chain(&error))).await
     }
 
     async fn read(&self) -> Result<Config, String> {

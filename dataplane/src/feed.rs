@@ -3,6 +3,7 @@
 use crate::auth::values::{Answer, UserChanges};
 use crate::shard::Renewal;
 use bytes::Bytes;
+use common::api::Table;
 use common::ids::{BootEpoch, Match, NodeId, RealmId, ShardId, SnapshotVersion};
 use common::metrics::Metrics;
 use common::security::order::{Order, Reply};
@@ -41,6 +42,8 @@ pub enum FeedDown {
     Resync,
     /// What may be done in a realm.
     Policy(Arc<RealmPolicy>),
+    /// Replaces the routes of the API gateway.
+    Apis(Arc<Table>),
     /// Answer with [`FeedUp::Confirmed`]: all that came before holds.
     Confirm { number: u64 },
     /// The answer to [`FeedUp::Order`], for the shard that sent it.

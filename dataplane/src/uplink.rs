@@ -18,6 +18,7 @@
 use crate::feed::{FeedDown, FeedUp, SharedSnapshot};
 use crate::orders::{Orders, away, told};
 use crate::shard::Renewal;
+use crate::uplink::apis::Apis;
 use crate::uplink::confirms::Confirms;
 use crate::uplink::policies::Policies;
 use common::config::Logins;
@@ -118,6 +119,7 @@ pub struct Uplink {
     /// Shards whose claims are dropped until their next `ClaimsReset`.
     awaiting_reset: ShardSet,
     policies: Policies,
+    apis: Apis,
     confirms: Confirms,
     orders: Orders,
     outbox: VecDeque<Vec<u8>>,
@@ -139,6 +141,7 @@ impl Uplink {
             taken_reported: SnapshotVersion::default(),
             awaiting_reset: ShardSet::EMPTY,
             policies: Policies::default(),
+            apis: Apis::default(),
             confirms: Confirms::new(shards),
             orders: Orders::default(),
             outbox: VecDeque::new(),
@@ -287,10 +290,13 @@ impl Uplink {
         self.forward(down);
     }
 
-    /// Takes a part of a change of rules or users.
+    /// Takes a part of a change of rules, users or API specifications.
     fn security(&mut self, now: Instant, bytes: Vec<u8>, more: bool) {
         match self.policies.take(bytes, more) {
             Ok(Some((change, policies))) => {
+                if let Some(table) = self.apis.apply(&change) {
+                    self.forward(FeedDown::Apis(table));
+                }
                 // It is known before a shard can ask.
                 self.outputs.push_back(Output::Logins(LoginChange::Security(change)));
                 policies.into_iter().for_each(|policy| self.forward(FeedDown::Policy(policy)));
@@ -530,6 +536,7 @@ const _: () = assert!(
 );
 const _: () = assert!(common::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
 
+mod apis;
 mod confirms;
 mod policies;
 #[cfg(test)]

@@ -504,7 +504,12 @@ const USERS: &[(&str, &str)] = &[
 const SOURCES: &[(&str, &str)] = &[("USERS", "usernames"), ("NETWORK", "cidr"), ("METHOD", "authmethod")];
 const GRANTS: &[(&str, &str)] =
     &[("ROLES", "roles"), ("DENY", "deny"), ("PERMISSIONS", "permissions"), ("RESOURCES", "resources")];
-const TOKENS: &[(&str, &str)] =
-    &[("TOKEN", "name"), ("ROLE", "role"), ("EXPIRES", "expires"), ("ENABLED", "enabled")];
+const TOKENS: &[(&str, &str)] = &[
+    ("TOKEN", "name"),
+    ("ROLE", "role"),
+    ("EXPIRES", "expires"),
+    ("ENABLED", "enabled"),
+    ("REALM", "realm"),
+];
 const MESSAGES: [&str; 7] =
     ["call", "cancel", "publish", "register", "subscribe", "unregister", "unsubscribe"];

@@ -1,5 +1,6 @@
 //! The whole configuration as one value.
 
+use super::api::ApiConfig;
 use super::cluster::{Aae, Cluster, Discovery, Relay};
 use super::cores::Cores;
 use super::gateway::Gateway;
@@ -22,6 +23,7 @@ pub const TABLES: &[&Table] = &[
     Admin::TABLE,
     Audit::TABLE,
     SecurityConfig::TABLE,
+    ApiConfig::TABLE,
     Limits::TABLE,
     Timeouts::TABLE,
     Http::TABLE,
@@ -51,6 +53,7 @@ pub struct Config {
     pub admin: Admin,
     pub audit: Audit,
     pub security: SecurityConfig,
+    pub api: ApiConfig,
     pub limits: Limits,
     pub timeouts: Timeouts,
     pub http: Http,

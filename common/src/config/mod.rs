@@ -8,6 +8,7 @@
 //! Invariants: each key is declared in one row ([`key`]); [`default_text`] parses to [`Config::default`]; the
 //! size of a configuration is bounded by the size of its text.
 
+mod api;
 mod check;
 mod cluster;
 mod cores;
@@ -33,6 +34,7 @@ mod unused;
 mod value;
 mod warnings;
 
+pub use api::ApiConfig;
 pub use cluster::{Aae, Cluster, Discovery, Relay};
 pub use cores::Cores;
 pub use default_text::default_text;

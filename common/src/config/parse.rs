@@ -1,5 +1,6 @@
 //! From text to a configuration.
 
+use super::api::ApiConfig;
 use super::cluster::{Aae, Cluster, Relay};
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
@@ -36,6 +37,7 @@ impl Config {
             admin: Admin::read(&source.section(Admin::TABLE), Admin::default()),
             audit: Audit::read(&source.section(Audit::TABLE), Audit::default()),
             security: SecurityConfig::read(&source.section(SecurityConfig::TABLE), SecurityConfig::default()),
+            api: ApiConfig::read(&source.section(ApiConfig::TABLE), ApiConfig::default()),
             limits: Limits::read(&source.section(Limits::TABLE), limits),
             timeouts: Timeouts::read(&source.section(Timeouts::TABLE), Timeouts::default()),
             http: Http::read(&source.section(Http::TABLE), Http::default()),

@@ -73,6 +73,7 @@ impl Config {
             self.admin.settings(),
             self.audit.settings(),
             self.security.settings(),
+            self.api.settings(),
             self.limits.settings(),
             self.timeouts.settings(),
             self.http.settings(),

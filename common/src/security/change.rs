@@ -18,6 +18,11 @@ pub enum SecurityChange {
         gone: Vec<String>,
     },
     End,
+    /// Protocol 7. The text of an API specification; none: it is gone.
+    Api {
+        id: String,
+        source: Option<String>,
+    },
 }
 
 impl SecurityChange {

@@ -118,6 +118,14 @@ fn about(order: &Order) -> (Vec<Value>, usize) {
             NAMES_MAX
         }
         "oidc.admit" => 1,
+        "http_gateway.api.load" | "http_gateway.api.add" => {
+            // The text of a specification may have secrets, so only its known fields are shown.
+            if let Some(Value::String(text)) = args.first() {
+                args[0] = serde_json::from_str::<Map<_, _>>(text).unwrap_or_default().into();
+            }
+            1
+        }
+        "http_gateway.api.delete" => 1,
         procedure if NAMING.iter().any(|prefix| procedure.starts_with(prefix)) => NAMES_MAX,
         _ => 0,
     };
@@ -247,6 +255,7 @@ const SHOWN: &[&str] = &[
     "procedure",
     "prototype_uri",
     "realm",
+    "realm_uri",
     "reason",
     "resources",
     "role",

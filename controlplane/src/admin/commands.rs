@@ -1,6 +1,7 @@
 //! The commands that speak to a running node over its admin endpoint: a small HTTP/1.1 client and plain text
 //! output.
 
+pub mod apis;
 pub mod backup;
 mod changes;
 mod cluster;
@@ -245,6 +246,10 @@ fn realm_path(name: &str) -> String {
 
 /// One request; the answer's JSON.
 fn call(config: &Config, method: &str, path: &str, body: Option<&Value>) -> Result<Value, OperatorError> {
+    send(config, method, path, &body.map(Value::to_string).unwrap_or_default())
+}
+
+fn send(config: &Config, method: &str, path: &str, body: &str) -> Result<Value, OperatorError> {
     let address = admin_address(config);
     let trusted = crate::tls::trusted(config, runs(config, CONTROL_LOCK));
     let answer = trusted.and_then(|trusted| exchange(address, trusted, (method, path), &token(config), body));
@@ -307,11 +312,10 @@ fn exchange(
     trusted: Vec<Hash>,
     (method, path): (&str, &str),
     token: &str,
-    body: Option<&Value>,
+    body: &str,
 ) -> io::Result<Vec<u8>> {
     let answer_max = if ["/security", "/reload"].contains(&path) { LONG_ORDER_MAX } else { ANSWER_MAX };
     let mut stream = connection::connect(address, trusted, (CONNECT_MAX, answer_max))?;
-    let body = body.map(Value::to_string).unwrap_or_default();
     let length = body.len();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{token}\

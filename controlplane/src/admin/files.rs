@@ -6,7 +6,7 @@ use crate::admin::orders::{Orders, invalid, own_order, value};
 use crate::admin::pages::{Answer, fail, stopping};
 use crate::admin::route::Route;
 use crate::admin::routes::refusal;
-use crate::admin::{Admin, read_bounded};
+use crate::admin::{Admin, apis, read_bounded};
 use crate::io::security_files::BYTES_MAX;
 use crate::reload::LoadFiles;
 use crate::security::files::{self, Declared};
@@ -22,10 +22,14 @@ use tracing::info;
 
 /// Loads the files of the configuration.
 pub fn loader(orders: Orders) -> LoadFiles {
-    Arc::new(move |declared, configured| {
+    Arc::new(move |files, configured| {
         let orders = orders.clone();
         Box::pin(async move {
-            load_configured(&orders, declared, &configured).await.map_err(|reply| match reply {
+            let loaded = async {
+                load_configured(&orders, files.realms, &configured).await?;
+                apis::load_configured(&orders, files.apis, &configured).await
+            };
+            loaded.await.map_err(|reply| match reply {
                 Reply::Failed { text, .. } | Reply::Done { result: text } => text,
             })
         })

@@ -7,6 +7,7 @@
 //! Connections, their duration, heads and bodies are bounded.
 
 pub mod access;
+mod apis;
 mod arguments;
 pub mod audit;
 mod backup;

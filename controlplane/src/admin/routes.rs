@@ -40,6 +40,7 @@ const SECTIONS: &[Section] = &[
     ("Tickets", super::security::tickets),
     ("Sessions", super::sessions::routes),
     ("Sessions", super::inventory::routes),
+    ("API specifications", super::apis::routes),
     ("Administrators", super::first::routes),
     ("Administrators", super::tokens::routes),
     ("Backups", super::backup::routes),

@@ -262,7 +262,7 @@ pub(super) fn tickets() -> Vec<Route> {
             "Issue a ticket",
         )
         .takes("{expiry_time_secs?: integer}")
-        .answers("{ticket: string}"),
+        .answers("Ticket"),
         Route::calls(
             "DELETE /realms/{realm}/users/{user}/tickets",
             "ticket.revoke_all",
@@ -276,7 +276,7 @@ pub(super) fn tickets() -> Vec<Route> {
             "Verify a ticket",
         )
         .takes("{ticket: string}")
-        .answers("object"),
+        .answers("TicketCheck"),
         Route::calls(
             "POST /realms/{realm}/tickets/revoke",
             "ticket.revoke",
@@ -293,6 +293,7 @@ pub(super) fn tickets() -> Vec<Route> {
             Passed::Keywords,
             "Rotate the signing key",
         )
-        .answers("any"),
+        .takes("{revoke?: boolean}")
+        .answers("{keys: [object]}"),
     ]
 }

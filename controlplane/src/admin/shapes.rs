@@ -139,5 +139,16 @@ pub const SHAPES: &[(&str, &str)] = &[
     ("Registration", "{id: integer, uri: string, match: Match, callees: [integer]}"),
     ("Subscription", "{id: integer, uri: string, match: Match, subscribers: [integer]}"),
     ("Role", "'administrator'|'viewer'"),
+    (
+        "ApiSummary",
+        "{id: string, name: string, realm_uri: string, host: string, routes: integer,
+          origin: 'config'|'store', paths?: [string], clashes?: [string]}",
+    ),
+    ("Ticket", "{id: string, ticket: string, issued_at: integer, expires_at: integer, scope: object}"),
+    (
+        "TicketCheck",
+        "{valid: boolean, reason?: string, authid?: string, realm?: any, issued_at?: integer,
+          expires_at?: integer}",
+    ),
     ("Backup", "{file: string, bytes: integer}"),
 ];

@@ -163,7 +163,7 @@ const ASKED_MAX: usize = 256;
 /// Questions to the data plane at a time.
 const WAITING_MAX: usize = 256;
 /// The arguments have half of this at most: see the shards' bound.
-const ORDER_BYTES_MAX: usize = 512 << 10;
+const ORDER_BYTES_MAX: usize = common::api::SPEC_BYTES_MAX + (64 << 10);
 const REPLY_BYTES_MAX: usize = 4 << 20;
 /// Longer than shards wait for each other when many sessions end.
 const ANSWER_MAX: Duration = Duration::from_secs(35);

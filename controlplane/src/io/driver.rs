@@ -176,6 +176,12 @@ impl Handle {
         reply.await.unwrap_or_else(|| Refusal::unavailable("the control plane is stopping").into())
     }
 
+    /// See [`security::Security::configure_apis`].
+    pub async fn configure_apis(&self, ids: Vec<String>) {
+        self.run(|driver| driver.control_plane.security_mut().configure_apis(ids.into_iter().collect()))
+            .await;
+    }
+
     /// See [`ControlPlane::files_loaded`].
     pub async fn files_loaded(&self) {
         self.run(|driver| driver.control_plane.files_loaded(Instant::now())).await;

@@ -11,6 +11,7 @@ pub mod links;
 mod log;
 pub mod membership;
 pub mod memfd;
+pub mod object_files;
 pub mod packet;
 pub mod placement;
 pub mod ports;

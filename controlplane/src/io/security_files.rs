@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    #[error("cannot read the security file {}", path.display())]
+    #[error("cannot read the {what} {}", path.display())]
     Read {
+        what: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -27,8 +28,11 @@ pub fn read(paths: &[PathBuf], config: &Config) -> Result<Vec<Declared>, FileErr
     }
     let mut declared = Vec::new();
     for path in paths {
-        let bytes =
-            read_bounded(path, BYTES_MAX).map_err(|source| FileError::Read { path: path.clone(), source })?;
+        let bytes = read_bounded(path, BYTES_MAX).map_err(|source| FileError::Read {
+            what: "security file",
+            path: path.clone(),
+            source,
+        })?;
         let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
         let realms = if is_json { from_json(&bytes) } else { from_toml(&bytes) };
         let file = path.display().to_string();

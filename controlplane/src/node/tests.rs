@@ -82,7 +82,7 @@ fn another_protocol_is_refused() {
 #[test]
 fn a_data_plane_is_answered_with_the_newest_protocol_that_both_speak() {
     let now = Instant::now();
-    for (theirs, both) in [(4, 4), (5, 5), (6, LINK_PROTOCOL)] {
+    for (theirs, both) in [(4, 4), (5, 5), (6, 6), (LINK_PROTOCOL + 1, LINK_PROTOCOL)] {
         let mut node = node();
         assert!(!node.speaks(4));
         let epoch = BootEpoch(1);

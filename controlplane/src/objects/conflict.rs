@@ -78,7 +78,7 @@ fn distinct(object: &Object) -> BTreeSet<Option<Vec<u8>>> {
     let content = |value: &Value| {
         let Some(bytes) = &value.bytes else { return Some(None) };
         let content = match object.kind {
-            Kind::Retained => None,
+            kind if Rule::of(kind) == Rule::Latest => None,
             Kind::Realm if realm::is_initial(bytes) => return None,
             Kind::Realm => realm::decode(&object.key, bytes).ok().map(|config| realm::encode(&config)),
             _ => match Document::decode(bytes) {

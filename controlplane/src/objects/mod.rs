@@ -1,5 +1,6 @@
 //! Objects that are replicated to all nodes: their history, storage and exchange.
 
+pub mod api;
 pub mod catalog;
 pub mod conflict;
 pub mod document;

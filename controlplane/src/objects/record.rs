@@ -214,9 +214,9 @@ fn fits(key: &str, clock: &DvvSet<Value>) -> bool {
     clock.values().count() <= SIBLINGS_MAX && length <= RECORD_BYTES_MAX
 }
 
-/// Whether nodes of the first protocol version refuse this record, because they do not know its kind.
-pub fn is_newer(record: &[u8]) -> bool {
-    record.get(MAGIC.len()).is_some_and(|kind| *kind > Kind::Retained as u8)
+/// The first protocol version whose nodes accept this record: see [`Kind::since`].
+pub fn since(record: &[u8]) -> u16 {
+    record.get(MAGIC.len()).and_then(|kind| Kind::from_number(*kind).ok()).map_or(1, Kind::since)
 }
 
 /// Where an object is kept: the BLAKE3 hash of its kind and key. Its first 16 bits are the hash tree's bucket

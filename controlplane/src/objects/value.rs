@@ -31,6 +31,8 @@ pub enum Kind {
     Grant = 7,
     /// A key that signs tickets.
     SigningKey = 8,
+    /// An API specification; the key is its id.
+    Api = 9,
 }
 
 /// Ordered by stamp.
@@ -51,7 +53,7 @@ labels! {
 }
 
 impl Kind {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Realm,
         Self::Retained,
         Self::Security,
@@ -60,6 +62,7 @@ impl Kind {
         Self::Source,
         Self::Grant,
         Self::SigningKey,
+        Self::Api,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -72,6 +75,19 @@ impl Kind {
             Self::Source => "source",
             Self::Grant => "grant",
             Self::SigningKey => "signing key",
+            Self::Api => "api",
+        }
+    }
+
+    /// The protocol version between nodes that brought the latest kind.
+    pub const NEWEST: u16 = Self::ALL[Self::ALL.len() - 1].since();
+
+    /// The protocol version between nodes that brought this kind. Exchanges with earlier nodes leave it out.
+    pub const fn since(self) -> u16 {
+        match self {
+            Self::Realm | Self::Retained => 1,
+            Self::Security | Self::User | Self::Group | Self::Source | Self::Grant | Self::SigningKey => 2,
+            Self::Api => 3,
         }
     }
 
@@ -81,7 +97,7 @@ impl Kind {
 
     /// Whether its values are [`Document`]s.
     pub const fn is_document(self) -> bool {
-        !matches!(self, Self::Realm | Self::Retained)
+        !matches!(self, Self::Realm | Self::Retained | Self::Api)
     }
 }
 
@@ -90,8 +106,8 @@ impl Rule {
     pub const fn of(kind: Kind) -> Self {
         match kind {
             Kind::Realm => Self::Fields,
-            Kind::Retained => Self::Latest,
-            _ => Self::Revoke,
+            _ if kind.is_document() => Self::Revoke,
+            _ => Self::Latest,
         }
     }
 

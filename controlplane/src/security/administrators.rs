@@ -36,8 +36,9 @@ pub fn is_unclaimed(directory: &Directory) -> bool {
     let Some(members) = directory.get(ADMIN_REALM) else { return true };
     let administers = |user: &User| {
         let has_credentials = user.password.is_some() || !user.authorized_keys.is_empty();
+        let meta = show_meta(&user.meta);
         has_credentials && (user.name == USER || user.groups != ["viewers"])
-            || show_meta(&user.meta)["role"] == "administrator"
+            || meta["role"] == "administrator" && meta["realm"].is_null()
     };
     members.users.get(USER).is_some_and(|first| !first.user.is_disabled)
         && !members.users.values().any(|stored| administers(&stored.user))

@@ -5,6 +5,7 @@
 //! it.
 
 use crate::codec::RecordError;
+use crate::objects::api::Apis;
 use crate::objects::document::Document;
 use crate::objects::record::Object;
 use crate::objects::value::Kind;
@@ -30,6 +31,7 @@ pub struct Directory {
     realms: BTreeMap<String, Members>,
     /// The last good keys of issuers; this node has fetched them.
     fetched: BTreeMap<KeySource, Vec<VerifyingKey>>,
+    apis: Apis,
 }
 
 /// What belongs to one realm, by name.
@@ -79,7 +81,7 @@ impl Directory {
             Kind::SigningKey => {
                 put(&mut members.keys, name, document.and_then(|found| SigningKey::read(name, &found)));
             }
-            Kind::Realm | Kind::Retained => {}
+            Kind::Realm | Kind::Retained | Kind::Api => {}
         }
         let is_empty = members.is_empty();
         if is_empty {
@@ -110,6 +112,15 @@ impl Directory {
 
     pub fn clear(&mut self) {
         self.realms.clear();
+        self.apis.clear();
+    }
+
+    pub fn apis(&self) -> &Apis {
+        &self.apis
+    }
+
+    pub fn apis_mut(&mut self) -> &mut Apis {
+        &mut self.apis
     }
 
     pub fn get(&self, realm: &str) -> Option<&Members> {

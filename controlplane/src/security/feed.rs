@@ -1,7 +1,7 @@
 //! What the data plane is told of the [`Directory`]. Sans-IO.
 //!
 //! ```text
-//! linked ─▶ Begin, all realms and users, End ─▶ changes, in batches, each with a Confirm behind it
+//! linked ─▶ Begin, all realms, users and APIs, End ─▶ changes, in batches, each with a Confirm behind it
 //! ```
 //! A realm is sent whole when anything in it changes, so its changes wait [`JOIN_DELAY`] for others; users
 //! are sent one by one and at once. The frames of a message follow each other.
@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 pub struct Feed {
     /// A data plane is linked that understands the frames.
     is_on: bool,
+    /// It also understands API specifications.
+    knows_apis: bool,
     /// What of the complete set is sent next; none: it was sent.
     next_of_all: Option<Step>,
     /// The batch under way, and its number.
@@ -34,6 +36,7 @@ pub struct Feed {
 struct Batch {
     realms: BTreeSet<String>,
     users: BTreeMap<String, BTreeSet<String>>,
+    apis: BTreeSet<String>,
     is_open: bool,
 }
 
@@ -49,14 +52,25 @@ enum Step {
         realm: String,
         after: String,
     },
+    /// The API specification after this id.
+    Api {
+        after: String,
+    },
     End,
 }
 
 impl Feed {
     /// A data plane is linked. It is sent everything.
-    pub fn start(&mut self) {
+    pub fn start(&mut self, knows_apis: bool) {
         let (number, confirmed) = (self.number, self.confirmed);
-        *self = Self { is_on: true, next_of_all: Some(Step::Begin), number, confirmed, ..Self::default() };
+        *self = Self {
+            is_on: true,
+            knows_apis,
+            next_of_all: Some(Step::Begin),
+            number,
+            confirmed,
+            ..Self::default()
+        };
     }
 
     /// No data plane is linked, or one that does not understand the frames.
@@ -91,6 +105,14 @@ impl Feed {
         }
         if is_realm {
             self.later.realms.insert(realm);
+        }
+    }
+
+    pub fn touch_api(&mut self, now: Instant, id: &str) {
+        if self.knows_apis {
+            self.later.apis.insert(id.to_owned());
+            self.later.is_open = true;
+            self.later_at = Some(now);
         }
     }
 
@@ -155,6 +177,7 @@ impl Feed {
                     }
                     Step::Users { realm: realm.clone(), after: String::new() }
                 }
+                None if self.knows_apis => Step::Api { after: String::new() },
                 None => Step::End,
             },
             Step::Users { realm, after } => {
@@ -168,6 +191,13 @@ impl Feed {
                     None => Step::Realm { after: realm },
                 }
             }
+            Step::Api { after } => match directory.apis().specs().find(|spec| spec.id > after) {
+                Some(spec) => {
+                    self.put(&api_change(directory, spec.id.clone()));
+                    Step::Api { after: spec.id.clone() }
+                }
+                None => Step::End,
+            },
             Step::End => return self.put(&SecurityChange::End),
         };
         self.next_of_all = Some(next);
@@ -195,6 +225,9 @@ impl Batch {
                 None => SecurityChange::RealmGone { realm },
             });
         }
+        if let Some(id) = self.apis.pop_first() {
+            return Some(api_change(directory, id));
+        }
         let mut entry = self.users.first_entry()?;
         let (mut put, mut gone) = (Vec::new(), Vec::new());
         while put.len() + gone.len() < USERS_MAX
@@ -211,6 +244,10 @@ impl Batch {
         }
         Some(SecurityChange::Users { realm, put, gone })
     }
+}
+
+fn api_change(directory: &Directory, id: String) -> SecurityChange {
+    SecurityChange::Api { source: directory.apis().stored().get(&id).map(|api| api.source.clone()), id }
 }
 
 /// How long a change of a realm waits for others.

@@ -12,6 +12,7 @@
 pub mod access;
 pub mod administrators;
 mod api_keys;
+mod apis;
 mod data;
 mod deciders;
 pub mod directory;
@@ -35,6 +36,7 @@ mod roles;
 pub mod settings;
 mod slots;
 pub mod source;
+mod territory;
 pub mod ticket;
 pub mod user;
 pub mod users;
@@ -130,6 +132,10 @@ enum Stage {
 impl Security {
     /// Takes a stored object.
     pub fn follow(&mut self, now: Instant, object: &Object) -> Result<(), RecordError> {
+        if object.kind == Kind::Api {
+            self.feed.touch_api(now, &object.key);
+            return self.directory.apis_mut().follow(object);
+        }
         let touched = self.directory.follow(object)?;
         self.settings_version += u64::from(object.kind == Kind::Security);
         if let Some(user) = &touched.user {
@@ -159,6 +165,7 @@ impl Security {
     /// The store was emptied.
     pub fn reset(&mut self, now: Instant) {
         let gone: Vec<_> = self.directory.iter().map(|(realm, _)| realm.clone()).collect();
+        self.directory.apis().specs().for_each(|spec| self.feed.touch_api(now, &spec.id));
         self.directory.clear();
         self.settings_version += 1;
         gone.into_iter()
@@ -179,6 +186,11 @@ impl Security {
         for realm in self.directory.put_keys(source, keys) {
             self.feed.touch(now, Touched { realm, is_realm: true, user: None });
         }
+    }
+
+    /// Notes the ids in `api.files`. Only the files may change these specifications.
+    pub fn configure_apis(&mut self, ids: BTreeSet<String>) {
+        self.directory.apis_mut().configure(ids);
     }
 
     // Orders.
@@ -229,7 +241,11 @@ impl Security {
                 self.answer(id, Ok(value));
             }
             Ok(Plan { writes, then, answer }) => {
-                let is_busy = |write: &Write| self.busy.contains(&(write.kind, write.key.clone()));
+                let is_busy = |write: &Write| match write.kind {
+                    // Any two specifications may clash.
+                    Kind::Api => self.busy.iter().any(|(kind, _)| *kind == Kind::Api),
+                    kind => self.busy.contains(&(kind, write.key.clone())),
+                };
                 if writes.iter().chain(&then).any(is_busy) {
                     return self.put_off.push_back(id);
                 }
@@ -382,11 +398,11 @@ impl Security {
 
     // The data plane.
 
-    /// A data plane is linked. `understands`: it speaks the protocol that has frames for this.
-    pub fn linked(&mut self, now: Instant, understands: bool) {
+    /// A data plane is linked. `speaks`: whether it knows a version of the protocol.
+    pub fn linked(&mut self, now: Instant, speaks: impl Fn(u32) -> bool) {
         self.lost(now);
-        if understands {
-            self.feed.start();
+        if speaks(SECURITY_PROTOCOL) {
+            self.feed.start(speaks(APIS_PROTOCOL));
         }
     }
 
@@ -419,6 +435,9 @@ impl Security {
     }
 }
 
+/// The protocols that brought [`Down::Security`], and API specifications in it.
+const SECURITY_PROTOCOL: u32 = 6;
+const APIS_PROTOCOL: u32 = 7;
 /// Orders at a time.
 const ORDERS_MAX: usize = 1_024;
 /// Writes under way.

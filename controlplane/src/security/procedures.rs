@@ -3,7 +3,7 @@
 use crate::security::password::Secrets;
 use crate::security::plan::{Call, Context, Plan, shown};
 use crate::security::refusal::Refusal;
-use crate::security::{access, api_keys, groups, oauth, oidc, realms, ticket, users};
+use crate::security::{access, api_keys, apis, groups, oauth, oidc, realms, ticket, users};
 use common::security::order::Order;
 use serde_json::{Map, Value};
 
@@ -50,6 +50,12 @@ procedures! {
     "realm.create" Operator No 1..=1 realms::create;
     "realm.load" Operator No 1..=1 realms::load;
     "realm.list" Operator No 0..=0 realms::list;
+    "http_gateway.api.load" Write No 1..=1 apis::load;
+    "http_gateway.api.add" Write No 1..=1 apis::add;
+    "http_gateway.api.get" Read No 1..=1 apis::get;
+    "http_gateway.api.info" Read No 1..=1 apis::info;
+    "http_gateway.api.list" Read No 0..=0 apis::list;
+    "http_gateway.api.delete" Write No 1..=1 apis::delete;
     "realm.get" Read Optional 0..=0 realms::get;
     "realm.update" Operator Optional 1..=1 realms::update;
     "realm.delete" Operator Optional 0..=0 realms::delete;

@@ -194,8 +194,10 @@ pub fn remove(directory: &Directory, realm: &str) -> Vec<Write> {
         grants.map(|(name, _)| (Kind::Grant, key(name)))
     };
     let users = members.users.keys().map(|name| (Kind::User, key(name)));
+    let apis = directory.apis().specs().filter(|spec| spec.realm == realm);
     let names = tokens
         .map(|user| (Kind::User, format!("{ADMIN_REALM} {}", user.name)))
+        .chain(apis.map(|spec| (Kind::Api, spec.id.clone())))
         .chain(users)
         .chain(grants(false))
         .chain(grants(true))

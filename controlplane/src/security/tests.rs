@@ -46,7 +46,7 @@ impl Node {
         let catalog = Catalog::new(&[RealmConfig::named(REALM)], 100).unwrap();
         let mut security = Security::default();
         let now = Instant::now();
-        security.linked(now, true);
+        security.linked(now, |_| true);
         let (told, part) = (vec![], vec![]);
         Self { worker, security, catalog, now, tokens: 0, told, part, confirms: true, drawn: 0 }
     }
@@ -230,7 +230,7 @@ fn the_complete_set_comes_first_and_is_complete() {
     assert_eq!(node.told, [SecurityChange::Begin, SecurityChange::End]);
     let users: Vec<_> = (0..150).map(|n| json!({ "username": format!("user{n}") })).collect();
     node.done("realm.create", json!([{"uri": "a.b", "users": users}]));
-    node.security.linked(node.now, true);
+    node.security.linked(node.now, |_| true);
     node.told.clear();
     assert!(!node.security.is_complete());
     node.run();

@@ -263,6 +263,7 @@ impl Data {
     fn secure(&mut self, change: SecurityChange) {
         match change {
             SecurityChange::Begin => self.begun = Some(Rules::default()),
+            SecurityChange::Api { .. } => {}
             SecurityChange::End => self.rules = self.begun.take().unwrap_or_default(),
             SecurityChange::Realm(realm) => _ = self.told_rules().realms.insert(realm.realm.clone(), *realm),
             SecurityChange::RealmGone { realm } => _ = self.told_rules().realms.remove(&realm),

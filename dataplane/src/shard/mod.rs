@@ -368,6 +368,7 @@ impl Machine for Shard {
                 router.broker.take_stored(&mut router.cx, &numbers, refusal.as_deref());
             }
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
+            FeedDown::Apis(table) => router.cx.core.apis = table,
             FeedDown::Login(answer) => {
                 self.sessions.take_login(*answer);
                 self.look_for_session();

@@ -59,7 +59,7 @@ impl Policies {
                 self.realms.remove(realm);
                 vec![Arc::new(RealmPolicy::none(RealmId::of(realm)))]
             }
-            SecurityChange::Users { .. } => Vec::new(),
+            SecurityChange::Users { .. } | SecurityChange::Api { .. } => Vec::new(),
             SecurityChange::End => {
                 let gone = self.realms.iter().filter(|(_, is_named)| !**is_named);
                 let gone = gone.map(|(realm, _)| Arc::new(RealmPolicy::none(RealmId::of(realm)))).collect();

@@ -334,9 +334,9 @@ const IDENTITY_BYTES_MAX: usize = 512;
 /// What our own heads and members need at most.
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
-/// The protocol versions this build speaks, least and greatest. Version 2 brought security objects: nodes
-/// that speak only version 1 refuse them.
-pub const PROTOCOL: (u16, u16) = (1, 2);
+/// The protocol versions this build speaks, least and greatest. Each new kind of object raises it.
+pub const PROTOCOL: (u16, u16) = (1, 3);
+const _: () = assert!(PROTOCOL.1 >= crate::objects::value::Kind::NEWEST);
 
 #[cfg(test)]
 pub mod tests {

@@ -515,6 +515,7 @@ mod tests {
         for key in 0..500 {
             one.put(Kind::User, &format!("realm1 user{key}"), Some(vec![1, 0, 0])).unwrap();
         }
+        one.put(Kind::Api, "shop", Some(vec![1])).unwrap();
         let old_node = NodeId(old.actor().node);
         one.peer_speaks(old_node, 1);
         one.peer = Some(old_node);
@@ -524,9 +525,12 @@ mod tests {
         assert_eq!((tally, messages), (Tally::default(), 2), "also when it asks");
         put(&mut one, 7, b"changed");
         assert_eq!(run(&mut one, &mut old).0.sent, 1);
-        // Once it is upgraded it gets everything.
+        // With each upgrade it gets the kinds that it then knows.
         one.peer_speaks(old_node, 2);
         assert_eq!(run(&mut one, &mut old).0.sent, 500);
+        assert_eq!((run(&mut one, &mut old).1, run(&mut old, &mut one).1), (2, 2));
+        one.peer_speaks(old_node, Kind::NEWEST);
+        assert_eq!(run(&mut one, &mut old).0.sent, 1);
         assert_eq!(one.tree(), old.tree());
     }
 

@@ -4,12 +4,13 @@
 //! keyed hash a record, modulo 2^256; a shard's root adds up its buckets. So a write updates one sum and one
 //! root in constant time. The key prevents forged collisions.
 //!
-//! Digests also sum up the records that nodes of the first protocol version refuse. Without these, trees can
-//! be compared with such nodes, and a difference that cannot be repaired costs nothing.
+//! Digests also sum up the records that nodes of each earlier protocol version refuse. Without these, trees
+//! can be compared with such nodes, and a difference that cannot be repaired costs nothing.
 //!
 //! Invariant: the sums are always those of the stored records.
 
-use crate::objects::record::is_newer;
+use crate::objects::record::since;
+use crate::objects::value::Kind;
 use std::ops::{AddAssign, SubAssign};
 
 /// A number modulo 2^256, least significant part first.
@@ -22,15 +23,16 @@ pub struct Digest {
     pub sum: Sum,
     /// Records.
     pub count: u32,
-    /// The part of `sum` that is of [newer](is_newer) records.
-    pub newer: Sum,
+    /// The parts of `sum` that nodes of protocol version 1, 2 and so on refuse.
+    pub newer: [Sum; EARLIER_VERSIONS],
 }
 
 /// What a record adds to a digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashed {
     pub sum: Sum,
-    pub is_newer: bool,
+    /// See [`Kind::since`].
+    pub since: u16,
 }
 
 /// The key of the record hashes of one cluster.
@@ -54,7 +56,7 @@ impl TreeKey {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(place);
         hasher.update(record);
-        Hashed { sum: Sum::from_bytes(*hasher.finalize().as_bytes()), is_newer: is_newer(record) }
+        Hashed { sum: Sum::from_bytes(*hasher.finalize().as_bytes()), since: since(record) }
     }
 
     /// Identifies the key without revealing it.
@@ -92,8 +94,10 @@ impl HashTree {
         let root = &mut self.roots[shard_of(bucket)];
         root.sum -= was.sum;
         root.sum += digest.sum;
-        root.newer -= was.newer;
-        root.newer += digest.newer;
+        for (at, part) in root.newer.iter_mut().enumerate() {
+            *part -= was.newer[at];
+            *part += digest.newer[at];
+        }
         root.count = root.count.wrapping_sub(was.count).wrapping_add(digest.count);
     }
 
@@ -132,8 +136,8 @@ impl Digest {
     /// A record was added.
     pub fn add(&mut self, hash: Hashed) {
         self.sum += hash.sum;
-        if hash.is_newer {
-            self.newer += hash.sum;
+        for part in &mut self.newer[..usize::from(hash.since) - 1] {
+            *part += hash.sum;
         }
         self.count = self.count.wrapping_add(1);
     }
@@ -141,26 +145,28 @@ impl Digest {
     /// A record was removed.
     pub fn remove(&mut self, hash: Hashed) {
         self.sum -= hash.sum;
-        if hash.is_newer {
-            self.newer -= hash.sum;
+        for part in &mut self.newer[..usize::from(hash.since) - 1] {
+            *part -= hash.sum;
         }
         self.count = self.count.wrapping_sub(1);
     }
 
-    /// The sum of the records that a node of the first protocol version may have.
-    pub fn older(self) -> Sum {
+    /// The sum of the records that a node of this protocol version may have.
+    pub fn known_to(self, protocol: u16) -> Sum {
         let mut sum = self.sum;
-        sum -= self.newer;
+        sum -= self.newer.get(usize::from(protocol.saturating_sub(1))).copied().unwrap_or_default();
         sum
     }
 
-    /// `sum [32] │ count u32 [ │ newer [32] ]`, little-endian; without newer records as in earlier versions.
+    /// `sum [32] │ count u32 │ newer [32] ...`, little-endian. Empty parts at the end are left out, so the
+    /// records of an earlier version have the digest that it gives them.
     pub fn encode(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(DIGEST_BYTES);
         out.extend_from_slice(&self.sum.to_bytes());
         out.extend_from_slice(&self.count.to_le_bytes());
-        if self.newer != Sum::default() {
-            out.extend_from_slice(&self.newer.to_bytes());
+        let used = self.newer.iter().rposition(|part| *part != Sum::default()).map_or(0, |last| last + 1);
+        for part in &self.newer[..used] {
+            out.extend_from_slice(&part.to_bytes());
         }
         out
     }
@@ -168,7 +174,8 @@ impl Digest {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (sum, rest) = bytes.split_first_chunk()?;
         let (count, rest) = rest.split_first_chunk()?;
-        let newer = if rest.is_empty() { Sum::default() } else { Sum::from_bytes(rest.try_into().ok()?) };
+        let (parts, []) = rest.as_chunks() else { return None };
+        let newer = std::array::from_fn(|at| parts.get(at).copied().map(Sum::from_bytes).unwrap_or_default());
         Some(Self { sum: Sum::from_bytes(*sum), count: u32::from_le_bytes(*count), newer })
     }
 }
@@ -229,7 +236,8 @@ pub const SHARD_BUCKETS: usize = 1_024;
 pub const BUCKETS: usize = SHARDS * SHARD_BUCKETS;
 const SUM_BYTES: usize = 32;
 /// Longest encoded [`Digest`].
-const DIGEST_BYTES: usize = 2 * SUM_BYTES + 4;
+const DIGEST_BYTES: usize = (1 + EARLIER_VERSIONS) * SUM_BYTES + 4;
+const EARLIER_VERSIONS: usize = Kind::NEWEST as usize - 1;
 pub const FINGERPRINT_BYTES: usize = 16;
 
 const _: () = assert!(BUCKETS == 1 << 16);
@@ -245,7 +253,7 @@ mod tests {
     }
 
     fn hashed(low: u64, rest: u64) -> Hashed {
-        Hashed { sum: sum(low, rest), is_newer: low.is_multiple_of(2) }
+        Hashed { sum: sum(low, rest), since: low as u16 % Kind::NEWEST + 1 }
     }
 
     #[test]
@@ -288,7 +296,7 @@ mod tests {
         }
         assert_eq!(read, tree);
         assert_eq!(Digest::decode(&[0; DIGEST_BYTES - 1]), None);
-        let old = Digest { sum: sum(5, 5), count: 1, newer: Sum::default() };
+        let old = Digest { sum: sum(5, 5), count: 1, ..Digest::default() };
         assert_eq!((old.encode().len(), Digest::decode(&old.encode())), (36, Some(old)));
     }
 
@@ -308,7 +316,7 @@ mod tests {
     }
 
     fn sum_of_nothing_known() -> Digest {
-        Digest { sum: sum(u64::MAX, 9), count: 77, newer: sum(3, 3) }
+        Digest { sum: sum(u64::MAX, 9), count: 77, newer: [sum(3, 3); EARLIER_VERSIONS] }
     }
 
     proptest! {

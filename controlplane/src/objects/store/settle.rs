@@ -43,7 +43,7 @@ impl Worker {
                 let Some(used) = object.resolved() else { return Ok(false) };
                 let bytes = |object: &Object, stamp| match object.kind {
                     Kind::Realm => used.bytes.map(|bytes| realm::not_after(bytes, stamp)),
-                    Kind::Retained => used.bytes,
+                    kind if !kind.is_document() => used.bytes,
                     _ => used.bytes.map(|bytes| document::not_after(bytes, stamp)),
                 };
                 worker.write(object, bytes, wall_ms).map(|()| true)

@@ -111,7 +111,7 @@ impl Worker {
         let stamp = |object: &Object, hlc| {
             bytes.map(|bytes| match object.kind {
                 Kind::Realm => realm::stamped(bytes, realm_settings(object, hlc), hlc),
-                Kind::Retained => bytes.to_vec(),
+                kind if !kind.is_document() => bytes.to_vec(),
                 _ => {
                     let before = object.resolved().and_then(|value| value.bytes);
                     document::stamped(bytes, before.as_deref(), hlc, forgotten)

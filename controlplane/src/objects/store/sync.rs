@@ -1,7 +1,7 @@
 //! Exchanges on the store: each step runs on the store thread, between two groups, on committed data.
 
 use crate::objects::hlc::{DRIFT_MS_MAX, Hlc};
-use crate::objects::record::{Object, is_newer, place};
+use crate::objects::record::{Object, place, since};
 use crate::objects::replica::exchange::{self, Exchange, ExchangeError, Next, SCAN_MAX};
 use crate::objects::replica::hashtree::{Digest, FINGERPRINT_BYTES, HashTree, Sum, bucket_of, shard_of};
 use crate::objects::replica::horizon::{Stale, Stamps};
@@ -12,6 +12,7 @@ use crate::objects::store::error::StoreError;
 use crate::objects::store::stage::{Change, Overlay};
 use crate::objects::store::sums;
 use crate::objects::store::worker::{Changes, Worker};
+use crate::objects::value::Kind;
 use common::ids::NodeId;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -79,16 +80,16 @@ impl Worker {
 
     /// Another node is linked that speaks this protocol version.
     pub fn peer_speaks(&mut self, peer: NodeId, protocol: u16) {
-        if protocol < DOCUMENTS_PROTOCOL {
-            self.old_peers.insert(peer);
+        if protocol < Kind::NEWEST {
+            self.old_peers.insert(peer, protocol);
         } else {
             self.old_peers.remove(&peer);
         }
     }
 
-    /// Whether the peer of the current step refuses the kinds of objects that came later.
-    fn is_peer_old(&self) -> bool {
-        self.peer.is_some_and(|peer| self.old_peers.contains(&peer))
+    /// The peer of the current step knows the kinds of objects up to this protocol version.
+    fn peer_protocol(&self) -> u16 {
+        self.peer.and_then(|peer| self.old_peers.get(&peer).copied()).unwrap_or(Kind::NEWEST)
     }
 
     /// A page of objects from a place on, and the place of the next page.
@@ -113,7 +114,7 @@ impl Objects for Worker {
     }
 
     fn compared(&self, digest: Digest) -> Sum {
-        if self.is_peer_old() { digest.older() } else { digest.sum }
+        digest.known_to(self.peer_protocol())
     }
 
     fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES] {
@@ -151,7 +152,7 @@ impl Objects for Worker {
 
     fn synced(&mut self, shard: usize, promise: Hlc, mark: Hlc) {
         // It does not hold everything.
-        if self.is_peer_old() {
+        if self.peer_protocol() < Kind::NEWEST {
             return;
         }
         // Limits promises of a node whose clock is ahead, which cannot keep them.
@@ -161,7 +162,7 @@ impl Objects for Worker {
     }
 
     fn walk(&mut self, from: &Place, found: Found<'_>) -> Result<(), Unreadable> {
-        let skips = |record: &[u8]| self.is_peer_old() && is_newer(record);
+        let skips = |record: &[u8]| since(record) > self.peer_protocol();
         let walked = self.engine.walk(from, &mut |at, record| match sums::sound(at, record) {
             Some(_) if skips(record) => ControlFlow::Continue(()),
             Some((place, object)) if self.counts(&place, &object) => {
@@ -175,7 +176,7 @@ impl Objects for Worker {
     fn record(&mut self, place: &Place) -> Result<Option<Vec<u8>>, Unreadable> {
         let record = self.engine.get(place).map_err(unreadable)?;
         let is_there = |record: &Vec<u8>| {
-            !(self.is_peer_old() && is_newer(record))
+            since(record) <= self.peer_protocol()
                 && sums::sound(place, record).is_some_and(|(place, object)| self.counts(&place, &object))
         };
         Ok(record.filter(is_there))
@@ -216,9 +217,6 @@ impl Objects for Worker {
         all_refused
     }
 }
-
-/// The protocol version of nodes that know security objects.
-const DOCUMENTS_PROTOCOL: u16 = 2;
 
 fn unreadable(error: EngineError) -> Unreadable {
     Unreadable(error.to_string())

@@ -22,7 +22,7 @@ use crate::objects::store::stats::Stats;
 use crate::objects::store::sums;
 use crate::objects::store::tombstones::Tombstones;
 use common::ids::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tracing::error;
@@ -43,7 +43,7 @@ pub struct Worker {
     /// The peer of the current step, the objects it changed, and whether all were discarded.
     pub peer: Option<NodeId>,
     /// Linked nodes that do not know every kind of object.
-    pub(super) old_peers: BTreeSet<NodeId>,
+    pub(super) old_peers: BTreeMap<NodeId, u16>,
     pub(super) changed: Vec<Object>,
     pub(super) reset: bool,
     /// The identity is to be written with the next group.
@@ -104,7 +104,7 @@ impl Worker {
             siblings: scan.siblings,
             conflicts: Conflicts::default(),
             peer: None,
-            old_peers: BTreeSet::new(),
+            old_peers: BTreeMap::new(),
             changed: Vec::new(),
             reset: false,
             identity_dirty: true,

@@ -12,6 +12,7 @@ use crate::mesh::Caller;
 use crate::shard::meta::procedures::{ARGUMENTS_BYTES_MAX, Refused, refuse};
 use crate::shard::values::{Answer, Answering, Calling, Route};
 use crate::shard::wamp::Sessions;
+use common::api::SPEC_BYTES_MAX;
 use common::ids::RealmId;
 use common::metrics::Counter;
 use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
@@ -50,9 +51,14 @@ impl Sessions {
             self.router.cx.core.metrics.count(Counter::LimitReached);
             return refuse(wamp::UNAVAILABLE, "too many calls to the control plane are under way");
         }
-        if calling.payload.bytes_len() > ARGUMENTS_BYTES_MAX {
-            let text = format!("the control plane takes arguments of at most {ARGUMENTS_BYTES_MAX} bytes");
-            return refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text);
+        let bytes_max =
+            if name.starts_with("http_gateway.api.") { SPEC_BYTES_MAX } else { ARGUMENTS_BYTES_MAX };
+        let too_long = || {
+            let text = format!("the control plane takes arguments of at most {bytes_max} bytes");
+            refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text)
+        };
+        if calling.payload.bytes_len() > bytes_max {
+            return too_long();
         }
         let json = |part: Option<&[u8]>| match part {
             None => Ok(String::new()),
@@ -62,6 +68,10 @@ impl Sessions {
             },
         };
         let (args, kwargs) = (json(calling.payload.args)?, json(calling.payload.kwargs)?);
+        // JSON may be several times as long as the client's format.
+        if args.len() + kwargs.len() > SPEC_BYTES_MAX {
+            return too_long();
+        }
         let cx = &mut self.router.cx;
         let origin = cx.clients.at(slot).origin.to_string();
         let session = cx.clients.session(slot);
