@@ -1,4 +1,5 @@
 //! The API gateway and the bridge, on real nodes.
 
+mod logins;
 #[path = "../support/mod.rs"]
 mod support;

@@ -94,7 +94,8 @@ pub const SHAPES: &[(&str, &str)] = &[
           prototype_uri?: string|null, is_sso_realm?: boolean, sso_realm_uri?: string|null,
           password_opts?: PasswordOptions|null, authenticator?: object|null, authorizer?: object|null,
           issuers?: [object]|null, limits?: Limits|null, users?: [UserInput], groups?: [GroupInput],
-          sources?: [Source], grants?: [GrantInput], oauth2_opts?: object|null, oidc_providers?: object|null}",
+          sources?: [Source], grants?: [GrantInput], oauth2_opts?: object|null,
+          oidc_providers?: object|null}",
     ),
     (
         "Limits",

@@ -369,6 +369,9 @@ impl Machine for Shard {
             }
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
             FeedDown::Apis(table) => router.cx.core.apis = table,
+            FeedDown::Login(answer) if self.gateway.endpoints.checks_for(answer.conn) => {
+                self.gateway.password_checked(&mut self.sessions, *answer);
+            }
             FeedDown::Login(answer) => {
                 self.sessions.take_login(*answer);
                 self.look_for_session();
@@ -380,6 +383,9 @@ impl Machine for Shard {
             FeedDown::Confirm { number } => {
                 let shard = router.cx.core.me;
                 router.cx.core.reports.push_back(FeedUp::Confirmed { shard, number });
+            }
+            FeedDown::Answer { number, reply } if self.gateway.endpoints.has_ordered(number) => {
+                self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
             }
             FeedDown::Answer { number, reply } => self.sessions.order_answered(number, &reply),
             FeedDown::Ask { number, order } => {

@@ -245,7 +245,7 @@ impl Exchange<'_> {
     /// Cancels whatever the connection waits for, and ends its session.
     pub fn abandon(&mut self) {
         if let Step::Parked(token) = self.state.step {
-            self.endpoints.abandon(self.sessions, token);
+            self.endpoints.abandon(token);
             self.forwards.abandon(self.sessions, token);
         }
         self.log_out();

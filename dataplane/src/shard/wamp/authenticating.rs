@@ -234,7 +234,7 @@ impl Sessions {
     }
 }
 
-pub(super) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
+pub(crate) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
     let ip = match origin {
         Origin::Ip(ip) => Some(ip),
         Origin::Unix { .. } => Some(Ipv4Addr::LOCALHOST.into()),
