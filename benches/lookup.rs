@@ -1,15 +1,17 @@
 //! Measures finding the routes of a URI in a `PatternMap` and in a `Snapshot`, and building and checking a
-//! snapshot.
+//! snapshot. The group `paths` finds the route of an HTTP request among 10 and among 1,000 paths.
 //!
 //! `cargo bench --bench lookup` uses 1 k, 100 k and 1 M routes. `cargo bench --bench lookup -- --test` and
 //! `cargo test` run each case once on 1 k routes. Each case checks its results and prints their checksum.
 
 mod support;
 
+use common::api::{Spec, Table, normalize};
 use common::ids::{Match, RealmId, RouteKind};
 use common::pattern::PatternMap;
 use common::snapshot::{Route, Snapshot, Source, build};
 use criterion::{BenchmarkId, Criterion, Throughput};
+use serde_json::{Value, json};
 use std::hint::black_box;
 use std::time::Duration;
 use support::cpu_time::CpuTime;
@@ -43,6 +45,9 @@ fn main() {
         snapshots(&mut criterion, routes);
     }
     crafted(&mut criterion);
+    for count in [10, 1_000] {
+        paths(&mut criterion, count);
+    }
     criterion.final_summary();
 }
 
@@ -187,4 +192,16 @@ fn crafted(criterion: &mut Criterion<CpuTime>) {
             in_snapshot(&snapshot, uri)
         });
     }
+}
+
+/// Normalizes and matches requests that are spread over all paths of an API.
+fn paths(criterion: &mut Criterion<CpuTime>, count: usize) {
+    let paths: Value = (0..count).map(|n| (format!("/things{n:04}/:id/parts"), json!({"get": {}}))).collect();
+    let spec = json!({"id": "a", "realm_uri": "a", "versions": {"1": {"base_path": "/v1", "paths": paths}}});
+    let table =
+        Table::new([Spec::parse(spec.to_string().as_bytes()).expect("the specification is valid").into()]);
+    let requests: Vec<_> = (0..LOOKUPS).map(|n| format!("/v1/things{:04}/{n:04}/parts", n % count)).collect();
+    measure(criterion, "paths", count, &requests, 1, |path| {
+        normalize(path).is_some_and(|path| table.find("api.example.com", &path).is_some()).into()
+    });
 }

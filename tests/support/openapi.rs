@@ -27,12 +27,11 @@ pub fn with_generated_client(document: &str, script: &str, arguments: &[&str]) {
         .current_dir(&folder));
 }
 
-/// A path below target/interop. Reports the skip when it is missing.
+/// A path, absolute or below target/interop. Reports the skip when it is missing.
 pub fn installed(tool: &str) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("interop").join(tool);
     if !path.exists() {
-        let _ =
-            writeln!(std::io::stderr(), "skipped {tool}: tests/interop/run.sh install has not installed it");
+        let _ = writeln!(std::io::stderr(), "skipped {tool}: it is not installed");
         return None;
     }
     Some(path)

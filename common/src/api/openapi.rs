@@ -193,7 +193,10 @@ fn keys_read(expr: &Expr, input: Input) -> Option<(Vec<&str>, bool)> {
 }
 
 fn parameters(operation: &Operation, path_names: &[String]) -> Vec<Value> {
-    let parameter = |place: &str, name: &str, required: bool, kind: Option<&str>| json!({"name": name, "in": place, "required": required, "schema": {"type": kind.unwrap_or("string")}});
+    let parameter = |place: &str, name: &str, required: bool, kind: Option<&str>| {
+        let schema = json!({"type": kind.unwrap_or("string")});
+        json!({"name": name, "in": place, "required": required, "schema": schema})
+    };
     let bound = usages(operation, Input::Bindings);
     let in_path =
         |name: &String| parameter("path", name, true, bound.get(&**name).and_then(|usage| usage.kind));

@@ -101,7 +101,10 @@ impl Operation {
     ) -> Result<Self, SpecError> {
         source.allow_keys(&[&["action", "response"], BODY_SETTINGS])?;
         let mut scope = scope.enter(source)?;
-        let written = scope.field(&source.require("action")?)?;
+        let written = match source.get("action") {
+            Some(action) => scope.field(&action)?,
+            None => Field { expr: Expr::empty_dict(), pointer: source.pointer.clone() },
+        };
         let action = Action::read(&written, &scope, security)?;
         if matches!(action, Action::Static) {
             scope.result = source.get("action");

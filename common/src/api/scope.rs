@@ -178,7 +178,13 @@ impl<'a> Scope<'a> {
                 }
                 (self.compile(&source, depth)?, rest)
             }
+            (["action", "result"], Some(action)) if action.value.is_object() => {
+                return self.dict(action.entries()?.filter(|(key, _)| *key != "type"), at, depth);
+            }
             (["action", "result", rest @ ..], Some(action)) => (self.compile(action, depth)?, rest),
+            (["action", "error", "status_code"], _) => {
+                return self.lower(&syntax::parse(ERROR_STATUS).map_err(|cause| at.error(cause))?, at, depth);
+            }
             (["request"], _) => {
                 let entry = |input: Input| {
                     Some((input.name().strip_prefix("request.")?.to_owned(), Expr::input(input)))
@@ -245,3 +251,7 @@ fn mistake(at: &Source<'_>, cause: &str) -> SpecError {
         None => at.error(cause),
     }
 }
+
+/// The value of `action.error.status_code`: the upstream's, or else that of the error's URI.
+const ERROR_STATUS: &str = "{{action.error |> get(status_code, \
+    {{status_codes |> get({{action.error |> get(error_uri, '')}}, 500) |> integer}})}}";

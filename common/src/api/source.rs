@@ -78,7 +78,9 @@ impl<'a> Source<'a> {
 
     /// A text for people, here or under `info`. It is never evaluated, so it cannot publish a variable.
     pub fn prose(&self, key: &str) -> Option<&'a str> {
-        self.value[key].as_str().or(self.value["info"][key].as_str()).filter(|text| !text.is_empty())
+        let info = &self.value["info"];
+        let plain_info = info.as_str().filter(|_| key == "description");
+        self.value[key].as_str().or(info[key].as_str()).or(plain_info).filter(|text| !text.is_empty())
     }
 
     pub fn allow_keys(&self, known: &[&[&str]]) -> Result<(), SpecError> {
