@@ -218,10 +218,9 @@ fn request_body(operation: &Operation, resource: &Resource) -> Value {
     for (name, usage) in &members {
         schema["properties"][*name] = usage.kind.map_or(json!({}), |kind| json!({"type": kind}));
     }
-    // Generated clients tell formats apart by the type of the body, which a free body does not have.
-    let accepts = resource.accepts.iter().copied();
-    let accepts =
-        accepts.filter(|media| *media != Media::Form || !members.is_empty() || resource.accepts.len() == 1);
+    // openapi-python-client writes broken code for a required body that is either JSON or a form.
+    let has_json = resource.accepts.contains(&Media::Json);
+    let accepts = resource.accepts.iter().copied().filter(|media| *media != Media::Form || !has_json);
     json!({"required": !required.is_empty(), "content": content(accepts, &schema)})
 }
 
