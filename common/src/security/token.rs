@@ -120,7 +120,7 @@ pub fn verify_whole(
         issuer: key.issuer.clone(),
         subject: subject.as_str().ok_or(TokenError::Malformed)?.to_owned(),
         audience: realm.to_owned(),
-        issued_ms: time(&claims["iat"]).unwrap_or_default(),
+        issued_ms: claims["iat_ms"].as_u64().or_else(|| time(&claims["iat"])).unwrap_or_default(),
         expires_ms,
         groups: groups.map(|groups| texts(groups).map(str::to_owned).take(GROUPS_MAX).collect()),
         client: claims["client_id"].as_str().unwrap_or_default().to_owned(),
@@ -149,6 +149,10 @@ pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]
     }
     if !claims.client.is_empty() {
         body["client_id"] = json!(claims.client);
+        // Others verify access tokens, and some take a fraction of the current second for the future.
+        body["iat"] = json!(claims.issued_ms / 1_000);
+        body["exp"] = json!(claims.expires_ms / 1_000);
+        body["iat_ms"] = json!(claims.issued_ms);
     }
     if let Some(groups) = &claims.groups {
         body["groups"] = json!(groups);

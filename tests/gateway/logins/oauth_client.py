@@ -24,6 +24,7 @@ assert user.get(f"{base}/me").json()["authid"] == "ann"
 key = jwt.PyJWKClient(f"{base}/oauth/jwks").get_signing_key_from_jwt(second["access_token"])
 claims = jwt.decode(second["access_token"], key.key, algorithms=["EdDSA"], audience="realm1")
 assert (claims["sub"], claims["client_id"]) == ("ann", "shop")
+assert isinstance(claims["iat"], int) and claims["exp"] - claims["iat"] == second["expires_in"]
 
 url, headers, body = client.prepare_token_revocation_request(f"{base}/oauth/revoke", second["access_token"])
 requests.post(url, body, headers=headers, auth=("shop", secret)).raise_for_status()
