@@ -4,6 +4,7 @@ mod api;
 mod realm_settings;
 mod secret;
 mod security;
+mod webhook;
 
 pub use secret::Secret;
 pub use security::{
@@ -57,6 +58,8 @@ pub enum Command {
     Control,
     /// Run the data plane alone; it waits for the control plane's routing table
     Data,
+    /// Run the bridge alone: it sends the HTTP requests of upstreams, services and webhooks
+    Bridge,
     /// Check a configuration file, or print the default
     Config {
         #[command(subcommand)]
@@ -137,6 +140,11 @@ pub enum Command {
     Api {
         #[command(subcommand)]
         command: api::ApiCommand,
+    },
+    /// Show the webhooks of the running node, list their failed events, or send those again
+    Webhook {
+        #[command(subcommand)]
+        command: webhook::WebhookCommand,
     },
     /// Copy the store of the running node, check a copy, or put one back while the node is stopped
     Backup {

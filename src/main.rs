@@ -51,6 +51,7 @@ impl Cli {
                 log_quota(&config);
                 dataplane::run(config, process)
             }),
+            Command::Bridge => serve(&options, controlplane::bridge::process::run),
             Command::Config { command: ConfigCommand::Check { file, elsewhere } } => {
                 check_file(&Options { config: file.or(options.config), ..options }, elsewhere)
             }
@@ -90,6 +91,7 @@ impl Cli {
             Command::ApiKey { command } => order(&options, command.order()),
             Command::Ticket { command } => order(&options, command.order()),
             Command::Token { command } => order(&options, command.order()),
+            Command::Webhook { command } => order(&options, Ok(command.order())),
             Command::Session { command } => {
                 let config = options.load()?;
                 Ok(match command {
@@ -217,6 +219,10 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     apply_quota(&mut config);
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
     check::certificate_warnings(&config).for_each(|text| print_message(&format!("warning: {text}")));
+    // The node's environment may have secrets that this one lacks.
+    if let Err(reason) = controlplane::bridge::plan::check(&config.outbound) {
+        print_message(&format!("warning: the bridge would not start here: {reason}"));
+    }
     let mut failed = false;
     for finding in check::findings_beside_node(&config).into_iter().chain(check_object_files(&config)) {
         let fails = match finding.fault {

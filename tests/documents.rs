@@ -245,7 +245,7 @@ fn systemd_accepts_the_unit_files() {
             .expect("a unit");
         units.push(unit);
     }
-    assert_eq!(units.len(), 2);
+    assert_eq!(units.len(), 3);
     let output = Command::new("systemd-analyze").arg("verify").args(&units).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stderr);
     // What it says of other units is not about ours. The manual comes with the package.

@@ -9,9 +9,10 @@ use crate::admin::audit::AuditLog;
 use crate::admin::first::{FirstAdmin, GivenTokenError};
 use crate::admin::orders::Orders;
 use crate::admin::{Admin, files, operator_token};
+use crate::bridge::{self, supervisor::BridgeSupervisor};
 use crate::cluster::{self, Coordinator};
 use crate::control_plane::{ControlPlane, RelayAddress};
-use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program};
+use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
 use crate::io::driver::{Driver, Handle, wall_us};
 use crate::io::membership::{self, MembershipError};
 use crate::io::object_files::ObjectFiles;
@@ -38,7 +39,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{Signal as UnixSignal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tracing::{error, info, warn};
 
@@ -85,6 +86,8 @@ pub enum BootError {
     Tls(#[from] TlsFileError),
     #[error(transparent)]
     Membership(#[from] MembershipError),
+    #[error("{0}")]
+    Bridge(String),
     #[error("the data plane cannot be started; its own message says why")]
     GaveUp {
         /// Its exit status, if it had one.
@@ -102,6 +105,7 @@ impl BootError {
             | Self::Realm(_)
             | Self::FirstToken(_)
             | Self::SecurityFile(_)
+            | Self::Bridge(_)
             | Self::Tls(_)
             | Self::Membership(
                 MembershipError::KeyFile { .. }
@@ -140,6 +144,7 @@ pub struct Boot {
 #[derive(Clone, Debug)]
 pub struct DataLaunch {
     pub program: PathBuf,
+    /// The name of the command, then options, which the bridge gets too.
     pub arguments: Vec<OsString>,
 }
 
@@ -190,12 +195,15 @@ async fn serve(
 ) -> Result<(), BootError> {
     let Boot { config, data, stop, process } = boot;
     let admin_tls = AdminTls::read(&config)?;
+    if data.is_some() {
+        bridge::plan::check(&config.outbound).map_err(BootError::Bridge)?;
+    }
     let mut catalog = Catalog::new(&config.realms, config.limits.realms_max)?;
     load(&mut catalog, &loaded.objects);
     let declared = ObjectFiles::read(&config)?;
     let stopper = forward_signals(stop)?;
     let stop = stopper.subscribe();
-    let hang_ups = take_hang_ups()?;
+    let hang_ups = take_hang_ups().map_err(BootError::Runtime)?;
     let data_dir = config.data_dir.clone();
     let path = data_dir.join(uplink::SOCKET);
     let listener =
@@ -261,6 +269,7 @@ async fn serve(
             first.prepare(orders).await;
         }
     });
+    let needs_bridge = reload.needs_bridge();
     tokio::spawn(reload.clone().follow_signals(hang_ups));
     tokio::spawn(reload.clone().follow_data_planes(uplink_state.clone()));
     tokio::spawn(orders.clone().serve_clients());
@@ -295,6 +304,7 @@ async fn serve(
         settle(&handle, false, stop).await;
         return ended();
     };
+    let bridge = BridgeSupervisor::new(&launch.program, launch.arguments.get(1..).unwrap_or_default());
     let command = DataCommand {
         program: launch.program,
         arguments: launch.arguments,
@@ -302,7 +312,8 @@ async fn serve(
         lock: data_dir.join(DATA_LOCK),
         drain_max,
     };
-    match Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run().await {
+    let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
+    match bridge.beside(data_plane, &data_dir, needs_bridge).await {
         SupervisorEnd::Stopped => {
             settle(&handle, true, stop).await;
             // The routes ended with the sessions while the data plane drained.
@@ -394,21 +405,6 @@ fn forward_signals(mut asked: watch::Receiver<Stop>) -> Result<watch::Sender<Sto
         }
     });
     Ok(stop)
-}
-
-/// SIGHUPs from now on, and the one that may have come since the process was started: it was held back until
-/// here.
-fn take_hang_ups() -> Result<UnixSignal, BootError> {
-    let hang_ups = signal(SignalKind::hangup()).map_err(BootError::Runtime)?;
-    // SAFETY: `set` is initialised by sigemptyset before it is read; the other calls take valid pointers to
-    // it.
-    unsafe {
-        let mut set = std::mem::zeroed::<libc::sigset_t>();
-        libc::sigemptyset(&raw mut set);
-        libc::sigaddset(&raw mut set, libc::SIGHUP);
-        libc::pthread_sigmask(libc::SIG_UNBLOCK, &raw const set, std::ptr::null_mut());
-    }
-    Ok(hang_ups)
 }
 
 /// Where `admin.address` with port 0 ended up, for the operator commands.

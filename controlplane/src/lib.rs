@@ -15,6 +15,7 @@
 pub mod admin;
 pub mod banner;
 pub mod boot;
+pub mod bridge;
 pub mod cluster;
 pub mod codec;
 pub mod control_plane;

@@ -20,6 +20,8 @@ pub const ADMIN_FILE: &str = "admin.address";
 pub const ADMIN_FINGERPRINTS: &str = "admin.fingerprints";
 /// Held by the data plane of a data folder.
 pub const DATA_LOCK: &str = "data.lock";
+/// Held by the bridge of a data folder.
+pub const BRIDGE_LOCK: &str = "bridge.lock";
 
 impl Lock {
     /// Takes the lock and notes our pid in the file. `Err(WouldBlock)` names the holder.

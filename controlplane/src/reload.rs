@@ -8,6 +8,7 @@
 //! Invariant: an invalid configuration changes nothing.
 
 use crate::banner::{self, banner};
+use crate::bridge::{self, control::Question};
 use crate::io::driver::{Handle, UplinkState};
 use crate::io::object_files::ObjectFiles;
 use crate::io::placement::{self, control_cpus, shard_cpus};
@@ -21,6 +22,7 @@ use common::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, c
 use common::ids::BootEpoch;
 use common::process::{Process, Starter, chain};
 use common::realm::RealmConfig;
+use common::security::order::Reply;
 use rustix::process::{Pid, Signal};
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -62,7 +64,7 @@ pub struct Reloaded {
     /// In force, here and, a moment later, in the data plane.
     pub changed: Vec<Change>,
     pub pending: Pending,
-    /// Why the data plane does not follow.
+    /// Why the data plane or the bridge does not follow.
     pub note: Option<&'static str>,
 }
 
@@ -90,6 +92,7 @@ pub struct Reload {
     facts: Arc<Facts>,
     pending: watch::Sender<Pending>,
     drain_max: watch::Sender<Duration>,
+    needs_bridge: watch::Sender<bool>,
     admin_tls: watch::Sender<AdminTls>,
     warnings: watch::Sender<Vec<Warning>>,
     certificates: watch::Sender<Vec<Validity>>,
@@ -115,6 +118,7 @@ impl Reload {
         let (admin_tls, _) = watch::channel(admin_tls);
         let (warnings, _) = watch::channel(config.warnings());
         let (certificates, _) = watch::channel(Validity::read_all(&config));
+        let needs_bridge = watch::Sender::new(config.outbound.needs_bridge());
         let state = State { settings: config.settings(), config };
         let (pending, _) = watch::channel(Pending::default());
         let state = Arc::new(Mutex::new(state));
@@ -127,12 +131,17 @@ impl Reload {
             facts,
             pending,
             drain_max,
+            needs_bridge,
             admin_tls,
             warnings,
             certificates,
         };
         log_warnings(&reload.warnings());
         (reload, receiver)
+    }
+
+    pub fn needs_bridge(&self) -> watch::Receiver<bool> {
+        self.needs_bridge.subscribe()
     }
 
     /// As far as it is known.
@@ -222,6 +231,11 @@ impl Reload {
             Ok((admin.map_err(|error| chain(&error))?, Validity::read_all(&files)))
         });
         let (tls, certificates) = tls.await?;
+        // A bridge that others start has its own environment.
+        if self.facts.supervise {
+            let outbound = config.outbound.clone();
+            self.on_thread(move || bridge::plan::check(&outbound)).await?;
+        }
         // Rules go first, so that a new realm of the configuration is never without them.
         let declared = self.read_files(config.clone()).await?;
         (self.load_files)(declared, config.realms.clone()).await?;
@@ -256,14 +270,21 @@ impl Reload {
         if !control.is_empty() {
             warn!(keys = list(&control), "not in force before the control plane starts again");
         }
+        self.needs_bridge.send_replace(config.outbound.needs_bridge());
         state.config = config;
         drop(state);
-        let note = if forward { self.hang_up().await.err() } else { None };
+        let mut note = if forward { self.hang_up().await.err() } else { None };
         if let Some(reason) = note {
             warn!("only the control plane has read its configuration again: {reason}");
         }
         let pending = Pending { data, control };
         self.pending.send_replace(pending.clone());
+        if let Ok(Reply::Failed { text, .. }) =
+            bridge::control::ask(&self.facts.data_dir, &Question::Reload).await
+        {
+            note = note.or(Some("the bridge keeps its settings; the log says why"));
+            warn!("the bridge keeps its settings: {text}");
+        }
         Ok(Reloaded { changed, pending, note })
     }
 

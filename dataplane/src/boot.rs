@@ -16,7 +16,7 @@ use crate::reload::{self, InUse};
 use crate::secrets::{ListenerTls, SecretError, Secrets};
 use crate::shard::{HttpConfig, RelayConfig};
 use crate::uplink::Identity;
-use common::config::Config;
+use common::config::{Config, Listener, Outbound};
 use common::ids::BootEpoch;
 use common::noise::{Entropy, Purpose, Terms};
 use common::process::{Failure, Process, chain};
@@ -24,7 +24,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
@@ -119,6 +119,19 @@ fn probe_kernel_tls(mut config: Config) -> Config {
     config
 }
 
+/// Adds the private socket of the bridge. It is always there, so a reload can add the first webhook.
+fn with_bridge_listener(mut config: Config, folder: &File) -> Config {
+    let mut path = config.data_dir.join(Outbound::SOCKET);
+    // This process holds the lock of the folder, so an existing socket is stale.
+    let _ = std::fs::remove_file(&path);
+    if std::os::unix::net::SocketAddr::from_pathname(&path).is_err() {
+        path = format!("/proc/self/fd/{}/{}", folder.as_raw_fd(), Outbound::SOCKET).into();
+    }
+    let message_max = config.listeners.iter().map(|listener| listener.message_max).max();
+    config.listeners.push(Listener::of_bridge(path, message_max.unwrap_or_default()));
+    config
+}
+
 fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootError> {
     let signals = block_signals().map_err(|source| BootError::System { what: "signals", source })?;
     create_folder(&config.data_dir)?;
@@ -134,8 +147,9 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let waker = Waker::new().map_err(system("the eventfd of the uplink thread"))?;
     let shards = placement.shards.len();
     let epoch = BootEpoch(random_number()?);
+    let folder = File::open(&config.data_dir).map_err(system("the socket of the bridge"))?;
     let plan = Plan {
-        config: probe_kernel_tls(config.clone()),
+        config: with_bridge_listener(probe_kernel_tls(config.clone()), &folder),
         descriptors: client_descriptors(descriptors, shards),
         relays: relay_configs(&config, shards)?,
         tls: ListenerTls::read(&config)?,
@@ -147,7 +161,10 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
         secrets: (0..shards).map(|_| random()).collect::<Result<_, _>>()?,
         uplink_waker: waker.clone(),
     };
-    let running = crate::io::spawn_shards(plan)?;
+    let mut running = crate::io::spawn_shards(plan)?;
+    drop(folder);
+    // The listener of the bridge is not announced.
+    running.listening.remove(config.listeners.len());
     let identity = identity(&config, epoch, &running);
     log_start(&identity, &placement.helpers, &running);
     (process.serves)();

@@ -4,3 +4,5 @@ mod logins;
 mod specs;
 #[path = "../support/mod.rs"]
 mod support;
+
+mod bridge;

@@ -40,7 +40,8 @@ in_root env DEBIAN_FRONTEND=noninteractive dpkg --install /signalbox.deb >"$laye
 in_root signalbox config check /etc/signalbox/signalbox.toml >"$layer/log" 2>&1 || fail "its configuration has a mistake"
 in_root loadgen --help >"$layer/log" 2>&1 || fail "has no loadgen"
 for file in usr/share/man/man1/signalbox.1.gz usr/share/bash-completion/completions/signalbox \
-    lib/systemd/system/signalbox-control.service lib/systemd/system/signalbox-data.service; do
+    lib/systemd/system/signalbox-control.service lib/systemd/system/signalbox-data.service \
+    lib/systemd/system/signalbox-bridge.service; do
     [ -s "$layer/root/$file" ] || fail "has no $file"
 done
 

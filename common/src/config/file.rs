@@ -1,6 +1,7 @@
 //! The whole configuration as one value.
 
 use super::api::ApiConfig;
+use super::bridge::{Bridge, Outbound, Procedure, Service, Upstream, Webhook};
 use super::cluster::{Aae, Cluster, Discovery, Relay};
 use super::cores::Cores;
 use super::gateway::Gateway;
@@ -36,6 +37,11 @@ pub const TABLES: &[&Table] = &[
     realm::REALM,
     realm::ROLE,
     realm::HISTORY,
+    Bridge::TABLE,
+    Upstream::TABLE,
+    Service::TABLE,
+    Procedure::TABLE,
+    Webhook::TABLE,
     Cluster::TABLE,
     Aae::TABLE,
     Relay::TABLE,
@@ -64,6 +70,7 @@ pub struct Config {
     pub io: Io,
     pub snapshot: SnapshotConfig,
     pub realms: Vec<RealmConfig>,
+    pub outbound: Outbound,
     pub cluster: Cluster,
     pub aae: Aae,
     pub relay: Relay,

@@ -9,6 +9,7 @@
 //! size of a configuration is bounded by the size of its text.
 
 mod api;
+mod bridge;
 mod check;
 mod cluster;
 mod cores;
@@ -35,6 +36,7 @@ mod value;
 mod warnings;
 
 pub use api::ApiConfig;
+pub use bridge::{Bridge, Outbound, Procedure, Service, Upstream, Webhook};
 pub use cluster::{Aae, Cluster, Discovery, Relay};
 pub use cores::Cores;
 pub use default_text::default_text;

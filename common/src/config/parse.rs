@@ -1,6 +1,7 @@
 //! From text to a configuration.
 
 use super::api::ApiConfig;
+use super::bridge::Outbound;
 use super::cluster::{Aae, Cluster, Relay};
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
@@ -48,6 +49,7 @@ impl Config {
             io: Io::read(&source.section(Io::TABLE), Io::default()),
             snapshot: SnapshotConfig::read(&source.section(SnapshotConfig::TABLE), SnapshotConfig::default()),
             realms: realm::read(&source),
+            outbound: Outbound::read(&source),
             cluster: Cluster::read(&source.section(Cluster::TABLE), Cluster::default()),
             aae: Aae::read(&source.section(Aae::TABLE), Aae::default()),
             relay: Relay::read(&source.section(Relay::TABLE), Relay::default()),

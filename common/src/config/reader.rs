@@ -117,6 +117,11 @@ impl<'a> Section<'a> {
         Some(values.iter().filter_map(section).collect())
     }
 
+    /// The string of a key, unchecked.
+    pub fn written(&self, name: &str) -> Option<&'a str> {
+        self.keys?.get(name)?.get_ref().as_str()
+    }
+
     pub fn has(&self, name: &str) -> bool {
         self.keys.is_some_and(|keys| keys.contains_key(name))
     }

@@ -83,6 +83,7 @@ impl Config {
             self.logins.settings(),
             self.io.settings(),
             self.snapshot.settings(),
+            self.outbound.settings(),
             self.cluster.settings(),
             self.aae.settings(),
             self.relay.settings(),
@@ -107,7 +108,7 @@ mod tests {
     fn every_key_is_a_setting() {
         let settings = Config::default().settings();
         let of_realms = |name: &str| name.starts_with("realm") || name == "history";
-        for table in TABLES.iter().filter(|table| !of_realms(table.name())) {
+        for table in TABLES.iter().filter(|table| !of_realms(table.name()) && !table.is_example) {
             for path in table.keys().map(|key| table.path(key.name)) {
                 // The mode is told with its socket.
                 assert!(

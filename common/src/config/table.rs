@@ -4,7 +4,7 @@
 macro_rules! table {
     (
         $(#[doc = $about:literal])+
-        $head:literal $type:ident {
+        $head:literal $type:ident $((is_example: $is_example:literal))? {
             $(
                 $(#[doc = $text:literal])+
                 $field:ident $(as $key:ident)?: $value:ty = $default:tt, $kind:expr, $applies:ident;
@@ -37,7 +37,7 @@ macro_rules! table {
                     }),+],
                     $($more)?
                 ],
-                is_example: false,
+                is_example: table!(? $($is_example)?),
                 text: &[$($about),+],
             };
 
@@ -51,6 +51,8 @@ macro_rules! table {
             }
         }
     };
+    (?) => { false };
+    (? $flag:literal) => { $flag };
     (@ $field:ident) => { stringify!($field) };
     (@ $field:ident $key:ident) => { stringify!($key) };
 }

@@ -21,7 +21,8 @@ fn keys() -> Vec<(&'static Table, &'static Key)> {
 fn open(section: &str) -> String {
     match section {
         "" => String::new(),
-        "listener" | "realm" | "history" => format!("[[{section}]]\n"),
+        "service.procedure" => "[[service]]\n[[service.procedure]]\n".to_owned(),
+        "listener" | "realm" | "history" | "upstream" | "service" | "webhook" => format!("[[{section}]]\n"),
         "realm.role" => "[[realm]]\nname = \"a\"\n[[realm.role]]\n".to_owned(),
         _ => format!("[{section}]\n"),
     }

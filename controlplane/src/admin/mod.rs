@@ -36,6 +36,7 @@ mod sessions;
 mod shape;
 mod shapes;
 mod tokens;
+mod webhooks;
 
 pub use realms::show_wanted;
 

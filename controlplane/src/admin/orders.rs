@@ -8,7 +8,7 @@
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
 use crate::admin::endpoints::Endpoints;
-use crate::admin::{backup, inventory, sessions, tokens};
+use crate::admin::{backup, inventory, sessions, tokens, webhooks};
 use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
@@ -106,6 +106,7 @@ impl Orders {
                 inventory::perform(&self.handle, order).await
             }
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
+            Some(("webhook", _)) => webhooks::perform(&self.data_dir, order).await,
             Some(("backup", _)) => backup::perform(&self.store, &self.data_dir, order).await,
             None if order.procedure == "ping" => Ok("pong".into()),
             _ => return self.handle.order(order).await,

@@ -43,6 +43,7 @@ const SECTIONS: &[Section] = &[
     ("API specifications", super::apis::routes),
     ("Administrators", super::first::routes),
     ("Administrators", super::tokens::routes),
+    ("Webhooks", super::webhooks::routes),
     ("Backups", super::backup::routes),
 ];
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
+use tokio::signal::unix;
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::{error, info, warn};
@@ -244,6 +245,21 @@ pub fn signal(pid: Pid, signal: Signal) {
     if let Err(error) = kill_process(pid, signal) {
         warn!(%error, %pid, "cannot signal the data plane");
     }
+}
+
+/// SIGHUPs from now on, and the one that may have come since the process was started: it was held back until
+/// here.
+pub fn take_hang_ups() -> io::Result<unix::Signal> {
+    let hang_ups = unix::signal(unix::SignalKind::hangup())?;
+    // SAFETY: `set` is initialised by sigemptyset before it is read; the other calls take valid pointers to
+    // it.
+    unsafe {
+        let mut set = std::mem::zeroed::<libc::sigset_t>();
+        libc::sigemptyset(&raw mut set);
+        libc::sigaddset(&raw mut set, libc::SIGHUP);
+        libc::pthread_sigmask(libc::SIG_UNBLOCK, &raw const set, std::ptr::null_mut());
+    }
+    Ok(hang_ups)
 }
 
 async fn stopped(stop: &mut watch::Receiver<Stop>) {

@@ -77,7 +77,8 @@ async fn exchange(
     answer.await
 }
 
-fn authorities(ca_file: String) -> Result<RootCertStore, FetchError> {
+/// Reads the authorities to trust; an empty `ca_file` means those of the system.
+pub fn authorities(ca_file: String) -> Result<RootCertStore, FetchError> {
     let path = (!ca_file.is_empty())
         .then(|| PathBuf::from(ca_file))
         .or_else(|| std::env::var_os("SSL_CERT_FILE").map(PathBuf::from))

@@ -24,6 +24,8 @@ pub enum Show {
     Done(String),
     /// A list of objects: titles and keys.
     Table(&'static [(&'static str, &'static str)]),
+    /// Such a list in a field, beside `more` and `after`.
+    Page(&'static str, &'static [(&'static str, &'static str)]),
     /// An object, a line for each field.
     Fields,
     /// One field of it.
@@ -148,6 +150,10 @@ impl Wanted {
         match &self.show {
             Show::Done(text) => format!("{text}\n"),
             Show::Table(columns) => table(columns, result),
+            Show::Page(key, columns) if result["more"] == true => {
+                format!("{}more with --after {}\n", table(columns, &result[key]), result["after"])
+            }
+            Show::Page(key, columns) => table(columns, &result[key]),
             Show::Field(key) => format!("{}\n", cell(&result[key])),
             Show::Fields => {
                 let fields = result.as_object().into_iter().flatten();

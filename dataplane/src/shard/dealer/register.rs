@@ -16,6 +16,7 @@ use crate::shard::routes::resolve::Callee;
 use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::shard::routes::{creation_topics, endings};
 use crate::shard::values::options::RegisterOptions;
+use common::config::Outbound;
 use common::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
 use common::metrics::Counter;
 use common::security::{Coverage, Permission};
@@ -27,6 +28,8 @@ pub(crate) struct Register<'a> {
     pub policy: Match,
     pub uri: &'a str,
     pub options: RegisterOptions,
+    /// The callee is the bridge, which has reserved procedures of its own.
+    pub is_bridge: bool,
 }
 
 /// What a token stands for.
@@ -66,11 +69,11 @@ impl Dealer {
         request: u64,
         wanted: &Register<'_>,
     ) {
-        let Register { realm, policy, uri, options } = *wanted;
+        let Register { realm, policy, uri, options, is_bridge } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Register, request, error, text);
         };
-        if is_reserved(uri)
+        if is_reserved(uri) && !(is_bridge && uri.starts_with(Outbound::PROCEDURES))
             || is_order(cx, realm, uri)
             || !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm))
         {

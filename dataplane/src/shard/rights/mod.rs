@@ -115,7 +115,7 @@ impl RealmRights {
 
     /// The rights of a session; `None`: it may do everything.
     pub fn of(&mut self, identity: &Identity) -> Option<Rc<Rights>> {
-        let policy = self.policy.as_ref()?;
+        let policy = self.policy.as_ref().filter(|_| !identity.is_bridge())?;
         let access = identity.access(policy);
         let is_asked = self.authorizer().is_some_and(|it| identity.has_any_role(policy, &it.roles));
         if let Some(known) = self.of_roles.get(access.roles()).filter(|_| !is_asked) {

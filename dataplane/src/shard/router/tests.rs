@@ -125,7 +125,13 @@ fn events_reach_subscribers_of_another_front_end() {
 #[test]
 fn calls_are_answered_by_callees_of_another_front_end() {
     let (mut cx, _, mut dealer, realm) = shard();
-    let wanted = Register { realm, policy: Match::Exact, uri: "a.b", options: RegisterOptions::default() };
+    let wanted = Register {
+        realm,
+        policy: Match::Exact,
+        uri: "a.b",
+        options: RegisterOptions::default(),
+        is_bridge: false,
+    };
     dealer.register(&mut cx, 1, 1, &wanted);
     let caller = Caller { owner: Owner { shard: ShardId(0), slot: 0, session: 100 }, request: 7 };
     let (terms, from) = (Terms { session: 100, ..Terms::default() }, Serializer::Json);

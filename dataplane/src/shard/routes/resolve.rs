@@ -16,6 +16,7 @@ use crate::shard::routes::realm::Realm;
 use common::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, ShardSet, route_id};
 use common::share::Share;
 use common::snapshot::RouteView;
+use common::uri::is_reserved;
 use common::uri::matches;
 
 /// The routes of the snapshot in use, if it belongs to this process, and the set of live nodes.
@@ -282,6 +283,10 @@ pub(crate) fn resolve_procedure<'a>(
 ) -> Resolved {
     let mut best: Option<(Precedence, Callee, (Match, &'a str))> = None;
     let mut offer = |policy: Match, pattern: &'a str, callee: Callee| {
+        // No client's pattern may catch the calls for an absent bridge.
+        if policy != Match::Exact && is_reserved(uri) {
+            return;
+        }
         let offered = (precedence(policy, pattern), callee, (policy, pattern));
         let better = |best: &(Precedence, Callee, _)| {
             offered.0.cmp(&best.0).then(offered.1.nearness().cmp(&best.1.nearness())).is_gt()

@@ -17,6 +17,8 @@ pub(crate) const NAME_BYTES_MAX: usize = 256;
 pub(crate) const DISCLOSED_BYTES_MAX: usize = 8 + 2 * (2 + NAME_BYTES_MAX);
 
 const ANONYMOUS: &str = "anonymous";
+/// The authmethod of the bridge, which no login can result in.
+const BRIDGE: &str = "bridge";
 
 /// Keys that identify a caller (WAMP, advanced profile, "Caller Identification").
 pub(crate) const CALLER: [&str; 3] = ["caller", "caller_authid", "caller_authrole"];
@@ -56,6 +58,21 @@ impl Identity {
     #[inline]
     pub fn is_anonymous(&self) -> bool {
         self.user.is_none()
+    }
+
+    /// The identity of sessions on the private socket of the bridge. Grants do not apply to them.
+    pub fn bridge() -> Self {
+        let login = UserLogin {
+            authmethod: BRIDGE,
+            authprovider: "static",
+            source: GroupSource::Token,
+            ..UserLogin::default()
+        };
+        Self { authid: "signalbox-bridge".into(), authrole: BRIDGE.into(), user: Some(Box::new(login)) }
+    }
+
+    pub fn is_bridge(&self) -> bool {
+        self.authmethod() == BRIDGE
     }
 
     pub fn authmethod(&self) -> &'static str {

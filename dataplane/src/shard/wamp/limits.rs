@@ -56,7 +56,7 @@ impl Sessions {
         let by_user = limits.user_sessions_max | limits.user_message_rate_max > 0 && !identity.is_anonymous();
         let by_realm = limits.sessions_max | limits.message_rate_max > 0;
         let held = self.limited.sessions.remove(slot).map_or_else(Places::default, |held| *held);
-        if by_address.is_none() && !by_user && !by_realm {
+        if by_address.is_none() && !by_user && !by_realm || identity.is_bridge() {
             return;
         }
         let take =

@@ -49,7 +49,7 @@ impl Sessions {
         match self.admit(slot, realm, details) {
             Ok((joining, former)) => {
                 let needs_login = self.router.cx.routes.realms[joining.realm as usize].needs_login;
-                match needs_login {
+                match needs_login && joining.user.is_none() {
                     true => self.begin_login(slot, realm, details, joining, former),
                     false => self.join(slot, joining, former),
                 }
@@ -117,7 +117,8 @@ impl Sessions {
         if settings.strict {
             check_types(details)?;
         }
-        if !cx.routes.realms[index as usize].needs_login {
+        let is_bridge = cx.core.config.listeners[usize::from(cx.clients.at(slot).listener)].is_of_bridge();
+        if !is_bridge && !cx.routes.realms[index as usize].needs_login {
             check_auth(settings, details, cx.clients.at(slot).origin.is_local())?;
         }
         let (resumable, former) = resumption(details, settings.strict)?;
@@ -126,7 +127,7 @@ impl Sessions {
             realm: index,
             features: Features::announced(details),
             resumable,
-            user: None,
+            user: is_bridge.then(|| Rc::new(Identity::bridge())),
             authextra: Vec::new(),
             is_barred: false,
         };

@@ -150,7 +150,8 @@ impl Sessions {
         if !self.permits_holding(slot, request, RouteKind::Procedure, (policy, uri)) {
             return Ok(());
         }
-        let wanted = Register { realm, policy, uri, options: register_options(options, strict)? };
+        let is_bridge = self.router.cx.clients.session(slot).identity.is_bridge();
+        let wanted = Register { realm, policy, uri, options: register_options(options, strict)?, is_bridge };
         self.router.dealer.register(&mut self.router.cx, slot, request, &wanted);
         Ok(())
     }
