@@ -524,7 +524,7 @@ fn take_queue(cx: &mut Context<Conns>, conn: ConnId) -> SendBuf {
 }
 
 /// The kinds of work that can wait for a later turn.
-const JOBS: [Job<Shard>; 25] = [
+const JOBS: [Job<Shard>; 26] = [
     Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
     Job {
         waits: |shard| shard.sessions.router.has_late_calls(),
@@ -589,6 +589,10 @@ const JOBS: [Job<Shard>; 25] = [
     Job {
         waits: |shard| shard.sessions.limited.has_uncounted(),
         go_on: |shard| shard.sessions.count_more_sessions(),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.dealer.own.bridge_answers.is_empty(),
+        go_on: |shard| shard.gateway.take_forwarded(&mut shard.sessions),
     },
     Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
     Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },

@@ -5,15 +5,27 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
 use crate::shard::values::identity::Disclosed;
 use crate::shard::values::{Answer, Answering, Calling, Route};
+use common::config::Outbound;
 use common::uri::wamp;
 use common::wamp::{OwnedValue, Payload, Serializer};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
 pub(crate) struct OwnCalls {
     /// The route of each open call, by its token.
     pub(super) routes: BTreeMap<u64, Route>,
     answers: VecDeque<(u64, OwnAnswer)>,
+    /// The open calls that go to the bridge.
+    to_bridge: BTreeSet<u64>,
+    pub bridge_answers: VecDeque<BridgeAnswer>,
+}
+
+#[derive(Debug)]
+pub(crate) struct BridgeAnswer {
+    pub token: u64,
+    pub error: Option<String>,
+    /// The first argument of the result or error.
+    pub value: OwnedValue,
 }
 
 /// The first argument of the result, or the URI of the error.
@@ -34,13 +46,18 @@ impl OwnCalls {
             return;
         }
         let args = answering.payload.args.unwrap_or_default();
+        let first = || match OwnedValue::decode(answering.from, args) {
+            Ok(OwnedValue::List(args)) => args.into_iter().next().unwrap_or(OwnedValue::Null),
+            _ => OwnedValue::Null,
+        };
+        if self.to_bridge.remove(&token) {
+            let error = if let Answer::Error(uri) = answering.kind { Some(uri.to_owned()) } else { None };
+            return self.bridge_answers.push_back(BridgeAnswer { token, error, value: first() });
+        }
         let answer = match answering.kind {
             Answer::Error(uri) => Err(uri.to_owned()),
             _ if args.len() > RESULT_BYTES_MAX => Err(wamp::PAYLOAD_SIZE_EXCEEDED.to_owned()),
-            _ => match OwnedValue::decode(answering.from, args) {
-                Ok(OwnedValue::List(args)) => Ok(args.into_iter().next().unwrap_or(OwnedValue::Null)),
-                _ => Ok(OwnedValue::Null),
-            },
+            _ => Ok(first()),
         };
         self.answers.push_back((token, answer));
     }
@@ -69,7 +86,14 @@ impl Dealer {
         }
     }
 
+    /// Has the bridge forward a request. [`OwnCalls::bridge_answers`] has the answer later.
+    pub fn call_bridge(&mut self, cx: &mut Context<impl Clients>, token: u64, realm: u32, args: &[u8]) {
+        self.own.to_bridge.insert(token);
+        self.call_own(cx, token, realm, Outbound::FORWARD, args);
+    }
+
     pub fn cancel_own(&mut self, cx: &mut Context<impl Clients>, token: u64) {
+        self.own.to_bridge.remove(&token);
         if let Some(route) = self.own.routes.remove(&token) {
             self.cancel_lost(cx, route, own_caller(cx, token));
         }

@@ -1,0 +1,108 @@
+//! The gateway's `forward` action.
+
+use super::server::{Act, Server, by_path};
+use super::{signal_bridge, start};
+use crate::support::{Node, eventually};
+use crate::web::{Web, ask, load};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+/// A path that forwards GET and POST, with further keys of the action.
+fn forwarding(server: &Server, mut action: Value) -> Value {
+    action["type"] = "forward".into();
+    action["host"] = server.url.as_str().into();
+    json!({ "get": { "action": action }, "post": { "action": action } })
+}
+
+/// A node that may forward to `/v1` of the server, and does so for `/v1/to/*`.
+fn node(server: &Server, mut paths: Value) -> Node {
+    let (node, _) = start(&format!("[[upstream]]\nurl = '{}/v1'", server.url));
+    paths["/to/:how"] = forwarding(server, json!({}));
+    load(&node, &paths);
+    await_bridge(&node, server);
+    node
+}
+
+fn await_bridge(node: &Node, server: &Server) {
+    eventually("the bridge serves", || (ask(node, "GET /v1/to/a", &[], "").status != 503).then_some(()));
+    server.take(1);
+}
+
+#[test]
+fn requests_pass_without_login_hop_by_hop_and_forged_headers() {
+    let lines = "set-cookie: a=1\r\nset-cookie: b=2\r\nconnection: x-hop\r\nx-hop: 1\r\nlocation: /x\r\n";
+    let server = Server::start(|_| Act::Answer(302, lines.into(), "x".repeat(100_000)));
+    let trusted = forwarding(&server, json!({ "forward_credentials": true, "body": { "n": 1 } }));
+    let node = node(&server, json!({ "/trusted": trusted }));
+    let headers = [
+        "Authorization: Bearer t",
+        "Cookie: c=1",
+        "Connection: x-hop",
+        "X-Hop: 1",
+        "Proxy-Authorization: p",
+        "X-Forwarded-For: forged",
+        "X-Forwarded-For: twice",
+        "Forwarded: for=forged",
+        "Idempotency-Key: 7",
+        "Content-Type: text/plain",
+    ];
+    let response = ask(&node, "POST /v1/x/%2e%2e/to/a?q=1", &headers, "as it is");
+    assert_eq!((response.status, response.header("location"), response.body.len()), (302, "/x", 100_000));
+    assert!(
+        response.head.contains("a=1") && response.head.contains("b=2") && !response.head.contains("x-hop")
+    );
+    let seen = &server.take(1)[0];
+    assert_eq!([&seen.method, &seen.target, &seen.body], ["POST", "/v1/to/a?q=1", "as it is"]);
+    for name in ["authorization", "cookie", "connection", "x-hop", "proxy-authorization", "forwarded"] {
+        assert!(!seen.headers.contains_key(name), "{seen:?}");
+    }
+    assert_eq!([&seen.headers["x-forwarded-for"], &seen.headers["idempotency-key"]], ["127.0.0.1", "7"]);
+
+    ask(&node, "POST /v1/trusted", &headers, "replaced");
+    let seen = &server.take(1)[0];
+    assert_eq!([&seen.headers["authorization"], &seen.headers["cookie"]], ["Bearer t", "c=1"]);
+    assert_eq!([&seen.headers["content-type"], &seen.body], ["application/json", r#"{"n":1}"#]);
+    assert_eq!(Web::to(&node).send("HEAD /v1/to/a", &[], "").head().header("content-length"), "100000");
+}
+
+#[test]
+fn refused_targets_and_failures_have_their_statuses() {
+    let (server, other) = (Server::start(by_path), Server::start(by_path));
+    let paths = json!({
+        "/other": forwarding(&other, json!({})),
+        "/outside": forwarding(&server, json!({ "path": "/v10" })),
+        "/hang": forwarding(&server, json!({ "timeout": 50 })),
+        "/503": forwarding(&server, json!({ "retries": 2, "retry_timeout": 1 })),
+    });
+    let node = node(&server, paths);
+    for line in ["GET /v1/other", "GET /v1/outside"] {
+        assert!(ask(&node, line, &[], "").json(502)["message"].to_string().contains("upstream.url"));
+    }
+    assert!(matches!(ask(&node, "GET /v1/to/..%2F..%2Fx", &[], "").status, 400 | 404));
+    assert!(other.take(0).is_empty() && server.take(0).is_empty());
+    for (line, attempts) in [("GET /v1/503", 3), ("POST /v1/503", 1)] {
+        assert_eq!(ask(&node, line, &[], "").json(503), json!({ "n": 1 }));
+        assert_eq!(server.take(1).len(), attempts);
+    }
+    let mut waiting = Web::to(&node);
+    waiting.send("POST /v1/to/hang", &[], "");
+    server.take(1);
+    signal_bridge(&node, Signal::KILL);
+    assert_eq!(waiting.response().error(502), "bad_gateway");
+    await_bridge(&node, &server);
+    assert_eq!(ask(&node, "GET /v1/hang", &[], "").status, 504);
+}
+
+#[test]
+fn no_client_can_call_or_serve_the_procedure_behind_it() {
+    const FORWARD: &str = common::config::Outbound::FORWARD;
+    let server = Server::start(by_path);
+    let (node, mut client) = start("");
+    load(&node, &json!({ "/to/:how": forwarding(&server, json!({})) }));
+    assert_eq!(client.ask_error(json!([64, 0, {}, FORWARD])), "wamp.error.invalid_uri");
+    assert_eq!(client.ask(json!([64, 0, { "match": "wildcard" }, "..forward"]))[0], 65);
+    assert!(ask(&node, "GET /v1/to/a", &[], "").json(503)["message"].to_string().contains("upstream.realm"));
+    super::reload(&node, |text| format!("{text}[[upstream]]\nurl = '{}'", server.url));
+    await_bridge(&node, &server);
+    assert_eq!(client.ask_error(json!([48, 0, {}, FORWARD, []])), "wamp.error.no_such_procedure");
+}
