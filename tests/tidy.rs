@@ -270,7 +270,7 @@ fn documents_name_no_key_that_is_not_there() {
         let letters =
             |part: &str| !part.is_empty() && part.bytes().all(|c| c.is_ascii_lowercase() || c == b'_');
         let is_table = !table.is_empty() && TABLES.iter().any(|known| known.name() == table);
-        let is_file = [".rs", ".toml", ".log"].iter().any(|suffix| text.ends_with(suffix));
+        let is_file = [".rs", ".toml", ".log", ".py"].iter().any(|suffix| text.ends_with(suffix));
         is_table && rest.split('.').all(letters) && !is_file
     };
     let mut wrong = vec![];
