@@ -5,6 +5,7 @@
 //! percentile and the longest time:
 //! - from SUBSCRIBED on one node to the first publication on another node that reaches the subscriber;
 //! - from the answer that a realm was added on one node to WELCOME for that realm on the others;
+//! - from the request that loads an API specification on one node until all nodes serve it;
 //! - until a new node that joins a node with 100,000 objects is ready.
 //!
 //! Options: `-- --tries N`, `-- --objects N`. Without `--bench` each case runs only a few times, as a test.
@@ -13,7 +14,8 @@
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-use serde_json::json;
+use common::wamp::Serializer;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -28,6 +30,7 @@ const PUTS_MAX: usize = 32;
 
 const ROUTE_WANTED: Duration = Duration::from_millis(20);
 const REALM_WANTED: Duration = Duration::from_millis(50);
+const API_WANTED: Duration = Duration::from_millis(250);
 const READY_WANTED: Duration = Duration::from_secs(15);
 
 fn main() {
@@ -46,6 +49,10 @@ fn main() {
     print("SUBSCRIBED on one node to routed from another", times, ROUTE_WANTED);
     let times = (0..tries).flat_map(|n| realm(&cluster.nodes, n)).collect();
     print("realm in force on one node to joined on another", times, REALM_WANTED);
+    for paths in [10, if measure { 1_000 } else { 20 }] {
+        let times = (0..tries).map(|n| api(&cluster.nodes, n, paths)).collect();
+        print(&format!("API of {paths} paths sent to one node to served by all"), times, API_WANTED);
+    }
     drop(cluster);
     joining(objects);
 }
@@ -107,6 +114,28 @@ fn join(address: SocketAddr, realm: &str, began: Instant) -> Duration {
         std::thread::sleep(POLL_INTERVAL);
     }
     panic!("{realm} cannot be joined within {TIMEOUT:?}");
+}
+
+/// Each try replaces the specification by one with another base path.
+fn api(nodes: &[Node], n: usize, paths: usize) -> Duration {
+    let get = json!({ "action": { "type": "static" }, "response": { "on_result": { "body": n } } });
+    let base = format!("/v{paths}.{n}");
+    let paths: Value = (0..paths).map(|path| (format!("/p{path}"), json!({ "get": get }))).collect();
+    let versions = json!({ "1": { "base_path": base, "paths": paths } });
+    let spec =
+        json!({ "id": "a", "realm_uri": "realm1", "defaults": { "security": {} }, "versions": versions });
+    let (first, text, path) = (&nodes[n % nodes.len()], spec.to_string(), format!("{base}/p0"));
+    let (admin, token) = (first.admin().expect("the admin address"), first.operator_token());
+    let began = Instant::now();
+    let answer = http::request_as(admin, &token, "POST", "/api_specs", &text).expect("an answer");
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    for node in nodes {
+        while http::get(node.address(Wire::web(Serializer::Json)), &path).expect("an answer").status != 200 {
+            assert!(began.elapsed() < TIMEOUT, "{path} is not served within {TIMEOUT:?}");
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+    began.elapsed()
 }
 
 fn put_realm(admin: SocketAddr, name: &str) {

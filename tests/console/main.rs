@@ -2,3 +2,8 @@
 
 #[path = "../support/mod.rs"]
 mod support;
+
+mod administration;
+mod document;
+mod endpoint;
+mod specifications;

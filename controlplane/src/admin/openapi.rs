@@ -17,6 +17,7 @@ pub(super) fn document(routes: impl Iterator<Item = (&'static str, Route)>) -> R
     for (name, shape) in SHAPES {
         schemas.insert((*name).to_owned(), schema(shape)?);
     }
+    let error = json!({ "description": "Refused or failed", "content": content(JSON, "Error")? });
     Ok(json!({
         "openapi": "3.1.0",
         "info": { "title": "Signalbox administration", "version": env!("CARGO_PKG_VERSION") },
@@ -26,7 +27,7 @@ pub(super) fn document(routes: impl Iterator<Item = (&'static str, Route)>) -> R
         "paths": paths,
         "components": {
             "schemas": schemas,
-            "responses": { "Error": { "description": "Refused or failed", "content": content(JSON, "Error")? } },
+            "responses": { "Error": error },
             "securitySchemes": {
                 "token": { "type": "http", "scheme": "bearer" },
                 "password": { "type": "http", "scheme": "basic" },

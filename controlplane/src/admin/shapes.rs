@@ -135,7 +135,8 @@ pub const SHAPES: &[(&str, &str)] = &[
     ),
     (
         "Session",
-        "{session: integer, authid: string, authrole: string, authmethod: string, transport: object}",
+        "{session: integer, authid: string, authrole: string, authmethod: string, authprovider: string,
+          transport: {type: string, serializer: string, peer: string}}",
     ),
     ("Registration", "{id: integer, uri: string, match: Match, callees: [integer]}"),
     ("Subscription", "{id: integer, uri: string, match: Match, subscribers: [integer]}"),
