@@ -5,4 +5,10 @@ mod specs;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod bad_requests;
 mod bridge;
+mod direct;
+mod rights;
+mod routes;
+mod streams;
+mod web;

@@ -4,6 +4,7 @@
 pub mod client;
 pub mod cluster;
 pub mod http;
+pub mod nginx;
 pub mod node;
 pub mod openapi;
 pub mod tls;

@@ -30,7 +30,7 @@ table! {
         recheck: Duration = "10s", Time(ms(100), HOUR), Now;
         /// Connections that have a session for their requests, an equal part for each shard.
         ///
-        /// Each possible one reserves about 40 bytes. Requests beyond it are answered with 503.
+        /// Each possible one reserves a few pointers. Requests beyond it are answered with 503.
         sessions_max: u32 = 10000, Integer(1, 1_000_000), Data;
     }
 }

@@ -55,7 +55,7 @@ table! {
     /// apply to new connections.
     "[[listener]]" Listener {
         /// `"websocket"`, `"rawsocket"`, `"auto"` (either on one port: the first octet of a connection
-        /// tells), or `"http"` (long-poll and server-sent events only).
+        /// tells), or `"http"` (long-poll, server-sent events and the gateway only).
         ///
         /// Prefer RawSocket between servers: its frames are shorter and need no unmasking.
         transport: Transport = "websocket", Kind::Choice(Transport::NAMES), Data;
@@ -66,7 +66,7 @@ table! {
         /// and in the other tables `[::]` leaves IPv4 to an address of IPv4 that the file gives the same
         /// port.
         address: SocketAddr = "127.0.0.1:18080", ADDRESS, Data;
-        /// Path of the upgrade request; others are answered with 404. Not for rawsocket and http.
+        /// Path of the upgrade request. Not for rawsocket and http.
         ///
         /// Most WAMP examples use the default.
         path: String = "/ws", Text(

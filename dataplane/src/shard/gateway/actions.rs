@@ -1,4 +1,4 @@
-//! Starts the actions of requests, and turns their outcomes into the responses that a specification describes.
+//! Starts the actions of requests, and turns their outcomes into responses.
 
 use crate::shard::gateway::connection::{Exchange, Step};
 use crate::shard::gateway::incoming::Incoming;

@@ -186,8 +186,11 @@ impl Exchange<'_> {
     }
 
     pub fn log_out(&mut self) {
-        if let Some(login) = self.state.login.take() {
-            self.sessions.close_hosted(login.session);
+        if let Some(login) = self.state.login.take()
+            && self.sessions.close_hosted(login.session)
+        {
+            let first = self.core().config.hosted_slots().start;
+            self.session_slots.give_back(login.session.slot - first);
         }
     }
 

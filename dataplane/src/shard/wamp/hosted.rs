@@ -133,7 +133,7 @@ impl Sessions {
         is_submitted
     }
 
-    /// Takes the oldest reply to a hosted session. It borrows from `frame`, which the host returns to the pool.
+    /// Takes the oldest reply to a hosted session. It borrows from `frame`, a buffer of the pool.
     pub(crate) fn take_reply<'f>(&mut self, id: ConnId, frame: &'f mut Vec<u8>) -> Option<Reply<'f>> {
         let ended = || Reply::Ended { reason: wamp::UNAVAILABLE.into(), message: "try again later".into() };
         let cx = &mut self.router.cx;
@@ -166,11 +166,13 @@ impl Sessions {
         })
     }
 
-    /// Ends a hosted session and cancels its calls.
-    pub(crate) fn close_hosted(&mut self, id: ConnId) {
+    /// Ends a hosted session and cancels its calls. Returns true if its slot is free now; otherwise the host
+    /// is told when it is, like the end of a transport.
+    pub(crate) fn close_hosted(&mut self, id: ConnId) -> bool {
         if self.router.cx.clients.get(id).is_some_and(|conn| !conn.gone) {
             self.forget(id.slot);
         }
+        self.router.cx.clients.ended_transports.pop_if(|ended| ended.id == id && !ended.keeps_slot).is_some()
     }
 }
 

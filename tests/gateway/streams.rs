@@ -1,0 +1,61 @@
+//! Progressive results as server-sent events.
+
+use crate::support::cluster::free_ports;
+use crate::support::tls::Folder;
+use crate::support::{Client, Node, eventually, nginx};
+use crate::web::*;
+use serde_json::json;
+use std::net::{SocketAddr, TcpStream};
+use std::process::Child;
+
+const STREAM: &[&str] = &["Accept: text/event-stream"];
+
+/// The callee sends each result only after the client has read the one before.
+fn follow(web: &mut Web, callee: &mut Client) {
+    web.send(SLOW, STREAM, "");
+    let call = callee.invocation();
+    assert_eq!(call[3]["receive_progress"], true);
+    for (n, event) in ["progress", "progress", "result"].into_iter().enumerate() {
+        callee.send(&json!([70, call[1], {"progress": event == "progress"}, [n]]));
+        if n == 0 {
+            assert_eq!(web.head().header("content-type"), "text/event-stream");
+        }
+        web.until(&format!("event: {event}\ndata: {{\"args\":[{n}],\"kwargs\":{{}}}}\n\n"));
+    }
+    web.until("0\r\n\r\n");
+}
+
+#[test]
+fn results_arrive_one_by_one_and_an_error_ends_them() {
+    let node = Node::start();
+    let (mut callee, mut web) = (slow_callee(&node), Web::to(&node));
+    follow(&mut web, &mut callee);
+    web.ask("POST /call/com.example.none", STREAM, "").error(501);
+    web.send(SLOW, STREAM, "");
+    let call = callee.invocation();
+    // More than the sockets hold, while the client does not read.
+    (0..300).for_each(|_| callee.send(&json!([70, call[1], {"progress": true}, ["x".repeat(20_000)]])));
+    callee.send(&json!([8, 68, call[1], {}, "com.example.broken"]));
+    let events = web.until("\r\n0\r\n\r\n");
+    assert_eq!(events.matches("event: progress").count(), 300);
+    assert!(events.contains("event: error\ndata: {\"code\":\"com.example.broken\""));
+}
+
+#[test]
+fn nginx_does_not_hold_results_back() {
+    struct Proxy(Child);
+    impl Drop for Proxy {
+        fn drop(&mut self) {
+            let _ = (self.0.kill(), self.0.wait());
+        }
+    }
+    if !has(nginx::PROGRAM, "-v") {
+        return;
+    }
+    let (node, folder, at) =
+        (Node::start(), Folder::new(), SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0])));
+    let server = format!("server {{ listen {at}; location / {{ proxy_pass http://{}; }} }}", address(&node));
+    let _proxy = Proxy(nginx::command(folder.path(), &server).spawn().expect("nginx"));
+    eventually("nginx listens", || TcpStream::connect(at).ok());
+    follow(&mut Web::at(at), &mut slow_callee(&node));
+}
