@@ -4,6 +4,7 @@ use crate::bridge::control::SocketPath;
 use bytes::BytesMut;
 use common::config::Outbound;
 use common::transport::rawsocket::{self, Handshake, PREFIX_BYTES};
+use common::uri::wamp;
 use common::wamp::message::code;
 use common::wamp::{OwnedValue, Serializer};
 use std::convert::Infallible;
@@ -42,7 +43,7 @@ pub async fn keep(
         let Err(error) = life.await;
         // The data plane's absence is reported by the control plane.
         let is_absent = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused);
-        if !is_absent && error.to_string() != logged {
+        if !is_absent && ![logged.as_str(), wamp::SYSTEM_SHUTDOWN].contains(&error.to_string().as_str()) {
             logged = error.to_string();
             warn!(duty, realm, reason = logged, "the bridge has no session and keeps trying");
         }
