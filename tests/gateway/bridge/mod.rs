@@ -1,5 +1,6 @@
 //! The bridge. All its requests go to servers that these tests run on loopback.
 
+mod forward;
 mod process;
 mod reach;
 mod server;
