@@ -8,6 +8,7 @@ use crate::shard::conn::encryption::SEAL_BYTES;
 use crate::shard::conn::http_side::Ended;
 use crate::shard::conn::queues::{Class, Queued, Queues};
 use crate::shard::conn::ready::Ready;
+use crate::shard::conn::refusals::Refusals;
 use crate::shard::conn::vitals::Watch;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
@@ -16,7 +17,6 @@ use crate::shard::core::pool::SendBuf;
 use crate::shard::core::timers::{Tick, Timers, ticks};
 use crate::shard::session::Session;
 use common::ids::ShardId;
-use common::log_limiter::LogLimiter;
 use common::metrics::Counter;
 use common::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, write_header};
 use common::wamp::encode::{self, Field};
@@ -61,8 +61,7 @@ pub(crate) struct Conns {
     pub stragglers: Vec<u32>,
     /// Silent connections under observation, by slot.
     pub watches: BTreeMap<u32, Watch>,
-    /// Rate-limits log lines about refused clients.
-    pub refusals: LogLimiter<1>,
+    pub refusals: Refusals,
     /// Connections with postponed input, in order of arrival; each once, because it is not read meanwhile.
     pub waiting: VecDeque<ConnId>,
     /// The current input was postponed.

@@ -1,4 +1,4 @@
-//! Logs each client that is refused before it has a session, so that operators see who cannot connect.
+//! Logs and remembers clients that are refused before they have a session.
 //!
 //! Anyone who can reach a port can cause these lines: they are rate-limited, and client text is escaped.
 
@@ -6,18 +6,65 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
 use crate::shard::core::text::shown;
+use crate::shard::session::joining::Claimed;
 use common::http::Problem;
+use common::log_limiter::LogLimiter;
+use std::collections::VecDeque;
 use std::fmt;
 
+/// Refusals that a shard remembers.
+const RECENT_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    log_limiter: LogLimiter<1>,
+    /// The latest first.
+    recent: VecDeque<Refusal>,
+}
+
+/// Equal refusals are one entry, so a client that tries again and again displaces no others.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub client: Origin,
+    pub claimed: Claimed,
+    pub reason: String,
+    pub times: u64,
+    /// The time of the last one, and its number in this shard.
+    pub at_ms: u64,
+    pub number: u64,
+}
+
+impl Refusals {
+    pub fn recent(&self) -> impl Iterator<Item = &Refusal> {
+        self.recent.iter()
+    }
+
+    fn add(&mut self, core: &Core, client: Origin, claimed: Claimed, reason: &dyn fmt::Display) {
+        let reason = shown(&reason.to_string());
+        if let Some(untold) = self.log_limiter.admit(core.now, 0) {
+            let untold = Some(untold).filter(|untold| *untold > 0);
+            tracing::info!(%client, %reason, untold, "refused a client");
+        }
+        let number = self.recent.front().map_or(0, |last| last.number + 1);
+        let is_same =
+            |known: &Refusal| known.client == client && known.claimed == claimed && known.reason == reason;
+        let earlier = self.recent.iter().position(is_same).and_then(|at| self.recent.remove(at));
+        let times = earlier.map_or(1, |earlier| earlier.times + 1);
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push_front(Refusal { client, claimed, reason, times, at_ms: core.unix_ms(), number });
+    }
+}
+
 impl Conns {
-    /// Logs why a connection is about to be closed if it has no session yet.
+    /// Logs why a connection is about to be closed if it has no session yet, and ends its login.
     #[cold]
     pub(crate) fn refused(&mut self, core: &Core, slot: u32, reason: &dyn fmt::Display) {
         let conn = self.at(slot);
+        let claimed = conn.login.take().map(|login| login.claimed).unwrap_or_default();
         if conn.phase.is_login() {
             conn.served = false;
             let client = conn.origin;
-            self.log_refusal(core, client, reason);
+            self.refusals.add(core, client, claimed, reason);
         }
     }
 
@@ -33,9 +80,6 @@ impl Conns {
 
     #[cold]
     pub(crate) fn log_refusal(&mut self, core: &Core, client: Origin, reason: &dyn fmt::Display) {
-        let Some(untold) = self.refusals.admit(core.now, 0) else { return };
-        let untold = Some(untold).filter(|untold| *untold > 0);
-        let reason = shown(&reason.to_string());
-        tracing::info!(%client, %reason, untold, "refused a client");
+        self.refusals.add(core, client, Claimed::default(), reason);
     }
 }

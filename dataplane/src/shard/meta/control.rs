@@ -1,10 +1,10 @@
 //! Questions of the control plane, which administrators ask it: the meta API without a session.
 
 use crate::feed::FeedUp;
-use crate::shard::meta::Meta;
-use crate::shard::meta::gather::Asker;
+use crate::shard::meta::gather::{Asker, realm_of};
 use crate::shard::meta::procedures::{Arguments, Refused, question, refuse, result};
 use crate::shard::meta::query::{Part, Query};
+use crate::shard::meta::{Meta, survey};
 use crate::shard::router::Router;
 use common::ids::RealmId;
 use common::security::order::{Order, Reply};
@@ -21,15 +21,19 @@ impl Meta {
 
     fn begin(&mut self, router: &mut Router, number: u64, order: &Order) -> Result<(), Refused> {
         let id = RealmId::of(&order.asker.realm);
-        let realm = router.cx.routes.find(id);
-        let realm = realm.ok_or_else(|| (wamp::NO_SUCH_REALM, "there is no such realm".to_owned()))?;
         let part = |text: &str| (!text.is_empty()).then_some(text.as_bytes().to_vec());
         let (args, kwargs) = (part(&order.args), part(&order.kwargs));
         let payload = Payload { args: args.as_deref(), kwargs: kwargs.as_deref() };
         let given = Arguments::read(Serializer::Json, payload)?;
-        let Some(query) = question(&order.procedure, 0, id, &given)? else {
+        let query = match order.procedure.strip_prefix("survey.") {
+            Some(subject) => Some(survey::question(subject, &given)?),
+            None => question(&order.procedure, 0, id, &given)?,
+        };
+        let Some(query) = query else {
             return refuse(wamp::NO_SUCH_PROCEDURE, "the data plane does not answer this");
         };
+        let realm = realm_of(router, id, &query);
+        let realm = realm.ok_or_else(|| (wamp::NO_SUCH_REALM, "there is no such realm".to_owned()))?;
         self.ask(router, Asker::Control(number), realm, query);
         Ok(())
     }

@@ -12,10 +12,13 @@ use crate::shard::core::IdMap;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::meta::changes::PendingChange;
 use crate::shard::meta::query::{Op, Part, Query};
+use crate::shard::meta::survey::Survey;
 use crate::shard::meta::{Meta, events};
 use crate::shard::router::Router;
 use common::ids::{RealmId, ShardId, ShardSet};
 use common::metrics::Counter;
+use common::security::order::ADMIN_REALM;
+use common::wamp::OwnedValue;
 use foldhash::fast::RandomState;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -220,7 +223,7 @@ impl Meta {
     /// Handles a query of another node. Returns false if it is malformed.
     pub fn asked_by_node(&mut self, router: &mut Router, asker: Asker, realm: RealmId, query: &[u8]) -> bool {
         let Some(query) = Query::unpack(query) else { return false };
-        match router.cx.routes.find(realm) {
+        match realm_of(router, realm, &query) {
             Some(realm) => {
                 self.ask(router, asker, realm, query);
             }
@@ -249,6 +252,8 @@ impl Meta {
             && open.nodes.contains(node)
         {
             open.nodes.remove(node);
+            // The node is too old for surveys.
+            open.part.partial |= open.query.op == Op::Survey && part.details.is_none();
             self.add_part(router, token, Some(part));
         }
         true
@@ -304,7 +309,10 @@ impl Meta {
         match asker {
             Asker::Session(caller) => self.answer_query(router, caller, query, part),
             Asker::Node { slot, circuit, token } => {
-                let part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
+                let mut part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
+                if query.op == Op::Survey {
+                    part.details.get_or_insert(OwnedValue::Dict(Vec::new()));
+                }
                 router.cx.relay.tell(&mut router.cx.core, slot, circuit, token, &part.pack());
             }
             Asker::Control(number) => Self::tell_control(router, number, query, part),
@@ -314,4 +322,12 @@ impl Meta {
             }
         }
     }
+}
+
+/// The index of the realm in which a query runs. Surveys of all realms need none to exist.
+pub(super) fn realm_of(router: &mut Router, realm: RealmId, query: &Query) -> Option<u32> {
+    if Survey::of(query).is_some_and(Survey::spans_realms) {
+        return Some(router.cx.routes.realm_of(RealmId::of(ADMIN_REALM)));
+    }
+    router.cx.routes.find(realm)
 }

@@ -7,6 +7,7 @@ use crate::shard::meta::Meta;
 use crate::shard::meta::endings::{Ending, SessionFilter};
 use crate::shard::meta::query::{Op, Part, Query, RouteInfo};
 use crate::shard::meta::searches::Place;
+use crate::shard::meta::survey::{Subject, Survey};
 use crate::shard::router::Router;
 use crate::shard::routes::precedence::{Precedence, precedence};
 use crate::shard::session::Session;
@@ -132,6 +133,15 @@ impl Meta {
                 return Some(part);
             }
             Op::RemovePeer => return Some(self.remove_peer(router, realm, query)),
+            Op::Survey => {
+                let Some(survey) = Survey::of(query) else { return Some(Part { partial: true, ..part }) };
+                match survey.subject {
+                    Subject::Sessions => Place::Sessions(query.after),
+                    Subject::Routes => Place::Routes(0, u32::MAX),
+                    Subject::Refusals => return Some(survey.refusals(router)),
+                    Subject::Shards => return Some(survey.shard(router)),
+                }
+            }
             Op::CountSessions => Place::Sessions(0),
             Op::ListSessions => Place::Sessions(query.after),
         };

@@ -17,6 +17,7 @@ pub(crate) mod look;
 pub(crate) mod procedures;
 pub(crate) mod query;
 pub(crate) mod searches;
+mod survey;
 
 pub(crate) use endings::Ending;
 use foldhash::fast::RandomState;

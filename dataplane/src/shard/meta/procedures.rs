@@ -272,6 +272,10 @@ pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Optio
         },
         Op::ListPeers | Op::CountPeers | Op::RemovePeer if !found => return no_route(),
         Op::ListPeers => ids(0),
+        Op::Survey => OwnedValue::dict([
+            ("rows", OwnedValue::Dict(part.rows().to_vec())),
+            ("checked", part.count.into()),
+        ]),
         Op::CountPeers => part.count.into(),
         Op::RemovePeer if part.ids[0].is_empty() => return no_session(),
         // Queries for events are answered elsewhere.

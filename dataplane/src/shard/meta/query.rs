@@ -48,6 +48,9 @@ pub(crate) enum Op {
     FindEvents = 14,
     /// Events of a history that the filter in `details` selects.
     GetEvents = 15,
+    /// Rows for the console, by the terms in `details`. It travels as [`Op::CountPeers`], which otherwise has
+    /// no details: older nodes answer that without rows, whereas an unknown number would end the circuit.
+    Survey = 16,
 }
 
 impl Op {
@@ -115,8 +118,9 @@ impl Query {
     }
 
     pub fn pack(&self) -> Vec<u8> {
+        let op = if self.op == Op::Survey { Op::CountPeers } else { self.op };
         OwnedValue::List(vec![
-            (self.op as u8).into(),
+            (op as u8).into(),
             (self.kind as u8).into(),
             self.id.into(),
             self.session.into(),
@@ -138,8 +142,9 @@ impl Query {
             _ => return None,
         };
         let texts = texts.as_list().filter(|texts| texts.len() <= TEXTS_MAX)?;
+        let op = *Op::ALL.get(usize::try_from(op.as_u64()?).ok()?)?;
         Some(Self {
-            op: *Op::ALL.get(usize::try_from(op.as_u64()?).ok()?)?,
+            op: if op == Op::CountPeers && details.as_list().is_some() { Op::Survey } else { op },
             kind,
             id: id.as_u64()?,
             session: session.as_u64()?,
@@ -262,7 +267,35 @@ impl Part {
         for route in other.routes {
             self.add_route(route);
         }
-        self.details = self.details.take().or(other.details);
+        match other.details {
+            Some(OwnedValue::Dict(rows)) if query.op == Op::Survey => {
+                rows.into_iter().for_each(|(key, row)| self.add_row(key, row, query.limit));
+            }
+            details => self.details = self.details.take().or(details),
+        }
+    }
+
+    /// The rows of a survey, in the order of their keys.
+    pub fn rows(&self) -> &[(String, OwnedValue)] {
+        self.details.as_ref().and_then(OwnedValue::as_dict).unwrap_or_default()
+    }
+
+    /// Adds a row of a survey and keeps the first `limit`. Rows with one key add up their `holders`.
+    pub fn add_row(&mut self, key: String, row: OwnedValue, limit: usize) {
+        let OwnedValue::Dict(rows) = self.details.get_or_insert(OwnedValue::Dict(Vec::new())) else { return };
+        match rows.binary_search_by(|(known, _)| known.cmp(&key)) {
+            Ok(at) => {
+                if let OwnedValue::Dict(known) = &mut rows[at].1
+                    && let Some((_, OwnedValue::UInt(sum))) =
+                        known.iter_mut().find(|(name, _)| name == "holders")
+                {
+                    *sum = sum.saturating_add(row.get("holders").and_then(OwnedValue::as_u64).unwrap_or(0));
+                }
+            }
+            Err(at) => rows.insert(at, (key, row)),
+        }
+        self.more |= rows.len() > limit;
+        rows.truncate(limit);
     }
 
     /// Sorts each list, removes duplicates and keeps the smallest `limit` ids.

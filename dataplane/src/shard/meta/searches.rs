@@ -11,6 +11,7 @@ use crate::shard::broker::history::log::Selection;
 use crate::shard::meta::Meta;
 use crate::shard::meta::look::has_role;
 use crate::shard::meta::query::{Op, Part, Query};
+use crate::shard::meta::survey::Survey;
 use crate::shard::router::Router;
 use common::ids::{RouteKind, ShardId};
 use common::metrics::Counter;
@@ -102,6 +103,9 @@ impl Meta {
             Place::Routes(..) => self.search_routes(router, search, &mut checks),
             Place::Events(_) => self.search_events(router, search, &mut checks),
         };
+        if search.query.op == Op::Survey {
+            search.part.count += (steps - checks) as u64;
+        }
         // A slice without anything to check has a cost too.
         router.cx.core.budget.spend((steps - checks + 1) * CHECK_NS);
         done
@@ -110,13 +114,21 @@ impl Meta {
     /// Sessions with certain roles, or that hold a route, by ascending id.
     fn search_sessions(&self, router: &mut Router, search: &mut Search, checks: &mut usize) -> bool {
         let Search { realm, query, place: Place::Sessions(after), part, .. } = search else { return true };
+        let survey = Survey::of(query);
         for (&id, &slot) in router.cx.clients.ids.range(after.saturating_add(1)..) {
             if *checks == 0 {
                 return false;
             }
             *checks -= 1;
             *after = id;
-            let Some((_, session)) = router.cx.clients.session_in(*realm, slot) else { continue };
+            let Some((conn, session)) = router.cx.clients.session_in(*realm, slot) else { continue };
+            if let Some(survey) = survey {
+                survey.check_session(router, slot, conn, session, part);
+                if part.more {
+                    break;
+                }
+                continue;
+            }
             let is_meant = match (query.op, query.kind) {
                 (Op::ListPeers, RouteKind::Topic) => router.broker.is_subscribed(slot, query.id),
                 (Op::ListPeers, RouteKind::Procedure) => router.dealer.is_callee(slot, query.id),
@@ -142,7 +154,8 @@ impl Meta {
     /// Routes held by local sessions, by ascending id, in a list for each policy.
     fn search_routes(&self, router: &mut Router, search: &mut Search, checks: &mut usize) -> bool {
         let Search { realm, query, place: Place::Routes(id, index), part, .. } = search else { return true };
-        let Router { broker, dealer, .. } = router;
+        let Router { broker, dealer, .. } = &*router;
+        let survey = Survey::of(query);
         let ids = if query.kind == RouteKind::Topic { &broker.ids } else { &dealer.ids };
         for (next, at) in ids.after((*id, *index)) {
             if *checks == 0 {
@@ -150,6 +163,10 @@ impl Meta {
             }
             *checks -= 1;
             (*id, *index) = (next, at);
+            if let Some(survey) = survey {
+                survey.check_route(router, *realm, (next, at), part);
+                continue;
+            }
             let policy = match query.kind {
                 RouteKind::Topic => broker.listed(*realm, at).map(|topic| topic.policy),
                 RouteKind::Procedure => dealer.listed(*realm, at).map(|procedure| procedure.policy),

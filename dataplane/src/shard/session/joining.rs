@@ -26,11 +26,19 @@ pub(crate) struct Joining {
 /// The session that a client wants to resume, and its token.
 pub(crate) type Former = Option<(u64, ResumeToken)>;
 
+/// The beginnings of the names in HELLO, kept for the list of refused clients.
+#[derive(PartialEq, Eq, Default, Debug)]
+pub(crate) struct Claimed {
+    pub realm: String,
+    pub authid: String,
+}
+
 /// What a connection keeps while its client logs in.
 #[derive(Debug)]
 pub(crate) struct LoggingIn {
     pub joining: Joining,
     pub former: Former,
+    pub claimed: Claimed,
     /// The challenge that the client must answer; `None`: it waits for us.
     pub challenge: Option<Box<Challenge>>,
 }

@@ -7,9 +7,10 @@ use crate::auth::values::{
 };
 use crate::shard::conn::Phase;
 use crate::shard::core::origin::Origin;
+use crate::shard::core::text::shorten;
 use crate::shard::meta::look::transport_details;
 use crate::shard::routes::realm::Realm;
-use crate::shard::session::joining::{Former, Joining, LoggingIn};
+use crate::shard::session::joining::{Claimed, Former, Joining, LoggingIn};
 use crate::shard::tls::client::TlsIdentity;
 use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
 use crate::shard::wamp::Sessions;
@@ -104,7 +105,10 @@ impl Sessions {
             },
             admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
         };
-        conn.login = Some(Box::new(LoggingIn { joining, former, challenge: None }));
+        let [realm, authid] =
+            [realm, hello.authid.as_deref().unwrap_or_default()].map(|name| shorten(name).to_owned());
+        let claimed = Claimed { realm, authid };
+        conn.login = Some(Box::new(LoggingIn { joining, former, claimed, challenge: None }));
         self.request_login(slot, Step::Hello(Box::new(hello)));
     }
 
@@ -127,7 +131,8 @@ impl Sessions {
             admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
             ..Hello::default()
         };
-        conn.login = Some(Box::new(LoggingIn { joining, former: None, challenge: None }));
+        let claimed = Claimed { realm: shorten(realm).to_owned(), ..Claimed::default() };
+        conn.login = Some(Box::new(LoggingIn { joining, former: None, claimed, challenge: None }));
         self.request_login(slot, Step::Request(Box::new(hello), presented));
     }
 
@@ -203,7 +208,6 @@ impl Sessions {
     }
 
     pub(crate) fn refuse_login(&mut self, slot: u32, refusal: Refusal) {
-        self.router.cx.clients.at(slot).login = None;
         let (counter, reason, text) = match refusal {
             Refusal::Failed => {
                 let text = "the login failed: there is no such user, or the proof is wrong";
