@@ -1,0 +1,87 @@
+# Alert rules for Signalbox. Name this file in rule_files, and call the scrape job "signalbox".
+groups:
+  - name: signalbox
+    rules:
+      - alert: SignalboxUnreachable
+        expr: up{job="signalbox"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus."
+
+      - alert: SignalboxNotReady
+        expr: signalbox_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} serves no clients. /ready says why."
+
+      - alert: SignalboxStoreFailed
+        expr: signalbox_store_poisoned == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its store. Check the disk."
+
+      - alert: SignalboxRelayMissing
+        expr: sum by (instance) (signalbox_relay_connections_missing) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot pass messages to a live node. Its log says why."
+
+      - alert: SignalboxMemberDown
+        expr: signalbox_cluster_members{state="down"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} misses a node. Start that node, or forget it."
+
+      - alert: SignalboxClocksDiffer
+        expr: signalbox_cluster_clock_spread_seconds > 20
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees clocks {{ $value | humanizeDuration }} apart."
+
+      - alert: SignalboxNodesDisagree
+        expr: rate(signalbox_exchange_repairs_total[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps repairing stored objects. Check the network."
+
+      - alert: SignalboxCoreBusy
+        expr: rate(signalbox_busy_microseconds_total[5m]) / 1e6 > 0.85
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has little time left on shard {{ $labels.shard }}."
+
+      - alert: SignalboxSlow
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(signalbox_message_seconds_bucket[5m]))) > 0.025
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds one message in a hundred for over 25 ms."
+
+      - alert: SignalboxDropsEvents
+        expr: sum by (instance, reason) (rate(signalbox_events_dropped_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps dropping events: {{ $labels.reason }}."
+
+      - alert: SignalboxRefusesConnections
+        expr: sum by (instance) (rate(signalbox_connections_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing connections. The console says why."
+
+      - alert: SignalboxLoginsFail
+        expr: sum by (instance) (rate(signalbox_logins_total{result!="welcome"}[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses many logins. The console says whose."
