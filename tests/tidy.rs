@@ -325,6 +325,7 @@ fn documents() -> Vec<(String, String)> {
     for entry in fs::read_dir(root().join("docs")).expect("the folder of documents").flatten() {
         documents.push(format!("docs/{}", entry.file_name().to_string_lossy()));
     }
+    documents.retain(|document| document.ends_with(".md"));
     documents.into_iter().map(|document| (document.clone(), read(&document))).collect()
 }
 

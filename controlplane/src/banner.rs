@@ -53,6 +53,7 @@ pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> 
     }
     let s = if config.admin.tls_files().is_some() { "s" } else { "" };
     line("admin", &format!("http{s}://{}/status (also /ping, /ready, /metrics, /realms)", environment.admin));
+    line("console", &format!("http{s}://{}/ in a browser", environment.admin));
     line("shards", &shards(data, &environment.shard_cpus));
     line("control", &format!("CPUs {}", show(&environment.control_cpus)));
     let (open, closed) = access(node);
@@ -170,6 +171,7 @@ mod tests {
   connect   ws://127.0.0.1:80/x
             rss://127.0.0.1:81 (RawSocket)
   admin     http://127.0.0.1:82/status (also /ping, /ready, /metrics, /realms)
+  console   http://127.0.0.1:82/ in a browser
   shards    0 on CPU 2, 1 on CPU 3
   control   CPUs 0-1
   open      realm1: anonymous from loopback, compatible

@@ -283,6 +283,7 @@ async fn serve(
         first,
         operator,
         passwords: Arc::default(),
+        console: Arc::default(),
         loading: Arc::default(),
         is_open,
     };

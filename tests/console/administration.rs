@@ -29,7 +29,9 @@ fn every_route_refuses_those_who_lack_the_right() {
             assert_eq!(status(&viewer), 403, "a viewer: {template}");
         }
         // These answer with the part that belongs to the caller's realm.
-        let is_filtered = ["GET /me", "GET /realms"].contains(&&*template) || template.contains("/api_specs");
+        let is_filtered = ["GET /me", "GET /realms", "GET /console/realms", "GET /console/events"]
+            .contains(&&*template)
+            || template.contains("/api_specs");
         if !is_filtered {
             assert_eq!(status(&tenant), 403, "another realm's administrator: {template}");
         }

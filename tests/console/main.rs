@@ -4,6 +4,10 @@
 mod support;
 
 mod administration;
+mod browser;
+mod dashboards;
 mod document;
 mod endpoint;
+mod live;
+mod searches;
 mod specifications;

@@ -3,6 +3,7 @@
 
 pub mod client;
 pub mod cluster;
+pub mod console;
 pub mod http;
 pub mod nginx;
 pub mod node;

@@ -120,7 +120,11 @@ fn is_own_page(headers: &HeaderMap) -> bool {
 }
 
 /// None: the request names nobody.
-async fn asker(admin: &Admin, client: Client, headers: &HeaderMap) -> Result<Option<Asker>, Response> {
+pub(super) async fn asker(
+    admin: &Admin,
+    client: Client,
+    headers: &HeaderMap,
+) -> Result<Option<Asker>, Response> {
     let Some(header) = headers.get(AUTHORIZATION) else { return Ok(None) };
     let (scheme, rest) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
     let (origin, rest) = (client.0.to_string(), rest.trim());

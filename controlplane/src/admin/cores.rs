@@ -52,7 +52,7 @@ pub async fn show(State(admin): State<Admin>) -> Answer {
 }
 
 impl Cores {
-    fn of(view: &View<'_>) -> Self {
+    pub fn of(view: &View<'_>) -> Self {
         let data = view.node.data_plane();
         let stats = data.iter().flat_map(|data| data.stats.iter().enumerate());
         let cores = stats.filter_map(|(shard, stats)| Some(Core::of(shard, stats.as_ref()?))).collect();
@@ -87,4 +87,14 @@ impl Core {
     pub fn at_us(&self) -> u64 {
         self.busy_us + self.idle_us
     }
+}
+
+/// The bucket of [`Core::inside`] with the 99th percentile of the messages between two reports, if any.
+pub fn p99_bucket(old: &[u64], new: &[u64]) -> Option<usize> {
+    let up_to = |buckets: usize| {
+        let [old, new] = [old, new].map(|counts| counts.iter().take(buckets).sum::<u64>());
+        new.saturating_sub(old)
+    };
+    let all = up_to(new.len());
+    (0..new.len()).find(|at| all > 0 && up_to(at + 1) >= all - all / 100)
 }

@@ -15,6 +15,7 @@ mod changes;
 mod cluster;
 pub mod commands;
 mod connections;
+mod console;
 mod cores;
 mod endpoints;
 pub mod files;
@@ -75,6 +76,7 @@ pub struct Admin {
     pub passwords: Arc<passwords::Attempts>,
     /// Held while `POST /security` loads a file.
     pub loading: Arc<tokio::sync::Mutex<()>>,
+    pub console: Arc<console::Console>,
     /// `admin.open`
     pub is_open: bool,
 }
@@ -86,6 +88,7 @@ struct Client(SocketAddr);
 impl Admin {
     /// Serves for ever.
     pub async fn serve(self, listener: TcpListener) {
+        tokio::spawn(console::Console::run(self.clone()));
         let reload = self.reload.clone();
         connections::serve(listener, routes::router(self), reload).await;
     }

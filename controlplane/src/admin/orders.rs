@@ -8,7 +8,7 @@
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
 use crate::admin::endpoints::Endpoints;
-use crate::admin::{backup, inventory, sessions, tokens, webhooks};
+use crate::admin::{backup, console, inventory, sessions, tokens, webhooks};
 use crate::io::calls::Asked;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
@@ -105,6 +105,7 @@ impl Orders {
             Some(("registration" | "subscription" | "cluster", _)) => {
                 inventory::perform(&self.handle, order).await
             }
+            Some(("console", _)) => console::lists::perform(&self.handle, order).await,
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
             Some(("webhook", _)) => webhooks::perform(&self.data_dir, order).await,
             Some(("backup", _)) => backup::perform(&self.store, &self.data_dir, order).await,

@@ -2,15 +2,15 @@
 
 use crate::admin::access::Need;
 use crate::admin::route::Route;
-use crate::admin::{Admin, Facts, changes, metrics, realms};
+use crate::admin::{Admin, Facts, changes, console, metrics, realms};
 use crate::io::driver::View;
 use crate::io::{placement, proc};
 use crate::node::DataPlane;
 use crate::objects::store::Store;
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, VARY};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use common::metrics::Gauge;
 use serde_json::{Value, json};
@@ -29,8 +29,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub async fn index() -> &'static str {
-    "Signalbox. See /ping, /ready, /metrics, /status, /realms and /cluster.\n"
+/// Browsers get the console.
+pub async fn index(headers: HeaderMap) -> impl IntoResponse {
+    let text = "Signalbox. See /ping, /ready, /metrics, /status, /realms and /cluster.\n";
+    let page = if console::page::is_wanted(&headers) { console::page::index() } else { text.into_response() };
+    ([(VARY, "Accept")], page)
 }
 
 pub async fn ping() -> &'static str {

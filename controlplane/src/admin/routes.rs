@@ -41,6 +41,7 @@ const SECTIONS: &[Section] = &[
     ("Sessions", super::sessions::routes),
     ("Sessions", super::inventory::routes),
     ("API specifications", super::apis::routes),
+    ("Console", super::console::routes),
     ("Administrators", super::first::routes),
     ("Administrators", super::tokens::routes),
     ("Webhooks", super::webhooks::routes),

@@ -2,7 +2,7 @@
 
 use crate::admin::commands::cluster::show_members;
 use crate::admin::commands::{OperatorError, call, columns, report, show_bytes, write_out};
-use crate::admin::cores::{Core, Cores};
+use crate::admin::cores::{Core, Cores, p99_bucket};
 use common::config::Config;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -88,15 +88,10 @@ fn row(old: &Core, new: &Core, inside_us: &[u64]) -> [String; 10] {
 
 /// The bound of the bucket that has the 99th percentile.
 fn p99(old: &[u64], new: &[u64], bounds_us: &[u64]) -> String {
-    let up_to = |buckets: usize| {
-        let [old, new] = [old, new].map(|counts| counts.iter().take(buckets).sum::<u64>());
-        new.saturating_sub(old)
-    };
-    let all = up_to(new.len());
-    match (0..bounds_us.len()).find(|at| up_to(at + 1) >= all - all / 100) {
-        _ if all == 0 => "-".to_owned(),
-        Some(at) => format!("<{:?}", Duration::from_micros(bounds_us[at])),
-        None => format!(">{:?}", Duration::from_micros(bounds_us.last().copied().unwrap_or(0))),
+    match p99_bucket(old, new).map(|at| bounds_us.get(at)) {
+        None => "-".to_owned(),
+        Some(Some(bound)) => format!("<{:?}", Duration::from_micros(*bound)),
+        Some(None) => format!(">{:?}", Duration::from_micros(bounds_us.last().copied().unwrap_or(0))),
     }
 }
 

@@ -1,0 +1,85 @@
+//! Measures the CPU time of a node while nobody looks at its console, and while three do.
+//!
+//! `cargo bench --bench console_cost` starts three nodes of `SIGNALBOX_BIN`, or else of this build. The one
+//! that is watched has 500 idle sessions and 10,000 registrations. Each viewer follows the events and
+//! refreshes all lists, as a page does on a screen that shows them all. `-- --unwatched` stops after the
+//! first figure, which an executable without a console can give too. Without `--bench` it only checks that
+//! everything works.
+
+#[path = "../tests/support/mod.rs"]
+mod support;
+
+use serde_json::{Value, json};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+use support::cluster::Cluster;
+use support::console::{Events, ask, new_token};
+use support::{Client, Node, Setup, Wire};
+
+/// `REFRESH_MS` of the page.
+const REFRESH: Duration = Duration::from_secs(5);
+const LISTS: [&str; 7] = [
+    "GET /console/realms?limit=10",
+    "GET /console/sessions?limit=10&realm=realm1",
+    "GET /console/registrations?limit=10&realm=realm1",
+    "GET /console/subscriptions?limit=10&realm=realm1",
+    "GET /console/refusals?limit=10",
+    "GET /cluster/conflicts",
+    "GET /webhooks",
+];
+
+fn main() {
+    let has = |flag| std::env::args().any(|arg| arg == flag);
+    let (nodes, sessions, rounds, pause) =
+        if has("--bench") { (3, 500, 6, REFRESH) } else { (1, 2, 1, Duration::from_millis(50)) };
+    let mut setup = Setup::default();
+    setup.binary = std::env::var_os("SIGNALBOX_BIN")
+        .map_or(setup.binary, |path| std::fs::canonicalize(path).expect("SIGNALBOX_BIN"));
+    let cluster = Cluster::start_with(nodes, &setup);
+    let node = &cluster.nodes[0];
+    let token = new_token(node, &json!({"name": "viewer", "role": "viewer"}));
+    let _clients: Vec<_> = (0..sessions).map(|number| callee(node, &format!("shop.s{number}"))).collect();
+    let measure = |name: &str, viewers| {
+        sleep(pause);
+        let (before, start) = (cpu_time(node), Instant::now());
+        scope(|scope| {
+            (0..viewers).for_each(|_| _ = scope.spawn(|| look(node, &token, rounds, pause)));
+            sleep(pause * rounds);
+        });
+        let share = cpu_time(node).saturating_sub(before).div_duration_f64(start.elapsed());
+        if has("--bench") {
+            println!("{name}: the whole node uses {:.3} % of a core", 100.0 * share);
+        }
+    };
+    measure("nobody looks", 0);
+    if !has("--unwatched") {
+        measure("three look", 3);
+    }
+}
+
+fn callee(node: &Node, prefix: &str) -> Client {
+    let mut client = Client::join(node, Wire::PLAIN);
+    client.subscribe(prefix);
+    (0..20).for_each(|number| _ = client.register(&format!("{prefix}.p{number}")));
+    client
+}
+
+fn look(node: &Node, token: &str, rounds: u32, pause: Duration) {
+    let mut events = Events::open(node, token).expect("a stream");
+    for _ in 0..rounds {
+        LISTS.iter().for_each(|list| assert_eq!(ask(node, token, list, &Value::Null).0, 200, "{list}"));
+        sleep(pause);
+        // The rest fits the socket's buffer.
+        events.next().expect("an event");
+    }
+}
+
+/// Of all threads of both planes; see proc_pid_schedstat(5).
+fn cpu_time(node: &Node) -> Duration {
+    let pids = [node.control_pid(), node.data_pid().expect("a data plane")];
+    let threads =
+        pids.into_iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs"));
+    let stats =
+        threads.flatten().filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+    stats.filter_map(|text| text.split(' ').next()?.parse().ok()).map(Duration::from_nanos).sum()
+}
