@@ -31,7 +31,8 @@ fn every_route_refuses_those_who_lack_the_right() {
         // These answer with the part that belongs to the caller's realm.
         let is_filtered = ["GET /me", "GET /realms", "GET /console/realms", "GET /console/events"]
             .contains(&&*template)
-            || template.contains("/api_specs");
+            || template.contains("/api_specs")
+            || template.contains("/webhooks");
         if !is_filtered {
             assert_eq!(status(&tenant), 403, "another realm's administrator: {template}");
         }

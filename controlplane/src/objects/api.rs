@@ -18,7 +18,6 @@ pub struct Apis {
     stored: BTreeMap<String, Api>,
     /// The ids in this node's `api.files`.
     configured: BTreeSet<String>,
-    version: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -34,13 +33,11 @@ impl Apis {
             Some(bytes) => self.stored.insert(object.key.clone(), Api::decode(&bytes)?),
             None => self.stored.remove(&object.key),
         };
-        self.version += 1;
         Ok(())
     }
 
     pub fn clear(&mut self) {
         self.stored.clear();
-        self.version += 1;
     }
 
     pub fn configure(&mut self, ids: BTreeSet<String>) {
@@ -55,17 +52,8 @@ impl Apis {
         &self.stored
     }
 
-    pub fn get(&self, id: &str) -> Option<&Arc<Spec>> {
-        self.stored.get(id).map(|api| &api.spec)
-    }
-
     pub fn specs(&self) -> impl Iterator<Item = &Arc<Spec>> {
         self.stored.values().map(|api| &api.spec)
-    }
-
-    /// Changes whenever a specification does.
-    pub fn version(&self) -> u64 {
-        self.version
     }
 }
 
