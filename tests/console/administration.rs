@@ -21,7 +21,7 @@ fn every_route_refuses_those_who_lack_the_right() {
         let request = format!("{path}?realm=realm1&username=a&cidr=a&permission=a&uri=a");
         let body = match template.as_str() {
             "POST /call" => json!({ "procedure": "signalbox.user.delete", "args": ["realm1", "ann"] }),
-            _ if template.starts_with("GET") => Value::Null,
+            _ if operation["requestBody"].is_null() => Value::Null,
             _ => least_body(operation),
         };
         let status = |who: &Endpoint| who.ask(&request, body.clone()).0;
