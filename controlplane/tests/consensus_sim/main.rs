@@ -1,0 +1,1 @@
+//! The consensus core and its services as machines: by hand, and from seeds.

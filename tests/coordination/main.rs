@@ -1,0 +1,4 @@
+//! Names, locks, groups and stores, on real nodes.
+
+#[path = "../support/mod.rs"]
+mod support;
