@@ -94,9 +94,11 @@ fn no_files_of_common_import_in_a_circle() {
 }
 
 /// The parts of a shard. Each may use those before it, so none can be changed by a later one.
+#[rustfmt::skip]
 const SHARD_PARTS: &[&str] = &[
-    "tls", "config", "jobs", "core", "values", "rights", "session", "conn", "relay", "routes", "context",
-    "broker", "dealer", "router", "meta", "pushback", "wamp", "resume", "http", "gateway", "upkeep", "drain",
+    "tls", "config", "jobs", "core", "values", "rights", "session", "conn", "relay", "routes", "coordination",
+    "context", "broker", "dealer", "router", "meta", "pushback", "wamp", "resume", "http", "gateway", "upkeep",
+    "drain",
 ];
 /// Files that put the parts together.
 const COMPOSITION: &[&str] = &["dataplane/src/shard/mod.rs", "dataplane/src/shard/dispatch.rs"];

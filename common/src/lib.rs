@@ -5,6 +5,7 @@
 pub mod api;
 mod choice;
 pub mod config;
+pub mod coordination;
 pub mod features;
 pub mod history;
 pub mod http;

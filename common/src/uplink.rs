@@ -154,6 +154,12 @@ pub enum Up {
         bytes: Vec<u8>,
         more: bool,
     },
+    /// Protocol 7. Part of a batch of [`Request`](crate::coordination::Request)s.
+    Coordination {
+        shard: ShardId,
+        bytes: Vec<u8>,
+        more: bool,
+    },
 }
 
 /// What a topic retains. The events are packed by a shard and read by shards only; no bytes: it retains
@@ -273,6 +279,12 @@ pub enum Down {
         bytes: Vec<u8>,
         more: bool,
     },
+    /// Protocol 7. Part of a batch of [`Response`](crate::coordination::Response)s.
+    Coordination {
+        shard: ShardId,
+        bytes: Vec<u8>,
+        more: bool,
+    },
 }
 
 /// The packet is not a frame. Nothing was changed.
@@ -315,7 +327,7 @@ impl Up {
                 check_shard(*shard)?;
                 topic.check()
             }
-            Self::Order { shard, .. } => check_shard(*shard),
+            Self::Order { shard, .. } | Self::Coordination { shard, .. } => check_shard(*shard),
             Self::Taken { .. }
             | Self::Refused { .. }
             | Self::Listening { .. }
@@ -346,7 +358,9 @@ impl Down {
             }
             Self::Revoke { uri, .. } => check_uri("URI", uri)?,
             Self::Retained { topics } => topics.iter().try_for_each(RetainedTopic::check)?,
-            Self::Stored { shard, .. } | Self::Answer { shard, .. } => check_shard(*shard)?,
+            Self::Stored { shard, .. } | Self::Answer { shard, .. } | Self::Coordination { shard, .. } => {
+                check_shard(*shard)?
+            }
             _ => {}
         }
         Ok(frame)

@@ -4,6 +4,7 @@ use crate::auth::values::{Answer, UserChanges};
 use crate::shard::Renewal;
 use bytes::Bytes;
 use common::api::Table;
+use common::coordination::{Request, Response};
 use common::ids::{BootEpoch, Match, NodeId, RealmId, ShardId, SnapshotVersion};
 use common::metrics::Metrics;
 use common::security::order::{Order, Reply};
@@ -50,6 +51,8 @@ pub enum FeedDown {
     Answer { number: u64, reply: Arc<Reply> },
     /// The control plane calls a procedure of the meta API: answer with [`FeedUp::Told`].
     Ask { number: u64, order: Arc<Order> },
+    /// Concerns names, locks, groups and stores.
+    Coordination(Coordinated),
     /// The answer to a client that is logging in.
     Login(Box<Answer>),
     /// Users whose sessions must end or have other groups.
@@ -60,6 +63,15 @@ pub enum FeedDown {
     Stats,
     /// Send GOODBYE to all sessions. The shard has drained when its last connection is closed.
     Drain,
+}
+
+#[derive(Clone, Debug)]
+pub enum Coordinated {
+    /// The uplink of this number takes [`FeedUp::Coordination`].
+    Linked(u64),
+    /// The uplink is lost, and all open calls with it.
+    Unlinked,
+    Responses(Vec<Response>),
 }
 
 /// The rules of a realm for all shards.
@@ -103,6 +115,8 @@ pub enum FeedUp {
     Reached { shard: ShardId, nodes: Vec<(NodeId, BootEpoch)> },
     /// A client has called a procedure of the control plane.
     Order { shard: ShardId, number: u64, order: Box<Order> },
+    /// A batch for the uplink of number `link`, and for no other.
+    Coordination { shard: ShardId, link: u64, requests: Vec<Request> },
     /// The answer to [`FeedDown::Ask`].
     Told { number: u64, reply: Box<Reply> },
     /// The answer to [`FeedDown::Stats`].

@@ -20,6 +20,7 @@ use crate::orders::{Orders, away, told};
 use crate::shard::Renewal;
 use crate::uplink::apis::Apis;
 use crate::uplink::confirms::Confirms;
+use crate::uplink::coordination::Batches;
 use crate::uplink::policies::Policies;
 use common::config::Logins;
 use common::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
@@ -122,6 +123,7 @@ pub struct Uplink {
     apis: Apis,
     confirms: Confirms,
     orders: Orders,
+    batches: Batches,
     outbox: VecDeque<Vec<u8>>,
     outputs: VecDeque<Output>,
 }
@@ -144,6 +146,7 @@ impl Uplink {
             apis: Apis::default(),
             confirms: Confirms::new(shards),
             orders: Orders::default(),
+            batches: Batches::new(),
             outbox: VecDeque::new(),
             outputs: VecDeque::new(),
         }
@@ -278,6 +281,12 @@ impl Uplink {
                     Err(reason) => self.close(now, reason),
                 };
             }
+            Down::Coordination { shard, bytes, more } => {
+                return match self.batches.take(shard, bytes, more) {
+                    Ok(output) => self.outputs.extend(output),
+                    Err(reason) => self.close(now, reason),
+                };
+            }
             Down::Delta(delta) => return self.delta(delta),
             Down::Drain => return self.drain(now),
             Down::Confirm { number } => {
@@ -346,6 +355,9 @@ impl Uplink {
                 }
             }
             _ if !self.is_established() => {}
+            FeedUp::Coordination { shard, link, requests } => {
+                self.batches.frames(shard, link, &requests).iter().for_each(|up| self.push(up));
+            }
             FeedUp::Stats { shard, cpu, metrics } => {
                 let (counters, gauges) = (metrics.counters.to_vec(), metrics.gauges.to_vec());
                 self.push(&Up::Stats { shard, cpu, counters, gauges });
@@ -370,6 +382,9 @@ impl Uplink {
             FeedUp::ClaimsReset { shard } => {
                 self.awaiting_reset = self.awaiting_reset.without(shard);
                 self.push(&Up::ClaimsReset { shard });
+                if self.speaks(7) {
+                    self.outputs.extend(self.batches.open(shard));
+                }
             }
             FeedUp::Claims { shard, .. }
             | FeedUp::ClaimsPart { shard, .. }
@@ -401,9 +416,9 @@ impl Uplink {
         self.finish_drain();
     }
 
-    /// The action that [`Uplink::poll`] returns next.
-    pub fn peek(&self) -> Option<&Output> {
-        self.outputs.front()
+    /// Whether [`Uplink::poll`] will ask to close the connection.
+    pub fn is_closing(&self) -> bool {
+        matches!(self.outputs.back(), Some(Output::Close { .. }))
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -523,6 +538,7 @@ impl Uplink {
         self.protocol = LINK_PROTOCOL;
         self.policies.disconnected();
         self.confirms.clear();
+        self.outputs.extend(self.batches.close());
         self.outbox.clear();
         self.outputs.extend(self.orders.lose().map(|(shard, down)| Output::Shard(shard, down)));
         self.finish_drain();
@@ -538,6 +554,7 @@ const _: () = assert!(common::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts
 
 mod apis;
 mod confirms;
+mod coordination;
 mod policies;
 #[cfg(test)]
 mod tests;

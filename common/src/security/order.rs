@@ -1,5 +1,6 @@
 //! Procedures of the control plane, called by clients, by the admin endpoint and by the command line.
 
+use crate::coordination::Procedure;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -58,7 +59,7 @@ impl Order {
     /// Whether it changes nothing. Viewers may give such orders only, and the audit log leaves them out.
     pub fn is_reading(&self) -> bool {
         let verb = self.procedure.rsplit('.').next().unwrap_or_default();
-        READING.contains(&verb)
+        READING.contains(&verb) || Procedure::named(&self.procedure).is_some_and(|known| !known.writes)
     }
 
     pub fn encode(&self) -> Vec<u8> {

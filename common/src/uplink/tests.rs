@@ -96,6 +96,11 @@ fn up() -> impl Strategy<Value = Up> {
             more
         }),
         (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Up::Told { number, bytes, more }),
+        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Up::Coordination {
+            shard,
+            bytes,
+            more
+        }),
     ]
 }
 
@@ -178,6 +183,11 @@ fn down() -> impl Strategy<Value = Down> {
             more
         }),
         (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Down::Ask { number, bytes, more }),
+        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Down::Coordination {
+            shard,
+            bytes,
+            more
+        }),
     ]
 }
 

@@ -255,7 +255,9 @@ impl Data {
                 Ok(vec![])
             }
             Down::Confirm { number } => Ok(vec![Up::Confirmed { number }]),
-            Down::Answer { .. } | Down::Ask { .. } => Err("nobody gave an order".into()),
+            Down::Answer { .. } | Down::Ask { .. } | Down::Coordination { .. } => {
+                Err("nobody gave an order".into())
+            }
         }
     }
 

@@ -314,7 +314,7 @@ impl Driver {
                 Err(error) => return self.connection_lost(now, &error.into()),
             }
             // The uplink wants to close the connection, so nothing more may be read.
-            if let Some(Output::Close { .. }) = self.uplink.peek() {
+            if self.uplink.is_closing() {
                 return;
             }
         }

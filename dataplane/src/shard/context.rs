@@ -1,6 +1,7 @@
 //! The state that broker and dealer work with, and their interface to sessions of any protocol.
 
 use crate::mesh::CancelMode;
+use crate::shard::coordination::Channel;
 use crate::shard::core::Core;
 use crate::shard::relay::Relay;
 use crate::shard::rights::RealmRights;
@@ -20,6 +21,7 @@ pub(crate) struct Context<C> {
     pub clients: C,
     pub routes: Routes,
     pub relay: Relay,
+    pub coordination: Channel,
     /// Changes to publish as meta events or to report to other shards and nodes.
     pub changes: VecDeque<Change>,
     /// Slots of ended sessions that have left the tables of broker or dealer.

@@ -16,6 +16,7 @@ pub(crate) mod broker;
 pub(crate) mod config;
 pub(crate) mod conn;
 pub(crate) mod context;
+pub(crate) mod coordination;
 pub(crate) mod core;
 pub(crate) mod dealer;
 pub(crate) mod dispatch;
@@ -392,6 +393,7 @@ impl Machine for Shard {
                 let Sessions { router, meta, .. } = &mut self.sessions;
                 meta.asked_by_control(router, number, &order);
             }
+            FeedDown::Coordination(news) => self.sessions.coordinated(news),
             FeedDown::Resync => router.restart_reports(),
             FeedDown::Renewal(renewal) => router.renew(&renewal),
             FeedDown::Stats => self.report(),
@@ -483,6 +485,7 @@ impl Machine for Shard {
             router.dealer.deadline(),
             meta.deadline(),
             orders.deadline(),
+            router.cx.coordination.deadline(),
             self.sessions.questions.deadline(),
             self.sessions.next_expiry(),
             pushback.deadline(now),
@@ -502,6 +505,7 @@ impl Machine for Shard {
         router.cx.relay.timeout(&mut router.cx.core);
         router.broker.end_late_acks(&mut router.cx);
         self.sessions.end_late_orders();
+        self.sessions.check_coordination();
         self.end_input();
     }
 

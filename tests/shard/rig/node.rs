@@ -272,7 +272,11 @@ impl Node {
                 self.drained[shard] = true;
             }
             FeedUp::Reached { nodes, .. } => self.reached[shard] = nodes,
-            FeedUp::Stats { .. } | FeedUp::Confirmed { .. } | FeedUp::Order { .. } | FeedUp::Told { .. } => {}
+            FeedUp::Stats { .. }
+            | FeedUp::Confirmed { .. }
+            | FeedUp::Order { .. }
+            | FeedUp::Told { .. }
+            | FeedUp::Coordination { .. } => {}
         }
     }
 

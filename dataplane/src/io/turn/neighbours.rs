@@ -108,6 +108,7 @@ impl<M: Machine> Turn<M> {
                     | FeedDown::Routes { .. }
                     | FeedDown::Retained(_)
                     | FeedDown::Stored { .. }
+                    | FeedDown::Coordination(_)
             );
             if matches!(down, FeedDown::Stats) {
                 self.count_time();

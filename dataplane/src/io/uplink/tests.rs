@@ -1,6 +1,7 @@
 //! Tests the uplink thread with a scripted control plane on a real socket and scripted shards.
 
 use super::*;
+use crate::feed::Coordinated;
 use crate::io::logins::{self, LoginsPlan};
 use crate::secrets::ListenerTls;
 use crate::shard::Renewal;
@@ -359,6 +360,8 @@ fn a_new_control_plane_gets_complete_claim_sets() {
     let control = bench.greet();
     bench.report(FeedUp::ClaimsPart { shard, claims: vec![claim("old")] });
     control.send(&Down::Welcome { protocol: LINK_PROTOCOL, pid: 2 });
+    assert!(matches!(bench.next_message(0), FeedDown::Coordination(Coordinated::Linked(_))));
+    assert!(matches!(bench.next_message(0), FeedDown::Coordination(Coordinated::Unlinked)));
     assert!(matches!(bench.next_message(0), FeedDown::Resync));
     assert_eq!(
         control.next(),

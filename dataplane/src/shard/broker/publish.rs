@@ -243,6 +243,29 @@ impl Broker {
         pass_to_shards(cx, realm, shards, &published);
     }
 
+    /// Sends an event of the router to the matching subscriptions of one session. `args` is a list in JSON.
+    pub fn notify(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, uri): (u32, &str),
+        args: &[u8],
+    ) {
+        let mut topics = Vec::new();
+        cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
+        let plain = Plain { id: cx.core.global_id(), payload: Payload { args: Some(args), kwargs: None } };
+        for index in topics {
+            let topic = &self.topics[index as usize];
+            let named = (topic.policy != Match::Exact).then_some(uri);
+            let event = Event { topic: named, ..Event::plain((topic.id, Serializer::Json), &plain) };
+            let is_own =
+                self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
+            if is_own && self.may_get(cx, slot, index, uri) {
+                cx.clients.event(&mut cx.core, &event, &[slot], u32::MAX);
+            }
+        }
+    }
+
     /// Publishes an event of the router over the lanes of the session in `slot`. `extra` names the receivers.
     pub fn announce(
         &mut self,

@@ -13,6 +13,7 @@ use crate::shard::routes::resolve::Callee;
 use crate::shard::values::details::Details;
 use crate::shard::values::options::is_passthru;
 use crate::shard::values::{Calling, Route};
+use common::coordination::Procedure;
 use common::ids::{ID_MAX, Match, ShardId};
 use common::metrics::Counter;
 use common::uri::{order_name, wamp};
@@ -120,7 +121,12 @@ impl Dealer {
         if procedure.starts_with(ROUTER) || is_order(cx, realm, procedure) {
             return Ok(Called::Router);
         }
-        if let Some(route) = self.call_callee(cx, realm, procedure, guess, calling)
+        let callee = cx.routes.callee_near(&mut cx.core, realm, procedure, guess);
+        // In realms without rules, a client's registration comes before the router's procedure.
+        if matches!(callee, Some(Callee::Nobody)) && Procedure::of(procedure).is_some() {
+            return Ok(Called::Router);
+        }
+        if let Some(route) = self.call_callee(cx, realm, procedure, callee, calling)
             && let Some(call) = self.party(slot).calls.get_mut(&request)
         {
             call.route = route;
@@ -151,10 +157,10 @@ impl Dealer {
         cx: &mut Context<impl Clients>,
         realm: u32,
         procedure: &str,
-        guess: &mut u32,
+        callee: Option<Callee>,
         calling: &Calling<'_>,
     ) -> Option<Route> {
-        match cx.routes.callee_near(&mut cx.core, realm, procedure, guess) {
+        match callee {
             Some(Callee::Local(index)) => self.invoke(cx, index, procedure, calling),
             Some(Callee::Group(index)) => self.call_group(cx, index, procedure, calling),
             Some(Callee::Remote(shard)) => Some(pass_call(cx, shard, realm, procedure, calling, false)),
@@ -324,10 +330,10 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let owner = calling.caller.owner;
-        if owner.shard == cx.core.me && (is_own(calling.caller) || self.party_of(owner).is_some()) {
-            return self.call_callee(cx, realm, uri, &mut 0, calling);
-        }
         let callee = cx.routes.callee(&mut cx.core, realm, uri).map(|(callee, _)| callee);
+        if owner.shard == cx.core.me && (is_own(calling.caller) || self.party_of(owner).is_some()) {
+            return self.call_callee(cx, realm, uri, callee, calling);
+        }
         self.call_from_elsewhere(cx, callee, realm, uri, calling, Via::Shard)
     }
 
@@ -530,7 +536,7 @@ impl Dealer {
                     self.refuse_unsent(cx, calling.caller, outcome);
                 }
             }
-            Route::Nowhere | Route::Asked(_) => {}
+            Route::Nowhere | Route::Asked(_) | Route::Coordination(_) => {}
         }
     }
 

@@ -85,6 +85,7 @@ impl Dealer {
             Route::Shard(shard) => return cx.core.mesh(shard).push(Item::Cancel { caller, mode, timeout }),
             Route::Lane { at, id } => return cx.relay.cancel(&mut cx.core, at, id, mode, timeout),
             Route::Asked(token) => cx.changes.push_back(Change::QueryCancelled(token)),
+            Route::Coordination(number) => cx.coordination.cancel(number),
             Route::Nowhere => return,
         }
         // The mode `kill` waits for the call to end.

@@ -64,6 +64,7 @@ impl Resumption {
             queues.count_kept(conn);
         }
         cx.clients.set_deadline(&cx.core, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
+        sessions.interrupt_streams(slot);
         true
     }
 
@@ -195,6 +196,7 @@ impl Resumption {
         cx.clients.set_deadline(&cx.core, slot, CARRIED_INTERVAL);
         // The queued events follow.
         self.send_to_port(sessions, carrier, ToPort::Accepted, &[]);
+        sessions.interrupt_streams(slot);
     }
 
     fn seat_message(&mut self, sessions: &mut Sessions, slot: u32, carrier: Carrier, bytes: &[u8]) {

@@ -175,6 +175,11 @@ impl Rights {
         is_allowed
     }
 
+    /// Whether calls of all these URIs are granted, or count as granted, and none is denied.
+    pub fn covers_calls(&self, is_granted: bool, policy: Match, uri: &str) -> bool {
+        self.access.coverage_if(is_granted, Permission::Call, policy, uri) == Coverage::Whole
+    }
+
     /// Whether the session is denied this, whatever is granted.
     pub fn denies(&self, permission: Permission, uri: &str) -> bool {
         self.access.denies(permission, uri)

@@ -3,6 +3,7 @@
 //! A grant for every URI is meant for an application. So it does not let anybody end other sessions or
 //! administer the realm: that takes a grant which names these procedures.
 
+use common::coordination::{Procedure, TOPICS};
 use common::ids::Match;
 use common::security::{Access, Permission};
 
@@ -33,13 +34,18 @@ fn is_own(procedure: &str) -> bool {
 }
 
 pub(super) fn allows(access: &Access, permission: Permission, uri: &str) -> bool {
+    // A session gets only its own events on these topics.
+    if permission == Permission::Subscribe && TOPICS.contains(&uri) {
+        return !access.denies(permission, uri);
+    }
     if permission != Permission::Call {
         return access.allows(permission, uri);
     }
     if is_control(uri) {
         return access.allows_by(permission, uri, |policy, _| policy == Match::Exact);
     }
-    if is_own(uri) {
+    // Grants for coordination are checked when the arguments have been read.
+    if is_own(uri) || Procedure::of(uri).is_some() {
         return !access.denies(permission, uri);
     }
     let names = ADMINISTRATION.iter().find_map(|(own, other)| Some((uri.strip_prefix(own)?, own, other)));

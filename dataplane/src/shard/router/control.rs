@@ -84,6 +84,7 @@ impl Router {
         if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
             return Some(up);
         }
-        self.take_claims().or_else(|| self.broker.next_retained_update(&self.cx))
+        let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
+        up.or_else(|| self.broker.next_retained_update(&self.cx))
     }
 }

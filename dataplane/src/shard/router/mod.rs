@@ -9,6 +9,7 @@ use crate::shard::broker::Broker;
 use crate::shard::config::Renewal;
 use crate::shard::conn::conns::Conns;
 use crate::shard::context::Context;
+use crate::shard::coordination::Channel;
 use crate::shard::core::Core;
 use crate::shard::dealer::Dealer;
 use crate::shard::relay::Relay;
@@ -31,6 +32,7 @@ impl Router {
             broker: Broker::new(&core),
             dealer: Dealer::new(&core),
             cx: Context {
+                coordination: Channel::default(),
                 clients: Conns::new(core.config.listeners.len()),
                 routes: Routes::new(&core),
                 relay: Relay::new(core.config.relay.clone(), core.config.memory_max, &core.hasher),

@@ -70,6 +70,7 @@ fn shard() -> (Context<Lines>, Broker, Dealer, u32) {
     let core = Core::new(config, Instant::now());
     let (mut broker, mut dealer) = (Broker::new(&core), Dealer::new(&core));
     let mut cx = Context {
+        coordination: Default::default(),
         clients: Lines::default(),
         routes: Routes::new(&core),
         relay: Relay::new(None, core.config.memory_max, &core.hasher),

@@ -17,6 +17,7 @@ use crate::shard::core::Core;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::changes::Changes;
 use cache::Cache;
+use common::coordination::TOPICS;
 use common::ids::{Match, RealmId, RouteKind, ShardId, route_id};
 use common::metrics::Counter;
 use common::uri::{UriRule, is_reserved, is_valid};
@@ -242,7 +243,9 @@ impl Routes {
             return Some(at);
         }
         // Only the router publishes to its own topics.
-        if kind == RouteKind::Topic && is_reserved(uri) || !is_valid(uri, self.uri_rule(realm)) {
+        if kind == RouteKind::Topic && (is_reserved(uri) || TOPICS.contains(&uri))
+            || !is_valid(uri, self.uri_rule(realm))
+        {
             return None;
         }
         core.metrics.count(Counter::RouteCacheMisses);

@@ -230,6 +230,9 @@ impl Sessions {
         let conn = cx.clients.at(slot);
         let Some(session) = conn.session.take() else { return };
         self.forget_user(&session);
+        if self.router.cx.coordination.knows(session.id) {
+            self.coordination_left(session.id);
+        }
         self.limited.forget(slot);
         self.close_gate(slot);
         let cx = &mut self.router.cx;

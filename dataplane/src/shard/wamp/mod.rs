@@ -4,6 +4,7 @@ pub(crate) mod authenticating;
 pub(crate) mod authorizing;
 pub(crate) mod bursts;
 pub(crate) mod clients;
+pub(crate) mod coordination;
 pub(crate) mod endings;
 pub(crate) mod gates;
 pub(crate) mod hosted;
@@ -171,6 +172,7 @@ impl Sessions {
         all.extend(broker.remains());
         all.extend(dealer.remains());
         all.extend(cx.relay.remains());
+        all.extend(cx.coordination.remains());
         all.extend(self.pushback.remains());
         all.extend(self.user_remains());
         all

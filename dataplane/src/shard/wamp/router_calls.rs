@@ -7,6 +7,7 @@ use crate::shard::meta::query::Part;
 use crate::shard::values::{Calling, Route};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::testaments::scope;
+use common::coordination::Procedure;
 use common::ids::RouteKind;
 use common::metrics::Counter;
 use common::uri::{order_name, wamp};
@@ -22,6 +23,9 @@ impl Sessions {
     }
 
     fn serve(&mut self, slot: u32, procedure: &str, calling: &Calling<'_>) -> Result<Option<Route>, Refused> {
+        if let Some(procedure) = Procedure::of(procedure) {
+            return self.coordinate(slot, procedure, calling);
+        }
         if let Some(name) = order_name(procedure) {
             return self.order(slot, name, calling);
         }
