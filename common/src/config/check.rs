@@ -19,6 +19,7 @@ pub(super) fn check(config: &Config, source: &Source<'_>) {
     addresses(config, source);
     realms(config, source);
     cluster(config, source);
+    config.consensus.check(config.cluster.discovery != Discovery::None, source);
     tls::check_pairs(&source.section(Admin::TABLE), &config.admin.tls_certificate, &config.admin.tls_key);
 }
 

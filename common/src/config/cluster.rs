@@ -84,7 +84,7 @@ table! {
         }), Control;
         /// Name that nodes share which are likely to fail together, such as a rack or a zone.
         ///
-        /// The list of nodes shows it; nothing is placed by it yet.
+        /// The voters of the consensus core are spread over the domains.
         failure_domain: String = "", Text("at most 64 bytes of printable text", is_text), Control;
         /// Time between two probes; each probes one other node.
         ///

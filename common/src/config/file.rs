@@ -3,6 +3,7 @@
 use super::api::ApiConfig;
 use super::bridge::{Bridge, Outbound, Procedure, Service, Upstream, Webhook};
 use super::cluster::{Aae, Cluster, Discovery, Relay};
+use super::consensus::Consensus;
 use super::cores::Cores;
 use super::gateway::Gateway;
 use super::key::Table;
@@ -45,6 +46,7 @@ pub const TABLES: &[&Table] = &[
     Cluster::TABLE,
     Aae::TABLE,
     Relay::TABLE,
+    Consensus::TABLE,
     Log::TABLE,
 ];
 
@@ -74,6 +76,7 @@ pub struct Config {
     pub cluster: Cluster,
     pub aae: Aae,
     pub relay: Relay,
+    pub consensus: Consensus,
     pub log: Log,
 }
 

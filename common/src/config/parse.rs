@@ -3,6 +3,7 @@
 use super::api::ApiConfig;
 use super::bridge::Outbound;
 use super::cluster::{Aae, Cluster, Relay};
+use super::consensus::Consensus;
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
 use super::gateway::Gateway;
@@ -53,6 +54,7 @@ impl Config {
             cluster: Cluster::read(&source.section(Cluster::TABLE), Cluster::default()),
             aae: Aae::read(&source.section(Aae::TABLE), Aae::default()),
             relay: Relay::read(&source.section(Relay::TABLE), Relay::default()),
+            consensus: Consensus::read(&source.section(Consensus::TABLE), Consensus::default()),
             log: Log::read(&source.section(Log::TABLE), Log::default()),
         };
         check::check(&config, &source);

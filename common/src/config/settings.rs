@@ -87,6 +87,7 @@ impl Config {
             self.cluster.settings(),
             self.aae.settings(),
             self.relay.settings(),
+            self.consensus.settings(),
             self.log.settings(),
         ];
         settings.extend(tables.into_iter().flatten());
