@@ -13,6 +13,7 @@ pub mod ids;
 pub mod keys;
 pub mod limits;
 pub mod log_limiter;
+pub mod mark;
 pub mod metrics;
 pub mod noise;
 pub mod pattern;

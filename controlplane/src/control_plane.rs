@@ -11,6 +11,7 @@ use crate::cluster::links::Channel;
 use crate::cluster::{Coordinator, Notice, Output as FromCluster, Waiting};
 use crate::node::{self, LocalNode, Output as FromNode, Unready, UplinkId};
 use crate::objects::catalog::{Origin, RealmError};
+use crate::objects::entries::{Entries, EntryNews};
 use crate::objects::realm;
 use crate::objects::record::Object;
 use crate::objects::retained::{Put, Retained};
@@ -18,6 +19,7 @@ use crate::objects::store::StoreError;
 use crate::objects::store::task::{StoreTask, Token};
 use crate::objects::value::Kind;
 use crate::routes::claims::About;
+use crate::routes::marks::{MarkChange, Marks};
 use crate::routes::registry::LocalChange;
 use crate::security::password::Outcome;
 use crate::security::plan::Write;
@@ -89,6 +91,8 @@ pub struct ControlPlane {
     security_at: Option<Instant>,
     /// The last change of realms that the data plane has.
     realm_seq: u64,
+    marks: Marks,
+    entries: Entries,
     retained: Retained,
     /// When retained events are handled next.
     retained_at: Option<Instant>,
@@ -131,6 +135,8 @@ impl ControlPlane {
             realm_seq: 0,
             retained: Retained::new(cluster.node()),
             retained_at: None,
+            marks: Marks::default(),
+            entries: Entries::default(),
             retained_paused_until: None,
             retained_refusal_logged: false,
             stopping: false,
@@ -189,6 +195,7 @@ impl ControlPlane {
     pub fn realm_remove(&mut self, name: &str) -> Result<Token, RealmError> {
         self.node.catalog().check_remove(name)?;
         self.retained.delete_realm(RealmId::of(name));
+        self.entries.remove_realm(name);
         let token = self.cluster.put(Kind::Realm, name, None);
         self.security.remove_realm(name);
         Ok(token)
@@ -216,6 +223,7 @@ impl ControlPlane {
             match object.kind {
                 Kind::Realm => self.security.follow_realm(now, object, 0),
                 Kind::Retained => self.follow_retained(object),
+                Kind::Entry => self.entries.follow(object),
                 _ => self.follow_security(now, object),
             }
         }
@@ -256,6 +264,24 @@ impl ControlPlane {
     /// Retained events still to be stored; 0 if the store refuses them, so that nobody waits for it.
     pub fn unstored(&self) -> usize {
         if self.retained_refusal_logged { 0 } else { self.retained.unstored() }
+    }
+
+    // Groups and the `crdt` store.
+
+    /// Stores and replicates a batch of entries; [`EntryNews::saved`] has the result.
+    pub fn put_entries(&mut self, entries: Vec<(String, Vec<u8>)>) {
+        for (key, bytes) in entries {
+            self.entries.began(self.cluster.put(Kind::Entry, &key, Some(bytes)));
+        }
+    }
+
+    pub fn has_news(&self) -> bool {
+        self.marks.has_changes() || self.entries.has_news()
+    }
+
+    /// The changes of marks and entries since the last call.
+    pub fn take_news(&mut self) -> (Vec<MarkChange>, EntryNews) {
+        (self.marks.take(), self.entries.take())
     }
 
     // Time.
@@ -342,12 +368,17 @@ impl ControlPlane {
         let mut routes = Vec::new();
         for change in self.node.take_local() {
             if let LocalChange::Route(key, wanted) = change {
+                self.marks.route(self.cluster.node(), key.realm, &key.uri, wanted.wanted);
                 routes.push((key, wanted));
                 continue;
             }
             self.cluster.claimed(now, wall_ms, routes.drain(..));
             match change {
                 LocalChange::Linked { epoch, known } => {
+                    if !known {
+                        self.marks.forget(self.cluster.node());
+                    }
+                    self.marks.use_node(self.cluster.node(), true);
                     self.retained.forget_waiters();
                     self.retained.resend_all();
                     let unsent = self.retained.unsent();
@@ -361,6 +392,9 @@ impl ControlPlane {
                 }
                 LocalChange::Lost => {
                     self.security.lost(now);
+                    if self.data.draining {
+                        self.marks.use_node(self.cluster.node(), false);
+                    }
                     self.cluster.data_plane_lost(now, self.data.draining);
                 }
                 LocalChange::Route(..) => {}
@@ -385,6 +419,7 @@ impl ControlPlane {
         if self.data.about.as_ref() == Some(&about) {
             return;
         }
+        self.marks.use_node(self.cluster.node(), true);
         let is_first = self.data.about.replace(about.clone()).is_none();
         if self.cluster.data_plane(now, self.data.epoch, about) {
             self.cluster.claimed(now, wall_ms, self.node.registry().told());
@@ -402,6 +437,7 @@ impl ControlPlane {
         while let Some((order, Write { kind, key, bytes })) = self.security.take_write() {
             if kind == Kind::Realm && bytes.is_none() {
                 self.retained.delete_realm(RealmId::of(&key));
+                self.entries.remove_realm(&key);
             }
             let token = self.cluster.put(kind, &key, bytes);
             self.security.began(token, order, kind, key);
@@ -539,6 +575,9 @@ impl ControlPlane {
                 if let Some(put) = self.retained.ended(token) {
                     return self.retained_put(now, put, result);
                 }
+                if self.entries.ended(token, &result) {
+                    return;
+                }
                 let realm_seq = self.node.publisher().realm_seq();
                 let context = (self.node.catalog(), self.wall_ms);
                 if self.security.stored(now, context, token, &result, realm_seq) {
@@ -549,6 +588,7 @@ impl ControlPlane {
             }
             FromCluster::Reset => {
                 self.retained.reset();
+                self.entries.reset();
                 self.security.reset(now);
                 return self.forget_realms(now);
             }
@@ -560,14 +600,24 @@ impl ControlPlane {
                         self.hold();
                     }
                     Kind::Retained => self.follow_retained(&object),
+                    Kind::Entry => self.entries.follow(&object),
                     _ => self.follow_security(now, &object),
                 };
             }
-            FromCluster::Peers(peers) => return self.node.peers(peers),
+            FromCluster::Peers(peers) => {
+                self.marks.use_others(self.cluster.node(), &peers.iter().map(|peer| peer.node).collect());
+                return self.node.peers(peers);
+            }
             FromCluster::Watch(peers) => return self.node.watch(peers),
-            FromCluster::Routes(changes) => return self.node.remote_routes(now, changes),
+            FromCluster::Routes(changes) => {
+                changes.iter().for_each(|it| self.marks.route(it.node, it.realm, &it.uri, it.wanted));
+                return self.node.remote_routes(now, changes);
+            }
             FromCluster::Revoke { realm, policy, uri } => return self.node.revoke(realm, policy, uri),
             FromCluster::Notice(notice) => {
+                if let Notice::ClaimsEnded = notice {
+                    self.marks.use_node(self.cluster.node(), false);
+                }
                 if let Notice::Joined { .. } = notice {
                     // Retained topics received while joining are sent before the snapshot too.
                     if self.node.data_plane().is_some() {

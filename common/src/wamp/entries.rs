@@ -6,7 +6,7 @@ use super::msgpack::MsgPackReader;
 use super::owned::OwnedValue;
 use super::reader::Reader;
 use super::serializer::Serializer;
-use super::value::{Dict, List, Text, Value};
+use super::value::{Dict, List, Payload, Text, Value};
 
 impl<'a> Dict<'a> {
     /// The same with `key` set to true, written to `out`.
@@ -44,6 +44,13 @@ impl<'a> List<'a> {
 
     pub fn to_owned(&self) -> OwnedValue {
         OwnedValue::decode(self.serializer, self.bytes).unwrap_or(OwnedValue::List(Vec::new()))
+    }
+}
+
+impl<'a> Payload<'a> {
+    /// The first positional argument; the others are not read.
+    pub fn first(&self, serializer: Serializer) -> Option<Value<'a>> {
+        List { serializer, bytes: self.args? }.iter().next()
     }
 }
 

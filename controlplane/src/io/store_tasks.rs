@@ -5,9 +5,9 @@
 
 use crate::cluster::STORE_TASKS_MAX;
 use crate::io::driver::Event;
-use crate::objects::retained;
 use crate::objects::store::Store;
 use crate::objects::store::task::{StoreDone, StoreTask, Token};
+use crate::objects::{entries, retained};
 use crate::security;
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn, ready};
@@ -76,7 +76,8 @@ async fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Most tasks at a time: those bounded by the coordinator, retained events, orders, and a few single ones.
-pub const WORK_MAX: usize = STORE_TASKS_MAX + retained::PUTS_MAX + security::PUTS_MAX + 256;
+/// Most tasks at a time: those of the coordinator, retained events, orders, entries, and a few single ones.
+pub const WORK_MAX: usize =
+    STORE_TASKS_MAX + retained::PUTS_MAX + security::PUTS_MAX + entries::PUTS_MAX + 256;
 /// Most results per event.
 const ANSWERS_MAX: usize = 256;

@@ -36,6 +36,10 @@ pub struct Conflicts(VecDeque<Conflict>);
 impl Conflicts {
     /// Records a conflict if the values of `object` compete and did not in `before`.
     pub fn note(&mut self, before: &Object, object: &Object, at_ms: u64) -> Option<Rule> {
+        // Applications expect their keys to compete, and the values are not for the list's readers.
+        if object.kind == Kind::Entry {
+            return None;
+        }
         let after = distinct(object);
         if after.len() < 2 || after == distinct(before) {
             return None;

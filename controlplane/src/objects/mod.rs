@@ -5,6 +5,8 @@ pub mod catalog;
 pub mod conflict;
 pub mod document;
 pub mod dvvset;
+pub mod entries;
+pub mod entry;
 pub mod hlc;
 pub mod realm;
 pub mod record;

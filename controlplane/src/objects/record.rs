@@ -109,7 +109,10 @@ impl Object {
 
     /// The value to use, by the rule of the object's type: see [`Rule`]. A deletion has no bytes.
     pub fn resolved(&self) -> Option<Value> {
-        let bytes = Rule::of(self.kind).settle(self.values());
+        let bytes = match self.kind {
+            Kind::Entry => self.values().filter_map(|value| value.bytes.as_ref()).max().cloned(),
+            kind => Rule::of(kind).settle(self.values()),
+        };
         self.values().next().map(|_| Value { hlc: self.last(), bytes })
     }
 

@@ -7,7 +7,7 @@
 //! - *revoke*, for users and what they may do: a deletion wins over a concurrent change, so a revoked right
 //!   stays revoked. Other changes are merged field by field, see [`document`](crate::objects::document).
 //! - *latest*, for all else: the value with the greatest stamp, and the greater bytes among equals. A change
-//!   wins over a deletion.
+//!   wins over a deletion. [Entries](crate::objects::entry) carry the stamp that counts in their bytes.
 
 use crate::codec::RecordError;
 use crate::labels::labels;
@@ -33,6 +33,8 @@ pub enum Kind {
     SigningKey = 8,
     /// An API specification; the key is its id.
     Api = 9,
+    /// A key of the `crdt` store: `"{realm} {namespace} {key}"`.
+    Entry = 10,
 }
 
 /// Ordered by stamp.
@@ -53,7 +55,7 @@ labels! {
 }
 
 impl Kind {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Realm,
         Self::Retained,
         Self::Security,
@@ -63,6 +65,7 @@ impl Kind {
         Self::Grant,
         Self::SigningKey,
         Self::Api,
+        Self::Entry,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -76,6 +79,7 @@ impl Kind {
             Self::Grant => "grant",
             Self::SigningKey => "signing key",
             Self::Api => "api",
+            Self::Entry => "entry",
         }
     }
 
@@ -87,7 +91,7 @@ impl Kind {
         match self {
             Self::Realm | Self::Retained => 1,
             Self::Security | Self::User | Self::Group | Self::Source | Self::Grant | Self::SigningKey => 2,
-            Self::Api => 3,
+            Self::Api | Self::Entry => 3,
         }
     }
 
@@ -97,7 +101,7 @@ impl Kind {
 
     /// Whether its values are [`Document`]s.
     pub const fn is_document(self) -> bool {
-        !matches!(self, Self::Realm | Self::Retained | Self::Api)
+        !matches!(self, Self::Realm | Self::Retained | Self::Api | Self::Entry)
     }
 }
 

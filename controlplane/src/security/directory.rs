@@ -81,7 +81,7 @@ impl Directory {
             Kind::SigningKey => {
                 put(&mut members.keys, name, document.and_then(|found| SigningKey::read(name, &found)));
             }
-            Kind::Realm | Kind::Retained | Kind::Api => {}
+            Kind::Realm | Kind::Retained | Kind::Api | Kind::Entry => {}
         }
         let is_empty = members.is_empty();
         if is_empty {

@@ -13,7 +13,7 @@ use crate::objects::store::sums;
 use crate::objects::store::tombstones::{TOMBSTONES_SHARD_MAX, Tombstones};
 use crate::objects::store::worker::Worker;
 use crate::objects::value::{Kind, Value};
-use crate::objects::{conflict, document};
+use crate::objects::{conflict, document, entry};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
@@ -100,6 +100,10 @@ impl Worker {
         let is_new = object.values().next().is_none();
         if is_new && bytes.is_some() && self.tombstones.len(shard) >= TOMBSTONES_SHARD_MAX {
             return Err(StoreError::Tombstones);
+        }
+        if let (Kind::Entry, Some(put)) = (object.kind, bytes) {
+            let after = entry::after_put(put, object.resolved().and_then(|value| value.bytes));
+            return self.write(object, |_, _| after, wall_ms);
         }
         let changes = object.kind.is_document() && bytes.is_some_and(document::is_change)
             || object.kind == Kind::Realm && bytes == Some(realm::SECURE);

@@ -3,6 +3,8 @@
 pub(crate) mod acks;
 pub(crate) mod history;
 pub(crate) mod keys;
+pub(crate) mod marks;
+pub(crate) mod memberships;
 pub(crate) mod publish;
 pub(crate) mod rechecks;
 pub(crate) mod replay;
@@ -25,6 +27,8 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use history::{Histories, Stamps};
 use keys::Keys;
+use marks::Marks;
+use memberships::Memberships;
 use rechecks::TopicChecks;
 use replay::Held;
 use retained::Retained;
@@ -45,6 +49,8 @@ pub(crate) struct Broker {
     pub retained: Retained,
     pub histories: Histories,
     stamps: Stamps,
+    marks: Marks,
+    pub memberships: Memberships,
     /// Ended sessions that still hold subscriptions: slot and subscription ids.
     pub leaving: VecDeque<(u32, Vec<u64>)>,
     rechecks: TopicChecks,
@@ -124,6 +130,8 @@ impl Broker {
             retained: Retained::default(),
             histories: Histories::default(),
             stamps: Stamps::default(),
+            marks: Marks::new(),
+            memberships: Memberships::default(),
             leaving: VecDeque::new(),
             rechecks: TopicChecks::default(),
             hasher,
@@ -166,9 +174,10 @@ impl Broker {
     }
 
     /// Sizes of all tables that must be empty once all sessions have ended.
-    pub fn remains(&self) -> [(&'static str, usize); 5] {
+    pub fn remains(&self) -> [(&'static str, usize); 6] {
         [
             ("subscribers", self.subscribers.len()),
+            ("sessions with marks", self.marks.len()),
             ("subscriptions", self.subscriptions as usize),
             ("topics", self.topics.len() - self.histories.len()),
             ("topics that wait for other shards", self.awaited.len()),

@@ -3,6 +3,7 @@
 use crate::mesh::Item;
 use crate::shard::broker::Broker;
 use crate::shard::context::{Clients, Context, Request};
+use crate::shard::core::nodes::NodeSet;
 use crate::shard::core::text::shorten;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Event, Publication, Published};
@@ -189,6 +190,7 @@ impl Broker {
             *slot != except
                 && restricted.is_none_or(|extra| {
                     extra.admits(subscriber.session, &subscriber.who.authid, &subscriber.who.authrole)
+                        && (!extra.is_for_members || self.memberships.admits(*slot, published.topic))
                 })
                 && chosen.is_none_or(|key| topic.keys.admits(*slot, key))
         };
@@ -283,14 +285,27 @@ impl Broker {
         let payload = Payload { args: Some(&args), kwargs: kwargs.as_deref() };
         cx.core.metrics.count(Counter::MetaEvents);
         let publication = cx.core.global_id();
-        let resolved = cx.routes.cache.get(at);
-        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        let nodes = cx.routes.cache.get(at).nodes;
         let published = Published { topic, publication, extra, from, payload, encoded: None };
-        self.deliver(cx, at, &published, u32::MAX);
-        pass_to_shards(cx, realm, shards, &published);
+        self.spread(cx, slot, (realm, at), nodes, &published);
+    }
+
+    /// Delivers an event of the cached route `at` on this node and on `nodes`.
+    pub(super) fn spread(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, at): (u32, usize),
+        nodes: NodeSet,
+        published: &Published<'_>,
+    ) {
+        let resolved = cx.routes.cache.get(at);
+        let (shards, subscription) = (resolved.shards, resolved.subscription);
+        self.deliver(cx, at, published, u32::MAX);
+        pass_to_shards(cx, realm, shards, published);
         if !nodes.is_empty() {
             let realm = cx.routes.realms[realm as usize].id;
-            let event = Publication { realm, subscription, published: &published, wants_ack: false };
+            let event = Publication { realm, subscription, published, wants_ack: false };
             cx.relay.publish(&mut cx.core, slot, nodes, &event);
         }
     }

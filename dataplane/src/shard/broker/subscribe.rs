@@ -297,6 +297,7 @@ impl Broker {
         let Some(subscriber) = self.subscribers.get_mut(slot) else { return };
         (subscriber.has_ended, subscriber.silent) = (true, silent);
         let mut subscriptions: Vec<u64> = subscriber.subscriptions.keys().copied().collect();
+        self.unmark_all(cx, slot);
         self.give_up(cx, slot, &mut subscriptions, false);
         if subscriptions.is_empty() {
             self.subscribers.remove(slot);

@@ -30,10 +30,14 @@ impl Router {
                 Resync::Idle | Resync::Due => return None,
                 Resync::Sessions(from) => {
                     let slots = &self.cx.clients.slots;
-                    let claim = |slot: usize| {
+                    let broker = &self.broker;
+                    let of_session = |slot: usize| {
                         let session = slots[slot].as_ref()?.session.as_ref()?;
-                        Some(Claim::Joined { session: session.id, realm: realm(session.realm) })
+                        let realm = realm(session.realm);
+                        let joined = Claim::Joined { session: session.id, realm };
+                        Some(std::iter::once(joined).chain(broker.claims_of(realm, slot as u32)))
                     };
+                    let claim = |slot| of_session(slot).into_iter().flatten();
                     let next = list(&mut claims, from..slots.len(), claim);
                     next.map_or(Resync::Topics(0), Resync::Sessions)
                 }

@@ -175,6 +175,11 @@ impl Routes {
         topics.into_iter().any(|topic| self.subscribed_router_topic(realm, topic).is_some())
     }
 
+    /// The other live nodes with the route of exactly this topic.
+    pub fn nodes_with(&self, realm: u32, topic: &str) -> NodeSet {
+        elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Topic, Match::Exact, topic)).nodes
+    }
+
     /// The other live nodes with exactly this registration.
     pub fn holders(&self, realm: u32, policy: Match, uri: &str) -> NodeSet {
         elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Procedure, policy, uri)).nodes

@@ -91,7 +91,11 @@ const LIST: u16 = 1 << 2;
 const STAMP: u16 = 1 << 8;
 /// Contains a resource key: of the subscribers with node keys, only those with one chosen key get the event.
 const RESOURCE_KEY: u16 = 1 << 9;
-const FLAGS: u16 = (1 << 10) - 1;
+/// Only members of the topic's group get the event.
+const MEMBERS: u16 = 1 << 10;
+const FLAGS: u16 = (1 << 11) - 1;
+/// The packed options of a broadcast to a group.
+pub(crate) const FOR_MEMBERS: [u8; 2] = MEMBERS.to_le_bytes();
 const NUMBERS_BYTES: usize = 2 * 8;
 
 const _: () = assert!(
@@ -239,6 +243,8 @@ pub(crate) struct Extra<'a> {
     pub stamp: Option<u64>,
     /// See `broker::keys`.
     pub resource_key: Option<u64>,
+    /// See `broker::memberships`.
+    pub is_for_members: bool,
     /// Packed attributes of payload passthru mode and payload codecs.
     pub ppt: &'a [u8],
     sessions: [Option<Sessions<'a>>; SESSION_LISTS],
@@ -266,7 +272,7 @@ impl<'a> Extra<'a> {
         if flags & !FLAGS != 0 {
             return None;
         }
-        let mut extra = Self::default();
+        let mut extra = Self { is_for_members: flags & MEMBERS != 0, ..Self::default() };
         if flags & STAMP != 0 {
             extra.stamp = Some(u64::from_le_bytes(take(from)?));
         }
@@ -316,7 +322,7 @@ impl<'a> Extra<'a> {
 
     /// Whether the audience depends on session ids.
     pub fn is_for_sessions(&self) -> bool {
-        self.sessions.iter().any(Option::is_some)
+        self.is_for_members || self.sessions.iter().any(Option::is_some)
     }
 
     /// Whether a subscriber may get the event: it is in every eligible list and in no exclude list.
