@@ -68,10 +68,11 @@ impl Conflicts {
     }
 }
 
-/// Whether an object has values that differ, or is deleted and has a value too.
+/// Whether an object has values that differ, or is deleted and has a value too. Entries are never settled:
+/// written anew, a value would outlive a deletion that had seen it.
 pub fn competes(object: &Object) -> bool {
     let has_deletion = object.values().any(|value| value.bytes.is_none());
-    has_deletion && !object.is_tombstone() || distinct(object).len() > 1
+    object.kind != Kind::Entry && (has_deletion && !object.is_tombstone() || distinct(object).len() > 1)
 }
 
 /// The contents of competing values. Stamps make no difference, and initial values do not compete.

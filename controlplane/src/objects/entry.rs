@@ -4,7 +4,7 @@
 //! stamp u64, big-endian │ end u64 │ JSON, or nothing for a deletion
 //! ```
 //! Of two entries the one with the greater bytes wins, so the later stamp does. The stamp is part of the
-//! value because settling gives values new stamps of the store. A client's deletion is an entry too, and
+//! value because readers see a write before the store has it. A client's deletion is an entry too, and
 //! competes by its stamp. Only a *purge* deletes the object, and it yields to every entry it has not seen.
 
 use crate::codec::Reader;

@@ -35,6 +35,9 @@ impl Sessions {
         if calling.terms.is(Terms::PROGRESS) {
             return refuse(wamp::FEATURE_NOT_SUPPORTED, "this procedure takes no progressive calls");
         }
+        if self.serve_group(slot, procedure.name, calling)? {
+            return Ok(None);
+        }
         self.pass_up(slot, procedure, calling).map(Some)
     }
 

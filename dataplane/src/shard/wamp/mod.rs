@@ -7,6 +7,7 @@ pub(crate) mod clients;
 pub(crate) mod coordination;
 pub(crate) mod endings;
 pub(crate) mod gates;
+pub(crate) mod groups;
 pub(crate) mod hosted;
 pub(crate) mod leaving;
 pub(crate) mod limits;
