@@ -18,6 +18,7 @@ pub mod boot;
 pub mod bridge;
 pub mod cluster;
 pub mod codec;
+pub mod consensus;
 pub mod control_plane;
 pub mod io;
 mod labels;

@@ -1,0 +1,34 @@
+//! A bounded Raft core that replicates any [`StateMachine`]. Sans-IO; it knows no lock, name or key.
+//!
+//! Invariants: nothing is acknowledged before its flush; a proposal is applied at most once; members change
+//! one at a time; a vote belongs to a *seat*, and a node that loses any of its log gives up its seat.
+//! ```text
+//! propose, read ─▶ requests ─▶ a member ─▶ the leader ─▶ engine ─▶ disk ─▶ ledger ─▶ StateMachine
+//! members, links ─▶ peers ─▶ bootstrap (no core yet) | reconciler (on the leader) ─▶ roster
+//! ```
+
+mod applied;
+mod bootstrap;
+mod context;
+mod disk;
+mod election;
+mod engine;
+mod leadership;
+mod ledger;
+mod machine;
+mod peers;
+mod reconciler;
+mod replica;
+mod requests;
+mod roster;
+mod snapshots;
+mod status;
+mod values;
+mod wire;
+
+pub use machine::Consensus;
+pub use status::{Counters, MemberStatus, Role, Status};
+pub use values::{
+    ANSWER_BYTES_MAX, BadSnapshot, COMMAND_BYTES_MAX, Failure, Operation, Output, REQUESTS_MAX, Read,
+    SNAPSHOT_BYTES_MAX, Settings, StateMachine, Stored, Write,
+};
