@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod codec;
 pub mod consensus;
 pub mod control_plane;
+pub mod coordination;
 pub mod io;
 mod labels;
 pub mod lock;

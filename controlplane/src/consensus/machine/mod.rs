@@ -199,6 +199,10 @@ impl<M: StateMachine> Consensus<M> {
         self.context.outputs.pop_front()
     }
 
+    pub fn settings(&self) -> &Settings {
+        &self.context.settings
+    }
+
     pub fn machine(&self) -> &M {
         &self.machine
     }

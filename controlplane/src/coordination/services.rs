@@ -1,0 +1,54 @@
+//! The list of services, and which of them answers a call.
+
+use crate::coordination::context::{Kind, Service};
+use crate::coordination::expiry::Expiry;
+use crate::coordination::holders::Holders;
+use crate::coordination::kv::Kv;
+use crate::coordination::locks::Locks;
+use crate::coordination::mirror::Feed;
+use crate::coordination::values::Call;
+use std::time::Instant;
+
+#[derive(Default)]
+pub struct Services {
+    feed: Feed,
+    holders: Holders,
+    expiry: Expiry,
+    locks: Locks,
+    kv: Kv,
+}
+
+impl Services {
+    pub fn all(&mut self) -> impl Iterator<Item = (Kind, &mut dyn Service)> {
+        [
+            (Kind::Feed, &mut self.feed as &mut dyn Service),
+            (Kind::Holders, &mut self.holders),
+            (Kind::Expiry, &mut self.expiry),
+            (Kind::Locks, &mut self.locks),
+            (Kind::Kv, &mut self.kv),
+        ]
+        .into_iter()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let deadlines = [
+            self.feed.deadline(),
+            self.holders.deadline(),
+            self.expiry.deadline(),
+            self.locks.deadline(),
+            self.kv.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+}
+
+pub fn kind_of(call: &Call) -> Option<Kind> {
+    match call.procedure.split_once('.')?.0 {
+        "lock" => Some(Kind::Locks),
+        "kv" if call.option("store").is_some_and(|store| store == "crdt") => Some(Kind::Crdt),
+        "kv" => Some(Kind::Kv),
+        "name" => Some(Kind::Names),
+        "group" => Some(Kind::Groups),
+        _ => None,
+    }
+}
