@@ -86,13 +86,17 @@ impl Call {
         Ok(Freshness { is_local, revision_min: self.number("min_revision")?.unwrap_or(0) })
     }
 
-    pub fn page(&self) -> Result<Page, Refusal> {
+    pub fn limit(&self) -> Result<usize, Refusal> {
         let limit = self.number("limit")?.unwrap_or(PAGE_ITEMS);
         if !(1..=PAGE_ITEMS_MAX).contains(&limit) {
             return Err(Refusal::invalid(format!("limit must be from 1 to {PAGE_ITEMS_MAX}")));
         }
+        Ok(limit as usize)
+    }
+
+    pub fn page(&self) -> Result<Page, Refusal> {
         let after = self.word("after")?.map(str::to_owned);
-        Ok(Page { prefix: self.prefix()?.to_owned(), after, limit: limit as usize })
+        Ok(Page { prefix: self.prefix()?.to_owned(), after, limit: self.limit()? })
     }
 }
 

@@ -5,6 +5,7 @@ use crate::coordination::callers::Callers;
 use crate::coordination::ledger::Notice;
 use crate::coordination::state::{Command, State};
 use crate::coordination::values::{Call, DISABLED, Holder, Outcome, Output, Refusal, encode};
+use crate::routes::marks::MarkChange;
 use common::ids::NodeId;
 use common::security::order::Reply;
 use serde_json::Value;
@@ -30,6 +31,7 @@ pub trait Service {
     fn session_ended(&mut self, _cx: &mut Context, _holder: &Holder) {}
     /// The data plane has told its epoch and its sessions.
     fn data_plane(&mut self, _cx: &mut Context) {}
+    fn marks(&mut self, _cx: &mut Context, _changes: &[MarkChange]) {}
     /// Follows each batch of inputs.
     fn flush(&mut self, _cx: &mut Context) {}
     fn timeout(&mut self, _cx: &mut Context) {}

@@ -10,7 +10,9 @@ pub mod arguments;
 mod backlog;
 mod callers;
 pub mod context;
+pub mod crdt;
 mod expiry;
+mod groups;
 mod holders;
 pub mod kv;
 pub mod ledger;
@@ -20,6 +22,7 @@ mod quota;
 mod replica;
 mod services;
 pub mod state;
+mod streams;
 mod tail;
 pub mod values;
 
@@ -27,6 +30,8 @@ pub use state::State;
 pub use values::{Call, Output};
 
 use crate::consensus::{Consensus, Operation};
+use crate::objects::entries::EntryNews;
+use crate::routes::marks::MarkChange;
 use common::ids::NodeId;
 use context::{Context, Effects, Kind, Service, Surroundings};
 use replica::Replica;
@@ -160,6 +165,20 @@ impl Coordination {
             self.end(&holder);
         }
         self.each(|service, cx| service.data_plane(cx));
+    }
+
+    /// Takes the changed marks of this node's and other nodes' sessions.
+    pub fn marks(&mut self, now: Instant, changes: &[MarkChange]) {
+        self.advance(now);
+        self.each(|service, cx| service.marks(cx, changes));
+    }
+
+    /// Takes the stored keys of the `crdt` store: all of them at first, then their changes.
+    pub fn entries(&mut self, now: Instant, time: crdt::WallTime, news: EntryNews) {
+        self.advance(now);
+        let (state, surroundings) = (self.replica.state(), &self.surroundings);
+        let cx = &mut Context { now, state, kind: Kind::Crdt, surroundings, effects: &mut self.effects };
+        self.services.crdt.take_news(cx, time, news);
     }
 
     pub fn timeout(&mut self, now: Instant) {

@@ -1,7 +1,9 @@
 //! The list of services, and which of them answers a call.
 
 use crate::coordination::context::{Kind, Service};
+use crate::coordination::crdt::Crdt;
 use crate::coordination::expiry::Expiry;
+use crate::coordination::groups::Groups;
 use crate::coordination::holders::Holders;
 use crate::coordination::kv::Kv;
 use crate::coordination::locks::Locks;
@@ -14,6 +16,8 @@ pub struct Services {
     feed: Feed,
     holders: Holders,
     expiry: Expiry,
+    groups: Groups,
+    pub crdt: Crdt,
     locks: Locks,
     kv: Kv,
 }
@@ -24,6 +28,8 @@ impl Services {
             (Kind::Feed, &mut self.feed as &mut dyn Service),
             (Kind::Holders, &mut self.holders),
             (Kind::Expiry, &mut self.expiry),
+            (Kind::Groups, &mut self.groups),
+            (Kind::Crdt, &mut self.crdt),
             (Kind::Locks, &mut self.locks),
             (Kind::Kv, &mut self.kv),
         ]
@@ -35,6 +41,7 @@ impl Services {
             self.feed.deadline(),
             self.holders.deadline(),
             self.expiry.deadline(),
+            self.crdt.deadline(),
             self.locks.deadline(),
             self.kv.deadline(),
         ];

@@ -29,6 +29,8 @@ pub enum Output {
         frame: Vec<u8>,
     },
     Write(Write),
+    /// Objects of the `crdt` store to store and replicate, by key.
+    PutEntries(Vec<(String, Vec<u8>)>),
     /// Ends a call.
     Reply(u64, Reply),
     /// A progressive result of a call, as JSON.

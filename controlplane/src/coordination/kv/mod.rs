@@ -1,7 +1,7 @@
 //! The store `raft`: writes go through the log, reads and watches use this node's copy of the state.
 
 pub mod history;
-mod procedures;
+pub(super) mod procedures;
 pub mod table;
 mod watches;
 

@@ -147,7 +147,7 @@ fn guard(call: &Call) -> Result<Option<(LockId, u64)>, Refusal> {
     Ok(Some((LockId { realm: call.realm.clone(), name }, token)))
 }
 
-fn stored(value: &Value) -> Result<String, Refusal> {
+pub fn stored(value: &Value) -> Result<String, Refusal> {
     let mut value = value.clone();
     value.sort_all_objects();
     let text = value.to_string();
@@ -179,7 +179,7 @@ fn fits(bytes: usize) -> Result<(), Refusal> {
 const SPACE_OPTIONS: &[&str] = &["store", "namespace"];
 const WRITE_OPTIONS: &[&str] = &["store", "namespace", "lock"];
 
-const KEYS_MAX: usize = 128;
+pub const KEYS_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 /// A value must still fit a message when a list or a watch wraps it.
 const VALUE_DEPTH_MAX: usize = 64;
