@@ -1,6 +1,7 @@
 //! The command line, and loading the configuration.
 
 mod api;
+mod consensus;
 mod realm_settings;
 mod secret;
 mod security;
@@ -156,6 +157,11 @@ pub enum Command {
         #[command(subcommand)]
         command: ClusterCommand,
     },
+    /// Show the consensus core, change its leader, remove a member, or recover from a lost majority
+    Consensus {
+        #[command(subcommand)]
+        command: consensus::ConsensusCommand,
+    },
     /// Repair the store of a node whose control plane is stopped
     Store {
         #[command(subcommand)]
@@ -267,7 +273,13 @@ pub enum BackupCommand {
     /// Read everything in a copy
     Verify { file: PathBuf },
     /// Put a copy in the place of the store, which is kept under another name. The node must be stopped
-    Restore { file: PathBuf },
+    Restore {
+        file: PathBuf,
+        /// Restore locks and the raft store too, with this node as the only voter. Use it only when no
+        /// other node has them
+        #[arg(long)]
+        consensus: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

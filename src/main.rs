@@ -109,7 +109,9 @@ impl Cli {
             Command::Backup { command } => Ok(match command {
                 BackupCommand::Create { file } => commands::backup::create(&options.load()?, file.as_deref()),
                 BackupCommand::Verify { file } => commands::backup::verify(&file),
-                BackupCommand::Restore { file } => commands::backup::restore(&options.load()?, &file),
+                BackupCommand::Restore { file, consensus } => {
+                    commands::backup::restore(&options.load()?, &file, consensus)
+                }
             }),
             Command::Store { command: StoreCommand::Reset } => Ok(commands::store_reset(&options.load()?)),
             Command::Cluster { command } => {
@@ -123,6 +125,7 @@ impl Cli {
                     ClusterCommand::Forget { node } => commands::forget(&config, node),
                 })
             }
+            Command::Consensus { command } => Ok(command.run(&options.load()?)),
             Command::Version => Ok(commands::print(format!("signalbox {}\n", env!("CARGO_PKG_VERSION")))),
             Command::Completions { shell } => exit_code(manual::print_completions(shell)),
             Command::Manual { folder } => exit_code(

@@ -19,7 +19,7 @@ pub fn prepare() {
 }
 
 /// SIGABRT is not ignored, so it still causes a core dump.
-const IGNORED: [libc::c_int; 8] = [
+const IGNORED: [libc::c_int; 9] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
     libc::SIGQUIT,
@@ -28,4 +28,6 @@ const IGNORED: [libc::c_int; 8] = [
     libc::SIGVTALRM,
     libc::SIGPROF,
     libc::SIGWINCH,
+    // A write beyond the limit on file sizes then fails as on a full disk.
+    libc::SIGXFSZ,
 ];

@@ -10,6 +10,7 @@ use crate::admin::first::{FirstAdmin, GivenTokenError};
 use crate::admin::orders::Orders;
 use crate::admin::{Admin, files, operator_token};
 use crate::bridge::{self, supervisor::BridgeSupervisor};
+use crate::cluster::links::Channel;
 use crate::cluster::{self, Coordinator};
 use crate::control_plane::{ControlPlane, RelayAddress};
 use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
@@ -19,7 +20,7 @@ use crate::io::object_files::ObjectFiles;
 use crate::io::packet::Listener;
 use crate::io::placement::{self, control_cpus, shard_cpus};
 use crate::io::security_files::FileError;
-use crate::io::{issuers, ports, uplink};
+use crate::io::{coordination, issuers, ports, uplink};
 use crate::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::node::LocalNode;
 use crate::objects::catalog::{Catalog, NotTaken, RealmError};
@@ -217,7 +218,9 @@ async fn serve(
 
     let version_last = reserve_versions(&store, loaded.versions_reserved).await;
     let epoch = epoch(version_last, uuid::Uuid::new_v4().as_u64_pair().0);
-    let (membership, cluster) = membership::start(&config, store.actor(), epoch).await?.unzip();
+    let (membership, mut cluster) = membership::start(&config, store.actor(), epoch).await?.unzip();
+    let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Coordination));
+    let (coordination, _) = coordination::start(&config, NodeId(store.actor().node), peers)?;
     let node = LocalNode::new(std::process::id(), catalog, Policy::of(&config), version_last);
     let settings = cluster::Settings {
         node: NodeId(store.actor().node),
@@ -248,8 +251,13 @@ async fn serve(
         allowed: allowed.clone(),
     });
     let first = FirstAdmin::new(&config)?;
-    let (handle_of_orders, audit) = (handle.clone(), AuditLog::new(&config));
-    let orders = Orders { handle: handle_of_orders, store: store.clone(), audit, data_dir: data_dir.clone() };
+    let orders = Orders {
+        handle: handle.clone(),
+        store: store.clone(),
+        coordination: coordination.clone(),
+        audit: AuditLog::new(&config),
+        data_dir: data_dir.clone(),
+    };
     let (operator, is_open) = (operator_token(&data_dir), config.admin.open);
     let serves = Arc::clone(&process.serves);
     let parts = (handle.clone(), store.clone(), files::loader(orders.clone()));
@@ -277,6 +285,7 @@ async fn serve(
         handle: handle.clone(),
         store: store.clone(),
         membership: membership.clone(),
+        coordination: coordination.clone(),
         reload,
         facts,
         orders,
@@ -302,6 +311,7 @@ async fn serve(
         // plane.
         let mut stop = stop;
         let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
+        coordination.hand_over().await;
         settle(&handle, false, stop).await;
         return ended();
     };
@@ -316,6 +326,7 @@ async fn serve(
     let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
     match bridge.beside(data_plane, &data_dir, needs_bridge).await {
         SupervisorEnd::Stopped => {
+            coordination.hand_over().await;
             settle(&handle, true, stop).await;
             // The routes ended with the sessions while the data plane drained.
             if let Some(membership) = membership {

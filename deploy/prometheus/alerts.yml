@@ -85,3 +85,43 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses many logins. The console says whose."
+
+      - alert: SignalboxConsensusHasNoLeader
+        expr: signalbox_consensus_enabled == 1 and signalbox_consensus_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader, so locks and consistent writes fail."
+
+      - alert: SignalboxConsensusLacksVoter
+        expr: signalbox_consensus_voters_missing > 0 or signalbox_consensus_voters == 2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The core of {{ $labels.instance }} lacks a voter. One more failure may stop it."
+
+      - alert: SignalboxConsensusElectsOften
+        expr: changes(signalbox_consensus_term[15m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees many elections. Look for slow disks and lost packets."
+
+      - alert: SignalboxConsensusMemberLags
+        expr: signalbox_consensus_member_lag > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.node }} stays behind the leader."
+
+      - alert: SignalboxConsensusDiskFails
+        expr: signalbox_consensus_disk_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the consensus log."
+
+      - alert: SignalboxConsensusLogWasDamaged
+        expr: signalbox_consensus_log_damaged == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} set a damaged consensus log aside. Check its disk."

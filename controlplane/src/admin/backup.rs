@@ -1,9 +1,9 @@
 //! Backups of the store of a running node. They are written to one folder in the data folder, so whoever may
 //! ask for them by network cannot choose which file is written.
 
-use crate::admin::orders::{Given, unknown};
+use crate::admin::orders::{Given, Orders, unknown};
 use crate::admin::route::{Passed, Route};
-use crate::objects::store::{Store, reset};
+use crate::objects::store::reset;
 use crate::security::page::Page;
 use common::security::order::{Order, Reply};
 use common::uri::wamp;
@@ -20,23 +20,27 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub async fn perform(store: &Store, data_dir: &Path, order: Order) -> Result<Value, Reply> {
+pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
     match order.procedure.as_str() {
         "backup.create" => {
             Given::of_operator(order, 0)?;
-            create(store, data_dir).await
+            create(orders).await
         }
-        "backup.list" => Ok(list(data_dir, &Given::of_operator(order, 0)?.page()?).into()),
+        "backup.list" => Ok(list(&orders.data_dir, &Given::of_operator(order, 0)?.page()?).into()),
         other => Err(unknown(other)),
     }
 }
 
-async fn create(store: &Store, data_dir: &Path) -> Result<Value, Reply> {
+async fn create(Orders { store, coordination, data_dir, .. }: &Orders) -> Result<Value, Reply> {
     let folder = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join(FOLDER);
     let failed = |error: String| Reply::failed(wamp::UNAVAILABLE, error);
     reset::make_data_dir(&folder).map_err(|error| failed(error.to_string()))?;
     let file = folder.join(format!("{}.{SUFFIX}", reset::show(SystemTime::now())));
     store.back_up(file.clone()).await.map_err(|error| failed(error.to_string()))?;
+    if let Err(error) = coordination.back_up(file.clone()).await {
+        let _ = std::fs::remove_file(&file);
+        return Err(failed(error.to_string()));
+    }
     let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
     Ok(json!({ "file": file, "bytes": bytes }))
 }

@@ -3,7 +3,7 @@
 use crate::admin::access::{Need, is_named};
 use crate::admin::pages::{Answer, fail, stopping};
 use crate::admin::route::Route;
-use crate::admin::{Admin, read_body};
+use crate::admin::{Admin, consensus, read_body};
 use crate::cluster::swim::identity::Identity;
 use crate::cluster::swim::{ForgetError, State};
 use crate::cluster::{BroadcastStatus, ClaimsStatus, ClusterStatus, ExchangeStatus, MemberStatus};
@@ -47,6 +47,12 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 pub async fn show(From(admin): From<Admin>) -> Answer {
+    let mut cluster = members(&admin).await?;
+    consensus::describe_cluster(&mut cluster, &admin.coordination.report().await.ok_or_else(stopping)?);
+    Ok(cluster)
+}
+
+async fn members(admin: &Admin) -> Answer {
     let Some(membership) = &admin.membership else {
         return Ok(Json(json!({ "configured": false, "nodes": [], "note": NOT_CONFIGURED })));
     };

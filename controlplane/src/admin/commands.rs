@@ -6,6 +6,7 @@ pub mod backup;
 mod changes;
 mod cluster;
 mod connection;
+pub mod consensus;
 mod orders;
 mod top;
 

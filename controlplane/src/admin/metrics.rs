@@ -1,10 +1,12 @@
 //! `/metrics`: the Prometheus text format, version 0.0.4.
 
+mod consensus;
 mod links;
 mod replication;
 
 use crate::admin::Facts;
 use crate::cluster::swim::{DropReason, State};
+use crate::io::coordination::Report;
 use crate::io::driver::View;
 use crate::io::proc;
 use crate::io::swim::MembershipView;
@@ -19,13 +21,20 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-pub fn render(view: &View<'_>, store: &Store, facts: &Facts, cluster: Option<&MembershipView>) -> String {
+pub fn render(
+    view: &View<'_>,
+    store: &Store,
+    facts: &Facts,
+    cluster: Option<&MembershipView>,
+    core: &Report,
+) -> String {
     let mut text = Text::default();
     process(&mut text, view, facts);
     link(&mut text, view);
     realms_and_claims(&mut text, view);
     snapshots(&mut text, view);
     stored(&mut text, store);
+    consensus::render(&mut text, core);
     if let Some(members) = cluster {
         membership(&mut text, members);
         links::render(&mut text, members);

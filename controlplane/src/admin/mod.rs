@@ -15,6 +15,7 @@ mod changes;
 mod cluster;
 pub mod commands;
 mod connections;
+mod consensus;
 mod console;
 mod cores;
 mod endpoints;
@@ -23,6 +24,7 @@ mod fingerprints;
 pub mod first;
 mod guard;
 mod inventory;
+mod livez;
 mod metrics;
 mod openapi;
 pub mod orders;
@@ -44,6 +46,7 @@ pub use realms::show_wanted;
 use crate::admin::access::{OPERATOR_FILE, write_secret};
 use crate::admin::first::FirstAdmin;
 use crate::admin::orders::Orders;
+use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::Handle;
 use crate::io::swim::MembershipHandle;
 use crate::objects::store::Store;
@@ -65,6 +68,7 @@ use tracing::warn;
 pub struct Admin {
     pub handle: Handle,
     pub store: Store,
+    pub coordination: CoordinationHandle,
     /// None: the node is in no cluster.
     pub membership: Option<MembershipHandle>,
     pub reload: Reload,

@@ -8,8 +8,9 @@
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
 use crate::admin::endpoints::Endpoints;
-use crate::admin::{backup, console, inventory, sessions, tokens, webhooks};
+use crate::admin::{backup, consensus, console, inventory, sessions, tokens, webhooks};
 use crate::io::calls::Asked;
+use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Handle, wall_us};
 use crate::objects::store::Store;
 use crate::security::administrators;
@@ -28,6 +29,7 @@ use tracing::info;
 pub struct Orders {
     pub handle: Handle,
     pub store: Store,
+    pub coordination: CoordinationHandle,
     pub audit: AuditLog,
     pub data_dir: PathBuf,
 }
@@ -108,7 +110,8 @@ impl Orders {
             Some(("console", _)) => console::lists::perform(&self.handle, order).await,
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
             Some(("webhook", _)) => webhooks::perform(&self.data_dir, order).await,
-            Some(("backup", _)) => backup::perform(&self.store, &self.data_dir, order).await,
+            Some(("backup", _)) => backup::perform(self, order).await,
+            Some(("consensus", _)) => consensus::perform(&self.coordination, order).await,
             None if order.procedure == "ping" => Ok("pong".into()),
             _ => return self.handle.order(order).await,
         };

@@ -2,7 +2,7 @@
 
 use crate::admin::access::Need;
 use crate::admin::route::Route;
-use crate::admin::{Admin, Facts, changes, console, metrics, realms};
+use crate::admin::{Admin, Facts, changes, console, livez, metrics, realms};
 use crate::io::driver::View;
 use crate::io::{placement, proc};
 use crate::node::DataPlane;
@@ -24,6 +24,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::handled("GET /", index, "Show the start page").needs(Need::Nothing).answers_as("text/plain"),
         Route::handled("GET /ping", ping, "Ping the node").needs(Need::Nothing).answers_as("text/plain"),
         Route::handled("GET /ready", ready, "Check readiness").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /livez", livez::livez, "Check health")
+            .needs(Need::Nothing)
+            .answers_as("text/plain"),
         Route::handled("GET /metrics", metrics, "Show metrics").needs(Need::Read).answers_as("text/plain"),
         Route::handled("GET /status", status, "Show the status").needs(Need::Read).answers("Status"),
     ]
@@ -61,7 +64,9 @@ pub async fn metrics(State(admin): State<Admin>) -> Result<impl IntoResponse, Re
         Some(membership) => membership.view().await,
         None => None,
     };
-    let text = admin.handle.view(move |view| metrics::render(view, &store, &facts, cluster.as_ref())).await;
+    let core = admin.coordination.report().await.ok_or_else(stopping)?;
+    let text =
+        admin.handle.view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core)).await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text.ok_or_else(stopping)?))
 }
 

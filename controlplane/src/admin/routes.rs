@@ -29,6 +29,7 @@ const SECTIONS: &[Section] = &[
     ("Node", crate::admin::changes::routes),
     ("Node", routes),
     ("Cluster", crate::admin::cluster::routes),
+    ("Cluster", crate::admin::consensus::routes),
     ("Realms", crate::admin::realms::routes),
     ("Realms", crate::admin::security::settings),
     ("Realms", crate::admin::files::routes),

@@ -35,7 +35,15 @@ pub const SHAPES: &[(&str, &str)] = &[
           health_score?: integer, waiting_for?: string|null, waiting_seconds?: integer|null,
           without?: [string], clock_ahead_ms?: integer|null, clocks?: string, objects?: {records: integer,
           digest: string}, claims?: object, cuts?: integer, cut_seconds?: integer, exchange?: object,
-          broadcast?: object, relays?: {open: integer, missing: integer}}",
+          broadcast?: object, relays?: {open: integer, missing: integer}, consensus: Consensus}",
+    ),
+    (
+        "Consensus",
+        "{node: string, role: 'off'|'leader'|'voter'|'standby'|'client', note?: string, core?: string|null,
+          leader?: string|null, term?: integer, commit_index?: integer, applied_index?: integer,
+          last_index?: integer, snapshot_index?: integer, snapshot_bytes?: integer, lag?: integer,
+          last_contact_ms?: integer|null, voters?: integer, problem?: string|null, disk_error?: string|null,
+          members?: [{node: string, role: 'leader'|'voter'|'standby', linked: boolean, lag: integer|null}]}",
     ),
     (
         "Node",
@@ -45,7 +53,7 @@ pub const SHAPES: &[(&str, &str)] = &[
           shards: integer|null, routes: integer|null, link_seconds?: integer|null,
           clock_ms?: integer|null, synced_seconds?: integer|null, state_seconds?: integer,
           rtt_ms?: number|null, relay_connected?: boolean|null, exchange_owed?: boolean,
-          routes_whole?: boolean}",
+          routes_whole?: boolean, consensus_role?: string, consensus_lag?: integer|null}",
     ),
     (
         "Conflict",

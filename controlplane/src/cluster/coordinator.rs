@@ -200,8 +200,8 @@ impl Coordinator {
                 self.store(Purpose::Hear { peer: node }, task);
                 Ok(())
             }
-            // Membership handles packets of its own.
-            Channel::Horizon | Channel::Swim => Ok(()),
+            // Membership and coordination have tasks of their own.
+            Channel::Horizon | Channel::Swim | Channel::Coordination => Ok(()),
         };
         if let Err(reason) = taken {
             self.violation(node, channel, reason);

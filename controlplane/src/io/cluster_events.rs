@@ -1,5 +1,6 @@
 //! Events from other nodes for the driver: members, links and their round-trip times.
 
+use crate::cluster::links::Channel;
 use crate::io::links::{LinkEvent, LinkStats, Links, Members};
 use std::future::pending;
 use std::time::Duration;
@@ -34,6 +35,32 @@ impl ClusterEvents {
         Self { links, events, members, measure }
     }
 
+    /// Makes a second receiver, which alone gets the frames of `channel`. Both hear of members and links.
+    pub fn split_off(&mut self, channel: Channel) -> Self {
+        let ((rest, rest_events), (split, split_events)) =
+            (mpsc::channel(EVENTS_MAX), mpsc::channel(EVENTS_MAX));
+        let mut events = std::mem::replace(&mut self.events, rest_events);
+        tokio::spawn(async move {
+            while let Some(event) = events.recv().await {
+                // Sending fails only while the control plane stops.
+                let _ = match &event {
+                    LinkEvent::Frame { channel: of, .. } if *of == channel => split.send(event).await,
+                    LinkEvent::Frame { .. } => rest.send(event).await,
+                    _ => rest.send(event.clone()).await.and(split.send(event).await),
+                };
+            }
+        });
+        Self::new(self.links.clone(), split_events, self.members.clone())
+    }
+
+    /// An event of members or links that waits already.
+    pub fn try_next(&mut self) -> Option<ClusterEvent> {
+        if self.members.has_changed().ok()? {
+            return Some(ClusterEvent::Members(self.members.borrow_and_update().clone()));
+        }
+        self.events.try_recv().ok().map(ClusterEvent::Peer)
+    }
+
     /// The next event; none come once membership has ended. Cancel-safe.
     pub async fn next(&mut self) -> ClusterEvent {
         tokio::select! {
@@ -52,5 +79,7 @@ impl ClusterEvents {
     }
 }
 
+/// Events that wait for each of two receivers.
+const EVENTS_MAX: usize = 32;
 /// How often round-trip times are read.
 const MEASURE_PERIOD: Duration = Duration::from_secs(1);

@@ -557,7 +557,7 @@ impl Driver {
 }
 
 /// ClusterEvent of other nodes; for ever none without a cluster.
-async fn next_event(cluster: &mut Option<ClusterEvents>) -> ClusterEvent {
+pub(super) async fn next_event(cluster: &mut Option<ClusterEvents>) -> ClusterEvent {
     match cluster {
         Some(cluster) => cluster.next().await,
         None => std::future::pending().await,

@@ -4,6 +4,7 @@ pub mod builder;
 pub mod calls;
 pub mod child;
 pub mod cluster_events;
+pub mod coordination;
 pub mod driver;
 pub mod fetch;
 pub mod issuers;

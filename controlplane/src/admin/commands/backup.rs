@@ -2,8 +2,13 @@
 
 use crate::admin::commands::orders::{Show, Wanted, perform};
 use crate::admin::commands::{OperatorError, report, show_bytes};
+use crate::consensus::{Consensus, Settings};
+use crate::coordination::State;
+use crate::io::driver::wall_us;
 use crate::objects::store::backup::{self, BackupError, Summary};
+use crate::objects::store::consensus_log::{Rows, read_backup};
 use common::config::Config;
+use common::ids::NodeId;
 use common::process::chain;
 use serde_json::json;
 use std::fs::File;
@@ -11,7 +16,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 /// `file`: where to put it; none: it stays in the node's folder for backups.
 pub fn create(config: &Config, file: Option<&Path>) -> ExitCode {
@@ -33,20 +38,47 @@ pub fn verify(file: &Path) -> ExitCode {
     report(describe(file))
 }
 
-pub fn restore(config: &Config, file: &Path) -> ExitCode {
-    let restored = backup::restore(file, &config.data_dir, SystemTime::now()).map_err(refused);
+/// `with_core`: the node becomes the only voter of a core with the state of the backup.
+pub fn restore(config: &Config, file: &Path, with_core: bool) -> ExitCode {
+    let log = with_core.then(|| revived_log(file)).transpose();
+    let restored =
+        log.and_then(|log| backup::restore(file, log, &config.data_dir, SystemTime::now()).map_err(refused));
     report(restored.map(|(summary, aside)| {
         let mut text = format!("restored: {}", show(&summary));
         if let Some(aside) = aside {
             text += &format!("the store that was there is now {}\n", aside.display());
         }
+        if !with_core && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
+            text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
+        }
         text
     }))
 }
 
+fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
+    let core = read_core(file, &backup::verify(file).map_err(refused)?)?;
+    core.revive(wall_us() / 1_000).ok_or_else(|| {
+        let advice = "take the backup of a voter or standby";
+        OperatorError::Refused(format!("{} has no consensus log; {advice}", file.display()))
+    })
+}
+
+/// Checks the consensus log of a backup, which may be empty.
+fn read_core(file: &Path, summary: &Summary) -> Result<Consensus<State>, OperatorError> {
+    let rows = read_backup(file).map_err(|error| OperatorError::Refused(chain(&error)))?;
+    let (now, node) = (Instant::now(), NodeId(summary.node.into_bytes()));
+    let seed = uuid::Uuid::new_v4().as_u64_pair().0;
+    let core = Consensus::new(now, node, Settings::default(), seed, rows, State::default());
+    if core.status(now).counters.replicas_discarded > 0 {
+        return Err(OperatorError::Refused(format!("the consensus log in {} is damaged", file.display())));
+    }
+    Ok(core)
+}
+
 fn describe(file: &Path) -> Result<String, OperatorError> {
     let summary = backup::verify(file).map_err(refused)?;
-    Ok(format!("{}: {}", file.display(), show(&summary)))
+    let log = if read_core(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
+    Ok(format!("{}: {}{log}", file.display(), show(&summary)))
 }
 
 fn show(summary: &Summary) -> String {

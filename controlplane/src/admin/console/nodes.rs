@@ -57,12 +57,14 @@ impl Nodes {
                 "state": "alive",
                 "version": env!("CARGO_PKG_VERSION"),
                 "data_epoch": epoch,
+                "consensus_role": cluster["consensus"]["role"],
             }]);
         }
         for node in nodes.as_array_mut().into_iter().flatten() {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
-        Some(json!({ "nodes": nodes, "not_ready": not_ready, "warnings": admin.reload.warnings() }))
+        let (core, warnings) = (cluster["consensus"].take(), admin.reload.warnings());
+        Some(json!({ "nodes": nodes, "not_ready": not_ready, "warnings": warnings, "consensus": core }))
     }
 
     /// The loads since the last look, by the epochs of the data planes.

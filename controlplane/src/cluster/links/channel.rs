@@ -14,10 +14,13 @@ pub enum Channel {
     Swim = 4,
     /// Announcements of the horizon before which tombstones are collected.
     Horizon = 5,
+    /// The consensus core, names, locks and stores. Since protocol 3.
+    Coordination = 6,
 }
 
 impl Channel {
-    pub const ALL: [Self; 5] = [Self::Broadcast, Self::Claims, Self::Exchange, Self::Swim, Self::Horizon];
+    pub const ALL: [Self; 6] =
+        [Self::Broadcast, Self::Claims, Self::Exchange, Self::Swim, Self::Horizon, Self::Coordination];
 
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|channel| *channel as u8 == number)
@@ -36,6 +39,7 @@ impl Channel {
             Self::Exchange => "exchange",
             Self::Swim => "swim",
             Self::Horizon => "floor",
+            Self::Coordination => "coordination",
         }
     }
 

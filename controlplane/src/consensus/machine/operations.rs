@@ -3,7 +3,7 @@
 use crate::consensus::machine::Consensus;
 use crate::consensus::requests::Asker;
 use crate::consensus::roster::{Roster, Seat};
-use crate::consensus::values::{Failure, NUMBER_MAX, Operation, Output, StateMachine};
+use crate::consensus::values::{Failure, NUMBER_MAX, Operation, Output, StateMachine, Stored};
 use crate::consensus::wire::{Ask, Blob, CoreId, Order};
 use std::time::Instant;
 
@@ -20,6 +20,15 @@ impl<M: StateMachine> Consensus<M> {
             }
             Err(reason) => self.context.outputs.push_back(Output::Done(id, Err(Failure::Refused(reason)))),
         }
+    }
+
+    /// Recovers a new machine that was loaded from a backup, and returns the table to start the node with.
+    pub fn revive(mut self, wall_ms: u64) -> Option<Stored> {
+        self.has_replica().then(|| self.recover(wall_ms))?;
+        std::iter::from_fn(|| self.poll()).find_map(|output| match output {
+            Output::Write(write) => Some(write.put.into_iter().collect()),
+            _ => None,
+        })
     }
 
     fn order_for(&mut self, operation: Operation) -> Result<Order, String> {

@@ -211,7 +211,7 @@ impl Engine for LmdbEngine {
     }
 }
 
-fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> EngineError {
+pub fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> EngineError {
     EngineError::Broken(match error.into().downcast::<heed::Error>() {
         // Keeps the system's error accessible as the source.
         Ok(error) => match *error {

@@ -11,6 +11,7 @@
 pub mod backup;
 mod check;
 mod collect;
+pub mod consensus_log;
 pub mod engine;
 mod env;
 mod error;

@@ -6,6 +6,7 @@ import { DASH, count, duration, micros } from "./format.js";
 
 /** This node comes first. */
 let nodes = [];
+let consensus = {};
 
 const members = () => nodes.filter((node) => node.state !== "left");
 
@@ -35,6 +36,12 @@ function agreement(node) {
   return agrees ? ["good", "agrees"] : ["warn", "catching up"];
 }
 
+function role(node) {
+  if (consensus.role === "off") return DASH;
+  if (node.consensus_role === "leader") return `leader, term ${consensus.term}`;
+  return node.consensus_lag ? `${node.consensus_role}, ${count(node.consensus_lag)} behind` : node.consensus_role;
+}
+
 function verdict() {
   const all = members();
   const unwell = all.filter((node) => activity(node)[0] !== "good").length;
@@ -48,6 +55,7 @@ const table = new Table([
   ["Node", (node) => element("span", { title: node.id }, node.address), "short"],
   ["State", (node) => badge(...activity(node)), "short"],
   ["Agreement", (node) => badge(...agreement(node)), "short"],
+  ["Consensus", role, "short"],
   ["Compared", (node) => (node.synced_seconds == null ? DASH : `${duration(node.synced_seconds)} ago`), "number"],
   ["Sessions", (node) => count(node.load?.sessions), "number"],
   ["Busiest core", (node) => busy(node.load?.busy), "number"],
@@ -65,10 +73,12 @@ export function show(state) {
   const outline = () => [nodes.map((node) => node.data_epoch), missingNodes()].join();
   const before = outline();
   nodes = state.nodes;
+  consensus = state.consensus;
   nodes[0].not_ready = state.not_ready;
   table.show(nodes);
   fill(summary, badge(...verdict()));
   const unready = state.not_ready && note("bad", `This node is not ready: ${state.not_ready}`);
-  fill(warnings, unready, ...state.warnings.map(({ subject, text }) => note("warn", `${subject}: ${text}`)));
+  const stalled = consensus.problem && note("bad", `Consensus: ${consensus.problem}`);
+  fill(warnings, unready, stalled, ...state.warnings.map(({ subject, text }) => note("warn", `${subject}: ${text}`)));
   if (outline() !== before) membership.dispatchEvent(new Event("change"));
 }

@@ -1,0 +1,218 @@
+//! The task that owns [`Coordination`]. Other tasks use a [`CoordinationHandle`].
+//!
+//! ```text
+//! handle, members, links ─▶ Coordination ─▶ links, deliveries
+//!                              ▲     └▶ Write ─▶ disk, on another thread
+//!                              └───── flushed ◀───┘
+//! ```
+//! A turn takes all waiting inputs before any output, so that they share frames and one flush. Nodes of
+//! earlier builds are hidden from the machine: they would close a link that carries its channel.
+
+mod disk;
+mod handle;
+
+pub use handle::{CoordinationHandle, Report};
+
+use crate::cluster::links::{Channel, FRAME_BYTES_MAX};
+use crate::consensus::{self, Consensus, Role};
+use crate::coordination::{Coordination, Output, State};
+use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
+use crate::io::coordination::disk::Disk;
+use crate::io::driver::{next_event, sleep_until};
+use crate::io::links::LinkEvent;
+use crate::objects::store::consensus_log::ConsensusLog;
+use crate::objects::store::{self, OpenError};
+use common::config::{Config, Discovery};
+use common::ids::NodeId;
+use common::process::status;
+use common::security::order::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot, watch};
+use tracing::{error, info};
+
+/// Starts the task. The receiver gets the outputs for clients, in order; the task waits while it is full.
+pub fn start(
+    config: &Config,
+    node: NodeId,
+    cluster: Option<ClusterEvents>,
+) -> Result<(CoordinationHandle, mpsc::Receiver<Output>), OpenError> {
+    let (mut log, stored) = ConsensusLog::open(&config.data_dir.join(store::FOLDER))?;
+    let (now, (boot, seed)) = (Instant::now(), uuid::Uuid::new_v4().as_u64_pair());
+    let is_expected = config.consensus.bootstrap_expect > 0;
+    let core = (is_expected || cluster.is_some() || !stored.is_empty())
+        .then(|| Consensus::new(now, node, settings(config), seed, stored, State::default()));
+    if core.as_ref().is_some_and(|core| core.status(now).counters.replicas_discarded > 0) {
+        log.set_aside();
+    }
+    let (sender, inputs) = mpsc::channel(INPUTS_MAX);
+    let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
+    let task = Task {
+        machine: Coordination::new(now, node, boot, core),
+        node,
+        config: config.consensus.clone(),
+        inputs,
+        cluster,
+        linked: BTreeSet::new(),
+        disk: Disk::new(log),
+        deliveries,
+        operations: BTreeMap::new(),
+        operation_next: OPERATION_FIRST,
+        standing: watch::Sender::new(Standing { role: Role::Client, leader: None }),
+    };
+    tokio::spawn(async {
+        if tokio::spawn(task.run()).await.is_err_and(|error| error.is_panic()) {
+            error!("the control plane ends because coordination has failed");
+            std::process::exit(status::FAILED.into());
+        }
+    });
+    Ok((CoordinationHandle { inputs: sender }, delivered))
+}
+
+fn settings(config: &Config) -> consensus::Settings {
+    let (keys, is_alone) = (&config.consensus, config.cluster.discovery == Discovery::None);
+    consensus::Settings {
+        bootstrap_expect: keys.bootstrap_expect.into(),
+        eligible: keys.eligible,
+        priority: keys.priority,
+        failure_domain: config.cluster.failure_domain.clone(),
+        voters_max: keys.voters_max.into(),
+        standbys_max: keys.standbys_max.into(),
+        heartbeat: keys.heartbeat,
+        election_timeout: keys.election_timeout,
+        bootstrap_window: if is_alone { Duration::ZERO } else { keys.bootstrap_window },
+        reconcile_debounce: keys.reconcile_debounce,
+        request_timeout: keys.request_timeout,
+        snapshot_entries: keys.snapshot_entries.into(),
+    }
+}
+
+type Input = Box<dyn FnOnce(&mut Task, Instant) + Send>;
+
+struct Task {
+    machine: Coordination,
+    node: NodeId,
+    config: common::config::Consensus,
+    inputs: mpsc::Receiver<Input>,
+    /// None: the node is in no cluster.
+    cluster: Option<ClusterEvents>,
+    /// Linked nodes that know the channel.
+    linked: BTreeSet<NodeId>,
+    disk: Disk,
+    deliveries: mpsc::Sender<Output>,
+    /// Operators that wait for an answer; the core bounds their number and time.
+    operations: BTreeMap<u64, oneshot::Sender<Reply>>,
+    operation_next: u64,
+    standing: watch::Sender<Standing>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Standing {
+    role: Role,
+    leader: Option<NodeId>,
+}
+
+impl Task {
+    async fn run(mut self) {
+        loop {
+            self.drain_outputs().await;
+            self.publish_standing();
+            tokio::select! {
+                input = self.inputs.recv() => match input {
+                    Some(input) => input(&mut self, Instant::now()),
+                    None => return,
+                },
+                event = next_event(&mut self.cluster) => self.on_cluster_event(event),
+                (number, is_flushed) = self.disk.written() => {
+                    let now = Instant::now();
+                    self.machine.with_core(now, |core| core.written(now, number, is_flushed));
+                }
+                () = sleep_until(self.machine.deadline()) => {}
+            }
+            self.take_waiting();
+        }
+    }
+
+    /// Timers come last, so that a heartbeat that has arrived prevents an election.
+    fn take_waiting(&mut self) {
+        while let Some(event) = self.cluster.as_mut().and_then(ClusterEvents::try_next) {
+            self.on_cluster_event(event);
+        }
+        let now = Instant::now();
+        for _ in 0..INPUTS_MAX {
+            let Ok(input) = self.inputs.try_recv() else { break };
+            input(self, now);
+        }
+        if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
+            self.machine.timeout(now);
+        }
+    }
+
+    fn on_cluster_event(&mut self, event: ClusterEvent) {
+        let (now, knows_channel) = (Instant::now(), |protocol: (u16, u16)| protocol.1 >= PROTOCOL_MIN);
+        match event {
+            ClusterEvent::Members(members) => {
+                let living = members.living().map(|member| &member.identity);
+                let able = living.filter(|identity| knows_channel(identity.about.protocol));
+                self.machine.members(now, &able.map(|identity| identity.id()).collect::<Vec<_>>());
+            }
+            ClusterEvent::Peer(LinkEvent::Up { node, hello }) if knows_channel(hello.protocol) => {
+                self.linked.insert(node);
+                self.machine.link_up(now, node);
+            }
+            ClusterEvent::Peer(LinkEvent::Down { node, .. }) if self.linked.remove(&node) => {
+                self.machine.link_down(now, node);
+            }
+            ClusterEvent::Peer(LinkEvent::Frame { node, body, .. }) => self.machine.frame(now, node, &body),
+            ClusterEvent::Peer(_) | ClusterEvent::Links(_) => {}
+        }
+    }
+
+    async fn drain_outputs(&mut self) {
+        while let Some(output) = self.machine.poll() {
+            match output {
+                Output::Send { to, frame } => self.send(to, frame),
+                Output::Write(write) => self.disk.write(write),
+                Output::Reply(id @ OPERATION_FIRST.., reply) => {
+                    if let Some(operator) = self.operations.remove(&id) {
+                        let _ = operator.send(reply);
+                    }
+                }
+                // Fails only while the control plane stops.
+                output => _ = self.deliveries.send(output).await,
+            }
+        }
+    }
+
+    /// A frame that is not queued is recovered by its protocol.
+    fn send(&self, to: NodeId, frame: Vec<u8>) {
+        if frame.len() > FRAME_BYTES_MAX {
+            error!(node = %to, bytes = frame.len(), "a frame is too long for a link");
+        } else if let Some(cluster) = self.cluster.as_ref().filter(|_| self.linked.contains(&to)) {
+            cluster.links.send(to, Channel::Coordination, frame.into());
+        }
+    }
+
+    fn publish_standing(&self) {
+        let Some(core) = self.machine.core() else { return };
+        let standing = Standing { role: core.role(), leader: core.leader() };
+        if self.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing) {
+            let leader = standing.leader.map_or_else(|| "none".to_owned(), |node| node.to_string());
+            info!(
+                role = standing.role.as_str(),
+                leader,
+                term = core.term(),
+                "the consensus core has changed"
+            );
+        }
+    }
+}
+
+/// The protocol version that brought [`Channel::Coordination`].
+const PROTOCOL_MIN: u16 = 3;
+/// Ids below it are those of calls.
+const OPERATION_FIRST: u64 = 1 << 63;
+/// Inputs that wait for the task; senders pause beyond it.
+const INPUTS_MAX: usize = 1_024;
+/// Outputs that wait for their way to clients.
+const DELIVERIES_MAX: usize = 1_024;
