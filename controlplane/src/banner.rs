@@ -69,22 +69,21 @@ pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> 
     format!("Signalbox {} serves\n{out}", env!("CARGO_PKG_VERSION"))
 }
 
-/// `0 on CPU 2, 1 on CPU 3`
+/// `2 on CPUs 2, 3`
 fn shards(data: &DataPlane, cpus: &[u32]) -> String {
-    let places: Vec<_> = (0..usize::from(data.shards))
-        .take(SHARDS_SHOWN_MAX)
-        .map(|shard| {
-            // The reported CPU, or else the configured one.
-            let cpu = data.stats.get(shard).and_then(|stats| stats.as_ref().map(|stats| stats.cpu));
-            match cpu.or_else(|| cpus.get(shard).copied()) {
-                Some(cpu) => format!("{shard} on CPU {cpu}"),
-                None => shard.to_string(),
-            }
-        })
-        .collect();
-    let more = usize::from(data.shards).saturating_sub(SHARDS_SHOWN_MAX);
-    let places = places.join(", ");
-    if more > 0 { format!("{places} and {more} more") } else { places }
+    let count = usize::from(data.shards);
+    // The reported CPU, or else the configured one.
+    let cpu = |shard: usize| {
+        let reported = data.stats.get(shard).and_then(|stats| stats.as_ref().map(|stats| stats.cpu));
+        reported.or_else(|| cpus.get(shard).copied()).map(|cpu| cpu.to_string())
+    };
+    let places: Vec<_> = (0..count).take(SHARDS_SHOWN_MAX).filter_map(cpu).collect();
+    match (places.len(), places.join(", ")) {
+        (0, _) => count.to_string(),
+        (shown, places) if shown < count => format!("{count} on CPUs {places} and {} more", count - shown),
+        (1, place) => format!("1 on CPU {place}"),
+        (_, places) => format!("{count} on CPUs {places}"),
+    }
 }
 
 /// Which realms are open to anonymous sessions, and which are closed.
@@ -172,7 +171,7 @@ mod tests {
             rss://127.0.0.1:81 (RawSocket)
   admin     http://127.0.0.1:82/status (also /ping, /ready, /metrics, /realms)
   console   http://127.0.0.1:82/ in a browser
-  shards    0 on CPU 2, 1 on CPU 3
+  shards    2 on CPUs 2, 3
   control   CPUs 0-1
   open      realm1: anonymous from loopback, compatible
   closed    b (no anonymous sessions); every other realm

@@ -210,3 +210,16 @@ fn commands_fail_on_a_full_disk_and_not_on_a_closed_pipe() {
         assert!(node.command(command).stdout(closed).status().unwrap().success(), "{command:?}");
     }
 }
+
+#[test]
+fn query_and_body_both_count() {
+    let node = Node::start();
+    let operator = Endpoint::of(&node);
+    for name in ["ann", "bob"] {
+        operator.done("POST /realms/realm1/users", json!({ "username": name }));
+    }
+    for (body, found, other) in [("{}", "ann", "bob"), (r#"{"search": "bob"}"#, "bob", "ann")] {
+        let users = operator.done("GET /realms/realm1/users?search=ann", body.into()).to_string();
+        assert!(users.contains(found) && !users.contains(other), "{users}");
+    }
+}

@@ -161,3 +161,20 @@ fn the_administrator_of_a_realm_takes_nothing_from_others() {
         (column(&operator.get("/api_specs"), "id") == ["shop"]).then_some(())
     });
 }
+
+#[test]
+fn viewers_read_specifications_by_wamp() {
+    let node = Node::start();
+    let operator = Endpoint::of(&node);
+    operator.done("POST /api_specs", spec("shop", "realm1", "v1", &["/a"]));
+    let user = json!({ "username": "vic", "password": "correct horse", "groups": ["viewers"] });
+    operator.done("POST /realms/signalbox.admin/users", user);
+    let mut viewer =
+        Client::with_password(node.address(Wire::PLAIN), "signalbox.admin", "vic", "correct horse").unwrap();
+    let call =
+        |name: &str, args: &[&str]| json!([48, 0, {}, format!("signalbox.http_gateway.api.{name}"), args]);
+    for reply in [viewer.ask(call("list", &[])), viewer.ask(call("get", &["shop"]))] {
+        assert!(reply[0] == 50 && reply.to_string().contains("shop"), "{reply}");
+    }
+    assert_eq!(viewer.ask_error(call("delete", &["shop"])), "wamp.error.not_authorized");
+}

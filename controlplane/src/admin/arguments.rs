@@ -37,7 +37,9 @@ impl Passed {
         let body: Value =
             serde_json::from_slice(&bytes).map_err(|error| refuse(&format!("the body: {error}")))?;
         match (self, body) {
-            (Self::Keywords, Value::Object(fields)) => return Ok((args, fields)),
+            (Self::Keywords, Value::Object(fields)) => {
+                return Ok((args, query.into_iter().chain(fields).collect()));
+            }
             (Self::Fields(names), Value::Object(mut fields)) => {
                 args.extend(names.iter().filter_map(|name| fields.remove(*name)));
                 if let Some(other) = fields.keys().next() {

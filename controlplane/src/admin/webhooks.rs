@@ -65,13 +65,13 @@ fn question(order: Order) -> Result<Question, Reply> {
         "webhook.resend" => true,
         other => return Err(unknown(other)),
     };
-    // A mistyped filter must not resend everything.
     let kwargs: Value = serde_json::from_str(&order.kwargs).unwrap_or_default();
+    let given = Given::read(order, 1)?;
+    // A mistyped filter must not resend everything.
     let is_known = |key: &String| FILTERS.contains(&key.as_str()) || !is_resend && key == "limit";
     if !kwargs.as_object().is_none_or(|kwargs| kwargs.keys().all(is_known)) {
         return Err(invalid(format!("the filters are {}", FILTERS.join(", "))));
     }
-    let given = Given::read(order, 1)?;
     let (webhook, filter) = (given.text(0, "the name of a webhook")?.to_owned(), filter(&given)?);
     if is_resend {
         return Ok(Question::Resend { realm, webhook, filter });

@@ -70,11 +70,13 @@ const EVERYTHING: [&str; 13] = [
     "signalbox.authenticate",
 ];
 /// Procedures for viewers. An empty component is any.
-const READABLE: [&str; 6] = [
+const READABLE: [&str; 8] = [
     "signalbox..get",
     "signalbox..list",
     "signalbox..grants",
     "signalbox..match",
+    "signalbox.http_gateway.api.get",
+    "signalbox.http_gateway.api.list",
     "signalbox.realm.security.status",
     "signalbox.realm.security.is_enabled",
 ];

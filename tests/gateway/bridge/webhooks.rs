@@ -153,3 +153,20 @@ fn one_node_of_a_cluster_sends_and_another_takes_over() {
     let by_id: BTreeMap<_, _> = seen.iter().map(|it| &it.headers["webhook-id"]).zip(numbers(&seen)).collect();
     assert_eq!(by_id.len(), 30, "repeated events keep their ids");
 }
+
+#[test]
+fn the_token_of_a_realm_reaches_its_own_webhooks_only() {
+    let server = Server::start(by_path);
+    let (node, _) = start(&webhook("orders", &server.url, ""));
+    await_field(&node, 0, "state", "sending");
+    admin(&node, "PUT", "/realms/other", "{}");
+    for (realm, status) in [("realm1", 200), ("other", 404)] {
+        let token = run(&node, &["token", "add", realm, "--realm", realm]);
+        let ask =
+            |method, path| http::request_as(node.admin().unwrap(), token.trim(), method, path, "").unwrap();
+        let list = ask("GET", "/webhooks");
+        assert_eq!((list.status, list.body.contains("orders")), (200, status == 200), "{list:?}");
+        assert_eq!(ask("GET", "/webhooks/orders/failed").status, status);
+        assert_eq!(ask("POST", "/webhooks/orders/resend").status, status);
+    }
+}
