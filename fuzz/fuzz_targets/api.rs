@@ -7,7 +7,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(spec) = Spec::parse(bytes) {
-        assert!(Media::Json.decode(spec.openapi().as_bytes()).is_some());
+        assert!(Media::Json.decode(spec.openapi().as_bytes()).is_ok());
     }
     let text = String::from_utf8_lossy(bytes);
     let mut lines = text.splitn(4, '\n');
@@ -23,8 +23,10 @@ fn request([pattern, expression, path, body]: [&str; 4]) -> Option<()> {
     let route = table.find("", &path)?;
     let mut values = Values::default();
     values.set(Input::Bindings, route.bindings("", &path));
-    values
-        .set(Input::Body, Media::Json.decode(body.as_bytes()).unwrap_or_else(|| parse_form(body.as_bytes())));
+    values.set(
+        Input::Body,
+        Media::Json.decode(body.as_bytes()).unwrap_or_else(|_| parse_form(body.as_bytes())),
+    );
     let reply = route.operation(Method::Get)?.on_result(&values).ok()?;
     assert!(reply.headers.iter().all(|(_, value)| !value.contains(['\r', '\n', '\0'])));
     Some(())

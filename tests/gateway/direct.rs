@@ -181,3 +181,23 @@ fn a_call_to_another_node_has_its_key_and_outlives_the_start_of_a_drain() {
     assert!(busy.is_closed() && node.wait().success());
     assert!(!node.log().contains("still holds"), "{}", node.log());
 }
+
+#[test]
+fn mistakes_in_body_and_query_are_named_and_no_value_is_dropped() {
+    let node = echoing(Setup::default());
+    let post = |query: &str, body| {
+        ask(&node, &format!("{ECHO}{query}"), &["Content-Type: application/x-www-form-urlencoded"], body)
+    };
+    assert_eq!(post("", "a=1&b=2&a=3&a=4").json(200)["kwargs"], json!({"a": ["1", "3", "4"], "b": "2"}));
+    for (query, body, words) in [
+        ("", "5", "a list or a dictionary"),
+        ("", "\"a=b\"", "a list or a dictionary"),
+        ("", "[1,x]", "JSON at byte 3"),
+        ("?envelope", "{x}", "JSON at byte 1"),
+        ("?envelope", "[1]", "args and kwargs"),
+        ("?relm=x", "", "not relm"),
+    ] {
+        let error = post(query, body).json(400);
+        assert!(error["message"].to_string().contains(words), "{body}: {error}");
+    }
+}

@@ -179,6 +179,10 @@ pub const BOB: &str = "Authorization: Basic Ym9iOmNvcnJlY3QgaG9yc2U=";
 
 /// A node with these users and [`serve_echo`]. `websocket`: keys of its listener.
 pub fn secured(websocket: &str) -> Node {
+    secured_with(websocket, "")
+}
+
+pub fn secured_with(websocket: &str, tables: &str) -> Node {
     let realm = r#"[[realm]]
         uri = "realm1"
         authmethods = ["password", "ticket", "cookie"]
@@ -189,8 +193,10 @@ pub fn secured(websocket: &str) -> Node {
         uri = "com.example."
         match = "prefix""#;
     let folder = Folder::new();
-    let tables =
-        format!("[security]\nfiles = {:?}\n[gateway]\nrecheck = \"1h\"", folder.write("users.toml", realm));
+    let tables = format!(
+        "{tables}\n[security]\nfiles = {:?}\n[gateway]\nrecheck = \"1h\"",
+        folder.write("users.toml", realm)
+    );
     let node = Node::with(Setup { websocket: websocket.to_owned(), ..Setup::tables(&tables) });
     admin(&node, "PUT", "/realms/realm1/security_enabled", &json!({}));
     serve_echo(user(&node, "ann"));

@@ -1,8 +1,8 @@
 //! Media types of bodies, and content negotiation (RFC 9110, 12).
 
-use super::url::parse_form;
+use super::url::parse_form_with_lists;
 use crate::choice::choice;
-use crate::wamp::{OwnedValue, Serializer};
+use crate::wamp::{OwnedValue, Serializer, WireError};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Media {
@@ -38,10 +38,10 @@ impl Media {
         }
     }
 
-    pub fn decode(self, body: &[u8]) -> Option<OwnedValue> {
+    pub fn decode(self, body: &[u8]) -> Result<OwnedValue, WireError> {
         match self.serializer() {
-            Some(serializer) => OwnedValue::decode(serializer, body).ok(),
-            None => Some(parse_form(body)),
+            Some(serializer) => OwnedValue::decode(serializer, body),
+            None => Ok(parse_form_with_lists(body)),
         }
     }
 }

@@ -46,4 +46,4 @@ pub use source::SPEC_BYTES_MAX;
 pub use spec::Spec;
 pub use status::{STATUSES, status_of};
 pub use table::Table;
-pub use url::{normalize, parse_form};
+pub use url::{normalize, parse_form, parse_form_with_lists};

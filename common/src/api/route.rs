@@ -11,6 +11,7 @@ use super::pattern::{self, Pattern, Segment};
 use super::scope::Scope;
 use super::security::{Access, Scheme, Security};
 use super::source::Source;
+use super::url;
 use crate::wamp::{OwnedValue, Serializer};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -42,12 +43,21 @@ pub(super) enum Rank {
 pub(super) type Shape = (Arc<[Segment]>, Arc<[Segment]>);
 
 impl Route {
+    pub const FORWARD_PREFIX: &str = "wamp.forward.";
+
     /// The value of `request.bindings` for a request that matched this route.
     pub fn bindings(&self, host: &str, path: &str) -> OwnedValue {
         let host = pattern::host_name(host);
-        OwnedValue::dict(
-            self.host.bind(pattern::labels(&host)).chain(self.path.bind(pattern::segments(path))),
-        )
+        // A final slash is an empty last segment of the rest.
+        let segments = pattern::segments(path).chain(path.ends_with('/').then_some(""));
+        OwnedValue::dict(self.host.bind(pattern::labels(&host)).chain(self.path.bind(segments)))
+    }
+
+    /// The procedure that a session must be allowed to call before its request is forwarded.
+    pub fn forward_uri(&self) -> String {
+        let keeps_dots = !self.spec.split('.').any(str::is_empty);
+        let id = url::encode(&self.spec, |byte| url::is_unreserved(byte) && (keeps_dots || byte != b'.'));
+        format!("{}{id}", Self::FORWARD_PREFIX)
     }
 
     pub(super) fn shape(&self) -> Shape {

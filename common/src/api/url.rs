@@ -38,18 +38,32 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
 
 /// Reads a form or a query string. The last of repeated names counts, and a name without `=` is `true`.
 pub fn parse_form(bytes: &[u8]) -> OwnedValue {
+    OwnedValue::dict(fields(bytes).collect::<BTreeMap<_, _>>())
+}
+
+/// Like [`parse_form`], but the values of a repeated name become a list.
+pub fn parse_form_with_lists(bytes: &[u8]) -> OwnedValue {
+    let mut all = BTreeMap::new();
+    for (name, value) in fields(bytes) {
+        match all.entry(name).or_insert(OwnedValue::Null) {
+            place @ OwnedValue::Null => *place = value,
+            OwnedValue::List(values) => values.push(value),
+            first => *first = OwnedValue::List(vec![first.clone(), value]),
+        }
+    }
+    OwnedValue::dict(all)
+}
+
+fn fields(bytes: &[u8]) -> impl Iterator<Item = (String, OwnedValue)> {
     let text = |bytes: &[u8]| {
         let spaced: Vec<u8> = bytes.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
         decode_text(&spaced)
     };
-    let mut fields = BTreeMap::new();
-    for field in bytes.split(|byte| *byte == b'&').filter(|field| !field.is_empty()) {
-        match memchr::memchr(b'=', field) {
-            Some(at) => fields.insert(text(&field[..at]), OwnedValue::Str(text(&field[at + 1..]))),
-            None => fields.insert(text(field), OwnedValue::Bool(true)),
-        };
-    }
-    OwnedValue::dict(fields)
+    let fields = bytes.split(|byte| *byte == b'&').filter(|field| !field.is_empty());
+    fields.map(move |field| match memchr::memchr(b'=', field) {
+        Some(at) => (text(&field[..at]), OwnedValue::Str(text(&field[at + 1..]))),
+        None => (text(field), OwnedValue::Bool(true)),
+    })
 }
 
 pub(super) fn decode_text(bytes: &[u8]) -> String {

@@ -94,6 +94,9 @@ impl Head {
         let mut headers = [httparse::EMPTY_HEADER; UPGRADE_HEADERS_MAX];
         let mut request = httparse::Request::new(&mut headers);
         let fields = check(&mut request, bytes)?;
+        if fields.is_encoded {
+            return Err(Problem::Encoded);
+        }
         let is_1_1 = request.version == Some(1);
         let method = match request.method {
             Some("GET") => Method::Get,
@@ -148,6 +151,7 @@ pub(super) struct Fields<'h> {
     content_type: Option<&'h [u8]>,
     transfer_encoding: Option<&'h [u8]>,
     expect: Option<&'h [u8]>,
+    pub is_encoded: bool,
     closes: bool,
     keeps_alive: bool,
 }
@@ -174,10 +178,8 @@ impl<'h> Fields<'h> {
                 fields.keeps_alive |= has_token(value, "keep-alive");
                 continue;
             } else if is("content-encoding") {
-                match tokens(value).all(|token| token.eq_ignore_ascii_case("identity")) {
-                    true => continue,
-                    false => return Err(Problem::MediaType),
-                }
+                fields.is_encoded |= !tokens(value).all(|token| token.eq_ignore_ascii_case("identity"));
+                continue;
             } else {
                 continue;
             };

@@ -23,7 +23,7 @@ pub use id::TransportId;
 pub use open::{OPEN_BYTES_MAX, Opening, opened, parse_open};
 pub use problem::Problem;
 pub use reader::Reader;
-pub use request::{HeaderRoom, Request, requested_path, unescaped};
+pub use request::{HeaderRoom, Request, header_text, requested_path, unescaped};
 pub use target::{Action, Kind, Method, Target, is_request, is_transport_path};
 
 #[cfg(test)]

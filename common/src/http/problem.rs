@@ -32,6 +32,8 @@ pub enum Problem {
     TooLarge,
     #[error("the body is of a type that is not spoken on this transport")]
     MediaType,
+    #[error("this path takes no Content-Encoding; send the body uncompressed")]
+    Encoded,
     #[error("what the request expects is not done here")]
     Expectation,
     #[error("the request head is over the limit")]
@@ -56,7 +58,7 @@ impl Problem {
             Self::Busy => "409 Conflict",
             Self::Length => "411 Length Required",
             Self::TooLarge => "413 Content Too Large",
-            Self::MediaType => "415 Unsupported Media Type",
+            Self::MediaType | Self::Encoded => "415 Unsupported Media Type",
             Self::Expectation => "417 Expectation Failed",
             Self::HeadTooLarge => "431 Request Header Fields Too Large",
             Self::Coding => "501 Not Implemented",
@@ -80,7 +82,7 @@ impl Problem {
             Self::Busy => "receive_pending",
             Self::Length => "length_required",
             Self::TooLarge => "content_too_large",
-            Self::MediaType => "unsupported_media_type",
+            Self::MediaType | Self::Encoded => "unsupported_media_type",
             Self::Expectation => "expectation_failed",
             Self::HeadTooLarge => "head_too_large",
             Self::Coding => "unsupported_transfer_coding",

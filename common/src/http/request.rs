@@ -30,6 +30,8 @@ pub struct Request<'h> {
     pub is_1_1: bool,
     pub length: Length,
     pub expects_continue: bool,
+    /// The body has a `Content-Encoding`.
+    pub is_encoded: bool,
     headers: &'h [httparse::Header<'h>],
 }
 
@@ -54,6 +56,7 @@ impl<'h> Request<'h> {
             is_1_1,
             length: fields.length(is_1_1)?,
             expects_continue: fields.expects_continue(is_1_1)?,
+            is_encoded: fields.is_encoded,
             headers: request.headers,
         };
         if request.values("authorization").nth(1).is_some() {
@@ -70,7 +73,7 @@ impl<'h> Request<'h> {
 
     /// All headers in their order.
     pub fn headers(&self) -> impl Iterator<Item = (&'h str, Cow<'h, str>)> {
-        self.headers.iter().map(|header| (header.name, String::from_utf8_lossy(header.value)))
+        self.headers.iter().map(|header| (header.name, header_text(header.value)))
     }
 
     /// All cookies as one header; a proxy that speaks HTTP/2 to the browser may pass on each by itself.
@@ -105,6 +108,11 @@ impl std::fmt::Debug for Request<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {:?}", self.method, self.path)
     }
+}
+
+/// Reads the value of a header as UTF-8, or else as ISO 8859-1 (RFC 9110, 5.5).
+pub fn header_text(value: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), Cow::Borrowed)
 }
 
 /// The path in the first bytes of a request, once its target is complete.

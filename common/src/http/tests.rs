@@ -169,7 +169,7 @@ fn two_ends_of_one_request_are_refused() {
         assert!(matches!(refused(&with(lines)), Problem::Malformed(_)), "{lines}");
     }
     assert_eq!(refused(&with("Transfer-Encoding: gzip, chunked")), Problem::Coding);
-    assert_eq!(refused(&with("Content-Encoding: gzip")), Problem::MediaType);
+    assert_eq!(refused(&with("Content-Encoding: gzip")), Problem::Encoded);
     assert_eq!(refused(&with("Expect: a miracle")), Problem::Expectation);
     assert_eq!(refused(b"POST /a HTTP/2.0\r\nHost: a\r\n\r\n"), Problem::Version);
     for lines in ["POST /a HTTP/1.1", "nonsense", "POST /a HTTP/1.0\r\nTransfer-Encoding: chunked"] {

@@ -8,6 +8,7 @@ use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use common::config::Bridge;
 use common::process::chain;
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -17,6 +18,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::future::poll_fn;
+use std::io::Read;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -101,9 +103,7 @@ impl Client {
         loop {
             let outcome = self.send(request.clone()).await;
             let may_repeat = match &outcome {
-                Ok(response) if response.is_cut => {
-                    return Err(HttpError::Refused("the answer is longer than bridge.answer_max".into()));
-                }
+                Ok(response) if response.is_cut => return Err(too_long()),
                 Ok(response) => {
                     request.method.is_idempotent() && matches!(response.status.as_u16(), 502..=504)
                 }
@@ -119,6 +119,26 @@ impl Client {
     /// Makes one attempt.
     pub async fn send(&self, request: Request) -> Result<Response, HttpError> {
         timeout(request.timeout, self.follow(request)).await.unwrap_or(Err(HttpError::Timeout))
+    }
+
+    /// Undoes gzip and deflate, within `bridge.answer_max`.
+    pub fn decompress(&self, response: Response) -> Result<Response, HttpError> {
+        let coding = response.headers.get(header::CONTENT_ENCODING).filter(|_| !response.body.is_empty());
+        let (mut body, bytes_max) = (Vec::new(), u64::from(self.config.answer_max));
+        let read = match coding.map(|name| name.as_bytes().to_ascii_lowercase()).as_deref() {
+            Some(b"gzip" | b"x-gzip") => {
+                MultiGzDecoder::new(&*response.body).take(bytes_max + 1).read_to_end(&mut body)
+            }
+            Some(b"deflate") => ZlibDecoder::new(&*response.body).take(bytes_max + 1).read_to_end(&mut body),
+            _ => return Ok(response),
+        };
+        match read {
+            Ok(length) if length as u64 > bytes_max => Err(too_long()),
+            Ok(_) => Ok(Response { body, ..response }),
+            Err(error) => {
+                Err(HttpError::Broken(format!("the answer does not fit its Content-Encoding: {error}")))
+            }
+        }
     }
 
     async fn follow(&self, mut request: Request) -> Result<Response, HttpError> {
@@ -249,6 +269,10 @@ async fn handshake(
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(unsent)?;
     tokio::spawn(connection);
     Ok(sender)
+}
+
+fn too_long() -> HttpError {
+    HttpError::Refused("the answer is longer than bridge.answer_max".into())
 }
 
 fn unsent(error: impl Display) -> HttpError {

@@ -4,6 +4,7 @@ use crate::bridge::callee::{BAD_GATEWAY, Call, CallError, Outcome};
 use crate::bridge::client::{Client, Request, parse_method, parse_url};
 use crate::bridge::session::EMPTY;
 use crate::bridge::{headers, reach};
+use common::http::header_text;
 use common::wamp::OwnedValue;
 use std::time::Duration;
 use url::Url;
@@ -35,7 +36,7 @@ pub async fn perform(client: &Client, upstreams: &[Url], call: Call) -> Outcome 
     }
     headers::remove_hop_by_hop(&mut response.headers);
     let headers = response.headers.iter();
-    let headers = headers.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
+    let headers = headers.map(|(name, value)| (name.as_str(), header_text(value.as_bytes()).into_owned()));
     let result = OwnedValue::dict([
         ("status_code", response.status.as_u16().into()),
         ("headers", OwnedValue::dict(headers)),

@@ -34,14 +34,16 @@ impl Service {
     pub async fn perform(&self, client: &Client, call: Call) -> Outcome {
         let request = self.request(call).map_err(CallError::invalid)?;
         let pauses = || (0..self.config.retries).map(|retry| FIRST_PAUSE * (1 << retry.min(4)));
-        let Some(tokens) = &self.tokens else { return outcome(client.retrying(&request, pauses()).await?) };
+        let Some(tokens) = &self.tokens else {
+            return outcome(client, client.retrying(&request, pauses()).await?);
+        };
         let token = tokens.get(client, None).await?;
         let response = client.retrying(&tokens.apply(&token, &request)?, pauses()).await?;
         if !matches!(response.status.as_u16(), 401 | 403) {
-            return outcome(response);
+            return outcome(client, response);
         }
         let token = tokens.get(client, Some(&token)).await?;
-        outcome(client.retrying(&tokens.apply(&token, &request)?, pauses()).await?)
+        outcome(client, client.retrying(&tokens.apply(&token, &request)?, pauses()).await?)
     }
 
     fn request(&self, Call { procedure, args, kwargs, .. }: Call) -> Result<Request, String> {
@@ -105,7 +107,8 @@ fn scalar(value: &OwnedValue) -> Option<String> {
     }
 }
 
-fn outcome(Response { status, headers, body, .. }: Response) -> Outcome {
+fn outcome(client: &Client, response: Response) -> Outcome {
+    let Response { status, headers, body, .. } = client.decompress(response)?;
     let is_json = headers.get(CONTENT_TYPE).is_none_or(|it| it.to_str().is_ok_and(|it| it.contains("json")));
     let body = match is_json.then(|| OwnedValue::decode(Serializer::Json, &body)) {
         Some(Ok(value)) => value,

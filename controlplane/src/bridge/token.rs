@@ -73,7 +73,9 @@ impl Tokens {
 
     async fn fetch(&self, client: &Client) -> Result<Cached, String> {
         let (config, started) = (&self.config, Instant::now());
-        let response = client.send(self.request.clone()).await.map_err(|error| error.to_string())?;
+        let response = client.send(self.request.clone()).await;
+        let response =
+            response.and_then(|response| client.decompress(response)).map_err(|error| error.to_string())?;
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let at = |path: &str| path.split('.').fold(&body, |value, key| &value[key]);
         let Some(token) = at(&config.token_path).as_str().filter(|_| response.status.is_success()) else {

@@ -183,13 +183,14 @@ impl Auth {
             Costly::Password(credential) => {
                 // The password may have been replaced since.
                 let is_right = is_right && self.credential(challenge) == *credential;
-                match self.known_user(challenge).filter(|_| is_right) {
-                    Some(user) if *purpose == Purpose::Verify => {
+                match self.known_user(challenge) {
+                    Ok(_) if !is_right => Outcome::Refused(Refusal::Failed),
+                    Ok(user) if *purpose == Purpose::Verify => {
                         let since = (values::TICKETS_SINCE.to_owned(), user.tickets_since_ms.into());
                         admit(hello, *method, user, vec![since])
                     }
-                    Some(user) => admit(hello, *method, user, Vec::new()),
-                    None => Outcome::Refused(Refusal::Failed),
+                    Ok(user) => admit(hello, *method, user, Vec::new()),
+                    Err(refusal) => Outcome::Refused(refusal),
                 }
             }
             Costly::Salted(principal, _) => {
@@ -221,7 +222,7 @@ impl Auth {
 
     /// Successes cost nothing.
     fn settle(&mut self, attempt: Attempt, outcome: Outcome) -> Outcome {
-        if !matches!(outcome, Outcome::Refused(Refusal::Failed)) {
+        if !outcome.has_failed() {
             self.attempts.restore(attempt);
         }
         outcome
@@ -266,7 +267,7 @@ impl Auth {
         let mut has_bad_header = false;
         let mut by_header = |method| {
             let outcome = self.by_header(now, &hello, method)?;
-            let has_failed = matches!(outcome, Outcome::Refused(Refusal::Failed));
+            let has_failed = outcome.has_failed();
             has_bad_header |= has_failed;
             (!has_failed).then_some(outcome)
         };
@@ -285,18 +286,20 @@ impl Auth {
             .next();
         let refusal = if has_bad_header { Refusal::Failed } else { Refusal::NoMethod };
         let outcome = outcome.unwrap_or(Outcome::Refused(refusal));
-        if matches!(outcome, Outcome::Refused(Refusal::Failed)) {
+        if outcome.has_failed() {
             self.attempts.begin(now.at, attempt);
         }
         outcome
     }
 
     /// The enabled user that HELLO names, if the method is still allowed.
-    fn known_user(&self, Challenge { hello, method, .. }: &Challenge) -> Option<User> {
-        let (_, security) = self.directory.realm(&hello.realm)?;
-        let user = self.directory.user(security, hello.authid.as_ref()?)?;
+    fn known_user(&self, Challenge { hello, method, .. }: &Challenge) -> Result<User, Refusal> {
+        let (_, security) = self.directory.realm(&hello.realm).ok_or(Refusal::Failed)?;
+        let user = hello.authid.as_ref().and_then(|authid| self.directory.user(security, authid));
+        let user =
+            user.filter(|user| !user.is_disabled && security.allows_connections).ok_or(Refusal::Failed)?;
         let is_allowed = sources::allows(security, *method, (&user.name, &user.groups), hello.client.ip);
-        (!user.is_disabled && security.allows_connections && is_allowed).then_some(user)
+        if is_allowed { Ok(user) } else { Err(sources::refusal(security, *method)) }
     }
 
     fn credential(&self, Challenge { hello, method, .. }: &Challenge) -> Credential {
@@ -332,7 +335,7 @@ impl Auth {
     /// Checks an answer that takes no costly hashing.
     fn authenticate(&self, now: Now, challenge: &Challenge, proof: &Proof) -> Outcome {
         let Challenge { hello, method, task } = challenge;
-        let user = self.known_user(challenge);
+        let user = self.known_user(challenge).ok();
         let mut authextra = Vec::new();
         let is_right = match (task, method) {
             (Task::Secret, Method::Jwt | Method::Ticket) => {

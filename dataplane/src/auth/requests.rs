@@ -92,8 +92,10 @@ impl Auth {
             },
         };
         // Without a method the login fails after the hashing, so its time tells nothing.
-        let challenge =
-            Box::new(Challenge { hello, method: method.unwrap_or(Method::Password), task: Task::Secret });
+        let in_realm =
+            [Method::Password, Method::Ticket].into_iter().find(|it| security.methods.contains(it));
+        let method = method.or(in_realm).unwrap_or(Method::Password);
+        let challenge = Box::new(Challenge { hello, method, task: Task::Secret });
         let (attempt, costly) =
             (self.attempt(&challenge.hello), Costly::Password(self.credential(&challenge)));
         let hashing = Hashing {
@@ -121,7 +123,7 @@ impl Auth {
     /// Runs a check within the limits on failed logins.
     fn counted(&mut self, now: Now, hello: &Hello, check: impl FnOnce(&Self) -> Outcome) -> Outcome {
         let outcome = self.barred(now, hello).map_or_else(|| check(self), Outcome::Refused);
-        if matches!(outcome, Outcome::Refused(Refusal::Failed)) {
+        if outcome.has_failed() {
             self.attempts.begin(now.at, self.attempt(hello));
         }
         outcome
@@ -132,7 +134,11 @@ impl Auth {
             return self.by_api_key(now, hello, text).unwrap_or(FAILED);
         }
         match self.by_token(now, hello, Method::Ticket, text) {
-            Outcome::Refused(Refusal::Failed) if text.len() <= TOKEN_BYTES_MAX => {
+            outcome
+                if outcome.has_failed()
+                    && text.len() <= TOKEN_BYTES_MAX
+                    && self.authenticator(hello, Method::Ticket).is_some() =>
+            {
                 self.consult(now, hello, Method::Ticket, Some(text), [0; 32])
             }
             outcome => outcome,
@@ -144,9 +150,10 @@ impl Auth {
         let (_, security) = self.directory.realm(&hello.realm)?;
         let user = self.directory.user(security, &name).filter(|user| !user.is_disabled)?;
         let expires_ms = user.api_keys.iter().find(|key| key.digest == digest)?.expires_ms;
-        let is_allowed =
-            sources::allows(security, Method::Ticket, (&user.name, &user.groups), hello.client.ip);
-        let outcome = is_allowed.then(|| admit(hello, Method::Ticket, user, Vec::new()))?;
+        if !sources::allows(security, Method::Ticket, (&user.name, &user.groups), hello.client.ip) {
+            return Some(Outcome::Refused(sources::refusal(security, Method::Ticket)));
+        }
+        let outcome = admit(hello, Method::Ticket, user, Vec::new());
         match expires_ms {
             Some(at_ms) => (now.unix_ms < at_ms).then(|| expiring(outcome, at_ms)),
             None => Some(outcome),

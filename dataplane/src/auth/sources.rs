@@ -1,5 +1,6 @@
 //! From where a user may use a method.
 
+use super::values::{Ban, Refusal};
 use common::security::{Method, RealmSecurity, Roles, Source};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,6 +26,15 @@ pub(super) fn allows(
         return method != Method::Trust;
     }
     own.any(|source| source.method == method && is_from(source, ip))
+}
+
+/// The refusal for a method that [`allows`] has denied.
+pub(super) fn refusal(security: &RealmSecurity, method: Method) -> Refusal {
+    Refusal::Disallowed(if security.methods.contains(&method) {
+        Ban::Sources(method)
+    } else {
+        Ban::Realm(method)
+    })
 }
 
 /// The methods for a client that names none, those of the most specific network first.

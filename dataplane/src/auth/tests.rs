@@ -469,7 +469,11 @@ fn bearer_tokens_count_where_their_user_may_log_in() {
         desk.log_in(hello, &token(claims.clone(), "other"))
     };
     for authid in [None, Some("joe")] {
-        assert_eq!(refusal(log_in(authid, [10, 0, 0, 1])), Refusal::Failed, "{authid:?}");
+        assert_eq!(
+            refusal(log_in(authid, [10, 0, 0, 1])),
+            Refusal::Disallowed(super::values::Ban::Sources(Method::Jwt)),
+            "{authid:?}"
+        );
         assert_eq!(admitted(log_in(authid, [192, 0, 2, 1])).authid, "joe");
     }
     let (_, challenge) = desk.challenge(hello("guest", Method::Jwt));

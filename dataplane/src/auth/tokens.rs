@@ -49,17 +49,20 @@ impl Auth {
         let is_access_token = !ticket.client.is_empty();
         let authextra =
             Vec::from_iter(is_access_token.then(|| ("client_id".to_owned(), ticket.client.as_str().into())));
-        let is_valid = |user: &User| {
+        let is_allowed = |user: &User| {
             let allows =
                 |method| sources::allows(security, method, (&user.name, &user.groups), hello.client.ip);
+            allows(method) || is_access_token && method == Method::Ticket && allows(Method::Jwt)
+        };
+        let is_valid = |user: &User| {
             folded(&ticket.subject) == user.name
                 && !user.is_disabled
                 && ticket.issued_ms >= user.tickets_since_ms
                 && !user.revoked_tickets.contains(&ticket.issued_ms)
-                && (allows(method) || is_access_token && method == Method::Ticket && allows(Method::Jwt))
         };
         match self.directory.user(security, hello.authid.as_ref().unwrap_or(&ticket.subject)).filter(is_valid)
         {
+            Some(user) if !is_allowed(&user) => Outcome::Refused(sources::refusal(security, method)),
             Some(user) => expiring(admit(hello, method, user, authextra), ticket.expires_ms),
             None => Outcome::Refused(Refusal::Failed),
         }
@@ -79,7 +82,10 @@ impl Auth {
         // HELLO did not say, or not truly, whose sources count.
         let is_allowed = sources::allows(security, Method::Jwt, (&user.name, &user.groups), hello.client.ip);
         if !is_allowed || method == Method::Cookie && !security.methods.contains(&method) {
-            return Outcome::Refused(Refusal::Failed);
+            return Outcome::Refused(sources::refusal(
+                security,
+                if is_allowed { method } else { Method::Jwt },
+            ));
         }
         let mut outcome = admit(hello, method, user, Vec::new());
         if let Outcome::Welcome(admitted) = &mut outcome

@@ -217,6 +217,8 @@ pub enum GroupSource {
 pub enum Refusal {
     /// The user, its credentials, or both.
     Failed,
+    /// The user may not use the method. To the client it is the same as [`Refusal::Failed`].
+    Disallowed(Ban),
     /// Client and realm have no method in common.
     NoMethod,
     /// The user does not belong to the group that the client asked for.
@@ -229,6 +231,22 @@ pub enum Refusal {
     Busy,
     /// The authenticator gave no answer. The client should try again later.
     Undecided,
+}
+
+/// The setting that keeps a user from a method.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Ban {
+    #[error("the realm's authmethods lack {}, which these credentials need", .0.name())]
+    Realm(Method),
+    #[error("no source allows this user the method {} from this address", .0.name())]
+    Sources(Method),
+}
+
+impl Outcome {
+    /// Whether it counts against the limits on failed logins.
+    pub(super) const fn has_failed(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::Failed | Refusal::Disallowed(_)))
+    }
 }
 
 /// Changes of users that their sessions must follow.

@@ -1,9 +1,9 @@
 //! The gateway's `forward` action.
 
 use super::server::{Act, Server, by_path};
-use super::{signal_bridge, start};
+use super::{run, signal_bridge, start};
 use crate::support::{Node, eventually};
-use crate::web::{Web, ask, load};
+use crate::web::{ANN, BOB, Web, admin, ask, load, secured_with, user};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -105,4 +105,66 @@ fn no_client_can_call_or_serve_the_procedure_behind_it() {
     super::reload(&node, |text| format!("{text}[[upstream]]\nurl = '{}'", server.url));
     await_bridge(&node, &server);
     assert_eq!(client.ask_error(json!([48, 0, {}, FORWARD, []])), "wamp.error.no_such_procedure");
+}
+
+#[test]
+fn forwarding_takes_a_session_a_grant_and_room_in_the_limits() {
+    let server = Server::start(by_path);
+    let node = secured_with("", &format!("[[upstream]]\nurl = '{}'", server.url));
+    let mut closed = forwarding(&server, json!({}));
+    closed["security"] = json!({ "type": "basic" });
+    load(&node, &json!({ "/open": forwarding(&server, json!({})), "/closed": closed }));
+    let post = |login| ask(&node, "POST /v1/closed", &[login], "body");
+    ask(&node, "GET /v1/open", &[], "").error(401);
+    assert_eq!(post(ANN).json(403)["message"], "this session may not call \"wamp.forward.test\"");
+    assert!(server.take(0).is_empty());
+
+    run(&node, &["grant", "add", "ann", "call", "wamp.forward.test"]);
+    eventually("the bridge serves", || (post(ANN).status == 200).then_some(()));
+    let mut web = Web::to(&node);
+    web.ask("GET /v1/closed", &[ANN], "").json(200);
+    web.ask("GET /v1/closed", &[BOB], "").error(403);
+    assert_eq!(server.take(2).len(), 2);
+
+    let mut authorizer = user(&node, "ann");
+    authorizer.register("com.example.authorize");
+    let set = |settings| admin(&node, "PUT", "/realms/realm1/security", &settings);
+    set(json!({ "authorizer": { "procedure": "com.example.authorize", "roles": ["all"] } }));
+    for (verdict, status) in [(true, 200), (false, 403)] {
+        web.send("POST /v1/closed", &[BOB], "body");
+        let question = authorizer.invocation();
+        assert_eq!(question[4][1], "wamp.forward.test");
+        authorizer.send(&json!([70, question[1], {}, [verdict]]));
+        web.response().json(status);
+    }
+    assert_eq!(Vec::from_iter(server.take(1).iter().map(|seen| &seen.body)), ["body"]);
+
+    set(json!({ "limits": { "user_message_rate_max": 1 } }));
+    let mut web = Web::to(&node);
+    let passed = (0..100).position(|_| web.ask("GET /v1/closed", &[ANN], "").status == 429);
+    assert_eq!(passed, Some(server.take(0).len()));
+}
+
+#[test]
+fn final_slashes_codings_and_headers_beyond_ascii_pass() {
+    let server = Server::start(|_| Act::Bytes(b"x-latin: caf\xe9\r\nx-utf: caf\xc3\xa9\r\n", Vec::new()));
+    let paths = json!({
+        "/files/[...]": forwarding(&server, json!({ "path": "/v1/{{request.bindings.rest}}", "headers": {} })),
+        "/replaced": forwarding(&server, json!({ "body": "plain" })),
+        "/read": forwarding(&server, json!({ "body": "{{request.body.a}}" })),
+    });
+    let node = node(&server, paths);
+    let post = |path: &str| ask(&node, &format!("POST {path}"), &["Content-Encoding: gzip"], "opaque");
+    for rest in ["a/b/", "a/b", ""] {
+        let response = post(&format!("/v1/files/{rest}"));
+        assert_eq!([response.header("x-latin"), response.header("x-utf")], ["café"; 2]);
+        let seen = &server.take(1)[0];
+        assert_eq!(seen.target, format!("/v1/{rest}"));
+        assert_eq!([&seen.headers["content-encoding"], &seen.body], ["gzip", "opaque"]);
+    }
+    post("/v1/replaced");
+    assert!(!server.take(1)[0].headers.contains_key("content-encoding"));
+    for path in ["/v1/read", "/call/a"] {
+        assert!(post(path).json(415)["message"].to_string().contains("Content-Encoding"));
+    }
 }

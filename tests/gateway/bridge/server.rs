@@ -27,6 +27,8 @@ pub struct Seen {
 pub enum Act {
     /// Status, header lines and body.
     Answer(u16, String, String),
+    /// Header lines and body of a 200, which need not be text.
+    Bytes(&'static [u8], Vec<u8>),
     Hang,
     Close,
 }
@@ -106,6 +108,10 @@ fn serve(stream: impl Read + Write, connection: usize, act: &impl Fn(Seen) -> Ac
                 let text =
                     format!("HTTP/1.1 {status} X\r\n{lines}content-length: {}\r\n\r\n{body}", body.len());
                 stream.get_mut().write_all(text.as_bytes()).ok()?;
+            }
+            Act::Bytes(lines, body) => {
+                let start = format!("HTTP/1.1 200 X\r\ncontent-length: {}\r\n", body.len());
+                stream.get_mut().write_all(&[start.as_bytes(), lines, b"\r\n", &body].concat()).ok()?;
             }
             Act::Hang => {}
             Act::Close => return None,

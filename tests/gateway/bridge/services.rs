@@ -1,9 +1,12 @@
 //! Procedures that are HTTP requests.
 
-use super::server::{Server, answer, by_path};
+use super::server::{Act, Server, answer, by_path};
 use super::{BAD_GATEWAY, assert_refused, call, fetch, service, start};
 use crate::support::tls::Folder;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde_json::json;
+use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 #[test]
@@ -103,4 +106,20 @@ fn open_requests_are_bounded_and_can_be_canceled() {
     client.send(&json!([49, open, { "mode": "kill" }]));
     assert_eq!(client.reply(open)[4], "wamp.error.canceled");
     assert_eq!(fetch(&mut client, "s.get", "a")[4]["status"], 200);
+}
+
+#[test]
+fn compressed_answers_are_decoded_within_the_bound() {
+    let server = Server::start(|seen| {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+        let padding = " ".repeat(if seen.target == "/long" { 5_000 } else { 0 });
+        write!(gzip, "[1{padding}]").unwrap();
+        let body = if seen.target == "/broken" { b"plain".to_vec() } else { gzip.finish().unwrap() };
+        Act::Bytes(b"content-encoding: gzip\r\n", body)
+    });
+    let (_node, mut client) =
+        start(&format!("[bridge]\nanswer_max = '4KiB'\n{}", service("s", &server.url, "")));
+    assert_eq!(fetch(&mut client, "s.get", "short")[4]["body"], json!([1]));
+    assert_refused(&fetch(&mut client, "s.get", "long"), "bridge.answer_max");
+    assert_refused(&fetch(&mut client, "s.get", "broken"), "Content-Encoding");
 }

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::support::{PATIENCE, Setup};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
@@ -100,4 +102,85 @@ fn wrong_passwords_look_alike_and_are_limited_but_many_right_ones_are_not() {
     assert!((0..4).any(|_| curl(&node, "/oauth2/oauth/token", &guess).status == 429));
     assert_eq!((basic(ANN).status, basic(SHOP).status), (429, 200));
     assert_untold(&node, &["guess", "correct horse"]);
+}
+
+#[test]
+fn a_401_names_the_header_or_the_invalid_token() {
+    let node = Node::start();
+    furnish(&node);
+    for (path, header) in [("/api_key/me", "x-key"), ("/oauth2/me", "Authorization: Bearer")] {
+        let answer = curl(&node, path, &["-u", ANN]);
+        assert!(answer.text("message").ends_with(header), "{answer:?}");
+        assert_eq!((answer.status, answer.header("www-authenticate")), (401, "Bearer"));
+    }
+    for (method, path) in [("GET", "/oauth2/me"), ("POST", "/call/a")] {
+        let answer = curl(&node, path, &["-X", method, "--oauth2-bearer", "wrong"]);
+        assert_eq!(answer.header("www-authenticate"), "Bearer error=\"invalid_token\"");
+    }
+}
+
+#[test]
+fn only_the_operator_learns_that_a_method_is_not_allowed() {
+    let node = Node::with(Setup::tables(LENIENT));
+    furnish(&node);
+    let await_reason = |words: &str| {
+        let refusals = || admin(&node, "GET", "/console/refusals", &Value::Null).1.to_string();
+        eventually(words, || refusals().contains(words).then_some(()));
+    };
+    let allow = |methods| {
+        assert!(
+            node.command(&["realm", "secure", "realm1", "--methods", methods])
+                .output()
+                .unwrap()
+                .status
+                .success()
+        )
+    };
+    let grant = |form| curl(&node, "/oauth2/oauth/token", &["-u", SHOP, "-d", form]);
+    let key = call(&node, "user.api_key.add", json!(["realm1", "ann", { "name": "a" }]));
+    allow("wampcra");
+    assert_eq!(bearing(&node, key["key"].as_str().unwrap()).body, bearing(&node, "wrong").body);
+    await_reason("authmethods lack ticket");
+    eventually("the log tells", || node.log().contains("authmethods lack ticket").then_some(()));
+    assert_eq!(grant("grant_type=client_credentials").error(), (401, "invalid_client"));
+    await_reason("OAuth2 invalid_client: the realm's authmethods lack password");
+
+    allow("password,ticket");
+    let source = json!({ "usernames": ["shop"], "cidr": "127.0.0.0/8", "authmethod": "password" });
+    call(&node, "source.add", json!(["realm1", source]));
+    assert_eq!(bearing(&node, grant("grant_type=client_credentials").text("access_token")).status, 401);
+    await_reason("no source allows this user the method ticket");
+    grant("grant_type=password&username=other&password=other+secret");
+    await_reason("not in the group resource_owners");
+}
+
+#[test]
+fn the_token_of_another_issuer_brings_its_user_and_groups() {
+    let node = Node::with(Setup::tables(LENIENT));
+    furnish(&node);
+    let [own, other] = [1, 2].map(|seed| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap());
+    let x = BASE64_URL_SAFE_NO_PAD.encode(own.public_key());
+    let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": x, "kid": "1" }] });
+    let issuer = json!({ "issuer": "idp", "audience": "app", "roles_claim": "roles", "keys": keys });
+    call(&node, "realm.update", json!(["realm1", { "issuers": [issuer] }]));
+    let signed = |pair: &Ed25519KeyPair, claim: &str, value: Value| {
+        let mut claims =
+            json!({ "iss": "idp", "aud": "app", "exp": 1u64 << 36, "sub": "eve", "roles": ["staff"] });
+        claims[claim] = value;
+        let parts = [json!({ "alg": "EdDSA", "kid": "1" }), claims];
+        let text = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(pair.sign(text.as_bytes())))
+    };
+    let token = signed(&own, "sub", json!("zoe"));
+    assert_eq!(await_status(200, || bearing(&node, &token)).text("authid"), "zoe");
+    for (token, status) in [
+        (token, 200),
+        (signed(&own, "roles", json!([])), 403),
+        (signed(&own, "aud", json!("other")), 401),
+        (signed(&own, "exp", json!(1)), 401),
+        (signed(&other, "sub", json!("zoe")), 401),
+    ] {
+        let answer = curl(&node, "/publish/com.example.news", &["-X", "POST", "--oauth2-bearer", &token]);
+        assert_eq!(answer.status, status, "{answer:?}");
+    }
 }

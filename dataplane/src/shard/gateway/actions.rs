@@ -21,7 +21,7 @@ const OPTIONS_MAX: usize = 24;
 /// Time for the bridge to report its own time-out.
 const BRIDGE_TIME: Duration = Duration::from_secs(1);
 /// Estimated cost of decoding a byte into a tree and using it.
-const DECODE_NS: usize = 20;
+pub(super) const DECODE_NS: usize = 20;
 
 impl Exchange<'_> {
     pub fn run_action(
@@ -119,7 +119,9 @@ impl Exchange<'_> {
         }
         self.state.style.patience = if time.is_zero() { cx.core.config.gateway.timeout } else { time };
         if !self.sessions.submit(self.session_slot(), &hosted::Request { options: &options, ..*request }) {
-            return Err(Failure::invalid_body());
+            return Err(Failure::invalid_body(
+                "arguments must be a list or a dictionary, and not nested too deeply",
+            ));
         }
         self.wait(Step::Submitted, self.state.style.patience);
         Ok(())
@@ -208,5 +210,5 @@ fn decode_body(request: &Incoming<'_>) -> Result<OwnedValue, Failure> {
     if !request.route.accepts.contains(&media) {
         return Err(unsupported_media());
     }
-    media.decode(body).ok_or_else(Failure::invalid_body)
+    media.decode(body).map_err(Failure::invalid_body)
 }

@@ -33,7 +33,9 @@ pub(super) struct Connection {
     pub login: Option<Login>,
     /// The operation of a specification that waits, and the inputs that its responses read.
     pub operation: Option<(Arc<Operation>, Values)>,
-    /// The head of a request that waits for its login or body.
+    /// The specification for which the current request has asked the permission to forward.
+    pub permit: Option<Arc<str>>,
+    /// The head of a request that waits for its login, permission or body.
     head: Vec<u8>,
     /// Received bytes that have not been read.
     held: BytesMut,
@@ -46,7 +48,9 @@ pub(super) enum Step {
     #[default]
     Head,
     LoggingIn,
-    /// The login has succeeded, and the kept head is served next.
+    /// Waits for the permission to forward.
+    Authorizing,
+    /// The login or the permission is there, and the kept head is served next.
     LoggedIn,
     Body,
     /// Waits for dealer or broker.
@@ -170,6 +174,7 @@ impl Exchange<'_> {
 
     fn read_head(&mut self, bytes: &mut &[u8]) -> Result<bool, Failure> {
         self.state.style.reset();
+        self.state.permit = None;
         let was_idle = self.state.reader.is_idle();
         let Some(head) = self.state.reader.head_in_place(bytes)? else {
             if was_idle && !self.state.reader.is_idle() {
@@ -186,7 +191,7 @@ impl Exchange<'_> {
     }
 
     const fn needs_head(&self) -> bool {
-        matches!(self.state.step, Step::LoggingIn | Step::Body | Step::Misdirected)
+        matches!(self.state.step, Step::LoggingIn | Step::Authorizing | Step::Body | Step::Misdirected)
     }
 
     /// Enters a step that may take so long, but no longer than a drain.

@@ -1,12 +1,13 @@
 //! `POST /call/PROCEDURE` and `POST /publish/TOPIC`, whose bodies are payloads as they are.
 
 use crate::shard::conn::http_side::{CALL_PATH, PUBLISH_PATH};
+use crate::shard::gateway::actions::DECODE_NS;
 use crate::shard::gateway::connection::Exchange;
-use crate::shard::gateway::outcome::Failure;
+use crate::shard::gateway::outcome::{Failure, INVALID_BODY};
 use crate::shard::gateway::respond::Style;
 use crate::shard::gateway::routing::{content, named_media};
 use crate::shard::wamp::hosted::{self, Verb};
-use common::api::{Media, parse_form};
+use common::api::{Media, parse_form_with_lists};
 use common::http::{Request, unescaped};
 use common::wamp::encode::Field;
 use common::wamp::{OwnedValue, Payload, Serializer};
@@ -53,8 +54,11 @@ impl<'h> Direct<'h> {
                 "timeout" => timeout = Duration::from_millis(value.parse().map_err(|_| invalid(name))?),
                 "retain" => retain = value.parse().map_err(|_| invalid(name))?,
                 "envelope" => envelope = value.parse().map_err(|_| invalid(name))?,
-                // Senders of webhooks add their own.
-                _ => {}
+                "" => {}
+                _ => {
+                    let text = format!("the query takes realm, envelope, timeout and retain, not {name:.64}");
+                    return Err(Failure::new(400, "invalid_request", text));
+                }
             }
         }
         Ok(Self { realm, serializer, verb, uri, media, timeout, retain, envelope })
@@ -69,12 +73,11 @@ impl Exchange<'_> {
         body: &[u8],
     ) -> Result<(), Failure> {
         let Direct { verb, serializer, .. } = *direct;
-        let [args, kwargs] = match content(direct.media, body) {
+        let (media, body) = content(direct.media, body);
+        let [args, kwargs] = match (media, body) {
             (_, []) => [None, None],
-            (Media::Form, form) => [None, Some(parse_form(form).to_bytes(serializer).into())],
-            (_, body) if direct.envelope => {
-                open_envelope(serializer, body).ok_or_else(Failure::invalid_body)?
-            }
+            (Media::Form, form) => [None, Some(parse_form_with_lists(form).to_bytes(serializer).into())],
+            (_, body) if direct.envelope => open_envelope(serializer, body)?,
             (_, body @ [first, ..]) if begins_dict(serializer, *first) => [None, Some(body.into())],
             (_, body) => [Some(body.into()), None],
         };
@@ -82,15 +85,24 @@ impl Exchange<'_> {
         let retain = direct.retain.then_some(("retain", Field::Bool(true)));
         let request = hosted::Request { verb, uri: &direct.uri, options: retain.as_slice(), payload };
         let time_max = self.core().config.gateway.timeout;
-        self.submit(head, &request, direct.timeout.min(time_max))
+        self.submit(head, &request, direct.timeout.min(time_max)).map_err(|failure| {
+            if failure.code != INVALID_BODY {
+                return failure;
+            }
+            // Only a refused body is decoded by itself, to find the place of its mistake.
+            self.core().budget.spend(body.len() * DECODE_NS);
+            media.decode(body).err().map_or(failure, Failure::invalid_body)
+        })
     }
 }
 
-fn open_envelope(serializer: Serializer, body: &[u8]) -> Option<[Option<Cow<'_, [u8]>>; 2]> {
+fn open_envelope(serializer: Serializer, body: &[u8]) -> Result<[Option<Cow<'_, [u8]>>; 2], Failure> {
     const PARTS: [&str; 2] = ["args", "kwargs"];
-    let envelope = OwnedValue::decode(serializer, body).ok()?;
-    let is_right = envelope.as_dict()?.iter().all(|(key, _)| PARTS.contains(&key.as_str()));
-    is_right.then(|| PARTS.map(|key| envelope.get(key).map(|part| part.to_bytes(serializer).into())))
+    let envelope = OwnedValue::decode(serializer, body).map_err(Failure::invalid_body)?;
+    if !envelope.as_dict().is_some_and(|all| all.iter().all(|(key, _)| PARTS.contains(&key.as_str()))) {
+        return Err(Failure::invalid_body("an envelope is a dictionary of args and kwargs"));
+    }
+    Ok(PARTS.map(|key| envelope.get(key).map(|part| part.to_bytes(serializer).into())))
 }
 
 const fn begins_dict(serializer: Serializer, first: u8) -> bool {

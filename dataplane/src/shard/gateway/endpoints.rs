@@ -8,6 +8,7 @@
 
 use crate::auth::values::{self as auth, Answer, Hello, Password, Presented, Refusal, Step, TICKETS_SINCE};
 use crate::feed::FeedUp;
+use crate::shard::core::origin::Origin;
 use crate::shard::core::output::ConnId;
 use crate::shard::gateway::Gateway;
 use crate::shard::gateway::incoming::Incoming;
@@ -31,6 +32,9 @@ pub(crate) struct Endpoints {
 
 struct Parked {
     token: Token,
+    peer: Origin,
+    /// The reason for the log if the credentials or the grant are refused.
+    cause: Option<String>,
     realm: String,
     procedure: &'static str,
     kwargs: Vec<(&'static str, OwnedValue)>,
@@ -50,7 +54,9 @@ impl Endpoints {
         if self.parked.len() >= PARKED_MAX || self.checks_for(sessions.router.cx.clients.at(token.slot).id) {
             return Some(unavailable());
         }
-        Parked::read(token, request, endpoint).map(|parked| self.advance(sessions, parked)).err()
+        let refusal =
+            Parked::read(token, request, endpoint).map(|parked| self.advance(sessions, parked)).err();
+        refusal.inspect(|refusal| log_refusal(sessions, request.peer, refusal, None))
     }
 
     /// Forgets a parked request whose client has left or whose time is over.
@@ -102,6 +108,13 @@ impl Gateway {
         };
         let is_open = sessions.router.cx.clients.get(conn).is_some();
         let Some(mut parked) = self.endpoints.parked.remove(&number).filter(|_| is_open) else { return };
+        parked.cause = match &outcome {
+            auth::Outcome::Refused(Refusal::Disallowed(ban)) => Some(ban.to_string()),
+            auth::Outcome::Welcome(_) if keyword != CLIENT => {
+                Some("the user is not in the group resource_owners".to_owned())
+            }
+            _ => None,
+        };
         let (counter, refusal) = match outcome {
             auth::Outcome::Welcome(admitted) => {
                 let since = admitted.authextra.into_iter().find(|(key, _)| key == TICKETS_SINCE);
@@ -120,7 +133,7 @@ impl Gateway {
         };
         sessions.router.cx.core.metrics.count(counter);
         match refusal {
-            Some(refusal) => self.finish(sessions, parked.token, refusal),
+            Some(refusal) => self.answer(sessions, &parked, refusal),
             None => self.endpoints.advance(sessions, parked),
         }
     }
@@ -128,8 +141,13 @@ impl Gateway {
     #[cold]
     pub fn endpoint_answered(&mut self, sessions: &mut Sessions, number: u64, reply: &Reply) {
         if let Some(parked) = self.endpoints.parked.remove(&number) {
-            self.finish(sessions, parked.token, response(reply).unwrap_or_else(unavailable));
+            self.answer(sessions, &parked, response(reply).unwrap_or_else(unavailable));
         }
+    }
+
+    fn answer(&mut self, sessions: &mut Sessions, parked: &Parked, outcome: Outcome) {
+        log_refusal(sessions, parked.peer, &outcome, parked.cause.as_deref());
+        self.finish(sessions, parked.token, outcome);
     }
 }
 
@@ -139,8 +157,15 @@ impl Parked {
         if realm == ADMIN_REALM {
             return Err(error(403, "access_denied", "the gateway does not serve this realm"));
         }
-        let order =
-            |procedure, kwargs| Self { token, realm: realm.clone(), procedure, kwargs, logins: Vec::new() };
+        let order = |procedure, kwargs| Self {
+            token,
+            peer: request.peer,
+            cause: None,
+            realm: realm.clone(),
+            procedure,
+            kwargs,
+            logins: Vec::new(),
+        };
         let of_browser = |procedure, provider: &str| {
             let (query, cookies) = (parse_form(request.head.query.as_bytes()), request.head.cookies());
             Ok(order(
@@ -201,6 +226,18 @@ impl std::fmt::Debug for Parked {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.procedure)
     }
+}
+
+/// Logs an outcome if it is an error. `cause` replaces the texts that are vague on purpose.
+fn log_refusal(sessions: &mut Sessions, peer: Origin, outcome: &Outcome, cause: Option<&str>) {
+    let Outcome::Response { status: 400.., body, .. } = outcome else { return };
+    let Ok(error) = OwnedValue::decode(Serializer::Json, body) else { return };
+    let [Some(code), Some(text)] = ["error", "error_description"].map(|key| error.get(key)?.as_str()) else {
+        return;
+    };
+    let text = cause.filter(|_| matches!(code, "invalid_client" | "invalid_grant")).unwrap_or(text);
+    let cx = &mut sessions.router.cx;
+    cx.clients.log_refusal(&cx.core, peer, &format_args!("OAuth2 {code}: {text}"));
 }
 
 /// The text as the value of a form, where that is another one.

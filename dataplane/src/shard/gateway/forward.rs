@@ -3,14 +3,16 @@
 use crate::shard::core::origin::Origin;
 use crate::shard::dealer::own::BridgeAnswer;
 use crate::shard::gateway::Gateway;
+use crate::shard::gateway::connection::{Exchange, Step};
 use crate::shard::gateway::incoming::Incoming;
 use crate::shard::gateway::outcome::{Failure, Outcome, Token};
 use crate::shard::wamp::Sessions;
-use common::api::{Context, Forward, ForwardRequest, Headers, Input, Method};
+use crate::shard::wamp::hosted::{Request, Verb};
+use common::api::{Context, Forward, ForwardRequest, Headers, Input, Method, Route};
 use common::http::Problem;
 use common::ids::RealmId;
 use common::uri::wamp;
-use common::wamp::{OwnedValue, Serializer};
+use common::wamp::{OwnedValue, Payload, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -52,6 +54,26 @@ impl Forwards {
     }
 }
 
+impl Exchange<'_> {
+    /// Returns true if the request may be forwarded; otherwise the connection waits for the decision.
+    /// The session asks by a call without effect, so grants, limits and the authoriser apply as to any other.
+    pub fn authorize_forward(&mut self, route: &Route) -> Result<bool, Failure> {
+        if self.state.permit.as_ref() == Some(&route.spec) {
+            return Ok(true);
+        }
+        if self.state.step == Step::Body {
+            return Err(Failure::route_changed());
+        }
+        let (uri, payload) = (route.forward_uri(), Payload { args: None, kwargs: None });
+        self.sessions
+            .submit(self.session_slot(), &Request { verb: Verb::Call, uri: &uri, options: &[], payload });
+        self.state.permit = Some(route.spec.clone());
+        let time = self.core().config.gateway.timeout;
+        self.wait(Step::Authorizing, time);
+        Ok(false)
+    }
+}
+
 impl Gateway {
     /// Passes the bridge's answers to their clients, as far as the turn's budget allows.
     pub fn take_forwarded(&mut self, sessions: &mut Sessions) {
@@ -69,6 +91,12 @@ impl Gateway {
 
 fn argument(request: &Incoming<'_>, forward: &Forward) -> Result<OwnedValue, Failure> {
     let ForwardRequest { method, url, mut headers, body } = forward.eval(request)?;
+    // The client's coding goes with the client's body.
+    if body.is_some() {
+        remove_copied(&mut headers, request, |name| name == CONTENT_ENCODING);
+    } else if let Some(coding) = request.head.header(CONTENT_ENCODING) {
+        add_missing(&mut headers, CONTENT_ENCODING, coding);
+    }
     let body = match body {
         None => request.body.to_vec(),
         Some(OwnedValue::Null) => Vec::new(),
@@ -138,5 +166,6 @@ fn outcome(BridgeAnswer { error, value, .. }: BridgeAnswer) -> Outcome {
     })
 }
 
+const CONTENT_ENCODING: &str = "content-encoding";
 /// Estimated cost of a request or an answer, beside a nanosecond for each byte.
 const REQUEST_NS: usize = 5_000;

@@ -75,7 +75,6 @@ impl<'h> Shown<'h> {
         };
         let cookie = || Some((Scheme::Cookie, head.cookies())).filter(|it| !is_foreign && !it.1.is_empty());
         let nothing = || Some((Scheme::Nothing, Cow::Borrowed("")));
-        style.asks_password = !is_foreign && matches!(security, None | Some(Security::Basic));
         let found = match security {
             None if authorization.is_some() => bearer().or_else(basic),
             None => key("x-api-key").or_else(cookie).or_else(nothing),
@@ -85,7 +84,15 @@ impl<'h> Shown<'h> {
             Some(Security::ApiKey { header }) => key(header),
             Some(Security::Oidc { .. }) => bearer().or_else(cookie),
         };
-        let (scheme, secret) = found.ok_or_else(|| unauthenticated(is_foreign))?;
+        match (&found, security) {
+            // RFC 6750, 3.1.
+            (Some((Scheme::Bearer, _)), _) => style.challenge = "Bearer error=\"invalid_token\"",
+            (_, None | Some(Security::Basic)) if !is_foreign => {
+                style.challenge = "Basic realm=\"api\", charset=\"UTF-8\""
+            }
+            _ => {}
+        }
+        let (scheme, secret) = found.ok_or_else(|| missing(security, is_foreign))?;
         Ok(Self { scheme, secret, is_foreign })
     }
 
@@ -137,12 +144,13 @@ impl Exchange<'_> {
             return Ok(true);
         }
         if !is_new_request {
-            return Err(Failure::new(503, wamp::UNAVAILABLE, "the route changed during the request"));
+            return Err(Failure::route_changed());
         }
         if realm == ADMIN_REALM {
             return Err(Failure::new(403, wamp::NOT_AUTHORIZED, "the gateway does not serve this realm"));
         }
-        let presented = shown.presented().ok_or_else(|| unauthenticated(false))?;
+        let presented =
+            shown.presented().ok_or_else(|| unauthenticated("Authorization: Basic is malformed"))?;
         let (realm, slots, time) = (realm.to_owned(), config.hosted_slots(), config.timeouts.login);
         self.log_out();
         let Some(mut session) = self.session_slots.take(slots.end - slots.start) else {
@@ -203,9 +211,9 @@ impl Exchange<'_> {
     /// they show, which only an open route accepts.
     pub fn member(&self, is_open: bool) -> Result<Rc<Member>, Failure> {
         let member = self.state.login.as_ref().and_then(|login| login.member.clone());
-        member
-            .filter(|member| is_open || !member.identity.is_anonymous())
-            .ok_or_else(|| unauthenticated(false))
+        member.filter(|member| is_open || !member.identity.is_anonymous()).ok_or_else(|| {
+            unauthenticated("this path needs a user, but the realm took the client for anonymous")
+        })
     }
 }
 
@@ -217,10 +225,19 @@ pub(super) fn after_scheme<'h>(header: &'h str, scheme: &str) -> Option<&'h str>
         .map(|(_, rest)| rest.trim())
 }
 
-fn unauthenticated(is_foreign: bool) -> Failure {
-    let message = match is_foreign {
-        true => "credentials are missing; cookies and passwords count only for pages in listener.origins",
-        false => "credentials are missing, or are not of the kind that this path takes",
+fn missing(security: Option<&Security>, is_foreign: bool) -> Failure {
+    let header = match security {
+        None | Some(Security::Open) => "Authorization: Basic, Authorization: Bearer or X-API-Key",
+        Some(Security::Basic) => "Authorization: Basic",
+        Some(Security::Bearer | Security::OAuth2) => "Authorization: Bearer",
+        Some(Security::ApiKey { header }) => header,
+        Some(Security::Oidc { .. }) => "Cookie or Authorization: Bearer",
     };
+    let note =
+        if is_foreign { "; cookies and passwords count only for pages in listener.origins" } else { "" };
+    unauthenticated(format!("this path takes credentials in the header {header}{note}"))
+}
+
+fn unauthenticated(message: impl Into<Cow<'static, str>>) -> Failure {
     Failure::new(401, wamp::AUTHENTICATION_FAILED, message)
 }

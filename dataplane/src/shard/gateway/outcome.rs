@@ -2,8 +2,11 @@
 
 use common::api::{EvalError, Headers};
 use common::http::Problem;
+use common::uri::wamp;
 use common::wamp::OwnedValue;
 use std::borrow::Cow;
+
+pub(super) const INVALID_BODY: &str = "invalid_body";
 
 /// Names a parked request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -43,8 +46,12 @@ impl Failure {
         Self { status, code: code.into(), message: message.into() }
     }
 
-    pub(super) fn invalid_body() -> Self {
-        Self::new(400, "invalid_body", "the body is malformed, nested too deeply, or of the wrong shape")
+    pub(super) fn invalid_body(cause: impl std::fmt::Display) -> Self {
+        Self::new(400, INVALID_BODY, format!("the body is invalid: {cause}"))
+    }
+
+    pub(super) fn route_changed() -> Self {
+        Self::new(503, wamp::UNAVAILABLE, "the route changed during the request")
     }
 
     pub(super) fn untranslatable() -> Self {

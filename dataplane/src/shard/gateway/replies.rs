@@ -47,7 +47,8 @@ impl Exchange<'_> {
                     message: message.into_owned().into(),
                 });
             }
-            _ if !matches!(step, Step::Submitted | Step::Streaming) => {}
+            Reply::Result { .. } if step == Step::Authorizing => self.state.step = Step::LoggedIn,
+            _ if !matches!(step, Step::Authorizing | Step::Submitted | Step::Streaming) => {}
             Reply::Result { request, details, payload } => {
                 let more = is_set(&details, "progress");
                 match is_direct {

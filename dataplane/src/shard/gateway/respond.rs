@@ -27,8 +27,8 @@ pub(super) struct Style {
     /// A browser sent it for a page of another origin that the listener does not name.
     pub is_foreign: bool,
     pub is_deprecated: bool,
-    /// A 401 asks for a password and not for a token.
-    pub asks_password: bool,
+    /// `WWW-Authenticate` of a 401.
+    pub challenge: &'static str,
     /// Results are sent as server-sent events.
     pub streams: bool,
     /// How long to wait for each result.
@@ -47,7 +47,7 @@ impl Default for Style {
             is_read: false,
             is_foreign: false,
             is_deprecated: false,
-            asks_password: false,
+            challenge: "Bearer",
             streams: false,
             patience: Duration::ZERO,
             is_head: false,
@@ -131,8 +131,7 @@ impl Style {
         own(true, "x-content-type-options", "nosniff");
         own(self.is_deprecated, "deprecation", "true");
         own(matches!(status, 429 | 503), "retry-after", "1");
-        let challenge = if self.asks_password { "Basic realm=\"api\", charset=\"UTF-8\"" } else { "Bearer" };
-        own(status == 401, "www-authenticate", challenge);
+        own(status == 401, "www-authenticate", self.challenge);
         if !self.origin.is_empty() && !self.has(ALLOW_ORIGIN) {
             own(true, ALLOW_ORIGIN, &self.origin);
             own(true, "access-control-expose-headers", "etag, location, retry-after, *");

@@ -6,7 +6,7 @@ use crate::shard::gateway::direct::Direct;
 use crate::shard::gateway::incoming::Incoming;
 use crate::shard::gateway::login::Shown;
 use crate::shard::gateway::outcome::Failure;
-use common::api::{self, Action, Media, Method, Route, Security};
+use common::api::{self, Action, Input, Media, Method, Route, Security};
 use common::http::{HeaderRoom, Problem, Request, answer};
 use common::security::order::ADMIN_REALM;
 use std::borrow::Cow;
@@ -55,6 +55,9 @@ impl Exchange<'_> {
         if head.method != "POST" {
             return self.list_methods(head, "POST, OPTIONS");
         }
+        if head.is_encoded {
+            return Err(Problem::Encoded.into());
+        }
         let direct = Direct::read(target, head, &mut self.state.style)?;
         let shown = Shown::read(head, None, &mut self.state.style)?;
         let time = self.core().config.gateway.timeout;
@@ -93,20 +96,26 @@ impl Exchange<'_> {
         };
         let is_wamp = matches!(operation.action, Action::Call(_) | Action::Publish(_));
         let is_forward = matches!(operation.action, Action::Forward(_));
+        if head.is_encoded && (!is_forward || operation.reads(Input::Body)) {
+            return Err(Problem::Encoded.into());
+        }
         let style = &mut self.state.style;
         let accepted = style.negotiate(head, &route.provides, matches!(operation.action, Action::Call(_)));
         if is_wamp || matches!(operation.action, Action::Static) {
             accepted?;
         }
         let is_open = matches!(route.security, Security::Open);
-        if is_wamp || !is_open {
+        if is_wamp || is_forward || !is_open {
             let shown = Shown::read(head, Some(&route.security), style)?;
             if !self.log_in(Some(&route.realm), self.state.style.serializer, &shown)? {
                 return Ok(());
             }
             request.member = Some(self.member(is_open)?);
         }
-        let bytes_max = match request.member.is_some() || is_forward {
+        if is_forward && !self.authorize_forward(route)? {
+            return Ok(());
+        }
+        let bytes_max = match request.member.is_some() {
             true => operation.body_bytes_max,
             false => operation.body_bytes_max.min(STRANGER_BODY_BYTES_MAX),
         };
@@ -169,7 +178,8 @@ pub(super) fn named_media(head: &Request<'_>) -> Result<Media, Failure> {
 pub(super) fn content(named: Media, body: &[u8]) -> (Media, &[u8]) {
     let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
     match (named, text.first()) {
-        (Media::Json, _) | (Media::Form, None | Some(b'[' | b'{')) => (Media::Json, text),
+        (Media::Json, _) | (Media::Form, Some(b'[' | b'{' | b'"')) => (Media::Json, text),
+        (Media::Form, _) if !text.contains(&b'=') => (Media::Json, text),
         _ => (named, body),
     }
 }

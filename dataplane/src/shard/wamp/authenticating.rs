@@ -209,7 +209,7 @@ impl Sessions {
 
     pub(crate) fn refuse_login(&mut self, slot: u32, refusal: Refusal) {
         let (counter, reason, text) = match refusal {
-            Refusal::Failed => {
+            Refusal::Failed | Refusal::Disallowed(_) => {
                 let text = "the login failed: there is no such user, or the proof is wrong";
                 (Counter::LoginsFailed, wamp::AUTHENTICATION_FAILED, text)
             }
@@ -234,7 +234,10 @@ impl Sessions {
             self.router.cx.clients.refused(&self.router.cx.core, slot, &text);
             return self.hang_up(slot, LATER_CODE);
         }
-        self.abort(slot, reason, text);
+        match refusal {
+            Refusal::Disallowed(ban) => self.abort_for(slot, reason, text, &ban.to_string()),
+            _ => self.abort(slot, reason, text),
+        }
     }
 }
 

@@ -21,7 +21,8 @@ impl Sessions {
         if matches!(self.router.cx.clients.at(slot).phase, Phase::Open | Phase::Login) {
             self.router.cx.core.metrics.count(Counter::ProtocolViolations);
             self.router.cx.clients.at(slot).note_violation();
-            self.queue_abort(slot, wamp::PROTOCOL_VIOLATION, &error.to_string());
+            let text = error.to_string();
+            self.queue_abort(slot, wamp::PROTOCOL_VIOLATION, &text, &text);
         }
         self.hang_up(slot, error.close_code());
     }
@@ -205,12 +206,17 @@ impl Sessions {
 
     /// Sends ABORT, then closes the connection.
     pub(crate) fn abort(&mut self, slot: u32, reason: &str, message: &str) {
-        self.queue_abort(slot, reason, message);
+        self.abort_for(slot, reason, message, message);
+    }
+
+    /// Like [`Self::abort`], but logs a cause that the client must not learn.
+    pub(super) fn abort_for(&mut self, slot: u32, reason: &str, message: &str, cause: &str) {
+        self.queue_abort(slot, reason, message, cause);
         self.hang_up(slot, 1002);
     }
 
-    fn queue_abort(&mut self, slot: u32, reason: &str, message: &str) {
-        self.router.cx.clients.refused(&self.router.cx.core, slot, &message);
+    fn queue_abort(&mut self, slot: u32, reason: &str, message: &str, cause: &str) {
+        self.router.cx.clients.refused(&self.router.cx.core, slot, &cause);
         self.end_session(slot);
         self.router.cx.clients.reply(&mut self.router.cx.core, slot, |serializer, out| {
             encode::dict_uri(serializer, out, code::ABORT, &[("message", Field::Str(message))], reason);

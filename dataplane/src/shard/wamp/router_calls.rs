@@ -7,6 +7,7 @@ use crate::shard::meta::query::Part;
 use crate::shard::values::{Calling, Route};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::testaments::scope;
+use common::api;
 use common::coordination::Procedure;
 use common::ids::RouteKind;
 use common::metrics::Counter;
@@ -36,6 +37,10 @@ impl Sessions {
         }
         let given = Arguments::read(calling.from, *calling.payload)?;
         self.permit_router_call(slot, procedure, &given)?;
+        if procedure.starts_with(api::Route::FORWARD_PREFIX) && self.router.cx.clients.at(slot).is_hosted() {
+            Meta::answer_value(&mut self.router, calling.caller, None, &Part::default());
+            return Ok(None);
+        }
         let session = self.router.cx.clients.session(slot);
         let (me, realm) = (session.id, session.realm);
         let query = match procedure {
