@@ -2,6 +2,7 @@
 
 mod api;
 mod consensus;
+mod coordination;
 mod realm_settings;
 mod secret;
 mod security;
@@ -102,7 +103,7 @@ pub enum Command {
         #[command(subcommand)]
         command: UserCommand,
     },
-    /// Add, list or remove groups of users
+    /// Add, list or remove groups of users; for groups of sessions, see `session-group`
     Group {
         #[command(subcommand)]
         command: GroupCommand,
@@ -137,6 +138,8 @@ pub enum Command {
         #[command(subcommand)]
         command: TokenCommand,
     },
+    #[command(flatten)]
+    Coordination(coordination::CoordinationCommand),
     /// Check, load, list or remove specifications of the API gateway
     Api {
         #[command(subcommand)]

@@ -86,6 +86,7 @@ impl Cli {
             Command::Api { command } => command.run(&options),
             Command::User { command } => order(&options, command.order()),
             Command::Group { command } => order(&options, command.order()),
+            Command::Coordination(command) => order(&options, Ok(command.order())),
             Command::Source { command } => order(&options, command.order()),
             Command::Grant { command } => order(&options, command.order()),
             Command::ApiKey { command } => order(&options, command.order()),

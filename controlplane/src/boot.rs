@@ -15,6 +15,7 @@ use crate::cluster::{self, Coordinator};
 use crate::control_plane::{ControlPlane, RelayAddress};
 use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
 use crate::io::driver::{Driver, Handle, wall_us};
+use crate::io::front::Front;
 use crate::io::membership::{self, MembershipError};
 use crate::io::object_files::ObjectFiles;
 use crate::io::packet::Listener;
@@ -220,7 +221,7 @@ async fn serve(
     let epoch = epoch(version_last, uuid::Uuid::new_v4().as_u64_pair().0);
     let (membership, mut cluster) = membership::start(&config, store.actor(), epoch).await?.unzip();
     let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Coordination));
-    let (coordination, _) = coordination::start(&config, NodeId(store.actor().node), peers)?;
+    let (coordination, deliveries) = coordination::start(&config, NodeId(store.actor().node), peers)?;
     let node = LocalNode::new(std::process::id(), catalog, Policy::of(&config), version_last);
     let settings = cluster::Settings {
         node: NodeId(store.actor().node),
@@ -252,6 +253,7 @@ async fn serve(
     });
     let first = FirstAdmin::new(&config)?;
     let orders = Orders {
+        front: Front::start(&mut driver, handle.clone(), coordination.clone(), deliveries),
         handle: handle.clone(),
         store: store.clone(),
         coordination: coordination.clone(),

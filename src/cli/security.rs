@@ -286,7 +286,7 @@ pub enum TokenRole {
 pub type Ordered = io::Result<Wanted>;
 
 impl InRealm {
-    fn order(self, procedure: &'static str, args: &[Value], show: Show) -> Wanted {
+    pub(super) fn order(self, procedure: &'static str, args: &[Value], show: Show) -> Wanted {
         let mut all = vec![Value::from(self.realm)];
         all.extend_from_slice(args);
         Wanted { procedure, args: all.into(), kwargs: json!({}), show, json: self.json }

@@ -30,6 +30,20 @@ const COMMANDS: &[(&str, &str)] = &[
     ("group-add", "POST /realms/{realm}/groups"),
     ("group-list", "GET /realms/{realm}/groups"),
     ("group-remove", "DELETE /realms/{realm}/groups/{group}"),
+    ("kv-delete", "DELETE /realms/{realm}/kv/{key}"),
+    ("kv-get", "GET /realms/{realm}/kv/{key}"),
+    ("kv-list", "GET /realms/{realm}/kv"),
+    ("kv-put", "PUT /realms/{realm}/kv/{key}"),
+    ("lock-acquire", "POST /realms/{realm}/locks/{name}"),
+    ("lock-list", "GET /realms/{realm}/locks"),
+    ("lock-refresh", "POST /realms/{realm}/locks/{name}/refresh"),
+    ("lock-release", "DELETE /realms/{realm}/locks/{name}"),
+    ("lock-show", "GET /realms/{realm}/locks/{name}"),
+    ("name-free", "DELETE /realms/{realm}/names/{name}/owner"),
+    ("name-list", "GET /realms/{realm}/names"),
+    ("name-lookup", "GET /realms/{realm}/names/{name}"),
+    ("name-register", "POST /realms/{realm}/names/{name}"),
+    ("name-unregister", "DELETE /realms/{realm}/names/{name}"),
     ("realm-add", "PUT /realms/{realm}"),
     ("realm-authenticator realm-authorizer realm-limits realm-secure", "PUT /realms/{realm}/security"),
     ("realm-clear-decisions", "DELETE /realms/{realm}/decisions"),
@@ -39,6 +53,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("realm-show", "GET /realms/{realm}/security"),
     ("reload tls-reload", "POST /reload"),
     ("restart-data", "POST /restart/data"),
+    ("session-group-list", "GET /realms/{realm}/session_groups"),
+    ("session-group-members", "GET /realms/{realm}/session_groups/{name}"),
     ("session-kill", "DELETE /realms/{realm}/sessions"),
     ("session-list", "GET /realms/{realm}/sessions"),
     ("source-add", "POST /realms/{realm}/sources"),
@@ -143,7 +159,9 @@ fn bodies_and_answers_fit_their_schemas() {
         let lacks_input =
             request.contains('{') || parameters.any(|one| one["in"] == "query" && one["required"] == true);
         let is_json = operation["responses"]["200"]["content"]["application/json"].is_object();
-        if request.starts_with("GET") && is_json && !lacks_input {
+        // tests/coordination/operators.rs checks these on a node with a consensus core.
+        let needs_core = operation["tags"][0] == "Coordination";
+        if request.starts_with("GET") && is_json && !needs_core && !lacks_input {
             endpoint.done(&format!("{request}?realm=realm1"), json!(null));
         }
     }

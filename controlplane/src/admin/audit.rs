@@ -4,6 +4,7 @@
 //! answered after its line was written; a full disk stops the log and not the administration.
 
 use common::config::{Audit, Config};
+use common::coordination::Procedure;
 use common::security::order::{Order, Reply};
 use common::time::iso_8601;
 use serde_json::{Map, Value, json};
@@ -126,6 +127,7 @@ fn about(order: &Order) -> (Vec<Value>, usize) {
             1
         }
         "http_gateway.api.delete" => 1,
+        procedure if Procedure::named(procedure).is_some() => 2,
         procedure if NAMING.iter().any(|prefix| procedure.starts_with(prefix)) => NAMES_MAX,
         _ => 0,
     };

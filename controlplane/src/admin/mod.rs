@@ -17,6 +17,7 @@ pub mod commands;
 mod connections;
 mod consensus;
 mod console;
+mod coordination;
 mod cores;
 mod endpoints;
 pub mod files;

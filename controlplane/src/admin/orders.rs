@@ -8,13 +8,15 @@
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
 use crate::admin::endpoints::Endpoints;
-use crate::admin::{backup, consensus, console, inventory, sessions, tokens, webhooks};
+use crate::admin::{backup, consensus, console, coordination, inventory, sessions, tokens, webhooks};
 use crate::io::calls::Asked;
 use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Handle, wall_us};
+use crate::io::front::Front;
 use crate::objects::store::Store;
 use crate::security::administrators;
 use crate::security::page::Page;
+use common::coordination::Procedure;
 use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use common::uri::wamp;
 use serde_json::{Map, Value, json};
@@ -30,6 +32,7 @@ pub struct Orders {
     pub handle: Handle,
     pub store: Store,
     pub coordination: CoordinationHandle,
+    pub front: Front,
     pub audit: AuditLog,
     pub data_dir: PathBuf,
 }
@@ -40,8 +43,8 @@ pub struct Orders {
 pub struct Given {
     pub asker: Asker,
     pub realm: String,
-    args: Vec<Value>,
-    kwargs: Map<String, Value>,
+    pub(super) args: Vec<Value>,
+    pub(super) kwargs: Map<String, Value>,
 }
 
 impl Orders {
@@ -97,6 +100,9 @@ impl Orders {
     }
 
     async fn run(&self, order: Order) -> Reply {
+        if let Some(procedure) = Procedure::named(&order.procedure) {
+            return coordination::perform(self, procedure, order).await.unwrap_or_else(|refused| refused);
+        }
         if needs_administrators(&order)
             && let Err(refused) = self.make_administrators().await
         {
@@ -135,7 +141,11 @@ impl Orders {
             let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
             let orders = self.clone();
             tokio::spawn(async move {
-                let reply = orders.perform(order).await;
+                // As an order, such a call would skip the shard's check of its names and keys.
+                let reply = match Procedure::named(&order.procedure) {
+                    Some(_) => unknown(&order.procedure),
+                    None => orders.perform(order).await,
+                };
                 orders.handle.answer(from, &reply).await;
                 drop(place);
             });

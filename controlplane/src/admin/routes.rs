@@ -14,6 +14,7 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, on};
 use axum::{Extension, Json, Router};
+use common::coordination::split_details;
 use common::security::order::{Asker, Order, Reply};
 use common::uri::{order_name, wamp};
 use serde::Deserialize;
@@ -41,6 +42,10 @@ const SECTIONS: &[Section] = &[
     ("Tickets", crate::admin::security::tickets),
     ("Sessions", crate::admin::sessions::routes),
     ("Sessions", crate::admin::inventory::routes),
+    ("Coordination", crate::admin::coordination::names),
+    ("Coordination", crate::admin::coordination::locks),
+    ("Coordination", crate::admin::coordination::groups),
+    ("Coordination", crate::admin::coordination::stores),
     ("API specifications", crate::admin::apis::routes),
     ("Console", crate::admin::console::routes),
     ("Administrators", crate::admin::first::routes),
@@ -158,6 +163,7 @@ pub(super) async fn perform(
 /// Why a procedure refused a request.
 pub fn refusal(reply: Reply) -> Response {
     let Reply::Failed { uri, text } = reply else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
+    let (text, _) = split_details(&text);
     let body = json!({ "code": uri.rsplit('.').next(), "message": text, "error": text, "uri": uri });
     (status_of(&uri), Json(body)).into_response()
 }
@@ -171,6 +177,9 @@ fn status_of(uri: &str) -> StatusCode {
         "payload_size_exceeded" => StatusCode::PAYLOAD_TOO_LARGE,
         "too_many_requests" => StatusCode::TOO_MANY_REQUESTS,
         _ if uri == wamp::UNAVAILABLE => StatusCode::SERVICE_UNAVAILABLE,
+        _ if uri.starts_with("signalbox.") && common::api::status_of(uri) != 500 => {
+            StatusCode::from_u16(common::api::status_of(uri)).unwrap_or(StatusCode::BAD_REQUEST)
+        }
         _ => StatusCode::BAD_REQUEST,
     }
 }

@@ -16,6 +16,23 @@ pub const SHAPES: &[(&str, &str)] = &[
           needs_restart: NeedsRestart}",
     ),
     (
+        "KeyValue",
+        "{key: string, found: boolean, value: any, version: integer, ttl_ms: integer|null,
+          revision?: integer}",
+    ),
+    ("Fence", "{name: string, token: integer}"),
+    ("Lock", "{name: string, owner: LockOwner|null, waiting: integer, revision?: integer}"),
+    (
+        "LockOwner",
+        "{node: string|null, session: integer|null, token: integer, label: string|null,
+          ttl_ms: integer|null}",
+    ),
+    (
+        "Binding",
+        "{name: string, scope: string, node: string|null, session: integer|null, token: integer,
+          procedure: string|null}",
+    ),
+    (
         "DataPlane",
         "{pid: integer, version: string, epoch: string, linked_seconds: integer, draining: boolean,
           memory_bytes: integer|null, listeners: [{transport: string, address: string}], shards: integer,

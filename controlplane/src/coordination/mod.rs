@@ -33,6 +33,7 @@ use crate::consensus::{Consensus, Operation};
 use crate::objects::entries::EntryNews;
 use crate::routes::marks::MarkChange;
 use common::ids::NodeId;
+use common::security::order::Reply;
 use context::{Context, Effects, Kind, Service, Surroundings};
 use replica::Replica;
 use services::Services;
@@ -149,6 +150,12 @@ impl Coordination {
         if self.effects.callers.close(id) {
             self.each(|service, cx| service.cancel(cx, id));
         }
+    }
+
+    /// Cancels a call and puts out this reply for it, behind any that it already has.
+    pub fn answer(&mut self, now: Instant, id: u64, reply: Reply) {
+        self.cancel(now, id);
+        self.effects.outputs.push_back(Output::Reply(id, reply));
     }
 
     pub fn session_ended(&mut self, now: Instant, realm: &str, session: u64) {

@@ -142,7 +142,7 @@ impl Handle {
     }
 
     /// Sends frames of protocol 6 as the queue has room. `uplink`: only to this one. False: it is gone.
-    async fn send_frames(&self, uplink: Option<UplinkId>, mut frames: VecDeque<Down>) -> bool {
+    pub(super) async fn send_frames(&self, uplink: Option<UplinkId>, mut frames: VecDeque<Down>) -> bool {
         loop {
             match self.run(move |driver| driver.send_some(uplink, frames)).await.flatten() {
                 None => return false,

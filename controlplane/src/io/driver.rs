@@ -5,6 +5,7 @@ use crate::cluster::{ClusterStatus, ObjectsStatus};
 use crate::control_plane::{ControlPlane, Output};
 use crate::io::calls::Calls;
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
+use crate::io::front::{Entrance, Source};
 use crate::io::links::LinkEvent;
 use crate::io::store_tasks::{self, Work};
 use crate::io::uplink::{Connection, Packet};
@@ -123,6 +124,8 @@ pub struct Driver {
     /// How much work on passwords runs at a time.
     workers: Arc<Semaphore>,
     pub(super) calls: Calls,
+    /// Takes the calls of names, locks, groups and stores.
+    pub(super) entrance: Option<Entrance>,
     builds: Builds,
     /// The caller that waits until everything is stored; true: the data plane has ended, and its last frames
     /// must still be read.
@@ -259,6 +262,7 @@ impl Driver {
             orders: HashMap::new(),
             workers: Arc::new(Semaphore::new(WORKERS)),
             calls: Calls::default(),
+            entrance: None,
             builds: Builds::default(),
             settling: None,
             settings_version: watch::Sender::new(0),
@@ -303,6 +307,14 @@ impl Driver {
                     Err(reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
                 }
             }
+            Event::Frame(uplink, Up::Coordination { shard, bytes, more }) => {
+                let data = self.control_plane.node().data_plane().filter(|data| data.uplink == uplink);
+                let Some((data, entrance)) = data.zip(self.entrance.as_mut()) else { return };
+                let source = Source { uplink, epoch: data.epoch, shards: data.shards.into() };
+                if let Err(reason) = entrance.take(source, shard, bytes, more) {
+                    self.control_plane.violation(now, wall_ms, uplink, reason);
+                }
+            }
             Event::Frame(uplink, mut frame) => {
                 if let Up::Hello { pid, .. } = &mut frame {
                     // The data plane may run in another PID namespace, where it has another pid.
@@ -314,6 +326,9 @@ impl Driver {
             Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
             Event::Closed(uplink) => {
                 self.calls.clear();
+                if let Some(entrance) = &mut self.entrance {
+                    entrance.closed(now, uplink);
+                }
                 self.connections.remove(&uplink);
                 self.control_plane.closed(now, wall_ms, uplink);
             }

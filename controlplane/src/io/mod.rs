@@ -7,6 +7,7 @@ pub mod cluster_events;
 pub mod coordination;
 pub mod driver;
 pub mod fetch;
+pub mod front;
 pub mod issuers;
 pub mod links;
 mod log;

@@ -30,10 +30,19 @@ pub enum Show {
     Fields,
     /// One field of it.
     Field(&'static str),
+    /// A page of a list in a field, sorted by its first column.
+    Sorted(&'static str, &'static [(&'static str, &'static str)]),
+    /// The command fails unless this flag is set. It prints a field, if any, for scripts: as text or JSON.
+    If(&'static str, Option<&'static str>),
 }
 
 pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
-    report(perform_all(config, wanted).map(|result| wanted.text(&result) + &without_effect(config, wanted)))
+    report(perform_all(config, wanted).and_then(|result| match wanted.show {
+        Show::If(flag, _) if result[flag] != true => {
+            Err(OperatorError::Refused(format!("not {flag}: {result}")))
+        }
+        _ => Ok(wanted.text(&result) + &without_effect(config, wanted)),
+    }))
 }
 
 /// As [`perform`], with all pages of a list.
@@ -155,11 +164,34 @@ impl Wanted {
             }
             Show::Page(key, columns) => table(columns, &result[key]),
             Show::Field(key) => format!("{}\n", cell(&result[key])),
+            Show::Sorted(key, columns) => {
+                let rows = result[key].as_array().into_iter().flatten();
+                let shown =
+                    |row: &Value| Value::from_iter(columns.iter().map(|(_, key)| (*key, literal(&row[key]))));
+                let last =
+                    rows.clone().next_back().filter(|_| result["more"] == true || result["next"].is_string());
+                let hint = last.map(|row| format!("more with --after {}\n", row[columns[0].1]));
+                table(columns, &rows.map(shown).collect()) + &hint.unwrap_or_default()
+            }
+            Show::If(flag, None) => format!("{flag}\n"),
+            Show::If(_, Some(key)) => match &result[key] {
+                Value::String(text) => format!("{text}\n"),
+                value => format!("{value}\n"),
+            },
             Show::Fields => {
                 let fields = result.as_object().into_iter().flatten();
                 fields.map(|(key, value)| format!("{key:<20} {}\n", cell(value))).collect()
             }
         }
+    }
+}
+
+/// An application's value for a table: JSON, unless it is harmless text.
+fn literal(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) if !text.contains(char::is_control) => text.clone(),
+        value => value.to_string(),
     }
 }
 

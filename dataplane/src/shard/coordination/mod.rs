@@ -34,6 +34,10 @@ pub(crate) struct Channel {
     /// The time of the unanswered ping, or of the loss of the uplink.
     silent_since: Option<Instant>,
     is_stalled: bool,
+    /// The time of the loss of the uplink, until a control plane has reached the consensus core again.
+    unsynced_since: Option<Instant>,
+    /// The number of the latest ping.
+    ping: u64,
     check_at: Option<Instant>,
 }
 
@@ -96,6 +100,13 @@ impl Channel {
 
     /// Ends a call with its result, or without one. Returns the caller if it still waits.
     pub fn end(&mut self, number: u64, result: Option<&str>) -> Option<Caller> {
+        let is_acquire = |open: &Open| matches!(open.lock, Some(LockCall::Acquire(_)));
+        if self.unsynced_since.is_some()
+            && result.is_some()
+            && (number == self.ping || self.get(number).is_some_and(is_acquire))
+        {
+            self.unsynced_since = None;
+        }
         let Open { caller, session, lock, bytes, .. } = self.open.remove(&number)?;
         self.open_bytes -= bytes;
         if let Some(session) = session
@@ -144,6 +155,7 @@ impl Channel {
         self.link = None;
         self.queue.clear();
         self.silent_since.get_or_insert(now);
+        self.unsynced_since = self.unsynced_since.or(self.silent_since);
         while let Some((number, _)) = self.open.first_key_value() {
             self.end(*number, None);
         }
@@ -162,21 +174,26 @@ impl Channel {
         self.check_at
     }
 
-    /// Returns true if the control plane has been silent for too long.
+    /// Returns true if no control plane has watched over the locks for too long.
     pub fn check(&mut self, now: Instant) -> bool {
         self.check_at = None;
         if self.open.is_empty() && self.locks.len() == 0 {
             return false;
         }
         self.watch(now);
+        let is_cut_off = self.unsynced_since.is_some_and(|since| now >= since + SILENCE_MAX);
         let Some(since) = self.silent_since else {
             self.silent_since = Some(now);
-            let number = self.number();
-            self.send(Request::Ping { number });
+            self.ping = self.number();
+            self.send(Request::Ping { number: self.ping });
             self.locks.retry();
-            return false;
+            return is_cut_off;
         };
         self.is_stalled = now >= since + SILENCE_MAX;
+        self.is_stalled || is_cut_off
+    }
+
+    pub fn is_stalled(&self) -> bool {
         self.is_stalled
     }
 

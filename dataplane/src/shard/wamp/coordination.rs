@@ -177,7 +177,9 @@ impl Sessions {
             let (session, json) = (lock.session, lock.json(Some("cut_off")));
             self.take_response(Response::Event { session, topic: LOCK_LOST.to_owned(), json });
         }
-        self.give_up_coordination();
+        if self.router.cx.coordination.is_stalled() {
+            self.give_up_coordination();
+        }
     }
 
     fn give_up_coordination(&mut self) {

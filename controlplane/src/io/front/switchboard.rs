@@ -1,0 +1,233 @@
+//! Gives each call an id, and finds the caller or session for each output.
+//!
+//! Invariants: the calls of an uplink wait until all shards have named their sessions. Every call of a shard
+//! gets exactly one last response, unless the uplink is lost.
+
+use crate::coordination::{Call, Output};
+use crate::node::UplinkId;
+use common::coordination::{BATCH_BYTES, CALLS_MAX, MESSAGE_BYTES_MAX, Request, Response, encode};
+use common::ids::{BootEpoch, ShardId, ShardSet};
+use common::security::order::Reply;
+use common::uplink::{Down, parts};
+use common::uri::wamp;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// A linked data plane.
+#[derive(Clone, Copy, Debug)]
+pub struct Source {
+    pub uplink: UplinkId,
+    pub epoch: BootEpoch,
+    pub shards: usize,
+}
+
+/// An input for the machine.
+pub enum Step {
+    Call(u64, Call),
+    /// Cancels a call and answers it, behind any answer that it already has.
+    Refuse(u64, Reply),
+    Ping(u64),
+    Ended(String, u64),
+    DataPlane(u64, Vec<(String, u64)>),
+}
+
+#[derive(Default)]
+pub struct Switchboard {
+    link: Option<Link>,
+    /// Unless a data plane links before, its sessions count as ended at this time.
+    ends_at: Option<Instant>,
+    epoch: u64,
+    operators: HashMap<u64, oneshot::Sender<Reply>>,
+    steps: VecDeque<Step>,
+    last_id: u64,
+}
+
+struct Link {
+    source: Source,
+    /// Shards that have not named all their sessions yet.
+    awaited: ShardSet,
+    alive: Vec<(String, u64)>,
+    /// Steps that wait for those shards.
+    held: Vec<Step>,
+    shards: HashMap<u64, ShardId>,
+    callers: HashMap<u64, (ShardId, u64)>,
+    ids: HashMap<(ShardId, u64), u64>,
+}
+
+impl Switchboard {
+    pub fn new(now: Instant) -> Self {
+        Self { ends_at: Some(now + ABSENCE_MAX), ..Self::default() }
+    }
+
+    pub fn call(&mut self, call: Call, reply: oneshot::Sender<Reply>) -> u64 {
+        self.last_id += 1;
+        self.operators.insert(self.last_id, reply);
+        self.steps.push_back(Step::Call(self.last_id, call));
+        self.last_id
+    }
+
+    pub fn abandon(&mut self, id: u64) {
+        self.steps.extend(self.operators.remove(&id).map(|_| cancel(id)));
+    }
+
+    pub fn link(&mut self, source: Source) {
+        self.drop_link();
+        (self.ends_at, self.epoch) = (None, source.epoch.0);
+        let (alive, held, shards, callers, ids) = Default::default();
+        let awaited = ShardSet::first(source.shards);
+        self.link = Some(Link { source, awaited, alive, held, shards, callers, ids });
+    }
+
+    pub fn unlink(&mut self, now: Instant) {
+        self.drop_link();
+        self.ends_at = Some(now + ABSENCE_MAX);
+    }
+
+    fn drop_link(&mut self) {
+        self.steps.extend(self.link.take().into_iter().flat_map(|link| link.callers.into_keys()).map(cancel));
+    }
+
+    pub fn take(&mut self, shard: ShardId, requests: Vec<Request>) -> Result<(), String> {
+        let Some(link) = &mut self.link else { return Ok(()) };
+        if link.callers.len() > 2 * CALLS_MAX * link.source.shards {
+            return Err("too many open calls".to_owned());
+        }
+        let was_awaited = !link.awaited.is_empty();
+        for request in requests {
+            self.last_id += 1;
+            link.take(shard, self.last_id, request);
+        }
+        if link.awaited.is_empty() {
+            if was_awaited {
+                self.steps.push_back(Step::DataPlane(self.epoch, std::mem::take(&mut link.alive)));
+            }
+            self.steps.extend(link.held.drain(..));
+        }
+        Ok(())
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.ends_at
+    }
+
+    pub fn backlog(&self) -> usize {
+        self.steps.len()
+    }
+
+    pub fn take_steps(&mut self, now: Instant) -> Vec<Step> {
+        if self.ends_at.take_if(|at| *at <= now).is_some() {
+            self.steps.push_back(Step::DataPlane(self.epoch, Vec::new()));
+        }
+        self.steps.drain(..self.steps.len().min(STEPS_MAX)).collect()
+    }
+
+    /// Answers operators, and returns the frames for the data plane.
+    pub fn deliver(&mut self, outputs: impl Iterator<Item = Output>) -> Option<(UplinkId, VecDeque<Down>)> {
+        let mut frames = VecDeque::new();
+        let mut send = |shard, batch: Vec<Response>| {
+            frames.extend(parts(&encode(&batch)).map(|(bytes, more)| Down::Coordination {
+                shard,
+                bytes,
+                more,
+            }));
+        };
+        let mut batches = BTreeMap::<ShardId, (Vec<Response>, usize)>::new();
+        for (shard, response) in outputs.filter_map(|output| self.address(output)) {
+            let batch = batches.entry(shard).or_default();
+            if batch.1 >= BATCH_BYTES {
+                send(shard, std::mem::take(batch).0);
+            }
+            batch.1 += response.bytes();
+            batch.0.push(response);
+        }
+        batches.into_iter().for_each(|(shard, (batch, _))| send(shard, batch));
+        Some((self.link.as_ref().filter(|_| !frames.is_empty())?.source.uplink, frames))
+    }
+
+    fn address(&mut self, output: Output) -> Option<(ShardId, Response)> {
+        match output {
+            Output::Reply(id, reply) if self.operators.contains_key(&id) => {
+                let _ = self.operators.remove(&id)?.send(reply);
+                None
+            }
+            Output::Reply(id, Reply::Done { result: json }) | Output::Progress(id, json)
+                if json.len() > MESSAGE_BYTES_MAX =>
+            {
+                self.steps.push_back(cancel(id));
+                let reply =
+                    Reply::failed(wamp::PAYLOAD_SIZE_EXCEEDED, "the answer is too long; ask for less");
+                self.link.as_mut()?.end(id, reply)
+            }
+            Output::Reply(id, reply) => self.link.as_mut()?.end(id, reply),
+            Output::Progress(id, json) => {
+                let (shard, number) = *self.link.as_ref()?.callers.get(&id)?;
+                Some((shard, Response::Progress { number, json }))
+            }
+            Output::Event { session, topic, json, .. } => {
+                let shard = *self.link.as_ref()?.shards.get(&session)?;
+                Some((shard, Response::Event { session, topic: topic.to_owned(), json }))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Link {
+    /// `id`: an unused one, in case the request opens a call.
+    fn take(&mut self, shard: ShardId, id: u64, request: Request) {
+        if let Request::Call { number, .. } | Request::Ping { number } = request {
+            self.callers.insert(id, (shard, number));
+            self.ids.insert((shard, number), id);
+        }
+        match request {
+            Request::Alive { realm, session } => {
+                self.shards.insert(session, shard);
+                self.alive.push((realm, session));
+            }
+            Request::Begin => self.awaited = self.awaited.without(shard),
+            Request::Call { realm, session, procedure, args, kwargs, .. } => {
+                self.shards.extend(session.map(|session| (session, shard)));
+                let malformed = "the arguments must be a list and a dictionary that JSON can express";
+                self.held.push(match parse(&args).zip(parse(&kwargs)) {
+                    Some((args, kwargs)) => {
+                        Step::Call(id, Call { realm, session, is_operator: false, procedure, args, kwargs })
+                    }
+                    None => Step::Refuse(id, Reply::failed(wamp::INVALID_ARGUMENT, malformed)),
+                });
+            }
+            Request::Cancel { number } => {
+                self.held.extend(self.ids.get(&(shard, number)).copied().map(cancel))
+            }
+            Request::Ping { .. } => self.held.push(Step::Ping(id)),
+            Request::Ended { realm, session } => {
+                self.shards.remove(&session);
+                self.held.push(Step::Ended(realm, session));
+            }
+        }
+    }
+
+    fn end(&mut self, id: u64, reply: Reply) -> Option<(ShardId, Response)> {
+        let (shard, number) = self.callers.remove(&id)?;
+        self.ids.remove(&(shard, number));
+        let response = match reply {
+            Reply::Done { result } => Response::Result { number, json: result },
+            Reply::Failed { uri, text } => Response::Error { number, uri, text },
+        };
+        Some((shard, response))
+    }
+}
+
+fn cancel(id: u64) -> Step {
+    Step::Refuse(id, Reply::failed(wamp::CANCELED, "the call was canceled"))
+}
+
+fn parse<T: DeserializeOwned + Default>(json: &str) -> Option<T> {
+    if json.is_empty() { Some(T::default()) } else { serde_json::from_str(json).ok() }
+}
+
+/// Steps that the machine takes at once.
+const STEPS_MAX: usize = 512;
+/// Longer than a data plane without a control plane lets its sessions count on their locks.
+const ABSENCE_MAX: Duration = Duration::from_secs(10);
