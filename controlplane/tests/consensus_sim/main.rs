@@ -1,1 +1,3 @@
 //! The consensus core and its services as machines: by hand, and from seeds.
+
+mod services;
