@@ -75,7 +75,7 @@ const PROCEDURES: &[Procedure] = &[
 
 pub const LOCK_LOST: &str = "signalbox.lock.lost";
 /// Topics of events for one session. Clients cannot publish to them.
-pub const TOPICS: [&str; 2] = [LOCK_LOST, "signalbox.name.revoked"];
+pub const TOPICS: [&str; 2] = [LOCK_LOST, crate::names::REVOKED];
 
 /// The call had no effect.
 pub const UNAVAILABLE: &str = "signalbox.error.unavailable";

@@ -15,6 +15,7 @@ pub mod limits;
 pub mod log_limiter;
 pub mod mark;
 pub mod metrics;
+pub mod names;
 pub mod noise;
 pub mod pattern;
 pub mod process;

@@ -1,5 +1,6 @@
 //! The replicated bookkeeping that all tables share: the position in the log, holders and timers.
 
+use crate::coordination::names::values::{Change, NameId};
 use crate::coordination::values::{FULL, Holder, LockId, Loss, Refusal, Space, Ticket, node_id};
 use common::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,7 @@ pub enum Notice {
         loss: Option<Loss>,
     },
     Keys,
+    Name(NameId, Change),
 }
 
 /// The subject of a timer.
@@ -45,6 +47,7 @@ pub enum Timed {
     Node(#[serde(with = "node_id")] NodeId),
     Lock(LockId),
     Key(Space, String),
+    Name(NameId),
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]

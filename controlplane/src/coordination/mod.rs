@@ -18,6 +18,7 @@ pub mod kv;
 pub mod ledger;
 pub mod locks;
 mod mirror;
+pub mod names;
 mod quota;
 mod replica;
 mod services;
@@ -71,6 +72,10 @@ impl Coordination {
     /// Until the state has caught up after a start, this node cannot tell holders that they lose their locks.
     pub fn is_synced(&self) -> bool {
         self.surroundings.is_synced
+    }
+
+    pub fn name_counts(&self) -> names::values::NameCounts {
+        self.services.names.counts(&self.state().names)
     }
 
     pub fn core(&self) -> Option<&Consensus<State>> {

@@ -8,6 +8,7 @@ use crate::coordination::holders::Holders;
 use crate::coordination::kv::Kv;
 use crate::coordination::locks::Locks;
 use crate::coordination::mirror::Feed;
+use crate::coordination::names::service::Names;
 use crate::coordination::values::Call;
 use std::time::Instant;
 
@@ -18,6 +19,7 @@ pub struct Services {
     expiry: Expiry,
     groups: Groups,
     pub crdt: Crdt,
+    pub names: Names,
     locks: Locks,
     kv: Kv,
 }
@@ -30,6 +32,7 @@ impl Services {
             (Kind::Expiry, &mut self.expiry),
             (Kind::Groups, &mut self.groups),
             (Kind::Crdt, &mut self.crdt),
+            (Kind::Names, &mut self.names),
             (Kind::Locks, &mut self.locks),
             (Kind::Kv, &mut self.kv),
         ]
@@ -42,6 +45,7 @@ impl Services {
             self.holders.deadline(),
             self.expiry.deadline(),
             self.crdt.deadline(),
+            self.names.deadline(),
             self.locks.deadline(),
             self.kv.deadline(),
         ];

@@ -7,6 +7,7 @@ use crate::consensus::{BadSnapshot, StateMachine};
 use crate::coordination::kv::table::{KeyTable, Transaction};
 use crate::coordination::ledger::{GRACE_MS, Ledger, Notice, Timed};
 use crate::coordination::locks::table::{LockCommand, LockTable};
+use crate::coordination::names::table::{NameCommand, NameTable};
 use crate::coordination::tail::{Position, Tail};
 use crate::coordination::values::{Holder, Loss, Outcome, Refusal, decode, encode, node_id};
 use common::ids::NodeId;
@@ -19,6 +20,7 @@ pub struct State {
     pub ledger: Ledger,
     pub locks: LockTable,
     pub kv: KeyTable,
+    pub names: NameTable,
     #[serde(skip)]
     pub(crate) tail: Tail,
 }
@@ -28,6 +30,7 @@ pub struct State {
 pub enum Command {
     Lock(LockCommand),
     Kv(Transaction),
+    Name(NameCommand),
     /// These sessions have ended.
     Ended(BTreeSet<Holder>),
     /// A suspect node still reaches the core.
@@ -72,6 +75,7 @@ impl State {
                 }
                 return self.kv.apply(&mut self.ledger, transaction);
             }
+            Command::Name(command) => return self.names.apply(&mut self.ledger, command),
             Command::Ended(holders) => self.release(&holders),
             Command::Present(node) => self.ledger.enroll_node(node),
             Command::Ruling { term, ruling } if term == self.ledger.term => self.enforce(ruling),
@@ -104,12 +108,14 @@ impl State {
                 self.ledger.remove_node(node);
             }
             Timed::Lock(lock) => self.locks.pass_on(&mut self.ledger, &lock, Some(Loss::Expired)),
+            Timed::Name(id) => self.names.expire(&mut self.ledger, id),
             Timed::Key(space, key) => self.kv.expire(&mut self.ledger, &space, key),
         }
     }
 
     fn release(&mut self, gone: &BTreeSet<Holder>) {
         self.locks.release(&mut self.ledger, gone);
+        self.names.release(&mut self.ledger, gone);
         gone.iter().for_each(|holder| self.ledger.remove_holder(holder));
     }
 }

@@ -1,3 +1,4 @@
 //! The consensus core and its services as machines: by hand, and from seeds.
 
+mod names;
 mod services;

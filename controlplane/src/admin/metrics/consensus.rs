@@ -2,6 +2,7 @@
 
 use crate::admin::metrics::{Text, histogram};
 use crate::consensus::{Counters, Role, Status};
+use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::Report;
 use crate::objects::store::COMMIT_MS;
 use prometheus::proto::{Metric, MetricType};
@@ -60,7 +61,29 @@ pub fn render(text: &mut Text, report: &Report) {
     text.gauge("signalbox_consensus_locks", "Locks that are held.", report.locks);
     text.gauge("signalbox_consensus_keys", "Keys in the raft store.", report.keys);
     text.gauge("signalbox_consensus_key_bytes", "Size of the raft store.", report.key_bytes);
+    names(text, &report.names);
     disk(text, report);
+}
+
+fn names(text: &mut Text, counts: &NameCounts) {
+    text.head("signalbox_names", MetricType::GAUGE, "Names that sessions of this node hold.");
+    for (scope, held) in ["local", "eventual", "consistent", "strong"].into_iter().zip(counts.held) {
+        text.sample(&[("scope", scope)], held);
+    }
+    text.counter("signalbox_names_granted_total", "Names given to sessions of this node.", counts.grants);
+    text.counter(
+        "signalbox_names_revoked_total",
+        "Names that sessions of this node lost.",
+        counts.revocations,
+    );
+    text.gauge("signalbox_names_pending", "Strong registrations under way in the cluster.", counts.reserved);
+    text.head(
+        "signalbox_names_failed_total",
+        MetricType::COUNTER,
+        "Failed strong registrations in the cluster.",
+    );
+    text.sample(&[("reason", "rejected")], counts.rejections);
+    text.sample(&[("reason", "timeout")], counts.timeouts);
 }
 
 fn disk(text: &mut Text, Report { disk, .. }: &Report) {

@@ -2,6 +2,7 @@
 
 use crate::consensus::{Operation, Role, Status};
 use crate::coordination::Coordination;
+use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::disk::DiskStats;
 use crate::io::coordination::{Input, Task};
 use crate::objects::store::{StoreError, consensus_log};
@@ -25,6 +26,7 @@ pub struct Report {
     pub status: Option<Status>,
     pub voters_max: u8,
     pub disk: DiskStats,
+    pub names: NameCounts,
     pub locks: usize,
     pub keys: usize,
     pub key_bytes: usize,
@@ -44,6 +46,7 @@ impl CoordinationHandle {
                 status: status.filter(|status| status.core.is_some() || task.config.bootstrap_expect > 0),
                 voters_max: task.config.voters_max,
                 disk: task.disk.stats().clone(),
+                names: task.machine.name_counts(),
                 locks: state.locks.count(),
                 keys: state.kv.count(),
                 key_bytes: state.kv.bytes(),

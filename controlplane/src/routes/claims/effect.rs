@@ -8,6 +8,7 @@ use crate::routes::claims::maps::{Claims, OWN, Output, ROUTES_PER_OUTPUT};
 use crate::routes::claims::owner::Owner;
 use crate::routes::claims::table::{Held, SlotId};
 use common::ids::{NodeId, RouteKind};
+use common::names::is_name_procedure;
 use common::uplink::RouteChange;
 
 impl Claims {
@@ -100,6 +101,8 @@ impl Claims {
             let winner = self.winner(self.contest.of(&key));
             let wins = winner.is_some_and(|winner| self.may_be_called((id, slot), winner));
             lost = wanted && !wins && winner.is_some_and(|winner| self.is_confirmed(winner));
+            // The registration of a name ends with the name, whose owner is decided elsewhere.
+            lost &= !is_name_procedure(&key.uri);
             wanted &= wins;
         }
         let owner = self.owner_mut(id);

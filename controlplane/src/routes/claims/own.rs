@@ -4,6 +4,7 @@ use crate::objects::hlc::Hlc;
 use crate::routes::claims::maps::{Claims, OWN, ROUTES_MAX};
 use crate::routes::claims::message::{About, Entry, Life, RELAY_BYTES_MAX, RouteKey, Wanted};
 use common::ids::BootEpoch;
+use common::names::LOCAL_PROCEDURES;
 use common::share::Share;
 use std::time::Instant;
 
@@ -38,7 +39,7 @@ impl Claims {
         let Wanted { wanted: present, share } = wanted.into();
         let share = share.filter(|_| present);
         let own = self.own_mut();
-        if own.head.epoch.is_none() {
+        if own.head.epoch.is_none() || key.uri.starts_with(LOCAL_PROCEDURES) {
             return;
         }
         let found = own.table.find(&key).and_then(|slot| own.table.get(slot));

@@ -16,6 +16,7 @@ use crate::shard::values::{Calling, Route};
 use common::coordination::Procedure;
 use common::ids::{ID_MAX, Match, ShardId};
 use common::metrics::Counter;
+use common::names::is_name_procedure;
 use common::uri::{order_name, wamp};
 use common::wamp::Payload;
 use std::hash::BuildHasher;
@@ -119,6 +120,10 @@ impl Dealer {
         self.open += 1;
         cx.core.metrics.count(Counter::Calls);
         if procedure.starts_with(ROUTER) || is_order(cx, realm, procedure) {
+            if is_name_procedure(procedure) {
+                self.call_name(cx, realm, procedure, calling);
+                return Ok(Called::Done);
+            }
             return Ok(Called::Router);
         }
         let callee = cx.routes.callee_near(&mut cx.core, realm, procedure, guess);
@@ -151,8 +156,8 @@ impl Dealer {
     }
 
     /// Passes a call to a callee, wherever it is. Returns its route, or `None` if it was answered.
-    #[inline]
-    fn call_callee(
+    #[inline(always)]
+    pub(super) fn call_callee(
         &mut self,
         cx: &mut Context<impl Clients>,
         realm: u32,

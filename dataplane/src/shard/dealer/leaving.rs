@@ -33,6 +33,7 @@ impl Dealer {
     pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: u32, silent: bool) {
         let Some(party) = self.parties.get_mut(slot) else { return };
         (party.has_ended, party.silent) = (true, silent);
+        self.names.leave(slot);
         let owner = Owner { shard: cx.core.me, slot, session: party.session };
         let invocations: Vec<_> = party.invocations.drain().map(|(_, open)| open.caller).collect();
         let calls: Vec<_> = party.calls.drain().collect();

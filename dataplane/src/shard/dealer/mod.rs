@@ -13,6 +13,7 @@ pub(crate) mod groups;
 pub(crate) mod leaving;
 pub(crate) mod lost;
 pub(crate) mod members;
+pub(crate) mod names;
 pub(crate) mod node_choice;
 pub(crate) mod own;
 pub(crate) mod rechecks;
@@ -39,6 +40,7 @@ use hashbrown::HashMap;
 use leaving::Leaving;
 use lost::LostCalls;
 use members::Members;
+use names::Names;
 use own::OwnCalls;
 use rechecks::Stream;
 use register::Awaited;
@@ -59,6 +61,7 @@ pub(crate) struct Dealer {
     pub groups: Slab<Group>,
     pub shared: Shared,
     pub own: OwnCalls,
+    pub names: Names,
     /// Bytes of calls held until their callee is registered.
     held_bytes: usize,
     /// Open calls of this shard's sessions.
@@ -194,6 +197,7 @@ impl Dealer {
             groups: Slab::new(),
             shared: Shared::default(),
             own: OwnCalls::default(),
+            names: Names::default(),
             held_bytes: 0,
             open: 0,
             foreign: HashMap::with_hasher(hasher.clone()),

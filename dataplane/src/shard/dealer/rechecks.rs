@@ -47,19 +47,23 @@ impl Dealer {
         {
             cx.core.budget.spend(CHECK_NS);
             let Some(procedure) = self.procedures.get(index as usize) else { continue };
-            if !self.is_leaving(procedure.callee) && !self.may_serve(cx, index) {
+            let is_shadowed = self.names.is_shadowed(procedure.callee, &procedure.uri);
+            if !self.is_leaving(procedure.callee) && !is_shadowed && !self.may_serve(cx, index) {
                 self.forbid(cx, index);
             }
         }
     }
 
-    /// Whether the callee of a registration may still have it.
+    /// Whether the callee of a registration may get its calls.
     #[cold]
     pub(super) fn may_serve(&mut self, cx: &mut Context<impl Clients>, index: u32) -> bool {
         let procedure = &mut self.procedures[index as usize];
         let version = cx.routes.realms[procedure.realm as usize].rights.version;
         if procedure.checked_at == version {
             return true;
+        }
+        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
+            return false;
         }
         let pattern = (procedure.policy, &*procedure.uri);
         let coverage = cx.coverage(procedure.callee, procedure.realm, Permission::Register, pattern);
@@ -80,6 +84,10 @@ impl Dealer {
     ) -> Option<Route> {
         let procedure = &self.procedures[index as usize];
         let realm = procedure.realm;
+        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
+            self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, "the name's owner takes no calls");
+            return None;
+        }
         if procedure.is_shared() {
             // The home shard chooses another callee. The registration is revoked by a later slice.
             self.answer_error(cx, calling.caller, wamp::NO_AVAILABLE_CALLEE, "the callee has left");

@@ -10,8 +10,9 @@ use crate::mesh::{Item, Lost, Owner};
 use crate::shard::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::shard::core::text::shorten;
 use crate::shard::dealer::calls::is_order;
+use crate::shard::dealer::names::{NOT_OWNER, is_of_name};
 use crate::shard::dealer::{Asker, Dealer, Procedure};
-use crate::shard::rights::forbidden;
+use crate::shard::rights::{UNCHECKED, forbidden};
 use crate::shard::routes::resolve::Callee;
 use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::shard::routes::{creation_topics, endings};
@@ -69,16 +70,20 @@ impl Dealer {
         request: u64,
         wanted: &Register<'_>,
     ) {
-        let Register { realm, policy, uri, options, is_bridge } = *wanted;
+        let Register { realm, policy, uri, mut options, is_bridge } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Register, request, error, text);
         };
-        if is_reserved(uri) && !(is_bridge && uri.starts_with(Outbound::PROCEDURES))
+        let is_name = policy == Match::Exact && is_of_name(uri);
+        if is_reserved(uri) && !is_name && !(is_bridge && uri.starts_with(Outbound::PROCEDURES))
             || is_order(cx, realm, uri)
             || !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm))
         {
             let text = format!("{:?} cannot be registered as {}", shorten(uri), policy.name());
             return refuse(cx, wamp::INVALID_URI, &text);
+        }
+        if self.names.forbid(slot, uri) {
+            return refuse(cx, wamp::NOT_AUTHORIZED, NOT_OWNER);
         }
         let party = self.party(slot);
         let registrations_max = party.abilities.registrations_max;
@@ -95,6 +100,8 @@ impl Dealer {
             let text = format!("this session has registered {uri} already");
             return refuse(cx, wamp::PROCEDURE_ALREADY_EXISTS, &text);
         }
+        // The route of a name's previous owner may still be known here.
+        options.wish.force |= is_name;
         let party = self.party(slot);
         party.pending += 1;
         let owner = Owner { shard: cx.core.me, slot, session: party.session };
@@ -121,6 +128,7 @@ impl Dealer {
     ) {
         let PendingRegister { waiting, realm, policy, uri, options, lost } = wanted;
         let slot = waiting.owner.slot;
+        let lost = lost || self.names.forbid(slot, &uri);
         let Some(party) = self.party_of(waiting.owner) else {
             if grant != 0 {
                 self.release(cx, (realm, policy, &uri), grant, 0);
@@ -168,7 +176,11 @@ impl Dealer {
             options,
             grant,
             detailed,
-            checked_at: cx.routes.realms[realm as usize].rights.version,
+            checked_at: if is_of_name(&uri) {
+                UNCHECKED
+            } else {
+                cx.routes.realms[realm as usize].rights.version
+            },
             route_acks: RouteAcks { missing, token, waiting: vec![waiting] },
             held: Vec::new(),
         };

@@ -97,6 +97,7 @@ impl Sessions {
 
     /// Sends the calls that must precede those of clients on a new uplink.
     fn coordination_linked(&mut self) {
+        self.restore_names();
         self.router.cx.coordination.release_abandoned();
     }
 
@@ -143,6 +144,9 @@ impl Sessions {
     }
 
     fn coordination_event(&mut self, slot: u32, topic: &str, json: &str) {
+        if !self.name_event(slot, topic, json) {
+            return;
+        }
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
         let realm = session.realm;

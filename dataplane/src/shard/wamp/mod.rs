@@ -13,6 +13,7 @@ pub(crate) mod leaving;
 pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod messages;
+mod names;
 pub(crate) mod orders;
 pub(crate) mod permissions;
 pub(crate) mod questions;

@@ -10,6 +10,7 @@ use crate::shard::session::rules::is_set;
 use crate::shard::wamp::Sessions;
 use common::ids::{Match, RouteKind};
 use common::metrics::Counter;
+use common::names::is_name_procedure;
 use common::security::{Coverage, Permission};
 use common::uri::wamp;
 use common::wamp::{Dict, OwnedValue};
@@ -138,7 +139,9 @@ impl Sessions {
         procedure: &str,
     ) -> Result<bool, Violation> {
         // The router checks calls of its own procedures when it has read their arguments.
-        if !self.may_use(slot, RouteKind::Procedure, procedure) && !procedure.starts_with("wamp.") {
+        if !self.may_use(slot, RouteKind::Procedure, procedure)
+            && (!procedure.starts_with("wamp.") || is_name_procedure(procedure))
+        {
             return self.refuse_forbidden_call(
                 slot,
                 request,

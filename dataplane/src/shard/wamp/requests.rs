@@ -147,6 +147,8 @@ impl Sessions {
         let session = self.router.cx.clients.session(slot);
         let (realm, strict) = (session.realm, session.strict);
         let policy = options::policy(options, "REGISTER", strict)?;
+        let of_name = self.router.dealer.names.unalias(slot, uri);
+        let uri = of_name.as_deref().unwrap_or(uri);
         if !self.permits_holding(slot, request, RouteKind::Procedure, (policy, uri)) {
             return Ok(());
         }
