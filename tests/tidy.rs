@@ -32,6 +32,13 @@ fn tasks_beside_a_shard_are_counted() {
 }
 
 #[test]
+fn only_the_engine_names_the_raft_crate() {
+    forbid(|source| {
+        if source.is_in("controlplane/src/consensus/engine") { vec![] } else { vec!["use raft::", "eraftpb"] }
+    });
+}
+
+#[test]
 fn only_the_store_names_lmdb() {
     forbid(
         |source| {

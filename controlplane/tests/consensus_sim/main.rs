@@ -1,4 +1,5 @@
 //! The consensus core and its services as machines: by hand, and from seeds.
 
 mod names;
+mod raft_core;
 mod services;

@@ -1,6 +1,6 @@
 //! The engine on TiKV's `raft`. That crate panics on input it does not expect, so none is let through.
 //!
-//! Only a leader is ticked: the crate's election timer draws from the thread's generator and would not replay.
+//! Only a leader is ticked: the crate's election timer takes no seed, so it would not replay.
 
 use crate::consensus::engine::log::Log;
 use crate::consensus::engine::message::{export, export_entries, import, import_entry, import_roster};

@@ -32,14 +32,15 @@ impl Routing {
         self.is_contact_silent = context.now >= since + context.settings.election_timeout / 2;
     }
 
-    /// Keeps the contact while it answers and is as well informed as any. Clients spread over the members.
+    /// Keeps the contact while it answers and is as well informed as any. Clients spread over the followers.
     fn choose_contact(&mut self, context: &Context) {
         let (revision, is_silent) = (context.peers.revision(), take(&mut self.is_contact_silent));
         if self.revision.replace(revision) == Some(revision) && !is_silent {
             return;
         }
         let rank = |Report { standing, .. }: &Report| {
-            (!standing.is_disk_failing, standing.term, standing.leader.is_some())
+            let leads = standing.leader == Some(standing.seat);
+            (!standing.is_disk_failing, standing.leader.is_some(), standing.term, !leads)
         };
         let best = context.replicas().map(|(_, report)| rank(report)).max();
         let newest = context.replicas().map(|(_, report)| &report.roster).max_by_key(|roster| roster.index);

@@ -72,7 +72,9 @@ impl<M: StateMachine> Consensus<M> {
     /// The replica, if it may take a message for `seat`. A newcomer gets an empty one.
     pub(super) fn addressed(&mut self, from: NodeId, seat: SeatId) -> Option<(&mut Replica, &mut Context)> {
         let context = &mut self.context;
-        if seat != context.seat() || context.disk.is_failing() || !context.peers.has_answered(from) {
+        // The last frames of a broken link must not bring a dead leader back.
+        let is_known = context.peers.is_linked(from) && context.peers.has_answered(from);
+        if seat != context.seat() || context.disk.is_failing() || !is_known {
             return None;
         }
         Some((
