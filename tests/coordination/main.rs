@@ -5,6 +5,7 @@ mod calls;
 #[path = "../console/endpoint.rs"]
 mod endpoint;
 mod fixture;
+mod locks;
 mod names;
 mod operators;
 #[path = "../support/mod.rs"]
