@@ -1,10 +1,12 @@
 //! Names, locks, groups and stores, on real nodes.
 
 mod calls;
+mod crdt;
 #[allow(dead_code)]
 #[path = "../console/endpoint.rs"]
 mod endpoint;
 mod fixture;
+mod groups;
 mod locks;
 mod names;
 mod operators;

@@ -247,7 +247,7 @@ impl Drop for Node {
     }
 }
 
-fn signal(pid: u32, signal: libc::c_int) {
+pub fn signal(pid: u32, signal: libc::c_int) {
     // SAFETY: kill takes two numbers and touches no memory of ours.
     unsafe { libc::kill(pid.cast_signed(), signal) };
 }

@@ -275,6 +275,9 @@ impl Driver {
     pub async fn run(mut self) {
         loop {
             self.drain_outputs();
+            if let Some(entrance) = &mut self.entrance {
+                entrance.pass_news(&mut self.control_plane);
+            }
             self.publish_state();
             self.settle();
             let deadline = self.control_plane.deadline();

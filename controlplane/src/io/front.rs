@@ -10,10 +10,12 @@ mod switchboard;
 
 pub use switchboard::Source;
 
+use crate::control_plane::ControlPlane;
 use crate::coordination::{Call, Coordination, Output};
 use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Driver, Handle, sleep_until};
 use crate::io::front::switchboard::{Step, Switchboard};
+use crate::io::news::News;
 use crate::node::UplinkId;
 use common::coordination::{BATCH_BYTES_MAX, BUSY, CALLS_MAX, Request, UNAVAILABLE, UNKNOWN, decode};
 use common::ids::{SHARDS_MAX, ShardId};
@@ -36,6 +38,7 @@ pub struct Entrance {
     batches: Collector<ShardId>,
     /// The uplink whose parts are in `batches`.
     uplink: Option<UplinkId>,
+    news_at: Option<Instant>,
 }
 
 /// Cancels an operator's call when its future is dropped.
@@ -51,7 +54,7 @@ impl Front {
         let switchboard = Arc::new(Mutex::new(Switchboard::new(Instant::now())));
         let front = Self { switchboard, changed: Arc::default() };
         let batches = Collector::new(SHARDS_MAX, BATCH_BYTES_MAX);
-        driver.entrance = Some(Entrance { front: front.clone(), batches, uplink: None });
+        driver.entrance = Some(Entrance { front: front.clone(), batches, uplink: None, news_at: None });
         tokio::spawn(front.clone().pass_in(coordination));
         tokio::spawn(front.clone().pass_out(handle, outputs));
         front
@@ -85,6 +88,12 @@ impl Front {
     async fn pass_out(self, handle: Handle, mut outputs: mpsc::Receiver<Output>) {
         let mut taken = Vec::new();
         while outputs.recv_many(&mut taken, OUTPUTS_MAX).await > 0 {
+            for output in &mut taken {
+                if let Output::PutEntries(entries) = output {
+                    let entries = std::mem::take(entries);
+                    handle.run(|driver| driver.control_plane.put_entries(entries)).await;
+                }
+            }
             let frames = self.lock().deliver(taken.drain(..));
             if let Some((uplink, frames)) = frames {
                 handle.send_frames(Some(uplink), frames).await;
@@ -119,6 +128,14 @@ impl Entrance {
         self.front.change(|board| board.take(shard, requests))
     }
 
+    /// While the machine is far behind, changes stay in the control plane, where they replace each other.
+    pub fn pass_news(&mut self, control_plane: &mut ControlPlane) {
+        let has_room = self.front.lock().backlog() < NEWS_BACKLOG_MAX;
+        if has_room && let Some(news) = News::take(control_plane, &mut self.news_at) {
+            self.front.change(|board| board.news(news));
+        }
+    }
+
     pub fn closed(&mut self, now: Instant, uplink: UplinkId) {
         if self.uplink == Some(uplink) {
             self.front.change(|board| board.unlink(now));
@@ -141,11 +158,14 @@ fn perform(machine: &mut Coordination, now: Instant, steps: Vec<Step>) {
                 machine.answer(now, id, Reply::Done { result: "null".into() })
             }
             Step::Ping(id) => machine.answer(now, id, Reply::failed(UNAVAILABLE, "the core is not reached")),
+            Step::News(news) => news.tell(machine, now),
             Step::Ended(realm, session) => machine.session_ended(now, &realm, session),
             Step::DataPlane(epoch, sessions) => machine.data_plane(now, epoch, sessions),
         }
     }
 }
 
+/// Waiting steps beyond which no news are added.
+const NEWS_BACKLOG_MAX: usize = 8_192;
 /// Outputs that are sent together.
 const OUTPUTS_MAX: usize = 512;

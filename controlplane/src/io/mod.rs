@@ -13,6 +13,7 @@ pub mod links;
 mod log;
 pub mod membership;
 pub mod memfd;
+mod news;
 pub mod object_files;
 pub mod packet;
 pub mod placement;

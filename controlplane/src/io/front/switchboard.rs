@@ -4,6 +4,7 @@
 //! gets exactly one last response, unless the uplink is lost.
 
 use crate::coordination::{Call, Output};
+use crate::io::news::News;
 use crate::node::UplinkId;
 use common::coordination::{BATCH_BYTES, CALLS_MAX, MESSAGE_BYTES_MAX, Request, Response, encode};
 use common::ids::{BootEpoch, ShardId, ShardSet};
@@ -30,6 +31,7 @@ pub enum Step {
     Refuse(u64, Reply),
     Ping(u64),
     Ended(String, u64),
+    News(News),
     DataPlane(u64, Vec<(String, u64)>),
 }
 
@@ -66,6 +68,10 @@ impl Switchboard {
         self.operators.insert(self.last_id, reply);
         self.steps.push_back(Step::Call(self.last_id, call));
         self.last_id
+    }
+
+    pub fn news(&mut self, news: News) {
+        self.steps.push_back(Step::News(news));
     }
 
     pub fn abandon(&mut self, id: u64) {
