@@ -68,7 +68,7 @@ impl Groups {
         let later = members.into_iter().flat_map(|members| members.range((Excluded(after), Unbounded)));
         let mut rows = later
             .filter(|((_, node), _)| only.is_none_or(|only| only == *node))
-            .map(|((session, node), joins)| json!({ "session": session, "node": node.to_string(), "joins": joins }));
+            .map(|((id, node), joins)| json!({ "session": id, "node": node.to_string(), "joins": joins }));
         let items: Vec<_> = rows.by_ref().take(call.limit()?).collect();
         let next = rows.next().and(items.last()).map(|last| &last["session"]);
         Ok(json!({ "items": items, "next": next }))

@@ -115,7 +115,8 @@ pub fn value_of(entry: &Entry) -> Option<Value> {
 }
 
 fn change(kind: &str, path: &str, entry: &Entry) -> Value {
-    json!({ "type": kind, "key": path.splitn(3, ' ').last(), "value": value_of(entry), "revision": entry.stamp })
+    let key = path.splitn(3, ' ').last();
+    json!({ "type": kind, "key": key, "value": value_of(entry), "revision": entry.stamp })
 }
 
 fn realm_of(path: &str) -> &str {
