@@ -9,6 +9,7 @@ mod fixture;
 mod groups;
 mod locks;
 mod names;
+mod operations;
 mod operators;
 #[path = "../support/mod.rs"]
 mod support;

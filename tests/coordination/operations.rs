@@ -38,9 +38,11 @@ fn three_nodes_form_a_core_and_show_it() {
     for node in &cluster.nodes {
         eventually("/cluster has the roles", || {
             let page = get(node, "/cluster");
-            let mut roles: Vec<_> = page["nodes"].as_array()?.iter().filter_map(|row| row["consensus_role"].as_str()).collect();
+            let mut roles: Vec<_> =
+                page["nodes"].as_array()?.iter().filter_map(|row| row["consensus_role"].as_str()).collect();
             roles.sort_unstable();
-            let is_current = page["consensus"]["term"].as_u64()? > 0 && page["nodes"][0]["consensus_lag"] == 0;
+            let is_current =
+                page["consensus"]["term"].as_u64()? > 0 && page["nodes"][0]["consensus_lag"] == 0;
             (is_current && roles == ["leader", "voter", "voter"]).then_some(())
         });
         assert_eq!(page(node, "/livez").body, "cluster.gossip ok\nraft.last_contact ok\nraft.disk ok\n");

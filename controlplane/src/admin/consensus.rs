@@ -6,7 +6,7 @@ use crate::admin::orders::{Given, invalid, unknown};
 use crate::admin::pages::{Answer, stopping};
 use crate::admin::route::{Passed, Route};
 use crate::consensus::{MemberStatus, Operation, Role, Status};
-use crate::io::coordination::{CoordinationHandle, Report};
+use crate::io::coordination::{CoordinationHandle, PROTOCOL_MIN, Report};
 use crate::io::driver::wall_us;
 use crate::security::refusal::Refusal;
 use axum::Json;
@@ -83,7 +83,12 @@ pub fn describe_cluster(cluster: &mut Value, report: &Report) {
     let Some(status) = &report.status else { return };
     for row in cluster["nodes"].as_array_mut().into_iter().flatten() {
         let member = status.members.iter().find(|member| row["id"] == member.node.to_string());
-        row["consensus_role"] = json!(member.map_or(Role::Client, |member| role(status, member)).as_str());
+        let outside = if row["protocol"][1].as_u64() < Some(PROTOCOL_MIN.into()) {
+            "off"
+        } else {
+            Role::Client.as_str()
+        };
+        row["consensus_role"] = json!(member.map_or(outside, |member| role(status, member).as_str()));
         row["consensus_lag"] = json!(member.and_then(|member| lag(report.node, status, member)));
     }
 }

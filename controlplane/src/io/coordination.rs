@@ -209,7 +209,7 @@ impl Task {
 }
 
 /// The protocol version that brought [`Channel::Coordination`].
-const PROTOCOL_MIN: u16 = 3;
+pub const PROTOCOL_MIN: u16 = 3;
 /// Ids below it are those of calls.
 const OPERATION_FIRST: u64 = 1 << 63;
 /// Inputs that wait for the task; senders pause beyond it.

@@ -14,6 +14,9 @@ pub fn status(config: &Config, json: bool) -> ExitCode {
 }
 
 fn show(mut core: Value, nodes: &Value) -> String {
+    if core.is_null() {
+        return "the running node is of a release without a consensus core\n".to_owned();
+    }
     let known = FIELDS.iter().filter(|key| !core[key].is_null() || **key == "leader");
     let text = lines(&known.map(|key| vec![key.replace('_', " "), cell(&core[key])]).collect::<Vec<_>>());
     let Some(members) = core["members"].as_array_mut().filter(|members| !members.is_empty()) else {

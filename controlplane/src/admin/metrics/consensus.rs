@@ -42,10 +42,11 @@ pub fn render(text: &mut Text, report: &Report) {
     text.head(
         "signalbox_consensus_member_lag",
         MetricType::GAUGE,
-        "On the leader: entries that a member lacks.",
+        "Entries that a member lacks. Only the leader knows those of others.",
     );
+    text.sample(&[("node", &report.node.to_string())], status.map_or(0, |status| status.lag));
     for member in status.iter().flat_map(|status| &status.members) {
-        if let Some(lag) = member.lag {
+        if let Some(lag) = member.lag.filter(|_| member.node != report.node) {
             text.sample(&[("node", &member.node.to_string())], lag);
         }
     }
