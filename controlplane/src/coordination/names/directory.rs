@@ -110,7 +110,7 @@ impl Directory {
     pub fn register(&mut self, cx: &mut Context, holder: &Holder, grant: Grant) -> Outcome {
         let (id, scope) = (NameId::new(&holder.realm, &grant.name), grant.scope);
         if self.holder(scope, &id) != Some(holder) {
-            if cx.is_formed && !cx.is_synced {
+            if cx.has_core && !cx.is_synced {
                 return Err(Refusal::new(
                     NOT_READY,
                     "this node has not learnt the strong names yet; try again",

@@ -1,7 +1,7 @@
 //! Machines joined by instant links and disks, with shards that keep grants and marks.
 
 use common::ids::{NodeId, RealmId};
-use common::names::{Ended, GRANTED, Grant, RESTORE, REVOKED};
+use common::names::{Ended, GRANTED, Grant, RESTORE, REVOKED, Scope};
 use common::security::order::Reply;
 use controlplane::consensus::{Consensus, Settings, Stored};
 use controlplane::coordination::{Call, Coordination, Output, State};
@@ -30,7 +30,7 @@ struct Node {
     machine: Coordination,
     stored: Stored,
     reaches: BTreeSet<usize>,
-    grants: Vec<(u64, Grant)>,
+    grants: BTreeMap<(u64, String, Scope), Grant>,
     marks: BTreeSet<(usize, u64, String)>,
 }
 
@@ -63,9 +63,9 @@ impl World {
 
     fn link_data_plane(&mut self, at: usize) {
         let grants = self.nodes[at].grants.clone();
-        let sessions = grants.iter().map(|(session, _)| (REALM.to_owned(), *session)).collect();
+        let sessions = grants.keys().map(|(session, ..)| (REALM.to_owned(), *session)).collect();
         self.nodes[at].machine.data_plane(self.now, 1, sessions);
-        for (session, grant) in grants {
+        for ((session, ..), grant) in grants {
             self.begin((at, session), RESTORE, json!(grant));
         }
     }
@@ -95,7 +95,7 @@ impl World {
     }
 
     pub fn end(&mut self, (at, session): Caller) {
-        self.nodes[at].grants.retain(|(other, _)| *other != session);
+        self.nodes[at].grants.retain(|(other, ..), _| *other != session);
         self.nodes[at].machine.session_ended(self.now, REALM, session);
         self.settle();
     }
@@ -171,7 +171,7 @@ impl World {
         let mut marks = BTreeSet::new();
         for &other in &self.nodes[at].reaches {
             let grants = self.nodes[other].grants.iter();
-            marks.extend(grants.filter_map(|(session, grant)| Some((other, *session, grant.mark()?))));
+            marks.extend(grants.filter_map(|((session, ..), grant)| Some((other, *session, grant.mark()?))));
         }
         let node = &mut self.nodes[at];
         for mark in marks.symmetric_difference(&node.marks) {
@@ -205,9 +205,10 @@ impl World {
             }
             Output::Event { session, topic, json, .. } => {
                 let Ended { name, scope } = Ended::from_json(&json).unwrap();
-                node.grants.retain(|(other, it)| (*other, &it.name, it.scope) != (session, &name, scope));
+                let key = (session, name, scope);
+                node.grants.remove(&key);
                 match topic {
-                    GRANTED => node.grants.push((session, Grant::from_json(&json).unwrap())),
+                    GRANTED => _ = node.grants.insert(key, Grant::from_json(&json).unwrap()),
                     REVOKED => {
                         self.revoked.push(((at, session), json.parse::<Value>().unwrap()["reason"].take()))
                     }
