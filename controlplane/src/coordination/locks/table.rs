@@ -24,7 +24,7 @@ pub struct LockTable {
 pub struct Lock {
     pub owner: Bid,
     pub token: u64,
-    /// False from the turn of a waiter until its node has accepted the grant. No caller knows of it till then.
+    /// False from the turn of a waiter until its node has accepted the grant.
     pub is_accepted: bool,
     pub waiters: VecDeque<Bid>,
 }
