@@ -192,10 +192,11 @@ impl CoordinationCommand {
             Self::Kv(command) => command.order(),
             Self::Lock(command) => command.order(),
             Self::Name(command) => command.order(),
-            Self::SessionGroup(SessionGroupCommand::List(groups)) => groups
-                .order("group.which", Show::Sorted("groups", &[("GROUP", "group"), ("MEMBERS", "members")])),
+            Self::SessionGroup(SessionGroupCommand::List(groups)) => {
+                groups.order("group.which", Show::Sorted(&[("GROUP", "group"), ("MEMBERS", "members")]))
+            }
             Self::SessionGroup(SessionGroupCommand::Members { group, after }) => {
-                let show = Show::Sorted("members", &[("SESSION", "session"), ("NODE", "node")]);
+                let show = Show::Sorted(&[("SESSION", "session"), ("NODE", "node")]);
                 group.order("group.members", json!({ "after": after }), show)
             }
         };
@@ -220,7 +221,7 @@ impl KvCommand {
             Self::Delete { key, store, if_version } => {
                 (store, key.order("kv.delete", json!({ "if_version": if_version }), Show::Fields))
             }
-            Self::List { keys, store } => (store, keys.order("kv.list", Show::Sorted("items", KEYS))),
+            Self::List { keys, store } => (store, keys.order("kv.list", Show::Sorted(KEYS))),
         };
         wanted.kwargs["store"] = store.into();
         wanted.kwargs["namespace"] = namespace.into();
@@ -242,7 +243,7 @@ impl LockCommand {
                 lock.order("lock.release", json!({ "token": token, "force": force }), RELEASED)
             }
             Self::Show(lock) => lock.order("lock.get", json!({}), Show::Fields),
-            Self::List(locks) => locks.order("lock.list", Show::Sorted("items", LOCKS)),
+            Self::List(locks) => locks.order("lock.list", Show::Sorted(LOCKS)),
         }
     }
 }
@@ -259,7 +260,7 @@ impl NameCommand {
             }
             Self::Free(name) => name.order("name.free", json!({}), RELEASED),
             Self::Lookup(name) => name.order("name.lookup", json!({}), Show::Fields),
-            Self::List(names) => names.order("name.list", Show::Sorted("items", NAMES)),
+            Self::List(names) => names.order("name.list", Show::Sorted(NAMES)),
         }
     }
 }

@@ -76,8 +76,8 @@ fn routes_of_names_groups_and_the_crdt_store_answer_as_described() {
     let mut client = Client::join(&node, Wire::PLAIN);
     client.ask(json!([48, 0, {}, "signalbox.group.join", ["crew"]]));
     eventually("the group is listed", || command("session-group list").contains("crew").then_some(()));
-    assert_eq!(column(&done("GET session_groups", json!(null))["groups"], "group"), ["crew"]);
-    assert_eq!(done("GET session_groups/crew", json!(null))["members"][0]["session"], client.session);
+    assert_eq!(column(&done("GET session_groups", json!(null))["items"], "group"), ["crew"]);
+    assert_eq!(done("GET session_groups/crew", json!(null))["items"][0]["session"], client.session);
     done("PUT kv/a", json!({ "value": [1], "store": "crdt" }));
     assert_eq!(command("kv get a --store crdt"), "[1]\n");
     assert_eq!(column(&done("GET kv?store=crdt", json!(null))["items"], "key"), ["a"]);

@@ -88,11 +88,11 @@ pub(super) fn groups() -> Vec<Route> {
     let local = |route: Route| route.query("local", "boolean", "Only members on this node");
     vec![
         local(listing(route("GET /realms/{realm}/session_groups", "group.which", "List groups of sessions")))
-            .answers("{groups: [{group: string, members: integer}], more: boolean}"),
+            .answers("{items: [{group: string, members: integer}], next: string|null}"),
         local(route("GET /realms/{realm}/session_groups/{name}", "group.members", "List a group's sessions"))
             .query("after", "integer", "The last session of the previous page")
             .query("limit", "integer", "Most entries in the answer")
-            .answers("{members: [{session: integer, node: string, joins: integer}], more: boolean}"),
+            .answers("{items: [{session: integer, node: string, joins: integer}], next: integer|null}"),
     ]
 }
 

@@ -30,8 +30,8 @@ pub enum Show {
     Fields,
     /// One field of it.
     Field(&'static str),
-    /// A page of a list in a field, sorted by its first column.
-    Sorted(&'static str, &'static [(&'static str, &'static str)]),
+    /// A page with `items` and `next`.
+    Sorted(&'static [(&'static str, &'static str)]),
     /// The command fails unless this flag is set. It prints a field, if any, for scripts: as text or JSON.
     If(&'static str, Option<&'static str>),
 }
@@ -164,14 +164,15 @@ impl Wanted {
             }
             Show::Page(key, columns) => table(columns, &result[key]),
             Show::Field(key) => format!("{}\n", cell(&result[key])),
-            Show::Sorted(key, columns) => {
-                let rows = result[key].as_array().into_iter().flatten();
+            Show::Sorted(columns) => {
+                let rows = result["items"].as_array().into_iter().flatten();
                 let shown =
                     |row: &Value| Value::from_iter(columns.iter().map(|(_, key)| (*key, literal(&row[key]))));
-                let last =
-                    rows.clone().next_back().filter(|_| result["more"] == true || result["next"].is_string());
-                let hint = last.map(|row| format!("more with --after {}\n", row[columns[0].1]));
-                table(columns, &rows.map(shown).collect()) + &hint.unwrap_or_default()
+                let page = table(columns, &rows.map(shown).collect());
+                match &result["next"] {
+                    Value::Null => page,
+                    next => format!("{page}more with --after {next}\n"),
+                }
             }
             Show::If(flag, None) => format!("{flag}\n"),
             Show::If(_, Some(key)) => match &result[key] {
