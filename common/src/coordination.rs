@@ -92,13 +92,21 @@ pub enum Request {
     Alive { realm: String, session: u64 },
     /// Follows the last `Alive`.
     Begin,
-    /// `session`: none for callers without a lasting one. `args` and `kwargs` may be empty.
-    Call { number: u64, realm: String, session: Option<u64>, procedure: String, args: String, kwargs: String },
+    /// `args` and `kwargs` may be empty.
+    Call {
+        number: u64,
+        realm: String,
+        /// None for callers without a lasting one.
+        session: Option<u64>,
+        procedure: String,
+        args: String,
+        kwargs: String,
+    },
     /// The call still gets a last response: its own, if that was already under way.
     Cancel { number: u64 },
     /// A session that has called has ended.
     Ended { realm: String, session: u64 },
-    /// Asks for an error as a sign of life.
+    /// Asks for a sign of life: a result if the node has reached the consensus core, else an error.
     Ping { number: u64 },
 }
 
