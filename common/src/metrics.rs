@@ -222,6 +222,7 @@ table! {
     Gateway3xx "signalbox_gateway_responses_total" ["class=\"3xx\""] "Responses of the API gateway.";
     Gateway4xx "signalbox_gateway_responses_total" ["class=\"4xx\""] "Responses of the API gateway.";
     Gateway5xx "signalbox_gateway_responses_total" ["class=\"5xx\""] "Responses of the API gateway.";
+    GroupBroadcasts "signalbox_group_broadcasts_total" "Broadcasts to groups.";
 }
 
 table! {

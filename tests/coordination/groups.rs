@@ -28,6 +28,9 @@ fn a_session_is_a_member_until_it_has_left_as_often_as_it_joined() {
     (0..16).for_each(|_| _ = call(&mut client, "join", json!([vec![&longest; 64]])));
     assert_eq!(client.ask_error(message("join", json!(["b"]))), "signalbox.error.too_many_requests");
     assert_eq!(call(&mut client, "members", json!([longest]))["items"][0]["joins"], 1_024);
+    assert_eq!(node.metric("signalbox_groups"), 1.0);
+    assert_eq!(node.metric("signalbox_group_joins_total"), 1_027.0);
+    assert_eq!(node.metric("signalbox_group_leaves_total"), 3.0);
 }
 
 #[test]

@@ -17,6 +17,16 @@ pub struct Groups {
     /// By [`path`]. No group is empty.
     groups: BTreeMap<String, Members>,
     monitors: Streams,
+    joins: u64,
+    leaves: u64,
+}
+
+/// Groups of the cluster, and the joins and leaves of this node's sessions.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct GroupCounts {
+    pub groups: usize,
+    pub joins: u64,
+    pub leaves: u64,
 }
 
 /// How often each session has joined.
@@ -50,6 +60,8 @@ impl Service for Groups {
             } else if members.is_empty() {
                 self.groups.remove(&path);
             }
+            let count = if change.is_held { &mut self.joins } else { &mut self.leaves };
+            *count += u64::from(change.node == cx.node);
             self.monitors.note(&path, || {
                 let mut row = describe(group, (&member, &joins));
                 row["type"] = if change.is_held { "joined" } else { "left" }.into();
@@ -61,6 +73,10 @@ impl Service for Groups {
 }
 
 impl Groups {
+    pub fn counts(&self) -> GroupCounts {
+        GroupCounts { groups: self.groups.len(), joins: self.joins, leaves: self.leaves }
+    }
+
     fn members_of(&self, call: &Call, only: Option<NodeId>) -> Outcome {
         call.takes(&["group"], &[PAGE_OPTIONS, &["local"]])?;
         let members = self.groups.get(&path(RealmId::of(&call.realm), call.text(0, "group")?));

@@ -27,6 +27,7 @@ mod streams;
 mod tail;
 pub mod values;
 
+pub use groups::GroupCounts;
 pub use state::State;
 pub use values::{Call, Output};
 
@@ -76,6 +77,10 @@ impl Coordination {
 
     pub fn name_counts(&self) -> names::values::NameCounts {
         self.services.names.counts(&self.state().names)
+    }
+
+    pub fn group_counts(&self) -> GroupCounts {
+        self.services.groups.counts()
     }
 
     pub fn core(&self) -> Option<&Consensus<State>> {

@@ -17,7 +17,7 @@ pub struct Services {
     feed: Feed,
     holders: Holders,
     expiry: Expiry,
-    groups: Groups,
+    pub groups: Groups,
     pub crdt: Crdt,
     pub names: Names,
     locks: Locks,

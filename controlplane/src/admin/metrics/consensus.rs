@@ -63,6 +63,9 @@ pub fn render(text: &mut Text, report: &Report) {
     text.gauge("signalbox_consensus_keys", "Keys in the raft store.", report.keys);
     text.gauge("signalbox_consensus_key_bytes", "Size of the raft store.", report.key_bytes);
     names(text, &report.names);
+    text.gauge("signalbox_groups", "Groups with members.", report.groups.groups);
+    text.counter("signalbox_group_joins_total", "Joins of this node's sessions.", report.groups.joins);
+    text.counter("signalbox_group_leaves_total", "Those joins that have ended.", report.groups.leaves);
     disk(text, report);
 }
 

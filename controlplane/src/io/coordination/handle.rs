@@ -2,6 +2,7 @@
 
 use crate::consensus::{Operation, Role, Status};
 use crate::coordination::Coordination;
+use crate::coordination::GroupCounts;
 use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::disk::DiskStats;
 use crate::io::coordination::{Input, Task};
@@ -27,6 +28,7 @@ pub struct Report {
     pub voters_max: u8,
     pub disk: DiskStats,
     pub names: NameCounts,
+    pub groups: GroupCounts,
     pub locks: usize,
     pub keys: usize,
     pub key_bytes: usize,
@@ -47,6 +49,7 @@ impl CoordinationHandle {
                 voters_max: task.config.voters_max,
                 disk: task.disk.stats().clone(),
                 names: task.machine.name_counts(),
+                groups: task.machine.group_counts(),
                 locks: state.locks.count(),
                 keys: state.kv.count(),
                 key_bytes: state.kv.bytes(),

@@ -60,6 +60,7 @@ impl Sessions {
     fn broadcast(&mut self, slot: u32, calling: &Calling<'_>, is_local: bool) -> Result<OwnedValue, Refused> {
         let first = calling.payload.first(calling.from);
         let group = self.group_name(slot, first.as_ref().and_then(Value::as_str))?;
+        self.router.cx.core.metrics.count(Counter::GroupBroadcasts);
         let message = (calling.from, *calling.payload);
         let publication = self.router.broker.broadcast(&mut self.router.cx, slot, group, is_local, message);
         Ok(OwnedValue::dict([("publication", publication)]))
