@@ -2,6 +2,8 @@
 
 mod crdt;
 mod groups;
+mod history;
 mod names;
 mod raft_core;
 mod services;
+mod whole;
