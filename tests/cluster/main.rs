@@ -17,7 +17,10 @@
 //! | `SIGNALBOX_CLUSTER_REQUIRED` | 1: what would be skipped for want of a tool fails |
 //! | `AUTOBAHN_PYTHON` | a Python with Autobahn; without it, the one that `tests/interop/run.sh install` makes |
 
+mod actors;
 mod cluster;
+#[path = "../../controlplane/tests/consensus_sim/history/mod.rs"]
+mod history;
 mod lab;
 mod load;
 mod net;

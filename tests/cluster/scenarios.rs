@@ -1,5 +1,6 @@
 //! The scenarios.
 
+mod consensus;
 mod cuts;
 mod deaths;
 mod disks;
@@ -58,6 +59,9 @@ pub const ALL: &[Scenario] = &[
     scenario("a_node_whose_disk_was_wiped_takes_everything_over", 25, disks::wiped),
     scenario("an_old_backup_brings_nothing_back_that_was_removed", 30, disks::old_backup),
     scenario("a_full_disk_refuses_writes_and_nothing_else", 30, disks::full),
+    scenario("consensus_survives_a_killed_leader_a_new_disk_and_the_death_of_all", 30, consensus::deaths),
+    scenario("consensus_goes_on_in_the_majority_and_the_minority_refuses_writes", 35, consensus::cut),
+    scenario("consensus_replaces_a_paused_leader_and_a_deaf_one", 35, consensus::pause_and_one_way),
     long(scenario("after_a_cut_has_healed_nothing_is_repaired_for_60_s", 100, cuts::quiet_afterwards)),
 ];
 
