@@ -59,6 +59,12 @@ impl Cluster {
         self.nodes.push(Node::with(setup));
     }
 
+    /// As [`Cluster::add`], with changes to that node's setup.
+    pub fn add_changed(&mut self, change: impl FnOnce(&mut Setup)) {
+        change(&mut self.setups[self.nodes.len()]);
+        self.add();
+    }
+
     /// Waits until each node sees all others.
     pub fn await_members(&self) {
         for node in &self.nodes {
