@@ -1,7 +1,7 @@
 //! `signalbox kv`, `lock`, `name` and `session-group`.
 
 use super::security::InRealm;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use controlplane::admin::commands::{Show, Wanted};
 use serde_json::{Value, json};
 
@@ -90,14 +90,15 @@ pub enum LockCommand {
         token: u64,
     },
     /// Release a lock; fails if the token does not hold it
+    #[command(group = ArgGroup::new("proof").args(["token", "force"]).required(true))]
     Release {
         #[command(flatten)]
         lock: One,
         /// As printed by `acquire`
-        #[arg(long, required_unless_present = "force")]
+        #[arg(long)]
         token: Option<u64>,
         /// Take it from any holder
-        #[arg(long, conflicts_with = "token")]
+        #[arg(long)]
         force: bool,
     },
     /// Show the owner of a lock
@@ -171,9 +172,9 @@ pub struct Many {
 pub struct Scoped {
     #[command(flatten)]
     one: One,
-    /// The other scopes need a session
-    #[arg(long, default_value = "consistent", value_parser = ["consistent", "strong"])]
-    scope: String,
+    /// By default `consistent` for a new name; the other scopes need a session
+    #[arg(long, value_parser = ["consistent", "strong"])]
+    scope: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -210,9 +211,7 @@ impl CoordinationCommand {
 impl KvCommand {
     fn order(self) -> Wanted {
         let (Store { store, namespace }, mut wanted) = match self {
-            Self::Get { key, store } => {
-                (store, key.order("kv.get", json!({}), Show::If("found", Some("value"))))
-            }
+            Self::Get { key, store } => (store, key.order("kv.get", json!({}), FOUND)),
             Self::Put { key, value, store, ttl_ms, if_version } => {
                 let value = serde_json::from_str(&value).unwrap_or(Value::String(value));
                 let kwargs = json!({ "value": value, "ttl_ms": ttl_ms, "if_version": if_version });
@@ -234,13 +233,14 @@ impl LockCommand {
         match self {
             Self::Acquire { lock, ttl_ms, wait_ms, label } => {
                 let kwargs = json!({ "ttl_ms": ttl_ms, "wait_ms": wait_ms, "label": label });
-                lock.order("lock.acquire", kwargs, Show::If("acquired", Some("token")))
+                lock.order("lock.acquire", kwargs, ACQUIRED)
             }
             Self::Refresh { lock, token } => {
                 lock.order("lock.refresh", json!({ "token": token }), Show::Fields)
             }
             Self::Release { lock, token, force } => {
-                lock.order("lock.release", json!({ "token": token, "force": force }), RELEASED)
+                let show = if force { FREED } else { RELEASED };
+                lock.order("lock.release", json!({ "token": token, "force": force }), show)
             }
             Self::Show(lock) => lock.order("lock.get", json!({}), Show::Fields),
             Self::List(locks) => locks.order("lock.list", Show::Sorted(LOCKS)),
@@ -252,13 +252,14 @@ impl NameCommand {
     fn order(self) -> Wanted {
         match self {
             Self::Register { name: Scoped { one, scope }, ttl_ms, token } => {
+                let scope = scope.as_deref().unwrap_or("consistent");
                 let kwargs = json!({ "scope": scope, "ttl_ms": ttl_ms, "token": token });
                 one.order("name.register", kwargs, Show::Field("token"))
             }
             Self::Unregister { name: Scoped { one, scope }, token } => {
                 one.order("name.unregister", json!({ "scope": scope, "token": token }), RELEASED)
             }
-            Self::Free(name) => name.order("name.free", json!({}), RELEASED),
+            Self::Free(name) => name.order("name.free", json!({}), FREED),
             Self::Lookup(name) => name.order("name.lookup", json!({}), Show::Fields),
             Self::List(names) => names.order("name.list", Show::Sorted(NAMES)),
         }
@@ -278,7 +279,14 @@ impl Many {
     }
 }
 
-const RELEASED: Show = Show::If("released", None);
+const FOUND: Show = Show::If { flag: "found", field: Some("value"), otherwise: "there is no such key" };
+const ACQUIRED: Show = Show::If {
+    flag: "acquired",
+    field: Some("token"),
+    otherwise: "the lock is held; `signalbox lock show` names its owner, and --wait-ms waits for it",
+};
+const RELEASED: Show = Show::If { flag: "released", field: None, otherwise: "this token does not hold it" };
+const FREED: Show = Show::If { flag: "released", field: None, otherwise: "nobody holds it" };
 const KEYS: &[(&str, &str)] =
     &[("KEY", "key"), ("VERSION", "version"), ("TTL_MS", "ttl_ms"), ("VALUE", "value")];
 const LOCKS: &[(&str, &str)] = &[("LOCK", "name"), ("WAITING", "waiting"), ("OWNER", "owner")];

@@ -3,6 +3,7 @@
 use crate::endpoint::run;
 use crate::fixture::single;
 use crate::support::{Client, Node, Wire, eventually};
+use crate::web::Web;
 use common::coordination::{INTERRUPTED, LOCK_LOST, UNAVAILABLE, UNKNOWN};
 use common::uri::wamp;
 use common::wamp::{OwnedValue, Serializer};
@@ -44,6 +45,15 @@ fn await_locks(client: &mut Client, held: &[&str]) {
         let list = call(client, "lock.list", json!([]));
         list["items"].as_array()?.iter().map(|lock| &lock["name"]).eq(held).then_some(())
     });
+}
+
+/// Creates a secured realm, and logs in without any grant.
+fn ann_in_shop(node: &Node) -> Client {
+    let realm = json!({ "uri": "shop", "users": [{ "username": "ann", "password": "long enough" }],
+        "sources": [{ "usernames": "all", "cidr": "127.0.0.1/32", "authmethod": "password" }] });
+    crate::endpoint::Endpoint::of(node).done("POST /realms", realm);
+    run(node, &["realm", "secure", "shop"]).unwrap();
+    Client::with_password(node.address(Wire::PLAIN), "shop", "ann", "long enough").unwrap()
 }
 
 #[test]
@@ -183,15 +193,11 @@ fn a_registration_wins_in_a_realm_without_security() {
 fn grants_cover_procedures_or_subjects() {
     let node = single();
     let command = |line: &str| run(&node, &line.split(' ').collect::<Vec<_>>()).unwrap();
-    let realm = json!({ "uri": "shop", "users": [{ "username": "ann", "password": "long enough" }],
-        "sources": [{ "usernames": "all", "cidr": "127.0.0.1/32", "authmethod": "password" }] });
-    crate::endpoint::Endpoint::of(&node).done("POST /realms", realm);
-    command("realm secure shop");
+    let mut ann = ann_in_shop(&node);
     let grant = |rest| command(&format!("grant add -r shop --match prefix ann call signalbox.{rest}"));
     for rest in ["kv.write.default:own/", "kv.read.default:all/", "lock.", "lock.write.top --deny"] {
         grant(rest);
     }
-    let mut ann = Client::with_password(node.address(Wire::PLAIN), "shop", "ann", "long enough").unwrap();
     let steps = |key| json!([[{ "op": "delete", "key": "own/a" }, { "op": "delete", "key": key }]]);
     for (procedure, args, kwargs, is_allowed) in [
         ("kv.put", json!(["own/a #..b", 1]), json!({}), true),
@@ -225,4 +231,60 @@ fn grants_cover_procedures_or_subjects() {
     grant("kv.read.default:all/secret --deny");
     command("kv put all/secret 1 -r shop");
     assert_eq!(outcome(&mut ann, watching), wamp::NOT_AUTHORIZED);
+}
+
+#[test]
+fn a_session_without_grants_gives_up_only_its_own() {
+    let node = single();
+    let command = |line: &str| run(&node, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    let mut ann = ann_in_shop(&node);
+    command("grant add -r shop ann call any");
+    let own = call(&mut ann, "lock.acquire", json!(["a"]))["token"].take();
+    acquire(&mut ann, "b");
+    call(&mut ann, "name.register", json!(["a"]));
+    ann.ask(message("name.register", json!(["b"]), json!({ "scope": "strong" })));
+    call(&mut ann, "group.join", json!(["a"]));
+    command("grant remove -r shop ann call any");
+    for (take, procedure, name) in
+        [("lock acquire", "lock.release", "c"), ("name register", "name.unregister", "a")]
+    {
+        let token: u64 = command(&format!("{take} {name} -r shop --ttl-ms 600000")).trim().parse().unwrap();
+        let by_token = message(procedure, json!([name]), json!({ "token": token }));
+        assert_eq!(ann.ask_error(by_token), wamp::NOT_AUTHORIZED);
+    }
+    assert_eq!(call(&mut ann, "lock.release", json!(["a", own]))["released"], true);
+    for (procedure, name) in [("lock.release", "b"), ("name.unregister", "a"), ("name.unregister", "b")] {
+        assert_eq!(call(&mut ann, procedure, json!([name]))["released"], true, "{procedure} {name}");
+    }
+    assert_eq!(call(&mut ann, "group.leave", json!(["a"]))["joins"]["a"], 0);
+    assert_eq!(call(&mut ann, "group.join", json!(["a"])), wamp::NOT_AUTHORIZED);
+}
+
+#[test]
+fn a_name_is_unregistered_in_its_strongest_scope() {
+    let node = single();
+    let [mut owner, mut other] = clients(&node);
+    for scope in ["strong", "consistent", "eventual", "local"] {
+        assert_eq!(owner.ask(message("name.register", json!(["a"]), json!({ "scope": scope })))[0], 50);
+        assert_eq!(call(&mut other, "name.unregister", json!(["a"]))["released"], false);
+        assert_eq!(call(&mut owner, "name.unregister", json!(["a"]))["released"], true, "{scope}");
+    }
+    call(&mut owner, "name.register", json!(["a"]));
+    owner.ask(message("name.register", json!(["a"]), json!({ "scope": "consistent" })));
+    call(&mut owner, "name.unregister", json!(["a"]));
+    assert_eq!(call(&mut owner, "name.lookup", json!(["a"]))["scope"], "local");
+}
+
+#[test]
+fn a_watch_by_http_needs_an_event_stream() {
+    let node = single();
+    let mut web = Web::to(&node);
+    for procedure in ["kv.watch", "group.monitor"] {
+        let refusal = web.ask(&format!("POST /call/signalbox.{procedure}"), &[], "[]").json(400);
+        assert!(refusal.to_string().contains("Accept: text/event-stream"), "{refusal}");
+    }
+    web.send("POST /call/signalbox.kv.watch", &["Accept: text/event-stream"], r#"["a"]"#);
+    assert!(web.until("\n\n").contains("event: progress"));
+    run(&node, &["kv", "put", "a", "green"]).unwrap();
+    assert!(web.until("\n\n").contains(r#""value":"green""#));
 }

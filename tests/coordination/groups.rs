@@ -24,6 +24,8 @@ fn a_session_is_a_member_until_it_has_left_as_often_as_it_joined() {
         }
     }
     assert_eq!(call(&mut client, "which", json!([]))["items"], json!([]));
+    let by_keyword = client.ask(json!([48, 0, {}, "signalbox.group.broadcast", [], {"group": "a"}]));
+    assert!(by_keyword.to_string().contains("by position"), "{by_keyword}");
     let longest = format!("{}{}", "a.".repeat(125), "x".repeat(262));
     (0..16).for_each(|_| _ = call(&mut client, "join", json!([vec![&longest; 64]])));
     assert_eq!(client.ask_error(message("join", json!(["b"]))), "signalbox.error.too_many_requests");

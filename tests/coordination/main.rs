@@ -13,3 +13,6 @@ mod operations;
 mod operators;
 #[path = "../support/mod.rs"]
 mod support;
+#[allow(dead_code)]
+#[path = "../gateway/web.rs"]
+mod web;

@@ -54,7 +54,17 @@ fn routes_of_keys_and_locks_answer_as_described() {
     done("POST locks/a/refresh", json!({ "token": token }));
     assert_eq!(done("GET locks/a", json!(null))["owner"]["token"], token);
     assert_eq!(column(&done("GET locks", json!(null))["items"], "name"), ["a"]);
-    assert!(run(&node, &["lock", "acquire", "a", "--ttl-ms", "1000"]).unwrap_err().contains("not acquired"));
+    for (line, expected) in [
+        ("lock acquire a --ttl-ms 1000", "the lock is held"),
+        ("lock release a", "--force"),
+        ("lock release a --token 999999", "this token does not hold it"),
+        ("lock release b --force", "nobody holds it"),
+        ("kv get nope", "there is no such key"),
+    ] {
+        let text = run(&node, &line.split(' ').collect::<Vec<_>>()).unwrap_err();
+        assert!(text.contains(expected) && !text.contains('{'), "{line}: {text}");
+    }
+    assert!(run(&node, &["lock", "list"]).unwrap().contains(&format!("\"token\":{token}")));
     assert_eq!(done(&format!("DELETE locks/a?token={token}"), json!(null))["released"], true);
     assert!(run(&node, &["kv", "list", "a"]).unwrap().contains("a secret"));
     let audit = std::fs::read_to_string(node.data_dir().join("audit.log")).unwrap();
@@ -67,7 +77,7 @@ fn routes_of_names_groups_and_the_crdt_store_answer_as_described() {
     let endpoint = Endpoint::of(&node);
     let done = |request: &str, body| endpoint.done(&request.replace(' ', " /realms/realm1/"), body);
     let command = |line: &str| run(&node, &line.split(' ').collect::<Vec<_>>()).unwrap();
-    let token = command("name register boss --ttl-ms 600000");
+    let token = command("name register boss --scope strong --ttl-ms 600000");
     done("POST names/chief", json!({ "scope": "strong", "ttl_ms": 600_000 }));
     assert_eq!(column(&done("GET names", json!(null))["items"], "name"), ["boss", "chief"]);
     assert_eq!(done("GET names/chief", json!(null))["scope"], "strong");
@@ -78,6 +88,11 @@ fn routes_of_names_groups_and_the_crdt_store_answer_as_described() {
     eventually("the group is listed", || command("session-group list").contains("crew").then_some(()));
     assert_eq!(column(&done("GET session_groups", json!(null))["items"], "group"), ["crew"]);
     assert_eq!(done("GET session_groups/crew", json!(null))["items"][0]["session"], client.session);
+    client.ask(json!([48, 0, {}, "signalbox.name.register", ["cook"]]));
+    assert_eq!(done("GET names/cook", json!(null))["scope"], "local");
+    for line in ["session-group members crew", "name list", "name lookup cook"] {
+        assert!(command(line).contains(&client.session.to_string()), "{line}");
+    }
     done("PUT kv/a", json!({ "value": [1], "store": "crdt" }));
     assert_eq!(command("kv get a --store crdt"), "[1]\n");
     assert_eq!(column(&done("GET kv?store=crdt", json!(null))["items"], "key"), ["a"]);

@@ -29,7 +29,7 @@ pub const SHAPES: &[(&str, &str)] = &[
     ),
     (
         "Binding",
-        "{name: string, scope: string, node: string|null, session: integer|null, token: integer,
+        "{name: string, scope: string, node: string|null, session: integer|null, token: integer|null,
           procedure: string|null}",
     ),
     (

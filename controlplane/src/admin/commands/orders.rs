@@ -32,14 +32,14 @@ pub enum Show {
     Field(&'static str),
     /// A page with `items` and `next`.
     Sorted(&'static [(&'static str, &'static str)]),
-    /// The command fails unless this flag is set. It prints a field, if any, for scripts: as text or JSON.
-    If(&'static str, Option<&'static str>),
+    /// The command fails unless `flag` is set. It prints `field`, if any, for scripts: as text or JSON.
+    If { flag: &'static str, field: Option<&'static str>, otherwise: &'static str },
 }
 
 pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
     report(perform_all(config, wanted).and_then(|result| match wanted.show {
-        Show::If(flag, _) if result[flag] != true => {
-            Err(OperatorError::Refused(format!("not {flag}: {result}")))
+        Show::If { flag, otherwise, .. } if result[flag] != true => {
+            Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
         _ => Ok(wanted.text(&result) + &without_effect(config, wanted)),
     }))
@@ -174,8 +174,8 @@ impl Wanted {
                     next => format!("{page}more with --after {next}\n"),
                 }
             }
-            Show::If(flag, None) => format!("{flag}\n"),
-            Show::If(_, Some(key)) => match &result[key] {
+            Show::If { flag, field: None, .. } => format!("{flag}\n"),
+            Show::If { field: Some(key), .. } => match &result[key] {
                 Value::String(text) => format!("{text}\n"),
                 value => format!("{value}\n"),
             },

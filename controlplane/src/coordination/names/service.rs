@@ -218,7 +218,10 @@ impl Names {
 
     fn unregister(&mut self, cx: &mut Context, number: u64, call: &Call) -> Started {
         call.takes(&["name"], &[&["scope", "token"]])?;
-        let request = request(cx, call)?;
+        let mut request = request(cx, call)?;
+        if call.option("scope").is_none() {
+            request.scope = self.held_scope(cx, &request);
+        }
         let (id, scope) = (request.id(), request.scope);
         if request.holder.is_none() && (request.token.is_none() || !scope.needs_core()) {
             return Err(Refusal::invalid("without a session, give the scope and token of the registration"));
@@ -228,6 +231,17 @@ impl Names {
         }
         let is_own = self.directory.holder(scope, &id) == request.holder.as_ref();
         Ok(Some(released(is_own && self.directory.end(cx, scope, &id, End::Released))))
+    }
+
+    /// The strongest scope in which the caller holds the name, as far as this node knows.
+    fn held_scope(&self, cx: &Context, request: &Request) -> Scope {
+        let id = request.id();
+        let is_held = |scope: &Scope| match self.directory.lookup(cx, &id, Some(*scope)) {
+            binding if request.token.is_some() => binding.is_some_and(|it| it.token == request.token),
+            _ => request.holder.is_some() && self.directory.holder(*scope, &id) == request.holder.as_ref(),
+        };
+        let otherwise = if request.token.is_some() { Scope::Consistent } else { Scope::Local };
+        Scope::ALL.into_iter().rfind(is_held).unwrap_or(otherwise)
     }
 
     /// Takes a name from the owner that a look-up finds.

@@ -65,6 +65,10 @@ impl Locks {
         }
     }
 
+    pub fn token_of(&self, session: u64, name: &str) -> Option<u64> {
+        self.held.get(&(session, name.to_owned())).copied()
+    }
+
     /// Takes the event that tells a session of a lost lock.
     pub fn lost(&mut self, session: u64, event: &str) {
         let event = parse(event);

@@ -21,6 +21,14 @@ impl Names {
         self.0.iter().flat_map(|(slot, held)| held.values().flatten().map(|grant| (*slot, grant)))
     }
 
+    /// A session's grants for one name. All scopes but the local one share a URI.
+    pub fn held(&self, slot: u32, name: &str) -> impl Iterator<Item = &Grant> {
+        [Scope::Local, Scope::Strong]
+            .map(|scope| self.grants(slot, &scope.procedure(name)))
+            .into_iter()
+            .flatten()
+    }
+
     /// The URI that the owner of a name means by its [`ALIAS`].
     pub fn unalias(&self, slot: u32, uri: &str) -> Option<String> {
         let name = uri.strip_prefix(ALIAS)?;

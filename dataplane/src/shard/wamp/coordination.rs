@@ -28,8 +28,9 @@ impl Sessions {
         if let Some(rights) = &cx.clients.session(slot).rights
             && Subjects::all(procedure).forbidden(rights).is_some()
             && let Some(uri) = Subjects::of(procedure, &arguments(calling)?).forbidden(rights)
+            && !self.gives_up_its_own(slot, procedure, &arguments(calling)?)
         {
-            cx.core.metrics.count(Counter::ForbiddenCalls);
+            self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
             return refuse(wamp::NOT_AUTHORIZED, forbidden("call", &uri));
         }
         if calling.terms.is(Terms::PROGRESS) {
@@ -41,6 +42,30 @@ impl Sessions {
         self.pass_up(slot, procedure, calling).map(Some)
     }
 
+    /// Whether the call can only end a holding of this session, which needs no permission.
+    fn gives_up_its_own(
+        &mut self,
+        slot: u32,
+        procedure: &Procedure,
+        [args, kwargs]: &[OwnedValue; 2],
+    ) -> bool {
+        let given =
+            |at: usize, keyword| args.as_list().and_then(|args| args.get(at)).or_else(|| kwargs.get(keyword));
+        let name = given(0, "name").and_then(OwnedValue::as_str).unwrap_or_default();
+        let token = given(1, "token").filter(|token| !token.is_null());
+        let is_meant = |held: Option<u64>| token.is_none_or(|token| held.is_some() && token.as_u64() == held);
+        let cx = &mut self.router.cx;
+        match procedure.name {
+            "group.leave" => !cx.clients.at(slot).is_hosted(),
+            "lock.release" => {
+                let held = cx.coordination.locks.token_of(cx.clients.session(slot).id, name);
+                held.is_some() && is_meant(held)
+            }
+            "name.unregister" => self.router.dealer.names.held(slot, name).any(|grant| is_meant(grant.token)),
+            _ => false,
+        }
+    }
+
     fn pass_up(
         &mut self,
         slot: u32,
@@ -49,7 +74,10 @@ impl Sessions {
     ) -> Result<Route, Refused> {
         let (cx, caller) = (&mut self.router.cx, calling.caller);
         if procedure.is_stream() && !calling.terms.is(Terms::RECEIVE_PROGRESS) {
-            let text = "this procedure gives progressive results: call it with receive_progress";
+            let text = match cx.clients.at(slot).is_hosted() {
+                true => "this procedure gives a stream: send the header Accept: text/event-stream",
+                false => "this procedure gives progressive results: call it with receive_progress",
+            };
             return refuse(wamp::INVALID_ARGUMENT, text);
         }
         if let Some((uri, text)) = cx.coordination.refusal(caller.owner.session) {

@@ -59,6 +59,10 @@ impl Sessions {
 
     fn broadcast(&mut self, slot: u32, calling: &Calling<'_>, is_local: bool) -> Result<OwnedValue, Refused> {
         let first = calling.payload.first(calling.from);
+        if first.is_none() {
+            let text = "give the group by position, as the first argument: keywords go to the members";
+            return refuse(wamp::INVALID_ARGUMENT, text);
+        }
         let group = self.group_name(slot, first.as_ref().and_then(Value::as_str))?;
         self.router.cx.core.metrics.count(Counter::GroupBroadcasts);
         let message = (calling.from, *calling.payload);
