@@ -59,6 +59,18 @@ async function namesStayText(page) {
   await page.keyboard.press("Escape");
 }
 
+async function tracesASession(page) {
+  await button(region(page, "Sessions"), scene.session).click();
+  const trace = region(page, "Trace");
+  await button(trace, "Trace for a minute").click();
+  await sees(trace, /0 sent, \d+ s left/);
+  console.log("send a message");
+  await sees(trace, "cart.<b>traced</b>");
+  await sees(trace, "REGISTER");
+  await page.keyboard.press("Escape");
+  await trace.waitFor({ state: "detached" });
+}
+
 async function endsASessionByKeyboard(page) {
   const sessions = region(page, "Sessions");
   await page.keyboard.type("/onerrorx");
@@ -117,6 +129,7 @@ async function main() {
     await tenantSeesOneRealm(page);
     await viewerPagesAndCannotEnd(page);
     await namesStayText(page);
+    await tracesASession(page);
     await endsASessionByKeyboard(page);
     await seesANodeDieAndReturn(page);
     await fitsAPhoneInTheDark(page);

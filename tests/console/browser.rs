@@ -54,6 +54,7 @@ fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
     let mut driver = Running(command.spawn().unwrap());
     for line in BufReader::new(driver.0.stdout.take().unwrap()).lines() {
         match line.unwrap().as_str() {
+            "send a message" => _ = victim.register("cart.<b>traced</b>"),
             "kill a node" => {
                 assert_eq!(victim.recv()[0], 6, "the ended session got GOODBYE");
                 cluster.nodes[2].kill_control();

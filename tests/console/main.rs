@@ -11,3 +11,4 @@ mod endpoint;
 mod live;
 mod searches;
 mod specifications;
+mod traces;

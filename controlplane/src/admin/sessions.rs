@@ -1,5 +1,6 @@
-//! Lists and ends sessions of the whole cluster, by the meta API of the data plane.
+//! Lists, traces and ends sessions of the whole cluster, by the meta API of the data plane.
 
+use crate::admin::console::trace;
 use crate::admin::orders::{Given, invalid, unknown, value};
 use crate::admin::route::{Passed, Route};
 use crate::io::driver::Handle;
@@ -24,6 +25,14 @@ pub(super) fn routes() -> Vec<Route> {
             "Show a session",
         )
         .answers("Session"),
+        Route::calls(
+            "POST /realms/{realm}/sessions/{session}/trace",
+            "session.trace",
+            Passed::Keywords,
+            "Trace a session",
+        )
+        .takes("{seconds?: integer}")
+        .answers("{left_ms: integer, total: integer}"),
         Route::calls("DELETE /realms/{realm}/sessions", "session.kill", Passed::Keywords, "End sessions")
             .query("session", "integer", "Only this session; give one of session, user and address")
             .query("user", "string", "Only sessions of this user")
@@ -41,6 +50,7 @@ pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
             let given = Given::read(order, 1)?;
             Ok(ask(handle, &given.realm, "get", json!([given.at(0)]), json!({})).await?["value"].take())
         }
+        "session.trace" => trace::start(handle, Given::read(order, 1)?).await,
         "session.kill" => kill(handle, &Given::read(order, 0)?).await,
         other => Err(unknown(other)),
     }

@@ -1,6 +1,7 @@
 //! The lists of the console. Each covers the whole cluster and answers with one page: `rows`, the cursor
 //! `next` if there are more, and `partial` if a node has not answered. `checked` counts the items searched.
 
+use crate::admin::console::trace;
 use crate::admin::orders::{Given, unknown};
 use crate::admin::sessions::ask_router;
 use crate::io::driver::{Handle, View};
@@ -11,6 +12,9 @@ use tokio::task::JoinSet;
 
 pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
     let procedure = order.procedure.clone();
+    if procedure == "console.trace.list" {
+        return trace::read(handle, Given::read(order, 1)?).await;
+    }
     let given = Given::read(order, 0)?;
     match procedure.strip_prefix("console.").and_then(|name| name.strip_suffix(".list")) {
         Some("realms") => realms(handle, &given).await,
@@ -24,13 +28,13 @@ pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
     }
 }
 
-async fn survey(handle: &Handle, given: &Given, subject: &str) -> Result<Value, Reply> {
+pub(super) async fn survey(handle: &Handle, given: &Given, subject: &str) -> Result<Value, Reply> {
     // The realm is no part of the path: its name may have a slash, which proxies decode or refuse.
     let realm = given.named_text("realm")?.unwrap_or(&given.realm);
     if realm != given.asker.realm && !given.asker.is_operator {
         return Err(Reply::failed(wamp::NOT_AUTHORIZED, "you may administer your own realm only"));
     }
-    let keys = ["search", "after", "limit", "session", "registration", "subscription"];
+    let keys = ["search", "after", "limit", "session", "registration", "subscription", "seconds"];
     let terms: Map<_, _> =
         keys.into_iter().filter_map(|key| Some((key.to_owned(), given.named(key)?.clone()))).collect();
     let answer = match ask_router(handle, realm, format!("survey.{subject}"), json!([]), terms.into()).await {

@@ -13,6 +13,7 @@ mod history;
 pub(super) mod lists;
 mod nodes;
 pub(super) mod page;
+pub(super) mod trace;
 
 pub use events::Console;
 
@@ -40,6 +41,16 @@ pub(super) fn routes() -> Vec<Route> {
         in_realm(list("GET /console/sessions", "console.sessions.list", "Search sessions"))
             .query("registration", "integer", "Only the callees of this registration")
             .query("subscription", "integer", "Only the subscribers of this subscription"),
+        Route::calls(
+            "GET /console/sessions/{session}/trace",
+            "console.trace.list",
+            Passed::Keywords,
+            "Read the trace of a session",
+        )
+        .query("realm", "string", "The realm of the session")
+        .query("after", "string", "`next` of the page before")
+        .query("limit", "integer", "Most rows, up to 50")
+        .answers("{trace: object|null, rows: [object], next: string|null, partial: boolean}"),
         held(list("GET /console/registrations", "console.registrations.list", "Search registrations")),
         held(list("GET /console/subscriptions", "console.subscriptions.list", "Search subscriptions")),
     ]

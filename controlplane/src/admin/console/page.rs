@@ -77,5 +77,6 @@ const ASSETS: &[(&str, &str)] = embedded![
     "sessions.js",
     "tables.css",
     "theme.css",
+    "trace.js",
     "troubles.js",
 ];

@@ -140,6 +140,8 @@ impl Meta {
                     Subject::Routes => Place::Routes(0, u32::MAX),
                     Subject::Refusals => return Some(survey.refusals(router)),
                     Subject::Shards => return Some(survey.shard(router)),
+                    Subject::Trace => return Some(self.traces.page(router, realm, query)),
+                    Subject::TraceStart => return Some(self.traces.start(router, realm, query)),
                 }
             }
             Op::CountSessions => Place::Sessions(0),

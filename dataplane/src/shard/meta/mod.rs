@@ -18,6 +18,7 @@ pub(crate) mod procedures;
 pub(crate) mod query;
 pub(crate) mod searches;
 mod survey;
+mod traces;
 
 pub(crate) use endings::Ending;
 use foldhash::fast::RandomState;
@@ -25,6 +26,7 @@ use gather::Queries;
 use searches::Search;
 use std::collections::VecDeque;
 use std::time::Instant;
+use traces::Traces;
 
 #[derive(Debug)]
 pub(crate) struct Meta {
@@ -32,11 +34,17 @@ pub(crate) struct Meta {
     /// Searches that continue in later turns, in the order of their next slices.
     pub searches: VecDeque<Search>,
     pub endings: Vec<Ending>,
+    pub traces: Traces,
 }
 
 impl Meta {
     pub fn new(hasher: &RandomState) -> Self {
-        Self { queries: Queries::new(hasher), searches: VecDeque::new(), endings: Vec::new() }
+        Self {
+            queries: Queries::new(hasher),
+            searches: VecDeque::new(),
+            endings: Vec::new(),
+            traces: Traces::default(),
+        }
     }
 
     /// When to call [`Meta::end_late_queries`] next.

@@ -8,6 +8,7 @@ use crate::shard::conn::Conn;
 use crate::shard::meta::look::transport_details;
 use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::meta::query::{IDS_MAX, Op, Part, Query, text};
+use crate::shard::meta::traces::SECONDS_MAX;
 use crate::shard::router::Router;
 use crate::shard::session::Session;
 use common::ids::{Match, RouteKind};
@@ -25,6 +26,10 @@ pub(crate) enum Subject {
     /// The latest first.
     Refusals,
     Shards,
+    /// The trace of [`Query::session`]: a row with its state, then its messages, the latest first.
+    Trace,
+    /// Starts that trace, for [`Query::id`] seconds.
+    TraceStart,
 }
 
 /// The terms of a survey, read from [`Query::details`].
@@ -46,10 +51,17 @@ pub(super) fn question(subject: &str, given: &Arguments) -> Result<Query, Refuse
     let rows = number("limit")?.unwrap_or(ROWS_MAX).clamp(1, ROWS_MAX) as usize;
     let query = Query {
         kind: if is_procedure { RouteKind::Procedure } else { RouteKind::Topic },
-        id: registration.or(subscription).unwrap_or(0),
+        id: match subject {
+            "trace_start" => number("seconds")?.unwrap_or(SECONDS_MAX),
+            _ => registration.or(subscription).unwrap_or(0),
+        },
         session: number("session")?.unwrap_or(0),
         after: cursor.parse().unwrap_or(0),
-        limit: if subject == "shards" { IDS_MAX } else { rows },
+        limit: match subject {
+            "shards" => IDS_MAX,
+            "trace" => rows + 1,
+            _ => rows,
+        },
         details: OwnedValue::list([subject, &search, cursor]),
         ..Query::new(Op::Survey)
     };
@@ -69,6 +81,8 @@ impl<'a> Survey<'a> {
             "registrations" | "subscriptions" => Subject::Routes,
             "refusals" => Subject::Refusals,
             "shards" => Subject::Shards,
+            "trace" => Subject::Trace,
+            "trace_start" => Subject::TraceStart,
             _ => return None,
         };
         Some(Self { subject, query, search: search.as_str()?, cursor: cursor.as_str()? })
@@ -205,4 +219,4 @@ fn shard_key(router: &Router) -> String {
 }
 
 /// Limit on the rows of a page. So many of the longest fit a packed part.
-const ROWS_MAX: u64 = 50;
+pub(super) const ROWS_MAX: u64 = 50;

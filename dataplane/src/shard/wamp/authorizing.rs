@@ -29,13 +29,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Sessions {
-    /// Handles a message of a session whose rules have changed or restrict it.
-    pub(super) fn screened_request(
+    /// Handles a new message of a screened session. One that is held back passes here only once.
+    pub(super) fn screened_arrival(
         &mut self,
         slot: u32,
         bytes: &[u8],
         message: &Message<'_>,
     ) -> Result<(), Violation> {
+        self.meta.traces.record(&mut self.router, slot, message, bytes.len());
+        self.screened_request(slot, bytes, message)
+    }
+
+    /// Handles a message of a session whose rules have changed or restrict it.
+    fn screened_request(&mut self, slot: u32, bytes: &[u8], message: &Message<'_>) -> Result<(), Violation> {
         self.renew_rules(slot);
         if self.gates.is_busy(slot) && !matches!(message, Message::Yield { .. } | Message::Error { .. }) {
             self.hold_back(slot, bytes, Fate::Unchecked);

@@ -123,7 +123,7 @@ impl Sessions {
                 session.last_request = id;
             }
             let outcome = match self.needs_check(slot) {
-                true => self.screened_request(slot, &bytes, message),
+                true => self.screened_arrival(slot, &bytes, message),
                 false => self.request(slot, message),
             };
             self.end_request(slot, outcome);

@@ -52,10 +52,11 @@ impl Sessions {
         self.restrict_if_screened(slot);
     }
 
-    /// Takes a session off the quick path if each of its requests must be counted or authorised.
+    /// Takes a session off the quick path if each of its requests must be counted, authorised or traced.
     pub(super) fn restrict_if_screened(&mut self, slot: u32) {
         let is_asked = self.router.cx.clients.session(slot).approvals().is_some();
-        if is_asked || self.gates.is_busy(slot) || self.rates(slot) != [0; 3] {
+        let is_traced = self.meta.traces.screens(self.router.cx.clients.session(slot).id);
+        if is_asked || is_traced || self.gates.is_busy(slot) || self.rates(slot) != [0; 3] {
             self.router.cx.clients.session(slot).unrestricted_at = 0;
         }
     }

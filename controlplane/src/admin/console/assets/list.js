@@ -36,7 +36,7 @@ export class List {
   #forth = element("button", { click: () => this.#next && this.#turn([...this.#cursors, this.#next]) }, "Next");
   #pager = element("footer", { hidden: "" }, this.#page, this.#back, this.#forth);
 
-  /** `load({search, after, limit})` gives `{rows, next, partial}`. Without `hint` there is no search field. */
+  /** `load({search, after, limit})` gives `{rows, next, partial, refreshMs}`. A `hint` adds a search field. */
   constructor({ title, about, hint, empty, columns, keyOf, load }) {
     Object.assign(this, { empty, load, table: new Table(columns, keyOf) });
     this.search = hint && element("input", {
@@ -74,7 +74,7 @@ export class List {
     this.#dueAt = Infinity;
     const page = await this.load(terms).catch((error) => ({ rows: [], error }));
     if (request !== this.#requests) return;
-    this.#dueAt = performance.now() + Math.max(REFRESH_MS, (page.checked ?? 0) * MS_PER_CHECK);
+    this.#dueAt = performance.now() + Math.max(page.refreshMs ?? REFRESH_MS, (page.checked ?? 0) * MS_PER_CHECK);
     this.#show(page, terms.search);
   }
 

@@ -7,6 +7,7 @@ import { element, link } from "./dom.js";
 import { DASH, count } from "./format.js";
 import { List, refreshLists } from "./list.js";
 import { nodeName } from "./nodes.js";
+import { traceCard } from "./trace.js";
 
 const ROUTES = [
   { kind: "registration", title: "Registrations", uri: "Procedure", holders: "Callees" },
@@ -71,7 +72,11 @@ async function showSession(realm, row) {
   const facts = element("dl", {});
   const dialog = openDialog({
     title: `Session ${row.session}`,
-    content: [facts, ...routeLists({ realm, session: row.session }).map((list) => list.element)],
+    content: [
+      facts,
+      ...routeLists({ realm, session: row.session }).map((list) => list.element),
+      me.role !== "viewer" && traceCard(realm, row.session),
+    ],
     action: me.role !== "viewer" && element("button", { class: "danger", click: end }, "End session…"),
   });
   try {
