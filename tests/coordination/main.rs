@@ -11,6 +11,7 @@ mod locks;
 mod names;
 mod operations;
 mod operators;
+mod stores;
 #[path = "../support/mod.rs"]
 mod support;
 #[allow(dead_code)]

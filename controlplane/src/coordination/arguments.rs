@@ -1,5 +1,5 @@
 //! Reads the arguments of a call. Leading arguments come by position or keyword, options by keyword.
-//! An option that is `null` counts as omitted.
+//! An option that is `null` counts as omitted, unless it is a condition.
 
 use crate::coordination::values::{Call, Refusal};
 use serde_json::{Value, json};
@@ -17,6 +17,16 @@ impl Call {
 
     pub fn option(&self, name: &str) -> Option<&Value> {
         self.kwargs.get(name).filter(|value| !value.is_null())
+    }
+
+    /// Refuses `null`: a variable that was never set must not make a write unconditional.
+    pub fn condition(&self, name: &str) -> Result<Option<&Value>, Refusal> {
+        match self.kwargs.get(name) {
+            Some(Value::Null) => {
+                Err(Refusal::invalid(format!("{name} is null: omit it to write without this condition")))
+            }
+            value => Ok(value),
+        }
     }
 
     pub fn number(&self, name: &str) -> Result<Option<u64>, Refusal> {
@@ -87,10 +97,10 @@ impl Call {
     }
 
     pub fn limit(&self) -> Result<usize, Refusal> {
-        let limit = self.number("limit")?.unwrap_or(PAGE_ITEMS);
-        if !(1..=PAGE_ITEMS_MAX).contains(&limit) {
+        let limit = self.option("limit").map_or(Some(PAGE_ITEMS), Value::as_u64);
+        let Some(limit @ 1..=PAGE_ITEMS_MAX) = limit else {
             return Err(Refusal::invalid(format!("limit must be from 1 to {PAGE_ITEMS_MAX}")));
-        }
+        };
         Ok(limit as usize)
     }
 

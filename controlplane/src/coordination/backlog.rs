@@ -49,4 +49,4 @@ impl<T: Ord + Clone> Backlog<T> {
 }
 
 const BATCH_ITEMS_MAX: usize = 128;
-const RETRY: Duration = Duration::from_millis(200);
+pub const RETRY: Duration = Duration::from_millis(200);

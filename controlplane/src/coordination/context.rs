@@ -2,6 +2,7 @@
 
 use crate::coordination::arguments::Freshness;
 use crate::coordination::callers::Callers;
+use crate::coordination::crdt::WallTime;
 use crate::coordination::ledger::Notice;
 use crate::coordination::state::{Command, State};
 use crate::coordination::values::{Call, DISABLED, Holder, Outcome, Output, Refusal, encode};
@@ -63,6 +64,8 @@ pub struct Surroundings {
     pub boot: u64,
     /// The epoch of the data plane, once it has told its sessions.
     pub epoch: Option<u64>,
+    /// The latest reading of the cluster's clock.
+    pub time: Option<WallTime>,
     /// A core is formed, or this node is set to form one.
     pub has_core: bool,
     pub is_formed: bool,
@@ -139,6 +142,10 @@ impl Context<'_> {
     }
 
     pub fn propose(&mut self, tag: u64, command: Command) {
+        let command = match self.time {
+            Some(time) => Command::Stamped(time.us(self.now), Box::new(command)),
+            None => command,
+        };
         self.effects.requests.push(((self.kind, tag), Request::Propose(encode(&command))));
     }
 

@@ -11,6 +11,9 @@ pub struct Ledger {
     /// The log index of the latest command. Tokens and revisions are such indexes.
     pub index: u64,
     pub term: u64,
+    /// A hybrid clock in microseconds: it rises with each command, at least to the time of its proposal.
+    #[serde(default)]
+    pub stamp: u64,
     /// Sessions that hold something or did so. They stay until they end.
     holders: BTreeSet<Holder>,
     /// Nodes whose death may release something.
@@ -37,6 +40,8 @@ pub enum Notice {
         loss: Option<Loss>,
     },
     Keys,
+    /// Keys of this removed realm are gone, with their history.
+    Purged(String),
     Name(NameId, Change),
 }
 

@@ -145,6 +145,7 @@ impl Coordination {
             let kind = services::kind_of(&call);
             if let Some(Kind::Locks | Kind::Kv | Kind::Names) = kind {
                 self.replica.admit(&self.effects)?;
+                self.services.crdt.require_purged(&self.surroundings, &call.realm)?;
             }
             kind.and_then(|kind| self.one(kind as u8, |service, cx| service.call(cx, id, &call)))
                 .unwrap_or_else(|| Err(Refusal::no_procedure(&call)))
@@ -193,6 +194,7 @@ impl Coordination {
     /// Takes the stored keys of the `crdt` store: all of them at first, then their changes.
     pub fn entries(&mut self, now: Instant, time: crdt::WallTime, news: EntryNews) {
         self.advance(now);
+        self.surroundings.time = Some(time);
         let (state, surroundings) = (self.replica.state(), &self.surroundings);
         let cx = &mut Context { now, state, kind: Kind::Crdt, surroundings, effects: &mut self.effects };
         self.services.crdt.take_news(cx, time, news);

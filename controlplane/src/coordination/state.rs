@@ -31,6 +31,13 @@ pub enum Command {
     Lock(LockCommand),
     Kv(Transaction),
     Name(NameCommand),
+    /// A command with the time of its proposal.
+    Stamped(u64, Box<Command>),
+    /// Deletes all that a realm had at the stamp of its removal. It may come late, and more than once.
+    Purge {
+        realm: String,
+        stamp: u64,
+    },
     /// These sessions have ended.
     Ended(BTreeSet<Holder>),
     /// A suspect node still reaches the core.
@@ -76,6 +83,16 @@ impl State {
                 return self.kv.apply(&mut self.ledger, transaction);
             }
             Command::Name(command) => return self.names.apply(&mut self.ledger, command),
+            Command::Stamped(stamp, command) => {
+                self.ledger.stamp = self.ledger.stamp.max(stamp);
+                return self.execute(*command);
+            }
+            Command::Purge { realm, stamp } => {
+                self.ledger.stamp = self.ledger.stamp.max(stamp);
+                self.kv.purge(&mut self.ledger, &realm, stamp);
+                self.locks.purge(&mut self.ledger, &realm, stamp);
+                self.names.purge(&mut self.ledger, &realm, stamp);
+            }
             Command::Ended(holders) => self.release(&holders),
             Command::Present(node) => self.ledger.enroll_node(node),
             Command::Ruling { term, ruling } if term == self.ledger.term => self.enforce(ruling),
@@ -124,6 +141,7 @@ impl StateMachine for State {
     fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Vec<u8> {
         self.tail.push(self.position(), Position { index, term }, command);
         (self.ledger.index, self.ledger.term) = (index, term);
+        self.ledger.stamp = self.ledger.stamp.saturating_add(1);
         let command = decode(command).ok_or_else(|| Refusal::invalid("the command is of an unknown format"));
         encode::<Answer>(&(index, command.and_then(|command| self.execute(command))))
     }

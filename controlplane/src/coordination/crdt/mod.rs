@@ -9,13 +9,14 @@
 mod calls;
 mod clock;
 mod outbox;
+mod removals;
 mod table;
 
 pub use clock::WallTime;
 
+use crate::coordination::backlog::RETRY;
 use crate::coordination::context::{Context, Service};
-use crate::coordination::streams::Selection;
-use crate::coordination::values::{Call, Refusal, UNAVAILABLE};
+use crate::coordination::values::{Call, Outcome, Refusal, UNAVAILABLE};
 use crate::objects::entries::{EntryNews, PUTS_MAX};
 use crate::objects::entry::Entry;
 use clock::Clock;
@@ -31,6 +32,9 @@ pub struct Crdt {
     clock: Clock,
     /// The number of live nodes with a smaller id.
     rank: usize,
+    /// The removed realm that the core is purging.
+    purging: Option<String>,
+    retry_at: Option<Instant>,
 }
 
 impl Service for Crdt {
@@ -46,6 +50,13 @@ impl Service for Crdt {
         self.table.watches.close(id);
     }
 
+    fn done(&mut self, cx: &mut Context, stamp: u64, outcome: Outcome) {
+        match self.purging.take().filter(|_| outcome.is_ok()) {
+            Some(realm) => self.forget_removal(cx.now, &realm, stamp),
+            None => self.retry_at = Some(cx.now + RETRY),
+        }
+    }
+
     fn members(&mut self, cx: &mut Context) {
         self.rank = cx.alive.range(..cx.node).count();
     }
@@ -58,13 +69,19 @@ impl Service for Crdt {
             let Some((path, entry)) = due.and_then(|_| self.table.purge()) else { break };
             self.outbox.push(Put { path, bytes: entry.purge(), waiter: None });
         }
+        self.propose_removal(cx);
         self.table.watches.flush(cx);
         self.outbox.flush(cx);
     }
 
     fn deadline(&self) -> Option<Instant> {
         let times = [self.table.next_end_ms(), self.next_purge_ms()];
-        times.into_iter().filter_map(|ms| self.clock.instant(ms?)).chain(self.outbox.deadline()).min()
+        times
+            .into_iter()
+            .filter_map(|ms| self.clock.instant(ms?))
+            .chain(self.outbox.deadline())
+            .chain(self.retry_at)
+            .min()
     }
 }
 
@@ -85,16 +102,7 @@ impl Crdt {
         if let Some(result) = &news.saved {
             self.outbox.saved(cx, result);
         }
-        news.removed_realms.iter().for_each(|realm| self.delete_realm(cx.now, realm));
-    }
-
-    fn delete_realm(&mut self, now: Instant, realm: &str) {
-        let all = Selection { path: format!("{realm} "), is_prefix: true };
-        let paths: Vec<_> = all.of(self.table.live()).map(|(path, _)| path.clone()).collect();
-        for path in paths {
-            let stamp = self.clock.tick(now, self.table.stamp(&path));
-            self.commit(now, path, Entry { stamp, end_ms: None, json: None }, None);
-        }
+        news.removed_realms.iter().for_each(|realm| self.remove_realm(cx, realm));
     }
 
     fn commit(&mut self, now: Instant, path: String, entry: Entry, waiter: Option<(u64, Value)>) {

@@ -16,6 +16,8 @@ pub struct History {
 #[derive(Serialize, Deserialize)]
 pub struct Change {
     pub revision: u64,
+    #[serde(default)]
+    pub stamp: u64,
     pub space: Space,
     pub key: String,
     pub kind: ChangeKind,
@@ -37,6 +39,11 @@ impl History {
             self.bytes = self.bytes.saturating_sub(oldest.bytes());
             self.floor = oldest.revision;
         }
+    }
+
+    pub fn purge(&mut self, realm: &str, stamp: u64) {
+        self.changes.retain(|change| change.space.realm != realm || change.stamp > stamp);
+        self.bytes = self.changes.iter().map(Change::bytes).sum();
     }
 
     pub fn after(&self, revision: u64) -> Result<impl Iterator<Item = &Change>, Refusal> {

@@ -60,8 +60,10 @@ impl Service for Kv {
     }
 
     fn notice(&mut self, cx: &mut Context, notice: &Notice) {
-        if let Notice::Keys | Notice::Reset = notice {
-            self.watches.tell(cx);
+        match notice {
+            Notice::Keys | Notice::Reset => self.watches.tell(cx),
+            Notice::Purged(realm) => self.watches.end_realm(cx, realm),
+            _ => {}
         }
     }
 

@@ -134,13 +134,13 @@ fn step(call: &Call, verb: &str, options: &[&str]) -> Result<Step, Refusal> {
     Ok(Step {
         key: call.text(0, "key")?.to_owned(),
         action,
-        if_version: call.number("if_version")?,
+        if_version: call.condition("if_version").and(call.number("if_version"))?,
         if_value,
     })
 }
 
 fn guard(call: &Call) -> Result<Option<(LockId, u64)>, Refusal> {
-    let Some(lock) = call.option("lock") else { return Ok(None) };
+    let Some(lock) = call.condition("lock")? else { return Ok(None) };
     let token =
         lock["token"].as_u64().ok_or_else(|| Refusal::invalid("lock must have a name and a token"))?;
     let name = required_text(lock.get("name"), "the name of the lock")?.to_owned();

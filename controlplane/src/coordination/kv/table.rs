@@ -5,7 +5,7 @@ use crate::coordination::ledger::{Ledger, Notice, Timed};
 use crate::coordination::quota::Quota;
 use crate::coordination::values::{CONFLICT, LockId, NOT_FOUND, Outcome, Refusal, Space};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Number, Value, json};
 use std::collections::BTreeMap;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -17,10 +17,13 @@ pub struct KeyTable {
 
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
-    /// JSON with sorted keys: equal values have equal texts.
+    /// JSON with sorted keys.
     pub value: String,
     /// The revision of the last put.
     pub version: u64,
+    /// The [`Ledger::stamp`] of the last put.
+    #[serde(default)]
+    stamp: u64,
     pub ttl_ms: Option<u64>,
 }
 
@@ -106,6 +109,25 @@ impl KeyTable {
         self.remove(ledger, space, key, ChangeKind::Expire);
     }
 
+    /// Forgets a realm's keys and changes up to a stamp.
+    pub fn purge(&mut self, ledger: &mut Ledger, realm: &str, stamp: u64) {
+        let bytes_before = self.bytes();
+        for (space, keys) in self.spaces.iter_mut().filter(|(space, _)| space.realm == realm) {
+            keys.retain(|key, entry| {
+                if entry.stamp <= stamp {
+                    self.quota.subtract(realm, bytes(space, key, &entry.value));
+                    ledger.stop(&Timed::Key(space.clone(), key.clone()));
+                }
+                entry.stamp > stamp
+            });
+        }
+        self.spaces.retain(|_, keys| !keys.is_empty());
+        self.history.purge(realm, stamp);
+        if self.bytes() < bytes_before {
+            ledger.notify(Notice::Purged(realm.to_owned()));
+        }
+    }
+
     fn admit(&self, space: &Space, steps: &[Step]) -> Result<(), Refusal> {
         let (mut added, mut freed) = (0, 0);
         for step in steps {
@@ -125,12 +147,13 @@ impl KeyTable {
         let keys = self.spaces.entry(space.clone()).or_default();
         let ttl_ms = keys.get(&key).and_then(|entry| entry.ttl_ms);
         self.quota.add(&space.realm, bytes(space, &key, &value));
-        if let Some(old) =
-            keys.insert(key.clone(), Entry { value: value.clone(), version: ledger.index, ttl_ms })
-        {
+        if let Some(old) = keys.insert(
+            key.clone(),
+            Entry { value: value.clone(), version: ledger.index, stamp: ledger.stamp, ttl_ms },
+        ) {
             self.quota.subtract(&space.realm, bytes(space, &key, &old.value));
         }
-        self.record(ledger, space, key, ChangeKind::Put(value));
+        self.record(ledger, ledger.stamp, space, key, ChangeKind::Put(value));
     }
 
     fn refresh(&mut self, ledger: &mut Ledger, space: &Space, key: String, ttl_ms: Option<u64>) {
@@ -150,12 +173,13 @@ impl KeyTable {
         }
         self.quota.subtract(&space.realm, bytes(space, &key, &entry.value));
         ledger.stop(&Timed::Key(space.clone(), key.clone()));
-        self.record(ledger, space, key, kind);
+        // The end of a key is purged with its put, even if it expires after the removal of the realm.
+        self.record(ledger, entry.stamp, space, key, kind);
         true
     }
 
-    fn record(&mut self, ledger: &mut Ledger, space: &Space, key: String, kind: ChangeKind) {
-        self.history.push(Change { revision: ledger.index, space: space.clone(), key, kind });
+    fn record(&mut self, ledger: &mut Ledger, stamp: u64, space: &Space, key: String, kind: ChangeKind) {
+        self.history.push(Change { revision: ledger.index, stamp, space: space.clone(), key, kind });
         ledger.notify(Notice::Keys);
     }
 }
@@ -164,7 +188,7 @@ impl Step {
     fn check(&self, entry: Option<&Entry>) -> Result<(), Refusal> {
         let (key, version) = (&self.key, entry.map_or(0, |entry| entry.version));
         let is_met = self.if_version.is_none_or(|expected| expected == version)
-            && self.if_value.as_ref().is_none_or(|value| entry.is_some_and(|entry| entry.value == *value));
+            && self.if_value.as_ref().is_none_or(|value| entry.is_some_and(|entry| entry.has(value)));
         if !is_met {
             let text = format!("the key {key:?} does not meet the condition; its version is {version}");
             return Err(Refusal::new(CONFLICT, text).with(json!({ "key": key, "version": version })));
@@ -176,6 +200,36 @@ impl Step {
             _ => Ok(()),
         }
     }
+}
+
+impl Entry {
+    fn has(&self, value: &str) -> bool {
+        self.value == value
+            || matches!((self.value.parse(), value.parse()), (Ok(own), Ok(other)) if is_same(&own, &other))
+    }
+}
+
+/// Compares numbers by their exact values: many languages cannot tell 1 from 1.0.
+fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) if one.is_f64() != other.is_f64() => {
+            whole(one) == whole(other)
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            one.len() == other.len()
+                && one.iter().all(|(key, one)| other.get(key).is_some_and(|other| is_same(one, other)))
+        }
+        _ => one == other,
+    }
+}
+
+fn whole(number: &Number) -> Option<i128> {
+    number
+        .as_i128()
+        .or_else(|| number.as_f64().filter(|float| float.fract() == 0.0).map(|float| float as i128))
 }
 
 fn bytes(space: &Space, key: &str, value: &str) -> usize {

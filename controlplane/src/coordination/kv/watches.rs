@@ -2,7 +2,7 @@
 
 use crate::coordination::context::Context;
 use crate::coordination::kv::history::Change;
-use crate::coordination::values::{BUSY, Refusal, Space};
+use crate::coordination::values::{BUSY, Refusal, Space, TOO_OLD};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -62,6 +62,12 @@ impl Watches {
             }
         }
         self.told = cx.state.index();
+    }
+
+    pub fn end_realm(&mut self, cx: &mut Context, realm: &str) {
+        for id in self.realms.remove(realm).unwrap_or_default().into_keys() {
+            cx.reply(id, Err(Refusal::new(TOO_OLD, "the realm was removed, and its keys with it")));
+        }
     }
 
     pub fn end_all(&mut self, cx: &mut Context, refusal: &Refusal) {

@@ -28,7 +28,9 @@ impl Procedure {
                 call.takes(&["name"], &[&["wait_ms", "ttl_ms", "label"]])?;
                 let ttl_ms = call.ttl_ms()?.filter(|ttl_ms| *ttl_ms > 0);
                 if holder.is_none() && ttl_ms.is_none() {
-                    return Err(Refusal::invalid("a caller without a lasting session must give ttl_ms"));
+                    return Err(Refusal::invalid(
+                        "a caller without a lasting session must give a ttl_ms of at least 1",
+                    ));
                 }
                 let bid = Bid { ticket, holder, ttl_ms, label: call.word("label")?.map(str::to_owned) };
                 Self::Acquire { lock: lock()?, bid, wait_ms: call.milliseconds("wait_ms")?.unwrap_or(0) }

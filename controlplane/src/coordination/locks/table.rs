@@ -27,6 +27,9 @@ pub struct Lock {
     /// False from the turn of a waiter until its node has accepted the grant.
     pub is_accepted: bool,
     pub waiters: VecDeque<Bid>,
+    /// The [`Ledger::stamp`] of the grant.
+    #[serde(default)]
+    stamp: u64,
 }
 
 /// A request for a lock.
@@ -133,6 +136,15 @@ impl LockTable {
         self.withdraw(ledger, &bids, Some(Loss::CutOff));
     }
 
+    /// Revokes a realm's grants up to a stamp, and sends their waiters away.
+    pub fn purge(&mut self, ledger: &mut Ledger, realm: &str, stamp: u64) {
+        let mut bids = BTreeSet::new();
+        for (id, lock) in self.locks.iter().filter(|(id, lock)| id.realm == realm && lock.stamp <= stamp) {
+            bids.extend(lock.waiters.iter().chain([&lock.owner]).map(|bid| (id.clone(), bid.ticket)));
+        }
+        self.withdraw(ledger, &bids, Some(Loss::Revoked));
+    }
+
     /// The bids that depend on a node. An owner without a session depends on its time to live alone.
     pub fn bids_of(&self, node: NodeId) -> impl Iterator<Item = (&LockId, Ticket)> {
         let bids = self.locks.iter().flat_map(|(id, lock)| {
@@ -144,7 +156,7 @@ impl LockTable {
 
     /// Takes the lock from its owner and grants it to the first waiter.
     pub fn pass_on(&mut self, ledger: &mut Ledger, id: &LockId, loss: Option<Loss>) {
-        let Some(Lock { owner, token, is_accepted, mut waiters }) = self.locks.remove(id) else { return };
+        let Some(Lock { owner, token, is_accepted, mut waiters, .. }) = self.locks.remove(id) else { return };
         ledger.stop(&Timed::Lock(id.clone()));
         self.forget(ledger, id, &owner, loss);
         if let (Some(holder), Some(loss), true) = (owner.holder, loss, is_accepted) {
@@ -153,7 +165,7 @@ impl LockTable {
         }
         if let Some(owner) = waiters.pop_front() {
             ledger.notify(Notice::Lock { lock: id.clone(), ticket: owner.ticket, loss: None });
-            let lock = Lock { owner, token: ledger.index, is_accepted: false, waiters };
+            let lock = Lock { owner, token: ledger.index, stamp: ledger.stamp, is_accepted: false, waiters };
             self.locks.insert(id.clone(), lock);
         }
     }
@@ -177,7 +189,13 @@ impl LockTable {
             lock.waiters.push_back(bid);
             return Ok(Value::Null);
         }
-        let lock = Lock { owner: bid, token: ledger.index, is_accepted: true, waiters: VecDeque::new() };
+        let lock = Lock {
+            owner: bid,
+            token: ledger.index,
+            stamp: ledger.stamp,
+            is_accepted: true,
+            waiters: VecDeque::new(),
+        };
         lock.start_timer(ledger, &id);
         self.locks.insert(id, lock);
         Ok(granted(ledger.index))

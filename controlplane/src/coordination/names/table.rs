@@ -35,6 +35,9 @@ pub struct Entry {
     pub holder: Option<Holder>,
     pub token: u64,
     ttl_ms: Option<u64>,
+    /// The [`Ledger::stamp`] of the registration.
+    #[serde(default)]
+    stamp: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -166,6 +169,14 @@ impl NameTable {
         }
     }
 
+    /// Frees the names that a realm registered up to a stamp.
+    pub fn purge(&mut self, ledger: &mut Ledger, realm: &str, stamp: u64) {
+        let old = self.entries.iter().filter(|(_, entry)| entry.realm == realm && entry.stamp <= stamp);
+        for id in old.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.remove(ledger, id, Change::Ended(End::Freed));
+        }
+    }
+
     fn insert(
         &mut self,
         ledger: &mut Ledger,
@@ -190,7 +201,7 @@ impl NameTable {
         Ok(self
             .entries
             .entry(id)
-            .or_insert(Entry { realm, scope, holder, token: ledger.index, ttl_ms })
+            .or_insert(Entry { realm, scope, holder, token: ledger.index, ttl_ms, stamp: ledger.stamp })
             .binding())
     }
 
