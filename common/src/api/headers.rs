@@ -11,7 +11,7 @@ pub(super) fn from_value(value: &OwnedValue) -> Option<Headers> {
     let mut headers = Vec::new();
     for (name, values) in value.as_dict()? {
         let name = token(name)?;
-        if OF_THE_CONNECTION.contains(&name.as_str()) {
+        if HOP_BY_HOP.contains(&name.as_str()) {
             continue;
         }
         for value in values.as_list().unwrap_or(std::slice::from_ref(values)) {
@@ -37,7 +37,8 @@ pub(super) fn token(name: &str) -> Option<String> {
 pub(super) const EXPECTED: &str = "an object of at most 256 valid headers";
 const HEADERS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 256;
-const OF_THE_CONNECTION: &[&str] = &[
+/// Headers that belong to one connection (RFC 9110, 7.6.1) or frame its messages.
+pub const HOP_BY_HOP: [&str; 12] = [
     "connection",
     "content-length",
     "expect",

@@ -36,7 +36,7 @@ pub use context::{Context, Input, Values};
 pub use error::{EvalError, SpecError};
 pub use expr::Expr;
 pub use forward::{Forward, ForwardRequest};
-pub use headers::Headers;
+pub use headers::{HOP_BY_HOP, Headers};
 pub use media::{Media, negotiate};
 pub use method::Method;
 pub use operation::{Operation, Reply};

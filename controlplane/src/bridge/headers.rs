@@ -1,6 +1,7 @@
 //! HTTP headers from the configuration and from calls.
 
 use crate::bridge::secrets;
+use common::api::HOP_BY_HOP;
 use common::wamp::OwnedValue;
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
@@ -45,18 +46,4 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-const HOP_BY_HOP: [&str; 12] = [
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 const HEADERS_MAX: usize = 128;
