@@ -207,7 +207,7 @@ impl Node {
     pub fn kill_data(&self) -> u32 {
         let pid = self.data_pid().expect("the data plane runs");
         signal(pid, libc::SIGKILL);
-        eventually("the data plane is gone", || (self.data_pid() != Some(pid)).then_some(()));
+        await_end(pid);
         pid
     }
 
@@ -245,6 +245,14 @@ impl Drop for Node {
             eprintln!("--- log of the node ---\n{}--- end of log ---", self.log());
         }
     }
+}
+
+/// Waits for the last thread of a killed process. Until then the process keeps its locks.
+pub fn await_end(pid: u32) {
+    eventually("a killed process has ended", || {
+        let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { return Some(()) };
+        (status.contains("State:\tZ") && status.contains("Threads:\t1\n")).then_some(())
+    });
 }
 
 pub fn signal(pid: u32, signal: libc::c_int) {
