@@ -5,6 +5,7 @@ use serde_json::Value;
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tempfile::TempDir;
 
 const KEY: &str = "6b1f0c6c0f3d0a8f2b7f6a5e4d3c2b1a00112233445566778899aabbccddeeff";
@@ -92,15 +93,15 @@ pub fn key_file(folder: &Path) -> PathBuf {
     path
 }
 
-/// Ports nobody else has just now, UDP and TCP.
+/// Ports that are free for UDP and TCP. They lie below those that the kernel hands out, so no other test
+/// takes one while its node starts or restarts.
 pub fn free_ports(count: usize) -> Vec<u16> {
-    let mut held = vec![];
-    while held.len() < count {
-        let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-        let address = socket.local_addr().expect("its address");
-        if let Ok(listener) = TcpListener::bind(address) {
-            held.push((address.port(), socket, listener));
-        }
-    }
-    held.iter().map(|(port, ..)| *port).collect()
+    const FIRST: u32 = 20_000;
+    const COUNT: u32 = 8_000;
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let next = |_| (FIRST + (std::process::id() * 499 + TAKEN.fetch_add(1, Relaxed)) % COUNT) as u16;
+    let is_free = |port: &u16| {
+        UdpSocket::bind(("127.0.0.1", *port)).is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok()
+    };
+    (0..COUNT).map(next).filter(is_free).take(count).collect()
 }
