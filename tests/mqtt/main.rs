@@ -1,0 +1,4 @@
+//! MQTT clients on real nodes.
+
+#[path = "../support/mod.rs"]
+mod support;
