@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod names;
 pub mod noise;
 pub mod pattern;
+pub mod pipe;
 pub mod process;
 pub mod realm;
 pub mod relay;

@@ -25,7 +25,7 @@ use rkyv::{Archive, Deserialize, Portable, Serialize};
 
 /// The newest version of the frames that this build speaks. The data plane says it in `Hello`, and the
 /// control plane answers with the newest that both know.
-pub const LINK_PROTOCOL: u32 = 7;
+pub const LINK_PROTOCOL: u32 = 8;
 /// The oldest one, so that the planes of a node can be upgraded one after the other.
 pub const LINK_PROTOCOL_MIN: u32 = 4;
 
@@ -160,6 +160,11 @@ pub enum Up {
         bytes: Vec<u8>,
         more: bool,
     },
+    /// Protocol 8. A packet of the [`Pipe`](crate::pipe::Pipe) from a shard to the lasting MQTT sessions.
+    Inbox {
+        shard: ShardId,
+        packet: Vec<u8>,
+    },
 }
 
 /// What a topic retains. The events are packed by a shard and read by shards only; no bytes: it retains
@@ -285,6 +290,11 @@ pub enum Down {
         bytes: Vec<u8>,
         more: bool,
     },
+    /// Protocol 8. A packet of the [`Pipe`](crate::pipe::Pipe) from the lasting MQTT sessions to a shard.
+    Inbox {
+        shard: ShardId,
+        packet: Vec<u8>,
+    },
 }
 
 /// The packet is not a frame. Nothing was changed.
@@ -327,7 +337,9 @@ impl Up {
                 check_shard(*shard)?;
                 topic.check()
             }
-            Self::Order { shard, .. } | Self::Coordination { shard, .. } => check_shard(*shard),
+            Self::Order { shard, .. } | Self::Coordination { shard, .. } | Self::Inbox { shard, .. } => {
+                check_shard(*shard)
+            }
             Self::Taken { .. }
             | Self::Refused { .. }
             | Self::Listening { .. }
@@ -358,9 +370,10 @@ impl Down {
             }
             Self::Revoke { uri, .. } => check_uri("URI", uri)?,
             Self::Retained { topics } => topics.iter().try_for_each(RetainedTopic::check)?,
-            Self::Stored { shard, .. } | Self::Answer { shard, .. } | Self::Coordination { shard, .. } => {
-                check_shard(*shard)?
-            }
+            Self::Stored { shard, .. }
+            | Self::Answer { shard, .. }
+            | Self::Coordination { shard, .. }
+            | Self::Inbox { shard, .. } => check_shard(*shard)?,
             _ => {}
         }
         Ok(frame)

@@ -53,6 +53,8 @@ pub enum FeedDown {
     Ask { number: u64, order: Arc<Order> },
     /// Concerns names, locks, groups and stores.
     Coordination(Coordinated),
+    /// Concerns lasting MQTT sessions.
+    Inbox(InboxNews),
     /// The answer to a client that is logging in.
     Login(Box<Answer>),
     /// Users whose sessions must end or have other groups.
@@ -72,6 +74,16 @@ pub enum Coordinated {
     /// The uplink is lost, and all open calls with it.
     Unlinked,
     Responses(Vec<Response>),
+}
+
+#[derive(Clone, Debug)]
+pub enum InboxNews {
+    /// A packet of the shard's pipe on the uplink of number `link`, which takes [`FeedUp::Inbox`].
+    Packet {
+        link: u64,
+        packet: Vec<u8>,
+    },
+    Unlinked,
 }
 
 /// The rules of a realm for all shards.
@@ -117,6 +129,8 @@ pub enum FeedUp {
     Order { shard: ShardId, number: u64, order: Box<Order> },
     /// A batch for the uplink of number `link`, and for no other.
     Coordination { shard: ShardId, link: u64, requests: Vec<Request> },
+    /// A packet for the uplink of number `link`, or a reason to close that uplink.
+    Inbox { shard: ShardId, link: u64, packet: Result<Vec<u8>, String> },
     /// The answer to [`FeedDown::Ask`].
     Told { number: u64, reply: Box<Reply> },
     /// The answer to [`FeedDown::Stats`].

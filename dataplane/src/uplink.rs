@@ -21,6 +21,7 @@ use crate::shard::Renewal;
 use crate::uplink::apis::Apis;
 use crate::uplink::confirms::Confirms;
 use crate::uplink::coordination::Batches;
+use crate::uplink::inbox::InboxPackets;
 use crate::uplink::policies::Policies;
 use common::config::Logins;
 use common::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
@@ -124,6 +125,7 @@ pub struct Uplink {
     confirms: Confirms,
     orders: Orders,
     batches: Batches,
+    inbox: InboxPackets,
     outbox: VecDeque<Vec<u8>>,
     outputs: VecDeque<Output>,
 }
@@ -147,6 +149,7 @@ impl Uplink {
             confirms: Confirms::new(shards),
             orders: Orders::default(),
             batches: Batches::new(),
+            inbox: InboxPackets::default(),
             outbox: VecDeque::new(),
             outputs: VecDeque::new(),
         }
@@ -287,6 +290,7 @@ impl Uplink {
                     Err(reason) => self.close(now, reason),
                 };
             }
+            Down::Inbox { shard, packet } => return self.outputs.push_back(self.inbox.take(shard, packet)),
             Down::Delta(delta) => return self.delta(delta),
             Down::Drain => return self.drain(now),
             Down::Confirm { number } => {
@@ -358,6 +362,9 @@ impl Uplink {
             FeedUp::Coordination { shard, link, requests } => {
                 self.batches.frames(shard, link, &requests).iter().for_each(|up| self.push(up));
             }
+            FeedUp::Inbox { link, .. } if link != self.inbox.link => {}
+            FeedUp::Inbox { shard, packet: Ok(packet), .. } => self.push(&Up::Inbox { shard, packet }),
+            FeedUp::Inbox { packet: Err(reason), .. } => self.inbox.fault = Some(reason),
             FeedUp::Stats { shard, cpu, metrics } => {
                 let (counters, gauges) = (metrics.counters.to_vec(), metrics.gauges.to_vec());
                 self.push(&Up::Stats { shard, cpu, counters, gauges });
@@ -447,6 +454,9 @@ impl Uplink {
 
     /// Handles expired timers.
     pub fn timeout(&mut self, now: Instant) {
+        if let Some(reason) = self.inbox.fault.take() {
+            self.close(now, reason);
+        }
         match self.phase {
             Phase::Greeting { until } if until <= now => {
                 self.close(now, "the control plane did not send Welcome".to_owned());
@@ -539,6 +549,7 @@ impl Uplink {
         self.policies.disconnected();
         self.confirms.clear();
         self.outputs.extend(self.batches.close());
+        self.outputs.extend(self.inbox.close());
         self.outbox.clear();
         self.outputs.extend(self.orders.lose().map(|(shard, down)| Output::Shard(shard, down)));
         self.finish_drain();
@@ -555,6 +566,7 @@ const _: () = assert!(common::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts
 mod apis;
 mod confirms;
 mod coordination;
+mod inbox;
 mod policies;
 #[cfg(test)]
 mod tests;

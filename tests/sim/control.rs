@@ -63,6 +63,7 @@ impl Control {
             | FeedUp::Confirmed { .. }
             | FeedUp::Order { .. }
             | FeedUp::Told { .. }
+            | FeedUp::Inbox { .. }
             | FeedUp::Coordination { .. }
             | FeedUp::Retain { .. }
             | FeedUp::Reached { .. } => {}

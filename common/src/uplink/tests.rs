@@ -96,6 +96,7 @@ fn up() -> impl Strategy<Value = Up> {
             more
         }),
         (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Up::Told { number, bytes, more }),
+        (shard(), bytes()).prop_map(|(shard, packet)| Up::Inbox { shard, packet }),
         (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Up::Coordination {
             shard,
             bytes,
@@ -183,6 +184,7 @@ fn down() -> impl Strategy<Value = Down> {
             more
         }),
         (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Down::Ask { number, bytes, more }),
+        (shard(), bytes()).prop_map(|(shard, packet)| Down::Inbox { shard, packet }),
         (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Down::Coordination {
             shard,
             bytes,

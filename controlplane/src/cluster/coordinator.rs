@@ -200,8 +200,8 @@ impl Coordinator {
                 self.store(Purpose::Hear { peer: node }, task);
                 Ok(())
             }
-            // Membership and coordination have tasks of their own.
-            Channel::Horizon | Channel::Swim | Channel::Coordination => Ok(()),
+            // Membership, coordination and MQTT sessions have tasks of their own.
+            Channel::Horizon | Channel::Swim | Channel::Coordination | Channel::Inbox => Ok(()),
         };
         if let Err(reason) = taken {
             self.violation(node, channel, reason);

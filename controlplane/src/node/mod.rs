@@ -545,7 +545,7 @@ impl LocalNode {
             }
             Up::Confirmed { number } => self.confirmed = Some(number),
             // The driver handles them.
-            Up::Order { .. } | Up::Told { .. } | Up::Coordination { .. } => {}
+            Up::Order { .. } | Up::Told { .. } | Up::Coordination { .. } | Up::Inbox { .. } => {}
             Up::Hello { .. } => return Err("a second hello".into()),
             Up::Claims { .. } | Up::ClaimsReset { .. } | Up::ClaimsPart { .. } | Up::ClaimsEnd { .. } => {
                 unreachable!("on_frame handles claims")

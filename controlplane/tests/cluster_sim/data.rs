@@ -255,7 +255,7 @@ impl Data {
                 Ok(vec![])
             }
             Down::Confirm { number } => Ok(vec![Up::Confirmed { number }]),
-            Down::Answer { .. } | Down::Ask { .. } | Down::Coordination { .. } => {
+            Down::Answer { .. } | Down::Ask { .. } | Down::Coordination { .. } | Down::Inbox { .. } => {
                 Err("nobody gave an order".into())
             }
         }

@@ -193,11 +193,11 @@ impl DataPlane {
         let _ = send(&self.socket, &frame.encode(), SendFlags::NOSIGNAL);
     }
 
-    /// Users and rules are not looked at.
+    /// Users, rules and MQTT sessions are not looked at.
     fn recv_with_descriptor(&self) -> (Option<Down>, Option<OwnedFd>) {
         loop {
             match self.recv_any() {
-                (Some(Down::Security { .. }), _) => {}
+                (Some(Down::Security { .. } | Down::Inbox { .. }), _) => {}
                 (Some(Down::Confirm { number }), _) => self.answer(&Up::Confirmed { number }),
                 other => return other,
             }

@@ -276,6 +276,7 @@ impl Node {
             | FeedUp::Confirmed { .. }
             | FeedUp::Order { .. }
             | FeedUp::Told { .. }
+            | FeedUp::Inbox { .. }
             | FeedUp::Coordination { .. } => {}
         }
     }

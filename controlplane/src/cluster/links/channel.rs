@@ -16,11 +16,20 @@ pub enum Channel {
     Horizon = 5,
     /// The consensus core, names, locks and stores. Since protocol 3.
     Coordination = 6,
+    /// Lasting MQTT sessions and their messages. Since protocol 4.
+    Inbox = 7,
 }
 
 impl Channel {
-    pub const ALL: [Self; 6] =
-        [Self::Broadcast, Self::Claims, Self::Exchange, Self::Swim, Self::Horizon, Self::Coordination];
+    pub const ALL: [Self; 7] = [
+        Self::Broadcast,
+        Self::Claims,
+        Self::Exchange,
+        Self::Swim,
+        Self::Horizon,
+        Self::Coordination,
+        Self::Inbox,
+    ];
 
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|channel| *channel as u8 == number)
@@ -40,6 +49,7 @@ impl Channel {
             Self::Swim => "swim",
             Self::Horizon => "floor",
             Self::Coordination => "coordination",
+            Self::Inbox => "mqtt",
         }
     }
 

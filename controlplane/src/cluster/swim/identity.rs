@@ -335,7 +335,7 @@ const IDENTITY_BYTES_MAX: usize = 512;
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
 /// The protocol versions this build speaks, least and greatest. Each new kind of object raises it.
-pub const PROTOCOL: (u16, u16) = (1, 3);
+pub const PROTOCOL: (u16, u16) = (1, 4);
 const _: () = assert!(PROTOCOL.1 >= crate::objects::value::Kind::NEWEST);
 
 #[cfg(test)]

@@ -109,6 +109,7 @@ impl<M: Machine> Turn<M> {
                     | FeedDown::Retained(_)
                     | FeedDown::Stored { .. }
                     | FeedDown::Coordination(_)
+                    | FeedDown::Inbox(_)
             );
             if matches!(down, FeedDown::Stats) {
                 self.count_time();

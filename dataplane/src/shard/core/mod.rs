@@ -3,6 +3,7 @@
 
 pub(crate) mod claims;
 pub(crate) mod clock;
+pub(crate) mod inbox;
 pub(crate) mod neighbours;
 pub(crate) mod nodes;
 pub(crate) mod origin;
@@ -18,6 +19,7 @@ use crate::mesh::{Batch, Feeder};
 use crate::shard::config::ShardConfig;
 use crate::shard::core::claims::Claims;
 use crate::shard::core::clock::Clock;
+use crate::shard::core::inbox::InboxChannel;
 use crate::shard::core::neighbours::Neighbours;
 use crate::shard::core::nodes::Nodes;
 use crate::shard::core::output::{ConnId, Output};
@@ -63,6 +65,7 @@ pub(crate) struct Core {
     /// Changes for the control plane.
     pub claims: Claims,
     pub reports: VecDeque<FeedUp>,
+    pub inbox: InboxChannel,
     /// Requests of clients that are logging in.
     pub logins: VecDeque<Request>,
     /// The connection whose message is being handled, or that caused it.
@@ -96,6 +99,7 @@ impl Core {
             apis: Arc::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),
+            inbox: InboxChannel::default(),
             logins: VecDeque::new(),
             feeder: Feeder::Nobody,
             crowded: Vec::new(),

@@ -132,8 +132,8 @@ fn frames_of_all_channels_arrive_both_ways() {
                 Event::Hello(_) => panic!("one hello is enough"),
             })
             .collect();
-        use Channel::{Broadcast, Claims, Coordination, Exchange, Horizon, Swim};
-        assert_eq!(channels, [Swim, Broadcast, Claims, Exchange, Horizon, Coordination]);
+        use Channel::{Broadcast, Claims, Coordination, Exchange, Horizon, Inbox, Swim};
+        assert_eq!(channels, [Swim, Broadcast, Claims, Exchange, Horizon, Coordination, Inbox]);
     }
     assert_eq!(pair.ends.each_ref().map(Link::queued_bytes), [0, 0]);
 }
