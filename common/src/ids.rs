@@ -18,6 +18,7 @@ pub const NODES_MAX: usize = 256;
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Archive, Serialize, Deserialize,
 )]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct NodeId(pub [u8; 16]);
 
 impl fmt::Display for NodeId {
@@ -46,6 +47,7 @@ pub const fn is_wamp_id(id: u64) -> bool {
 /// The control plane refuses a realm whose name collides with another's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct RealmId(pub u64);
 
 impl RealmId {
@@ -63,6 +65,7 @@ pub(crate) fn head_of(hash: blake3::Hash) -> u64 {
 /// A shard's index inside its node: 0 for the first configured core.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct ShardId(pub u8);
 
 impl ShardId {

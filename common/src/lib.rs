@@ -10,6 +10,7 @@ pub mod features;
 pub mod history;
 pub mod http;
 pub mod ids;
+pub mod inbox;
 pub mod keys;
 pub mod limits;
 pub mod log_limiter;
