@@ -305,7 +305,7 @@ pub struct RealmArgs {
     /// Who may join without credentials
     #[arg(long, value_enum, default_value_t = Who::Loopback)]
     anonymous: Who,
-    /// TOML file with features_off, bounds and [[role]], as in a [[realm]] of the configuration
+    /// TOML file with features_off, bounds, mqtt keys and [[role]], as in a [[realm]] of the configuration
     #[arg(long, value_name = "FILE", value_parser = rules)]
     rules: Option<Rules>,
     /// Keep the events of a topic for wamp.subscription.get_events; "prefix:" or "wildcard:" before it makes

@@ -31,6 +31,7 @@ pub mod snapshot;
 pub mod text;
 pub mod time;
 pub mod tls;
+pub mod topics;
 pub mod transport;
 pub mod uplink;
 pub mod uri;

@@ -7,11 +7,13 @@
 //! packed = off u64 │ bounds 6 × u32 │ roles u8 │ role ...                              little-endian
 //! role   = name bytes u8 │ name │ has off u8 │ off u64 │ bounds 6 × u32   by ascending name, each once
 //! ```
-//! No bytes are rules that say nothing.
+//! No bytes are rules that say nothing. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
+//! nothing, so releases without MQTT can use the realm.
 
 use crate::choice::choice;
 use crate::features::{Feature, FeatureSet};
 use crate::limits::URI_BYTES_MAX;
+use crate::topics::{PREFIX_BYTES_MAX, Space};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Most roles that a realm has rules for.
@@ -23,6 +25,7 @@ pub const ANONYMOUS: &str = "anonymous";
 /// Most bytes of packed rules.
 pub const RULES_BYTES_MAX: usize = HEAD_BYTES + ROLES_MAX * (2 + ROLE_BYTES_MAX + RULE_BYTES);
 
+const MQTT_ROLE: &str = "#mqtt ";
 const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
 const HEAD_BYTES: usize = RULE_BYTES + 1;
 
@@ -119,6 +122,7 @@ pub struct Rules {
     pub off: FeatureSet,
     pub bounds: Bounds,
     roles: Vec<RoleRules>,
+    mqtt: Space,
 }
 
 /// What holds for one session.
@@ -135,6 +139,10 @@ pub enum RulesError {
     Roles,
     #[error("the name of a role has 1 to {ROLE_BYTES_MAX} bytes")]
     Name,
+    #[error("the name of a role cannot begin with {MQTT_ROLE:?}")]
+    Reserved,
+    #[error("a realm has at most {ROLES_MAX} MQTT settings and roles with rules together")]
+    Settings,
     #[error("role {0:?} is there twice")]
     Twice(String),
     #[error("not the form of rules")]
@@ -151,11 +159,23 @@ impl Rules {
         if roles.iter().any(|role| role.name.is_empty() || role.name.len() > ROLE_BYTES_MAX) {
             return Err(RulesError::Name);
         }
+        if roles.iter().any(|role| role.name.starts_with(MQTT_ROLE)) {
+            return Err(RulesError::Reserved);
+        }
         roles.retain(|role| role.off.is_some() || role.bounds != Bounds::NONE);
         if roles.len() > ROLES_MAX {
             return Err(RulesError::Roles);
         }
-        Ok(Self { off, bounds, roles })
+        Ok(Self { off, bounds, roles, mqtt: Space::default() })
+    }
+
+    pub fn with_mqtt(self, mqtt: Space) -> Result<Self, RulesError> {
+        let fits = self.roles.len() + mqtt.lines().count() <= ROLES_MAX;
+        if fits { Ok(Self { mqtt, ..self }) } else { Err(RulesError::Settings) }
+    }
+
+    pub fn mqtt(&self) -> &Space {
+        &self.mqtt
     }
 
     /// By ascending name.
@@ -187,8 +207,15 @@ impl Rules {
         }
         out.extend_from_slice(&self.off.0.to_le_bytes());
         self.bounds.pack(&mut out);
-        out.push(self.roles.len() as u8);
-        for role in &self.roles {
+        let setting = |line| RoleRules {
+            name: format!("{MQTT_ROLE}{line}"),
+            off: Some(FeatureSet::EMPTY),
+            bounds: Bounds::NONE,
+        };
+        let mut roles: Vec<_> = self.mqtt.lines().map(setting).chain(self.roles.iter().cloned()).collect();
+        roles.sort();
+        out.push(roles.len() as u8);
+        for role in &roles {
             out.push(role.name.len() as u8);
             out.extend_from_slice(role.name.as_bytes());
             out.push(role.off.is_some().into());
@@ -205,7 +232,7 @@ impl Rules {
         }
         let mut from = bytes;
         let rules = Self::read(&mut from).filter(|_| from.is_empty()).ok_or(RulesError::Form)?;
-        let rules = Self::new(rules.off, rules.bounds, rules.roles)?;
+        let rules = Self::new(rules.off, rules.bounds, rules.roles)?.with_mqtt(rules.mqtt)?;
         if rules.pack() == bytes { Ok(rules) } else { Err(RulesError::Form) }
     }
 
@@ -213,7 +240,7 @@ impl Rules {
         let off = FeatureSet(u64::from_le_bytes(take(from)?));
         let bounds = read_bounds(from)?;
         let [count] = take(from)?;
-        let mut roles = Vec::new();
+        let (mut roles, mut mqtt) = (Vec::new(), Space::default());
         for _ in 0..usize::from(count).min(ROLES_MAX) {
             let [length] = take(from)?;
             let (name, rest) = from.split_at_checked(length.into())?;
@@ -221,9 +248,13 @@ impl Rules {
             let name = std::str::from_utf8(name).ok()?.to_owned();
             let [has_off] = take(from)?;
             let off = FeatureSet(u64::from_le_bytes(take(from)?));
-            roles.push(RoleRules { name, off: (has_off == 1).then_some(off), bounds: read_bounds(from)? });
+            let bounds = read_bounds(from)?;
+            match name.strip_prefix(MQTT_ROLE) {
+                Some(line) => mqtt.read_line(line).ok()?,
+                None => roles.push(RoleRules { name, off: (has_off == 1).then_some(off), bounds }),
+            }
         }
-        Some(Self { off, bounds, roles })
+        Some(Self { off, bounds, roles, mqtt })
     }
 }
 
@@ -241,6 +272,7 @@ fn read_bounds(from: &mut &[u8]) -> Option<Bounds> {
     Some(bounds)
 }
 
+const _: () = assert!(MQTT_ROLE.len() + "arguments:".len() + PREFIX_BYTES_MAX <= ROLE_BYTES_MAX);
 const _: () = assert!(ROLES_MAX <= u8::MAX as usize);
 const _: () = assert!(ROLE_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(RULES_BYTES_MAX <= 8 << 10);

@@ -39,6 +39,33 @@ pub fn is_valid_pattern(uri: &str, policy: Match, rule: UriRule) -> bool {
     }
 }
 
+/// As [`is_valid_pattern`], for the pattern of an MQTT filter, which may have an end.
+pub fn is_valid_filter(uri: &str, policy: Match, rule: UriRule) -> bool {
+    let body = if policy == Match::Wildcard { split_end(uri).0 } else { uri };
+    uri.len() <= URI_BYTES_MAX && is_valid_pattern(body, policy, rule)
+}
+
+/// Ends a wildcard pattern after whose other components any number may follow, or none: MQTT's `#`.
+pub const OPEN_END: &str = "#";
+/// Ends a wildcard pattern after whose other components none may follow. It only brings in [`hides`].
+pub const CLOSED_END: &str = "#0";
+
+/// A wildcard pattern without its end, and the end. Only MQTT filters have one, since no URI contains a `#`.
+pub fn split_end(pattern: &str) -> (&str, Option<&str>) {
+    match pattern.rsplit_once('.') {
+        Some((body, end @ (OPEN_END | CLOSED_END))) => (body, Some(end)),
+        // Every URI has a first component.
+        None if pattern == OPEN_END => ("", Some(OPEN_END)),
+        _ => (pattern, None),
+    }
+}
+
+/// Whether a pattern with an end misses `uri` although the components fit. A leading wildcard finds neither
+/// topics with `$` (MQTT 5, 4.7.2) nor those of the router.
+pub fn hides(pattern: &str, uri: &str) -> bool {
+    (pattern == OPEN_END || pattern.starts_with('.')) && (uri.starts_with(['$', '#']) || is_reserved(uri))
+}
+
 /// True for URIs whose first component is `wamp`, which only the router may define.
 #[inline]
 pub fn is_reserved(uri: &str) -> bool {
@@ -77,9 +104,11 @@ pub fn matches(pattern: &str, policy: Match, uri: &str) -> bool {
         Match::Prefix => uri.starts_with(pattern),
         Match::Wildcard => {
             let mut components = uri.split('.');
-            pattern.split('.').all(|expected| {
+            let (body, end) = split_end(pattern);
+            body.split('.').all(|expected| {
                 components.next().is_some_and(|component| expected.is_empty() || expected == component)
-            }) && components.next().is_none()
+            }) && (end == Some(OPEN_END) || components.next().is_none())
+                && (end.is_none() || !hides(pattern, uri))
         }
     }
 }
@@ -190,7 +219,7 @@ const FAULTS: [u8; 256] = {
 
 /// White space, controls, and the marks, embeddings, overrides and isolates of Unicode's bidirectional
 /// algorithm.
-fn is_forbidden_char(char: char) -> bool {
+pub(crate) fn is_forbidden_char(char: char) -> bool {
     char.is_whitespace()
         || char.is_control()
         || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}')

@@ -13,6 +13,7 @@ use crate::history::{HISTORY_BYTES, HISTORY_EVENTS_MAX, History};
 use crate::ids::Match;
 use crate::realm::RealmConfig;
 use crate::rules::{Anonymous, BOUNDS, Bounds, ROLE_BYTES_MAX, ROLES_MAX, RoleRules, Rules};
+use crate::topics::{PayloadRule, Space};
 use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
@@ -52,6 +53,23 @@ pub(super) const REALM: &Table = &Table {
                 max: FEATURE_NAMES_MAX,
                 allowed: "names of features, such as [\"call_canceling\"]",
                 is_valid: |_| true,
+            }, Now;
+            /// Whether MQTT clients may join.
+            mqtt = true, Kind::Boolean, Now;
+            /// The URI below which MQTT topics lie: with `"iot."`, topic `a/b` is `iot.a.b`.
+            ///
+            /// Both protocols see the same topics. A change disconnects the realm's MQTT clients.
+            mqtt_prefix = "", Text("a URI of at most 100 bytes, not below \"wamp.\" or \"$\"", |prefix| {
+                Space::default().set_prefix(prefix).is_ok()
+            }), Now;
+            /// How WAMP clients see MQTT payloads, by URI prefix: as `bytes`, `json`, `cbor` or `arguments`.
+            /// The longest prefix counts.
+            ///
+            /// Without a rule, a payload is one binary argument.
+            mqtt_payloads = [], Kind::List {
+                max: ROLES_MAX,
+                allowed: "formats with URI prefixes, such as [\"json:sensors.\"]",
+                is_valid: |rule| rule.parse::<PayloadRule>().is_ok(),
             }, Now;
         },
         &Limits::OF_SESSIONS,
@@ -190,12 +208,27 @@ fn rules(section: &Section<'_>) -> Rules {
         }
     };
     let rules = Rules::new(off, bounds(section), roles.iter().map(role).collect());
-    rules.unwrap_or_else(|error| {
+    let rules = rules.unwrap_or_else(|error| {
         if is_named {
             section.refuse("role", error.to_string(), format!("at most {ROLES_MAX} roles, each once"));
         }
         Rules::default()
+    });
+    with_mqtt(section, rules).unwrap_or_else(|error| {
+        let allowed = format!("each prefix once, and at most {ROLES_MAX} settings and roles");
+        section.refuse("mqtt_payloads", error.to_string(), allowed);
+        Rules::default()
     })
+}
+
+fn with_mqtt(section: &Section<'_>, rules: Rules) -> Result<Rules, Box<dyn std::error::Error>> {
+    let mut space = Space::default();
+    space.is_off = !section.read("mqtt", true);
+    space.set_prefix(&section.read("mqtt_prefix", String::new()))?;
+    for rule in section.read("mqtt_payloads", Vec::<String>::new()) {
+        space.add_payload(rule.parse()?)?;
+    }
+    Ok(rules.with_mqtt(space)?)
 }
 
 /// 0 is no bound, here.

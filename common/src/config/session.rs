@@ -92,7 +92,7 @@ table! {
         ///
         /// A topic costs about 300 bytes beside its events, and as much again in the control plane. An event
         /// beyond the bound is published but not retained (`signalbox_retained_refused_total`).
-        retained_max: u32 = 100000, Integer(1, 10_000_000), Now;
+        retained_max: u32 = 1000000, Integer(1, 10_000_000), Now;
         /// Bytes of all retained events of the node, at most `memory.max`. Where the file does not set it, at
         /// most a quarter of `memory.max`.
         ///
@@ -100,8 +100,8 @@ table! {
         retained_memory_max: u64 = "256MiB", Size(1 << 20, 1 << 40), Now;
         /// Longest payload of a retained event.
         ///
-        /// All events of a topic travel between the planes in one frame of 64 KiB.
-        retained_event_max: u32 = "32KiB", Size(64, 32 << 10), Now;
+        /// As long as the default `listener.message_max`. Events above 60 KiB are stored in pieces.
+        retained_event_max: u32 = "1MiB", Size(64, 4 << 20), Now;
         /// How long an event is retained when its publisher names no time; `"0s"`: for ever.
         ///
         /// Publishers that do not set `_retained_ttl` expect it to stay.

@@ -17,6 +17,7 @@ pub(crate) mod walk;
 mod wildcard;
 
 use crate::ids::Match;
+use crate::uri::{OPEN_END, split_end};
 use hash::UriHash;
 pub use overlap::{literal_head, overlap};
 use prefix::Prefixes;
@@ -103,20 +104,30 @@ impl<V> PatternMap<V> {
         self.wildcards.for_each_match(uri, |pattern, value| found(Match::Wildcard, pattern, value));
     }
 
-    /// Calls `found` for the entries whose URIs include all that `pattern` matches.
+    /// Calls `found` for the entries whose URIs include all that `pattern` matches. Of patterns, an entry
+    /// with an end covers only itself.
     pub fn for_each_cover<'a>(&'a self, policy: Match, pattern: &str, mut found: impl FnMut(&'a V)) {
-        let is_exact = match policy {
-            Match::Exact => true,
-            Match::Prefix => false,
-            Match::Wildcard => pattern.split('.').all(|component| !component.is_empty()),
-        };
+        let (body, end) = if policy == Match::Wildcard { split_end(pattern) } else { (pattern, None) };
+        let is_exact = end.is_none()
+            && match policy {
+                Match::Exact => true,
+                Match::Prefix => false,
+                Match::Wildcard => pattern.split('.').all(|component| !component.is_empty()),
+            };
         if is_exact {
             return self.for_each_match(pattern, |_, _, value| found(value));
         }
         self.prefixes.for_each_match(literal_head(policy, pattern), |_, value| found(value));
-        if policy == Match::Wildcard {
+        if end.is_some() {
+            self.wildcards.get(pattern).into_iter().for_each(&mut found);
+        }
+        if policy == Match::Wildcard && end != Some(OPEN_END) {
             // An empty component is matched by an empty one only.
-            self.wildcards.for_each_match(pattern, |_, value| found(value));
+            self.wildcards.for_each_match(body, |other, value| {
+                if split_end(other).1.is_none() {
+                    found(value);
+                }
+            });
         }
     }
 

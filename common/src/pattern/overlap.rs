@@ -1,13 +1,14 @@
 //! Finds out whether two patterns match common URIs.
 
 use crate::ids::Match;
-use crate::uri::matches;
+use crate::uri::{OPEN_END, matches, split_end};
 
 /// The part of a pattern before its first wildcard: every URI that matches begins with it.
 pub fn literal_head(policy: Match, pattern: &str) -> &str {
     if policy != Match::Wildcard {
         return pattern;
     }
+    let pattern = split_end(pattern).0;
     let end = match pattern.find("..") {
         _ if pattern.starts_with('.') => 0,
         Some(dots) => dots + 1,
@@ -16,7 +17,7 @@ pub fn literal_head(policy: Match, pattern: &str) -> &str {
     &pattern[..end]
 }
 
-/// Whether a valid URI can match both patterns.
+/// Whether a valid URI can match both patterns. Between patterns, URIs that an end hides count too.
 pub fn overlap((policy, one): (Match, &str), (other_policy, other): (Match, &str)) -> bool {
     match (policy, other_policy) {
         (Match::Exact, _) => matches(other, other_policy, one),
@@ -25,10 +26,13 @@ pub fn overlap((policy, one): (Match, &str), (other_policy, other): (Match, &str
         (Match::Prefix, Match::Wildcard) => begins(other, one),
         (Match::Wildcard, Match::Prefix) => begins(one, other),
         (Match::Wildcard, Match::Wildcard) => {
+            let ((one, end), (other, other_end)) = (split_end(one), split_end(other));
             let (mut one, mut other) = (one.split('.'), other.split('.'));
             loop {
                 match (one.next(), other.next()) {
                     (None, None) => return true,
+                    (None, _) => return end == Some(OPEN_END),
+                    (_, None) => return other_end == Some(OPEN_END),
                     (Some(one), Some(other)) if one.is_empty() || other.is_empty() || one == other => {}
                     _ => return false,
                 }
@@ -39,10 +43,11 @@ pub fn overlap((policy, one): (Match, &str), (other_policy, other): (Match, &str
 
 /// Whether a URI that matches `wildcard` can begin with `prefix`.
 fn begins(wildcard: &str, prefix: &str) -> bool {
+    let (wildcard, end) = split_end(wildcard);
     let mut expected = wildcard.split('.');
     let mut components = prefix.split('.').peekable();
     while let Some(component) = components.next() {
-        let Some(expected) = expected.next() else { return false };
+        let Some(expected) = expected.next() else { return end == Some(OPEN_END) };
         let is_last = components.peek().is_none();
         let fits = match expected.is_empty() {
             true => is_last || !component.is_empty(),

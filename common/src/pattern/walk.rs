@@ -9,8 +9,11 @@
 //! at most one node for every distinct set of wildcard positions above it: at most `min(nodes, 2^wildcards)`
 //! leaves, and never more than the nodes whose literals agree with the URI so far. It needs no stack but one
 //! word and one index a depth.
+//!
+//! The end of an MQTT filter is stored as a literal last component. [`Ends`] knows the tries that have one.
 
 use crate::limits::URI_COMPONENTS_MAX;
+use crate::uri::{CLOSED_END, OPEN_END, split_end};
 
 /// A trie by components whose leaves all lie at one depth.
 pub(crate) trait Trie {
@@ -19,6 +22,50 @@ pub(crate) trait Trie {
 
     /// The child for any component.
     fn any(&self, node: u32) -> Option<u32>;
+}
+
+/// The tries that may hold patterns with an end: bit `n` for those with `n` components before it.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Ends(u128);
+
+impl Ends {
+    pub(crate) fn add(&mut self, pattern: &str) {
+        if split_end(pattern).1.is_some() {
+            self.0 |= Self::bit(pattern);
+        }
+    }
+
+    /// Forgets the trie of a pattern.
+    pub(crate) fn remove(&mut self, pattern: &str) {
+        self.0 &= !Self::bit(pattern);
+    }
+
+    fn bit(pattern: &str) -> u128 {
+        1u128.unbounded_shl(pattern.matches('.').count() as u32)
+    }
+
+    /// Calls `found` for the leaves with an end whose other components fit. `root` finds the trie for a
+    /// number of components.
+    #[inline]
+    pub(crate) fn walk(
+        mut self,
+        trie: &impl Trie,
+        components: &mut Components<'_>,
+        root: impl Fn(usize) -> Option<u32>,
+        mut found: impl FnMut(u32),
+    ) {
+        let all = components.len;
+        while self.0 != 0 && self.0.trailing_zeros() as usize <= all {
+            components.len = self.0.trailing_zeros() as usize;
+            self.0 &= self.0 - 1;
+            let Some(root) = root(components.len + 1) else { continue };
+            let ends: &[&str] = if components.len == all { &[OPEN_END, CLOSED_END] } else { &[OPEN_END] };
+            for node in Walk::new(trie, root, components) {
+                ends.iter().filter_map(|end| trie.literal(node, end)).for_each(&mut found);
+            }
+        }
+        components.len = all;
+    }
 }
 
 /// The components of a URI.

@@ -5,7 +5,8 @@
 
 use super::hash::UriHash;
 use super::table::shrunk;
-use super::walk::{Components, Trie, Walk};
+use super::walk::{Components, Ends, Trie, Walk};
+use crate::uri::hides;
 use hashbrown::HashTable;
 
 #[derive(Clone, Debug)]
@@ -15,6 +16,7 @@ pub(super) struct Wildcards<V> {
     free: Vec<u32>,
     /// The root for patterns of `index` components, or [`NONE`].
     roots: Vec<u32>,
+    ends: Ends,
     edges: Edges,
     len: usize,
 }
@@ -39,6 +41,7 @@ impl<V> Wildcards<V> {
             nodes: Vec::new(),
             free: Vec::new(),
             roots: Vec::new(),
+            ends: Ends::default(),
             edges: Edges { hash, table: HashTable::new() },
             len: 0,
         }
@@ -69,6 +72,7 @@ impl<V> Wildcards<V> {
             Some((_, old)) => Some(std::mem::replace(old, value)),
             entry => {
                 *entry = Some((pattern.into(), value));
+                self.ends.add(pattern);
                 self.len += 1;
                 None
             }
@@ -113,7 +117,14 @@ impl<V> Wildcards<V> {
         if self.len == 0 {
             return;
         }
-        let Some(components) = Components::of(uri) else { return };
+        let Some(mut components) = Components::of(uri) else { return };
+        let root = |components| self.root(components);
+        self.ends.walk(self, &mut components, root, |leaf| {
+            let (pattern, value) = self.node(leaf).entry.as_ref().expect("leaves hold entries");
+            if !hides(pattern, uri) {
+                found(pattern, value);
+            }
+        });
         let Some(root) = self.root(components.len()) else { return };
         for leaf in Walk::new(self, root, &components) {
             let (pattern, value) = self.node(leaf).entry.as_ref().expect("leaves hold entries");
@@ -192,6 +203,7 @@ impl<V> Wildcards<V> {
             self.free.push(id);
             if parent == NONE {
                 self.roots[components_len(&pattern)] = NONE;
+                self.ends.remove(&pattern);
                 break;
             }
             id = parent;

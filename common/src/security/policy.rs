@@ -13,7 +13,7 @@ use super::permission::{Permission, PermissionSet};
 use crate::ids::Match;
 use crate::pattern::{PatternMap, literal_head, overlap};
 use crate::rules::ANONYMOUS;
-use crate::uri::matches;
+use crate::uri::{OPEN_END, matches, split_end};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -236,15 +236,21 @@ impl Access {
         policy: Match,
         pattern: &str,
     ) -> Coverage {
+        // The filter `a/#` is decided by the URIs below `a`, so the prefix `a.` grants or denies it.
+        let (parent, end) = if policy == Match::Wildcard { split_end(pattern) } else { (pattern, None) };
+        let is_open = end == Some(OPEN_END) && !parent.contains('#');
+        let lacks_parent =
+            is_open && self.coverage_if(is_granted, permission, policy, parent) == Coverage::None;
+        let below = is_open.then(|| format!("{parent}..{OPEN_END}"));
         let mut is_denied = false;
-        self.index.resources.for_each_cover(policy, pattern, |held| {
+        self.index.resources.for_each_cover(policy, below.as_deref().unwrap_or(pattern), |held| {
             let (granted, denied) = self.own(held);
             is_granted |= granted.has(permission);
             is_denied |= denied.has(permission);
         });
         if !is_granted || is_denied {
             Coverage::None
-        } else if policy != Match::Exact && self.is_cut(permission, (policy, pattern)) {
+        } else if lacks_parent || policy != Match::Exact && self.is_cut(permission, (policy, pattern)) {
             Coverage::Part
         } else {
             Coverage::Whole

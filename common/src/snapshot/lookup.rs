@@ -1,12 +1,13 @@
-//! Finds the routes of a URI. Nothing here allocates.
+//! Finds the routes of a URI. No look-up allocates.
 
 use super::layout::*;
 use super::view::{NodeList, RouteView, Snapshot};
 use crate::ids::{Match, RealmId, RouteKind};
 use crate::pattern::hash::UriHash;
 use crate::pattern::prefix::{Probes, probe};
-use crate::pattern::walk::{Components, Trie, Walk};
+use crate::pattern::walk::{Components, Ends, Trie, Walk};
 use crate::share::{Invoke, Share};
+use crate::uri::hides;
 use std::cmp::Ordering;
 use std::ops::{Deref, Range};
 
@@ -62,24 +63,45 @@ impl<B: Deref<Target = [u8]>> Snapshot<B> {
             found(route);
         }
         let tables = self.tables();
-        let Ok(group) = tables.groups.binary_search_by(|group| group.key().cmp(&(realm.0, kind))) else {
+        let Ok(index) = tables.groups.binary_search_by(|group| group.key().cmp(&(realm.0, kind))) else {
             return;
         };
-        let group = &tables.groups[group];
+        let group = &tables.groups[index];
         tables.for_each_prefix(group, realm, kind, uri, &mut found);
         if group.tries_len == 0 {
             return;
         }
-        let Some(components) = Components::of(uri) else { return };
+        let Some(mut components) = Components::of(uri) else { return };
+        let route =
+            |leaf: u32| tables.view(&tables.routes[tables.nodes[leaf as usize].first.to_native() as usize]);
+        let root = |components| tables.trie(group, components);
+        self.ends[index].walk(tables, &mut components, root, |leaf| {
+            let route = route(leaf);
+            if !hides(route.uri, uri) {
+                found(route);
+            }
+        });
         let Some(root) = tables.trie(group, components.len()) else { return };
         for leaf in Walk::new(tables, root, &components) {
-            let route = &tables.routes[tables.nodes[leaf as usize].first.to_native() as usize];
-            found(tables.view(route));
+            found(route(leaf));
         }
     }
 }
 
 impl ArchivedTables {
+    /// The tries with ends, for each group.
+    pub(super) fn ends(&self) -> Vec<Ends> {
+        let key = |route: &ArchivedRouteRow| ((route.realm.to_native(), route.kind()), route.policy());
+        let of_group = |group: &ArchivedGroup| {
+            let (wildcards, mut ends) = ((group.key(), Match::Wildcard), Ends::default());
+            let first = self.routes.partition_point(|route| key(route) < wildcards);
+            let routes = self.routes[first..].iter().take_while(|route| key(route) == wildcards);
+            routes.for_each(|route| ends.add(self.uri(route)));
+            ends
+        };
+        self.groups.iter().map(of_group).collect()
+    }
+
     #[inline]
     pub(super) fn hasher(&self) -> UriHash {
         UriHash::new(self.seed.to_native())

@@ -4,6 +4,7 @@ use super::check::{SnapshotError, check};
 use super::layout::{self, ArchivedRealmRow, ArchivedTables};
 use crate::history::History;
 use crate::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardSet, SnapshotVersion};
+use crate::pattern::walk::Ends;
 use crate::realm::RealmView;
 use crate::rules::{Anonymous, ArchivedAnonymous};
 use std::fmt;
@@ -14,6 +15,8 @@ pub struct Snapshot<B> {
     bytes: B,
     /// Address and length of the slice that was checked.
     proven: (usize, usize),
+    /// For each group. Not part of the bytes, so that any release can build them.
+    pub(super) ends: Vec<Ends>,
 }
 
 /// A route inside a snapshot.
@@ -51,9 +54,9 @@ impl<B: Deref<Target = [u8]>> Snapshot<B> {
     /// long as the snapshot lives.
     pub fn check(bytes: B) -> Result<Self, SnapshotError> {
         let slice: &[u8] = &bytes;
-        check(slice)?;
+        let ends = check(slice)?.ends();
         let proven = (slice.as_ptr().addr(), slice.len());
-        Ok(Self { bytes, proven })
+        Ok(Self { bytes, proven, ends })
     }
 
     #[inline]

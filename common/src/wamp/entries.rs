@@ -4,7 +4,7 @@ use super::cbor::CborReader;
 use super::json::JsonReader;
 use super::msgpack::MsgPackReader;
 use super::owned::OwnedValue;
-use super::reader::Reader;
+use super::reader::{OPEN_IN_REQUEST, Reader};
 use super::serializer::Serializer;
 use super::value::{Dict, List, Payload, Text, Value};
 
@@ -50,7 +50,30 @@ impl<'a> List<'a> {
 impl<'a> Payload<'a> {
     /// The first positional argument; the others are not read.
     pub fn first(&self, serializer: Serializer) -> Option<Value<'a>> {
-        List { serializer, bytes: self.args? }.iter().next()
+        self.positional(serializer).next()
+    }
+
+    pub fn positional(&self, serializer: Serializer) -> impl Iterator<Item = Value<'a>> + use<'a> {
+        List { serializer, bytes: self.args.unwrap_or_default() }.iter()
+    }
+
+    pub fn has_keywords(&self, serializer: Serializer) -> bool {
+        Dict::checked(serializer, self.kwargs.unwrap_or_default()).iter().next().is_some()
+    }
+
+    /// Checks parts that came in no WAMP message as those of a PUBLISH are checked.
+    pub fn is_well_formed(&self, serializer: Serializer) -> bool {
+        fn check<'a, R: Reader<'a>>(bytes: &'a [u8], dict: bool) -> bool {
+            R::new(bytes).is_ok_and(|mut reader| {
+                matches!(reader.container(dict, OPEN_IN_REQUEST), Ok(Some(_))) && reader.finish().is_ok()
+            })
+        }
+        let check = match serializer {
+            Serializer::Json => check::<JsonReader<'a>>,
+            Serializer::MsgPack => check::<MsgPackReader<'a>>,
+            Serializer::Cbor => check::<CborReader<'a>>,
+        };
+        self.args.is_none_or(|args| check(args, false)) && self.kwargs.is_none_or(|dict| check(dict, true))
     }
 }
 

@@ -3,14 +3,21 @@
 
 use common::features::{FEATURES, Feature, FeatureSet};
 use common::rules::{BOUNDS, Bounds, RoleRules, Rules};
+use common::topics::Space;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 const FEATURES_OFF: &str = "features_off";
 const ROLES: &str = "roles";
+const MQTT: &str = "mqtt";
+const MQTT_PREFIX: &str = "mqtt_prefix";
+const MQTT_PAYLOADS: &str = "mqtt_payloads";
 
 /// The keys that [`take`] takes.
 pub fn keys() -> impl Iterator<Item = &'static str> {
-    [FEATURES_OFF, ROLES].into_iter().chain(BOUNDS.into_iter().map(|(_, name)| name))
+    [FEATURES_OFF, ROLES, MQTT, MQTT_PREFIX, MQTT_PAYLOADS]
+        .into_iter()
+        .chain(BOUNDS.into_iter().map(|(_, name)| name))
 }
 
 /// Takes the keys of rules out of a realm as it is put, and leaves the others. The error says what is wrong.
@@ -22,7 +29,24 @@ pub fn take(realm: &mut Map<String, Value>) -> Result<Rules, String> {
         Some(Value::Array(roles)) => roles.into_iter().map(role).collect::<Result<_, _>>()?,
         Some(_) => return Err("roles must be a list".to_owned()),
     };
-    Rules::new(off, bounds, roles).map_err(|error| error.to_string())
+    let mqtt = mqtt(realm)?;
+    Rules::new(off, bounds, roles).and_then(|rules| rules.with_mqtt(mqtt)).map_err(|error| error.to_string())
+}
+
+fn mqtt(realm: &mut Map<String, Value>) -> Result<Space, String> {
+    let mut space = Space::default();
+    space.is_off = optional(realm, MQTT)? == Some(false);
+    let prefix: String = optional(realm, MQTT_PREFIX)?.unwrap_or_default();
+    space.set_prefix(&prefix).map_err(|error| format!("{MQTT_PREFIX}: {error}"))?;
+    for rule in optional::<Vec<String>>(realm, MQTT_PAYLOADS)?.unwrap_or_default() {
+        let added = rule.parse().and_then(|rule| space.add_payload(rule));
+        added.map_err(|error| format!("{MQTT_PAYLOADS}: {error}"))?;
+    }
+    Ok(space)
+}
+
+fn optional<T: DeserializeOwned>(from: &mut Map<String, Value>, key: &str) -> Result<Option<T>, String> {
+    serde_json::from_value(from.remove(key).unwrap_or_default()).map_err(|error| format!("{key}: {error}"))
 }
 
 fn role(value: Value) -> Result<RoleRules, String> {
@@ -69,6 +93,7 @@ fn bounds(from: &mut Map<String, Value>) -> Result<Bounds, String> {
 pub fn show(rules: &Rules, realm: &mut Map<String, Value>) {
     realm.insert(FEATURES_OFF.to_owned(), rules.off.names().collect());
     show_bounds(&rules.bounds, realm);
+    show_mqtt(rules.mqtt(), realm);
     let role = |role: &RoleRules| {
         let mut shown = Map::from_iter([("name".to_owned(), json!(role.name))]);
         if let Some(off) = role.off {
@@ -78,6 +103,18 @@ pub fn show(rules: &Rules, realm: &mut Map<String, Value>) {
         Value::Object(shown)
     };
     realm.insert(ROLES.to_owned(), rules.roles().iter().map(role).collect());
+}
+
+fn show_mqtt(space: &Space, into: &mut Map<String, Value>) {
+    if space.is_off {
+        into.insert(MQTT.to_owned(), false.into());
+    }
+    if !space.prefix().is_empty() {
+        into.insert(MQTT_PREFIX.to_owned(), space.prefix().into());
+    }
+    if !space.payloads().is_empty() {
+        into.insert(MQTT_PAYLOADS.to_owned(), space.payloads().iter().map(ToString::to_string).collect());
+    }
 }
 
 fn show_bounds(bounds: &Bounds, into: &mut Map<String, Value>) {

@@ -19,6 +19,7 @@ use crate::shard::values::extra::Extra;
 use common::ids::{Match, RealmId, RouteKind, ShardId};
 use common::limits::RETAINED_BYTES_MAX;
 use common::metrics::Counter;
+use common::pattern::literal_head;
 use common::uplink::RetainedTopic;
 use common::uri::matches;
 use common::wamp::{Payload, Serializer};
@@ -280,10 +281,7 @@ impl Retained {
         now: Instant,
     ) -> impl Iterator<Item = (&'a str, Option<&'a Kept>)> {
         // The common prefix of all matching topics.
-        let literal = match policy {
-            Match::Exact | Match::Prefix => uri,
-            Match::Wildcard => literal_head(uri),
-        };
+        let literal = literal_head(policy, uri);
         let first = match after {
             Some(after) => Bound::Excluded((realm, Box::from(after))),
             None => Bound::Included((realm, Box::from(literal))),
@@ -333,16 +331,6 @@ impl Retained {
             }
         }
     }
-}
-
-/// The part of a pattern before its first empty component.
-fn literal_head(pattern: &str) -> &str {
-    if pattern.starts_with('.') {
-        return "";
-    }
-    pattern
-        .find("..")
-        .map_or_else(|| pattern.strip_suffix('.').map_or(pattern, |_| pattern), |at| &pattern[..=at])
 }
 
 /// Packed event: `publication u64 │ except u64 │ ttl_ms u64 │ serializer u8 │ 3 × length u32 │ extra │ args │

@@ -12,7 +12,7 @@ use common::ids::{Match, RouteKind, ShardId, route_id};
 use common::metrics::Counter;
 use common::security::{Coverage, Permission};
 use common::uplink::Claim;
-use common::uri::{is_valid_pattern, wamp};
+use common::uri::{is_valid_filter, is_valid_pattern, wamp};
 use std::collections::BTreeSet;
 
 /// Cost of removing a subscription.
@@ -23,6 +23,8 @@ pub(crate) struct Subscribe<'a> {
     pub realm: u32,
     pub policy: Match,
     pub uri: &'a str,
+    /// An MQTT filter: the pattern may have an end, and retained events come at the client's pace.
+    pub is_filter: bool,
     pub get_retained: bool,
     /// Node key, see [`super::keys`].
     pub node_key: Option<u64>,
@@ -37,11 +39,12 @@ impl Broker {
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
-        let Subscribe { realm, policy, uri, get_retained, node_key } = *wanted;
+        let Subscribe { realm, policy, uri, is_filter, get_retained, node_key } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Subscribe, request, error, text);
         };
-        if !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm)) {
+        let is_valid = if is_filter { is_valid_filter } else { is_valid_pattern };
+        if !is_valid(uri, policy, cx.routes.uri_rule(realm)) {
             let text = format!("{:?} is not a valid {} topic", shorten(uri), policy.name());
             return refuse(cx, wamp::INVALID_URI, &text);
         }

@@ -14,6 +14,7 @@ use common::ids::RouteKind;
 use common::limits::MESSAGE_BYTES_MAX;
 use common::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules};
 use common::snapshot::Anonymous;
+use common::topics::Space;
 use common::uri::{is_reserved, wamp};
 use common::wamp::message::has_codec;
 use common::wamp::{Dict, OwnedValue, Payload, Value};
@@ -86,6 +87,7 @@ pub(crate) struct RealmRules {
     packed: Box<[u8]>,
     anonymous: Anonymous,
     rules: Rules,
+    mqtt: Rc<Space>,
     /// Contains roles with rules of their own, [`ANONYMOUS`], and the empty name for all others.
     of_roles: Vec<(Box<str>, Rc<SessionRules>)>,
 }
@@ -97,6 +99,7 @@ impl Default for RealmRules {
             packed: Box::default(),
             anonymous: Anonymous::Nobody,
             rules: Rules::default(),
+            mqtt: Rc::default(),
             of_roles: Vec::new(),
         }
     }
@@ -110,8 +113,13 @@ impl RealmRules {
         }
         let version = self.version.checked_add(1).unwrap_or(1);
         let rules = Rules::unpack(packed).expect("rules are checked on arrival");
-        *self = Self { version, packed: packed.into(), anonymous, rules, of_roles: Vec::new() };
+        let mqtt = Rc::new(rules.mqtt().clone());
+        *self = Self { version, packed: packed.into(), anonymous, rules, mqtt, of_roles: Vec::new() };
         true
+    }
+
+    pub fn mqtt(&self) -> &Rc<Space> {
+        &self.mqtt
     }
 
     /// Recomputes the rules after the node's limits have changed.

@@ -130,6 +130,7 @@ impl Sessions {
             realm,
             policy,
             uri,
+            is_filter: false,
             get_retained: options::get_retained(options, strict)?,
             node_key: options::node_key(options, strict)?,
         };
