@@ -16,6 +16,7 @@ pub mod limits;
 pub mod log_limiter;
 pub mod mark;
 pub mod metrics;
+pub mod mqtt;
 pub mod names;
 pub mod noise;
 pub mod pattern;
