@@ -115,6 +115,8 @@ const SHARD_FIELDS_MAX: usize = 15;
 fn parts_of_a_shard_use_only_those_before_them() {
     let place = |path: &str| {
         let part = path.strip_prefix("crate::shard::")?.split("::").next()?;
+        // The two protocols of `Sessions` are one layer.
+        let part = if part == "mqtt" { "wamp" } else { part };
         SHARD_PARTS.iter().position(|known| *known == part)
     };
     let mut wrong = vec![];

@@ -47,9 +47,11 @@ pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> 
             "websocket" => format!("ws{s}://{address}{path}"),
             "auto" => format!("ws{s}://{address}{path} and rs{s}://{address} (RawSocket)"),
             "rawsocket" => format!("rs{s}://{address} (RawSocket)"),
+            "mqtt" if !address.starts_with(UNIX) => format!("mqtt{s}://{address}"),
             other => format!("{address} ({other})"),
         };
-        line(if index == 0 { "connect" } else { "" }, &url);
+        let has_mqtt = transport != "mqtt" && configured.is_some_and(|listener| listener.mqtt);
+        line(if index == 0 { "connect" } else { "" }, &(url + if has_mqtt { ", also MQTT" } else { "" }));
     }
     let s = if config.admin.tls_files().is_some() { "s" } else { "" };
     line("admin", &format!("http{s}://{}/status (also /ping, /ready, /metrics, /realms)", environment.admin));

@@ -4,7 +4,7 @@
 //! Used at start, on reload and by `signalbox config check`.
 
 use crate::shard::{TlsConfig, TlsError};
-use common::config::{Config, Discovery, Listener};
+use common::config::{Config, Discovery, Listener, Transport};
 use common::keys::{ClusterKeys, KeyError};
 use common::text;
 use common::tls::{FILE_BYTES_MAX, TlsFileError, server_config};
@@ -72,9 +72,15 @@ impl ListenerTls {
     /// # Errors
     /// A file cannot be read or is not valid.
     pub fn read(config: &Config) -> Result<Self, SecretError> {
-        let files = config.listeners.iter().map(Listener::tls_files);
-        let servers = files.map(|files| files.map(|files| server_config(&files, &read_file)).transpose());
-        Ok(Self(servers.collect::<Result<_, _>>()?))
+        let server = |listener: &Listener| {
+            let Some(files) = listener.tls_files() else { return Ok(None) };
+            let mut server = server_config(&files, &read_file)?;
+            if listener.transport == Transport::Mqtt {
+                Arc::make_mut(&mut server).alpn_protocols = vec![b"mqtt".to_vec()];
+            }
+            Ok(Some(server))
+        };
+        config.listeners.iter().map(server).collect::<Result<_, _>>().map(Self)
     }
 
     pub fn of(&self, listener: usize) -> Option<&Arc<ServerConfig>> {

@@ -8,6 +8,7 @@ use super::cores::Cores;
 use super::gateway::Gateway;
 use super::key::Table;
 use super::listener::Listener;
+use super::mqtt::Mqtt;
 use super::node::{self, Admin, Audit, Control, Io, Log, Memory, SnapshotConfig};
 use super::realm;
 use super::security::SecurityConfig;
@@ -30,6 +31,7 @@ pub const TABLES: &[&Table] = &[
     Timeouts::TABLE,
     Http::TABLE,
     Gateway::TABLE,
+    Mqtt::TABLE,
     SlowReceiver::TABLE,
     Resume::TABLE,
     Logins::TABLE,
@@ -66,6 +68,7 @@ pub struct Config {
     pub timeouts: Timeouts,
     pub http: Http,
     pub gateway: Gateway,
+    pub mqtt: Mqtt,
     pub slow_receiver: SlowReceiver,
     pub resume: Resume,
     pub logins: Logins,
@@ -93,6 +96,14 @@ impl Config {
         match self.realms.first().filter(|_| self.gateway.realm.is_empty()) {
             Some(first) => Gateway { realm: first.name.clone(), ..self.gateway.clone() },
             None => self.gateway.clone(),
+        }
+    }
+
+    /// `[mqtt]` with its realm filled in.
+    pub fn mqtt_in_use(&self) -> Mqtt {
+        match self.realms.first().filter(|_| self.mqtt.realm.is_empty()) {
+            Some(first) => Mqtt { realm: first.name.clone(), ..self.mqtt.clone() },
+            None => self.mqtt.clone(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! `[gateway]`: calls and events by plain HTTP requests.
 
-use super::kind::Kind::{Boolean, Integer, Text, Time};
+use super::kind::Kind::{Boolean, Integer, Time};
 use super::kind::{HOUR, ms};
+use super::listener::REALM;
 use super::table::table;
-use crate::uri::{UriRule, is_valid};
 use std::time::Duration;
 
 table! {
@@ -14,8 +14,7 @@ table! {
         /// A request may do no more than a WAMP session of the same client on the same listener.
         direct: bool = true, Boolean, Now;
         /// The realm of such a request without `?realm=`; `""`: the first realm of this file.
-        realm: String = "", Text(
-            "the name of a realm, or \"\"", |name| name.is_empty() || is_valid(name, UriRule::Loose)), Now;
+        realm: String = "", REALM, Now;
         /// How long such a request waits for its result, or for the next progressive one.
         ///
         /// Common proxies give up after 60 s, and their error says less.

@@ -11,6 +11,7 @@ use crate::http::is_request;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::security::network::Network;
 use crate::transport::request::admits;
+use crate::uri::{UriRule, is_valid};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use toml::de::DeValue;
@@ -24,6 +25,8 @@ pub enum Transport {
     Auto,
     /// Long-poll and server-sent events only.
     Http,
+    /// MQTT without WebSocket.
+    Mqtt,
 }
 
 /// Whether WebSocket messages may be compressed (permessage-deflate, RFC 7692).
@@ -45,7 +48,11 @@ pub struct UnixSocket {
     pub mode: u32,
 }
 
-choice! { Transport { WebSocket = "websocket", RawSocket = "rawsocket", Auto = "auto", Http = "http" } }
+choice! {
+    Transport {
+        WebSocket = "websocket", RawSocket = "rawsocket", Auto = "auto", Http = "http", Mqtt = "mqtt"
+    }
+}
 choice! { Compression { Off = "off", NoTakeover = "no_takeover", Takeover = "takeover" } }
 
 table! {
@@ -55,18 +62,18 @@ table! {
     /// apply to new connections.
     "[[listener]]" Listener {
         /// `"websocket"`, `"rawsocket"`, `"auto"` (either on one port: the first octet of a connection
-        /// tells), or `"http"` (long-poll, server-sent events and the gateway only).
+        /// tells), `"http"` (long-poll, server-sent events and the gateway only), or `"mqtt"`.
         ///
         /// Prefer RawSocket between servers: its frames are shorter and need no unmasking.
         transport: Transport = "websocket", Kind::Choice(Transport::NAMES), Data;
         /// IP address and port; port 0 lets the kernel choose. `"[::]:18080"` is for all addresses, also of
-        /// IPv4. The default of a rawsocket listener is `"127.0.0.1:18082"`.
+        /// IPv4. The default of a rawsocket listener is `"127.0.0.1:18082"`, of mqtt `"127.0.0.1:1883"`.
         ///
         /// Loopback by default, so nobody puts a node without authentication on a network by accident. Here
         /// and in the other tables `[::]` leaves IPv4 to an address of IPv4 that the file gives the same
         /// port.
         address: SocketAddr = "127.0.0.1:18080", ADDRESS, Data;
-        /// Path of the upgrade request. Not for rawsocket and http.
+        /// Path of the upgrade request. For websocket and auto.
         ///
         /// Most WAMP examples use the default.
         path: String = "/ws", Text(
@@ -75,8 +82,8 @@ table! {
         ///
         /// The default is the size the node is designed for.
         connections_max: u32 = 1000000, Integer(1, 10_000_000), Now;
-        /// Longest WAMP message, received or sent. A rawsocket listener announces the largest power of two
-        /// that fits.
+        /// Longest WAMP message or MQTT packet, received or sent. A rawsocket listener announces the largest
+        /// power of two that fits.
         ///
         /// Enough for most calls and events, and small enough that one client is no burden: 512 half-sent
         /// messages fill their half of `memory.max`. 16MiB is RawSocket's limit.
@@ -126,6 +133,11 @@ table! {
         ///
         /// Off by default: each way in for strangers is opened by those who need it.
         http: bool = false, Kind::Boolean, Data;
+        /// Also serve MQTT over WebSocket, at `/mqtt` and at `path`. For websocket and auto, which then takes
+        /// plain MQTT too; always on for mqtt.
+        mqtt: bool = false, Kind::Boolean, Data;
+        /// The realm of all MQTT clients of this listener; `""`: the user name, TLS or `mqtt.realm` tells.
+        mqtt_realm: String = "", REALM, Data;
         /// The web pages that browsers may connect from, such as `["https://app.example"]`; `"*"` is all. At
         /// most 64. Clients that are no browsers name no page.
         ///
@@ -208,6 +220,10 @@ impl Value for Option<UnixSocket> {
 pub(super) const ADDRESS: Kind =
     Text("an IP address and a port, such as \"127.0.0.1:18080\"", |text| text.parse::<SocketAddr>().is_ok());
 
+/// The name of a realm, or nothing.
+pub(super) const REALM: Kind =
+    Text("the name of a realm, or \"\"", |name| name.is_empty() || is_valid(name, UriRule::Loose));
+
 /// The listeners of a file that names none.
 fn defaults() -> Vec<Listener> {
     vec![Listener::of(Transport::WebSocket), Listener::of(Transport::RawSocket)]
@@ -225,7 +241,7 @@ pub(super) fn read(source: &Source<'_>) -> Vec<Listener> {
 fn listener(section: &Section<'_>) -> Listener {
     let transport = section.read("transport", Transport::WebSocket);
     let mut listener = Listener::read(section, Listener::of(transport));
-    let Listener { compression, echo, http, .. } = listener;
+    let Listener { compression, echo, http, mqtt, .. } = listener;
     let name = transport.name();
     let upgrades = matches!(transport, Transport::WebSocket | Transport::Auto);
     if !upgrades && section.has("path") {
@@ -238,7 +254,7 @@ fn listener(section: &Section<'_>) -> Listener {
     if echo && transport != Transport::WebSocket {
         section.refuse("echo", "an echo without WebSocket", "echo of websocket listeners");
     }
-    if http && (echo || transport == Transport::RawSocket) {
+    if http && (echo || matches!(transport, Transport::RawSocket | Transport::Mqtt)) {
         section.refuse("http", "HTTP transports", "HTTP transports of websocket and auto listeners");
     }
     if !http && transport == Transport::Http {
@@ -246,6 +262,15 @@ fn listener(section: &Section<'_>) -> Listener {
     }
     if upgrades && http && is_request(format!("GET {}/ ", listener.path).as_bytes()) != Some(false) {
         section.refuse("path", format!("{:?}", listener.path), "a path that HTTP transports do not have");
+    }
+    if mqtt && (echo || matches!(transport, Transport::RawSocket | Transport::Http)) {
+        section.refuse("mqtt", "MQTT", "MQTT of mqtt, websocket and auto listeners");
+    }
+    if !mqtt && transport == Transport::Mqtt {
+        section.refuse("mqtt", "none", "MQTT of an mqtt listener");
+    }
+    if !mqtt && !listener.mqtt_realm.is_empty() {
+        section.refuse("mqtt_realm", "a realm without MQTT", "a realm with listener.mqtt = true");
     }
     let mode = section.read("mode", "600".to_owned());
     if let Some(socket) = &mut listener.socket {
@@ -301,6 +326,12 @@ impl Listener {
                 Self { address: (Ipv4Addr::LOCALHOST, 18_082).into(), path: String::new(), ..default }
             }
             Transport::Http => Self { path: String::new(), ..default },
+            Transport::Mqtt => Self {
+                address: (Ipv4Addr::LOCALHOST, 1_883).into(),
+                path: String::new(),
+                mqtt: true,
+                ..default
+            },
         }
     }
 

@@ -7,6 +7,7 @@ use super::consensus::Consensus;
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
 use super::gateway::Gateway;
+use super::mqtt::Mqtt;
 use super::node::{Admin, Audit, Control, Io, Log, Memory, ROOT, SnapshotConfig};
 use super::reader::Source;
 use super::security::SecurityConfig;
@@ -44,6 +45,7 @@ impl Config {
             timeouts: Timeouts::read(&source.section(Timeouts::TABLE), Timeouts::default()),
             http: Http::read(&source.section(Http::TABLE), Http::default()),
             gateway: Gateway::read(&source.section(Gateway::TABLE), Gateway::default()),
+            mqtt: Mqtt::read(&source.section(Mqtt::TABLE), Mqtt::default()),
             slow_receiver: SlowReceiver::read(&source.section(SlowReceiver::TABLE), SlowReceiver::default()),
             resume: Resume::read(&source.section(Resume::TABLE), Resume::default()),
             logins: Logins::read(&source.section(Logins::TABLE), Logins::default()),

@@ -78,6 +78,7 @@ impl Config {
             self.timeouts.settings(),
             self.http.settings(),
             self.gateway.settings(),
+            self.mqtt.settings(),
             self.slow_receiver.settings(),
             self.resume.settings(),
             self.logins.settings(),

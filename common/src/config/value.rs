@@ -102,6 +102,7 @@ macro_rules! values {
 
 values! {
     u8: |value, kind| u64::read(value, kind)?.try_into().ok(), |number| number.to_string();
+    u16: |value, kind| u64::read(value, kind)?.try_into().ok(), |number| number.to_string();
     u32: |value, kind| u64::read(value, kind)?.try_into().ok(), |number| number.to_string();
     String: |value, kind| text(value, kind).map(str::to_owned), |text| format!("{text:?}");
     PathBuf: |value, kind| text(value, kind).map(Self::from), |path| format!("{path:?}");

@@ -20,6 +20,8 @@ pub struct Accepts<'p> {
     pub path: &'p str,
     /// No WAMP is spoken and no subprotocol agreed on.
     pub is_echo: bool,
+    /// MQTT is spoken too, at `path` and at [`MQTT_PATH`].
+    pub has_mqtt: bool,
     /// `None`: messages are not compressed.
     pub deflate: Option<deflate::Accepts>,
     /// The pages that may connect; see [`admits`].
@@ -29,15 +31,17 @@ pub struct Accepts<'p> {
 /// Without compression, from any page.
 impl<'p> From<&'p str> for Accepts<'p> {
     fn from(path: &'p str) -> Self {
-        Self { path, is_echo: false, deflate: None, origins: None }
+        Self { path, is_echo: false, has_mqtt: false, deflate: None, origins: None }
     }
 }
 
 /// A client's valid upgrade request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upgrade {
-    /// The first offered WAMP subprotocol that we speak; `None` only with [`Accepts::is_echo`].
+    /// The first offered WAMP subprotocol that we speak; `None` only with [`Accepts::is_echo`] or `mqtt`.
     pub subprotocol: Option<Subprotocol>,
+    /// The subprotocol of a client that speaks MQTT. Its messages are not compressed.
+    pub mqtt: Option<&'static str>,
     /// Compression, when the client offered it and the listener agrees.
     pub deflate: Option<deflate::Params>,
     /// The `Sec-WebSocket-Accept` value to answer.
@@ -103,6 +107,10 @@ impl UpgradeError {
     }
 }
 
+/// The path that MQTT clients ask for by default.
+pub const MQTT_PATH: &str = "/mqtt";
+const MQTT_SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
+
 /// What a key is joined with before it is hashed (RFC 6455, 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
@@ -133,7 +141,8 @@ pub fn parse_request<'p>(
     if !has_only_crlf(&within[..head_bytes]) {
         return Err(UpgradeError::Malformed("lines must end with CR LF"));
     }
-    check_request_line(&request, accepts.path)?;
+    let is_mqtt_path = accepts.has_mqtt && request.path.and_then(path_of) == Some(MQTT_PATH);
+    check_request_line(&request, if is_mqtt_path { MQTT_PATH } else { accepts.path })?;
     let offer = Offer::read(request.headers, accepts.deflate)?;
     let accept = offer.check()?;
     if let (Some(origins), Some(origin)) = (accepts.origins, offer.origin)
@@ -141,12 +150,17 @@ pub fn parse_request<'p>(
     {
         return Err(UpgradeError::Origin);
     }
-    let subprotocol = match accepts.is_echo {
+    let mqtt = offer.mqtt.filter(|_| is_mqtt_path || accepts.has_mqtt && offer.subprotocol.is_none());
+    let subprotocol = match accepts.is_echo || mqtt.is_some() {
         true => None,
+        false if is_mqtt_path && accepts.path != MQTT_PATH => {
+            return Err(UpgradeError::Malformed("Sec-WebSocket-Protocol must offer mqtt"));
+        }
         false => Some(offer.subprotocol.ok_or(UpgradeError::Subprotocol)?),
     };
     let credentials = Credentials::read(request.headers);
-    Ok(Some(Upgrade { subprotocol, deflate: offer.deflate, accept, head_bytes, credentials }))
+    let deflate = offer.deflate.filter(|_| mqtt.is_none());
+    Ok(Some(Upgrade { subprotocol, mqtt, deflate, accept, head_bytes, credentials }))
 }
 
 /// Method, version and target. The query is not part of the path.
@@ -176,6 +190,7 @@ struct Offer<'h> {
     is_upgrade: bool,
     is_connection_upgrade: bool,
     subprotocol: Option<Subprotocol>,
+    mqtt: Option<&'static str>,
     /// Agreed to already: the first offer that can be kept wins.
     deflate: Option<deflate::Params>,
 }
@@ -204,8 +219,11 @@ impl<'h> Offer<'h> {
                 offer.is_upgrade |= has_token(value, "websocket");
             } else if is("connection") {
                 offer.is_connection_upgrade |= has_token(value, "upgrade");
-            } else if is("sec-websocket-protocol") && offer.subprotocol.is_none() {
-                offer.subprotocol = tokens(value).find_map(Subprotocol::from_name);
+            } else if is("sec-websocket-protocol") {
+                let mqtt = |name| MQTT_SUBPROTOCOLS.into_iter().find(|known| *known == name);
+                offer.mqtt = offer.mqtt.or_else(|| tokens(value).find_map(mqtt));
+                offer.subprotocol =
+                    offer.subprotocol.or_else(|| tokens(value).find_map(Subprotocol::from_name));
             } else if is("sec-websocket-extensions")
                 && offer.deflate.is_none()
                 && let Some(accepts) = accepts
@@ -279,7 +297,7 @@ fn accept_value(key: &[u8]) -> String {
 
 /// Appends the 101 answer.
 pub fn write_accept(upgrade: &Upgrade, out: &mut Vec<u8>) {
-    let Upgrade { subprotocol, deflate, accept, .. } = upgrade;
+    let Upgrade { subprotocol, mqtt, deflate, accept, .. } = upgrade;
     for part in [
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Accept: ",
@@ -288,8 +306,8 @@ pub fn write_accept(upgrade: &Upgrade, out: &mut Vec<u8>) {
     ] {
         out.extend_from_slice(part.as_bytes());
     }
-    if let Some(subprotocol) = subprotocol {
-        out.extend_from_slice(format!("Sec-WebSocket-Protocol: {}\r\n", subprotocol.name()).as_bytes());
+    if let Some(name) = subprotocol.map(Subprotocol::name).or(*mqtt) {
+        out.extend_from_slice(format!("Sec-WebSocket-Protocol: {name}\r\n").as_bytes());
     }
     if let Some(params) = deflate {
         out.extend_from_slice(format!("Sec-WebSocket-Extensions: {params}\r\n").as_bytes());
@@ -621,6 +639,7 @@ mod tests {
         let accept = accept_value(BASE64.encode([7; 16]).as_bytes());
         write_accept(
             &Upgrade {
+                mqtt: None,
                 subprotocol: Some(Serializer::Json.into()),
                 deflate: None,
                 accept,

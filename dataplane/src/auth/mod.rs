@@ -17,6 +17,7 @@ mod dynamic;
 mod principal;
 mod record;
 mod requests;
+pub(crate) mod sasl;
 mod scram;
 mod sources;
 #[cfg(test)]
@@ -143,6 +144,7 @@ impl Auth {
             Step::Decided(challenge, decision) => self.decided(now, &challenge, decision),
             Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
             Step::Request(hello, presented) => return self.by_request(now, (shard, conn), *hello, presented),
+            Step::Connect(hello, password) => return self.by_secret(now, (shard, conn), *hello, password),
             Step::Verify(hello, password) => {
                 return self.by_password(now, (shard, conn), *hello, password, Purpose::Verify);
             }

@@ -1,4 +1,4 @@
-//! Logins of HTTP requests, which bring their proof along and cannot be challenged.
+//! Logins of HTTP requests and MQTT clients, which bring their proof along and cannot be challenged.
 
 use super::tokens::expiring;
 use super::values::{Answer, Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
@@ -7,7 +7,7 @@ use crate::shard::ConnId;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use common::ids::ShardId;
-use common::security::token::TOKEN_BYTES_MAX;
+use common::security::token::{TOKEN_BYTES_MAX, is_token};
 use common::security::{Method, opaque};
 use common::transport::Credentials;
 use common::wamp::{OwnedValue, Serializer};
@@ -59,6 +59,24 @@ impl Auth {
                 None => self.hello(now, hello),
             },
         };
+        Reaction::Answer(shard, Answer { conn, outcome })
+    }
+
+    /// Checks a password that may also be a ticket, token or API key. These name their user themselves, since
+    /// MQTT 3 allows no password without some user name.
+    pub(super) fn by_secret(
+        &mut self,
+        now: Now,
+        (shard, conn): (ShardId, ConnId),
+        hello: Hello,
+        secret: Password,
+    ) -> Reaction {
+        let text = &secret.text;
+        if hello.authid.is_some() && !is_token(text) && opaque::split(opaque::API_KEY, text).is_none() {
+            return self.by_password(now, (shard, conn), hello, secret, Purpose::Request);
+        }
+        let hello = Hello { authid: None, ..hello };
+        let outcome = self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, text));
         Reaction::Answer(shard, Answer { conn, outcome })
     }
 

@@ -1,6 +1,7 @@
 //! SCRAM (RFC 5802) in WAMP's two dialects: `wamp-scram` of the specification and `scram` of Autobahn and
-//! Crossbar.io.
+//! Crossbar.io. MQTT clients send the messages of the RFC itself ([`super::sasl`]).
 
+use super::sasl::{self, ClientFirst};
 use super::values::{Hello, Proof};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -36,6 +37,8 @@ pub(super) struct Exchange {
     message: String,
     channel_binding: Option<String>,
     cbind_data: Option<String>,
+    /// The binding that a client of [`sasl`] must repeat. `message` then lacks its final message.
+    sasl_binding: Option<String>,
 }
 
 impl Exchange {
@@ -47,6 +50,9 @@ impl Exchange {
         random: [u8; 32],
     ) -> Option<(Self, OwnedValue)> {
         let own = &random[..OWN_NONCE_BYTES];
+        if let Some(first) = &hello.sasl {
+            return Self::begin_sasl(first, (kdf, salt), own);
+        }
         let client_nonce = hello.nonce.as_ref().filter(|nonce| nonce.len() <= NONCE_BYTES_MAX)?;
         let client_bytes = BASE64_STANDARD.decode(client_nonce).ok()?;
         let nonce = match dialect {
@@ -91,7 +97,25 @@ impl Exchange {
             (None, Dialect::Autobahn) => {}
         }
         let channel_binding = cbind_data.is_some().then(|| TLS_EXPORTER.to_owned());
-        Some((Self { dialect, nonce, message, channel_binding, cbind_data }, OwnedValue::dict(extra)))
+        Some((
+            Self { dialect, nonce, message, channel_binding, cbind_data, sasl_binding: None },
+            OwnedValue::dict(extra),
+        ))
+    }
+
+    fn begin_sasl(first: &ClientFirst, (kdf, salt): (Kdf, &[u8]), own: &[u8]) -> Option<(Self, OwnedValue)> {
+        let Kdf::Pbkdf2 { iterations } = kdf else { return None };
+        let nonce = format!("{}{}", first.nonce, BASE64_STANDARD.encode(own));
+        let answer = format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(salt));
+        let exchange = Self {
+            dialect: Dialect::Specification,
+            nonce,
+            message: format!("{},{answer}", first.bare),
+            channel_binding: None,
+            cbind_data: None,
+            sasl_binding: Some(BASE64_STANDARD.encode(&first.header)),
+        };
+        Some((exchange, OwnedValue::dict([(sasl::DATA, answer)])))
     }
 
     #[cfg(test)]
@@ -101,6 +125,11 @@ impl Exchange {
 
     /// The server's signature, as an entry of `WELCOME.Details.authextra`, if the proof is right.
     pub fn verify(&self, credential: &Credential, proof: &Proof) -> Option<(String, OwnedValue)> {
+        if let Some(binding) = &self.sasl_binding {
+            let (signed, proof) = sasl::read_final(&proof.signature, binding, &self.nonce)?;
+            let signature = verify(&credential.scram_keys(), &format!("{},{signed}", self.message), proof)?;
+            return Some((sasl::DATA.to_owned(), format!("v={}", BASE64_STANDARD.encode(signature)).into()));
+        }
         let (keys, name) = match self.dialect {
             Dialect::Specification => (credential.scram_keys(), "verifier"),
             Dialect::Autobahn => (credential.autobahn_scram_keys(), "scram_server_signature"),

@@ -27,12 +27,14 @@ pub enum Step {
     Renew(Box<Hello>, Proof),
     /// An HTTP request wants a session. It is never challenged.
     Request(Box<Hello>, Presented),
+    /// An MQTT client wants a session for a password, ticket, token or API key.
+    Connect(Box<Hello>, Password),
     /// Checks the password of a stored user for the OAuth2 server. No session follows; the `authextra` of the
     /// answer has [`TICKETS_SINCE`].
     Verify(Box<Hello>, Password),
 }
 
-/// A password that came with an HTTP request.
+/// A password that came with an HTTP request or with CONNECT.
 pub struct Password {
     pub text: String,
     /// Another reading of it: only some OAuth2 clients escape their secret as RFC 6749, 2.3.1 says.
@@ -70,6 +72,8 @@ pub struct Hello {
     pub pubkey: Option<[u8; 32]>,
     pub nonce: Option<String>,
     pub channel_binding: Option<String>,
+    /// Set if the client speaks SCRAM in the messages of RFC 5802.
+    pub sasl: Option<Box<super::sasl::ClientFirst>>,
     /// All of `authextra` in MessagePack, for an authenticator; `None` if it is too long.
     pub authextra: Option<Vec<u8>>,
     pub client: Client,

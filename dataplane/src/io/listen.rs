@@ -90,7 +90,7 @@ impl AllBound {
                 if listener.http {
                     sockopt::set_tcp_user_timeout(fd, silence_ms)?;
                 }
-                if matches!(listener.transport, Transport::RawSocket | Transport::Auto) {
+                if matches!(listener.transport, Transport::RawSocket | Transport::Auto | Transport::Mqtt) {
                     sockopt::set_tcp_keepidle(fd, keep_alive_time(interval))?;
                     sockopt::set_tcp_keepintvl(fd, keep_alive_time(timeout / KEEP_ALIVE_PROBES))?;
                     sockopt::set_tcp_keepcnt(fd, KEEP_ALIVE_PROBES)?;

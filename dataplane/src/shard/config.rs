@@ -3,7 +3,7 @@
 use crate::secrets::{ListenerTls, Secrets};
 use crate::shard::tls::TlsConfig;
 use crate::usage::Usage;
-use common::config::{Config, Gateway, Http, Limits, Listener, Resume, SlowReceiver, Timeouts};
+use common::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
 use common::ids::{BootEpoch, ShardId};
 use common::noise::{Entropy, Terms};
 use std::ops::Range;
@@ -33,6 +33,7 @@ pub struct ShardConfig {
     /// `None` if no listener serves HTTP clients.
     pub http: Option<HttpConfig>,
     pub gateway: Gateway,
+    pub mqtt: Mqtt,
     /// This shard's share of `gateway.sessions_max`.
     pub hosted_max: u32,
     /// This shard's share of `memory.max`, in bytes.
@@ -68,6 +69,7 @@ impl ShardConfig {
             relay: None,
             http: None,
             gateway: config.gateway_in_use(),
+            mqtt: config.mqtt_in_use(),
             hosted_max: 0,
             memory_max: config.memory.max / shards as u64,
             seed,

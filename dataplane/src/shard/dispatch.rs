@@ -99,7 +99,7 @@ impl Shard {
         }
         let conn = cx.clients.at(slot);
         let (id, framing) = (conn.id, conn.framing);
-        let Some(mut framer) = conn.framer.take() else { return };
+        let Some(mut framer) = conn.framer.take() else { return self.sessions.receive_mqtt(slot, chunk) };
         let mut whole = ArrayVec::<&[u8], BURST_MAX>::new();
         loop {
             whole.clear();
@@ -620,6 +620,7 @@ impl Shard {
         match conn.phase {
             _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
             Phase::Open if conn.away.is_some() => self.resumption.check_seat(&mut self.sessions, id),
+            Phase::Open if conn.mqtt.is_some() => self.sessions.check_mqtt(id),
             Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.core, id),
             Phase::Resuming => {
                 conn.scheduled = Tick::MAX;

@@ -77,6 +77,11 @@ fn end(
         // Its host ends it after the current request.
         _ if conn.is_hosted() => {}
         Phase::Http if conn.http == Some(Http::Gateway) => gateway.drain(sessions, slot, left),
+        Phase::Login | Phase::Open if conn.mqtt.is_some() => {
+            sessions.redirect_mqtt(slot);
+            let cx = &mut sessions.router.cx;
+            cx.clients.set_deadline(&cx.core, slot, left);
+        }
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
             if sessions.router.cx.clients.session(slot).strict {

@@ -25,6 +25,7 @@ pub(crate) mod gateway;
 pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod meta;
+pub(crate) mod mqtt;
 pub(crate) mod pushback;
 pub(crate) mod relay;
 pub(crate) mod resume;
@@ -291,7 +292,10 @@ impl Machine for Shard {
             return;
         }
         self.sessions.pushback.crowd_examined(cx, conn, vitals);
-        if cx.clients.is_dead(&mut cx.core, conn, vitals) {
+        if cx.clients.at(conn.slot).mqtt.as_ref().is_some_and(|mqtt| mqtt.keep_alive_s > 0) {
+            self.sessions.end_if_silent(conn.slot, vitals);
+            self.end_input();
+        } else if cx.clients.is_dead(&mut cx.core, conn, vitals) {
             self.resumption.lose(&mut self.sessions, conn.slot);
             self.end_input();
         }

@@ -43,6 +43,7 @@ impl Conns {
         let bound = MessageBound { message_max, skips };
         match &mut conn.framer {
             Some(framer) => bound.hold(framer),
+            None if conn.mqtt.is_some() => {}
             None => self.new_bound = Some(bound),
         }
     }

@@ -6,6 +6,7 @@
 
 use crate::shard::conn::Conn;
 use crate::shard::conn::conns::Conns;
+use crate::shard::conn::mqtt::websocket;
 use crate::shard::core::Core;
 use crate::shard::core::pool::{Pool, SendBuf};
 use common::config::Compression;
@@ -130,6 +131,7 @@ impl Conn {
     pub fn pack(&mut self, codecs: &mut Codecs, pool: &mut Pool) -> SendBuf {
         match (&mut self.deflate, self.framing.is_batched()) {
             (None, false) => self.out.take(pool),
+            (None, true) if self.mqtt.is_some() => self.out.take_rewritten(pool, true, websocket::frame),
             (None, true) => self.out.take_rewritten(pool, false, batch::coalesce),
             (Some(deflate), is_batched) => {
                 let key = deflate.key;

@@ -18,7 +18,7 @@ use crate::shard::core::timers::{Tick, Timers, ticks};
 use crate::shard::session::Session;
 use common::ids::ShardId;
 use common::metrics::Counter;
-use common::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, write_header};
+use common::transport::{Credentials, FrameKind, HEADER_BYTES_MAX};
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
 use common::wamp::{OwnedValue, Payload, Serializer};
@@ -186,11 +186,9 @@ impl Conns {
         if conn.out.bytes() + payload.len() + HEADER_BYTES_MAX > bytes_max {
             return self.overflowed.push(conn.id);
         }
-        let (framing, serializer) = (conn.framing, conn.serializer);
-        self.queued_bytes += conn.out.append(&mut core.pool, |out| {
-            write_header(framing, serializer, kind, payload.len(), out);
-            out.extend_from_slice(payload);
-        });
+        let mut queue = std::mem::take(&mut conn.out);
+        self.queued_bytes += queue.append(&mut core.pool, |out| conn.write_control(kind, payload, out));
+        conn.out = queue;
         self.mark_dirty(slot);
     }
 

@@ -2,7 +2,7 @@
 //! encrypted when the driver takes it.
 
 use crate::shard::conn::conns::Conns;
-use crate::shard::conn::{Conn, Phase};
+use crate::shard::conn::{Conn, Phase, mqtt};
 use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
@@ -147,7 +147,7 @@ impl Conns {
         self.refused(core, slot, refusal);
         if *refusal == TlsRefusal::NoTls {
             self.at(slot).tls = None;
-            if bytes.first() != Some(&rawsocket::MAGIC) {
+            if !matches!(bytes.first(), Some(&(rawsocket::MAGIC | mqtt::CONNECT))) {
                 self.push_bytes(core, slot, NO_TLS);
             }
         }

@@ -3,6 +3,7 @@
 use crate::shard::conn::Phase;
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::http_side::is_for_gateway;
+use crate::shard::conn::mqtt::CONNECT;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
 use common::config::{Listener, Transport};
@@ -30,7 +31,7 @@ impl Conns {
     /// Handles bytes received before the transport handshake is complete.
     pub(crate) fn open<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
         let conn = self.at(slot);
-        let &Listener { transport, proxy_protocol, .. } = conn.listener_config(core);
+        let &Listener { transport, proxy_protocol, mqtt, .. } = conn.listener_config(core);
         let bytes = match proxy_protocol && !conn.proxy_header_read {
             true => match self.read_proxy_header(core, slot, bytes) {
                 Some(rest) => rest,
@@ -44,9 +45,11 @@ impl Conns {
         match transport {
             Transport::RawSocket => self.open_rawsocket(core, slot, bytes),
             Transport::WebSocket => self.open_websocket(core, slot, bytes),
+            Transport::Mqtt => self.open_mqtt(slot, bytes),
             Transport::Http => Opened::Http(Cow::Borrowed(bytes)),
             Transport::Auto => match self.at(slot).handshake.first().or(bytes.first()) {
                 Some(&rawsocket::MAGIC) => self.open_rawsocket(core, slot, bytes),
+                Some(&CONNECT) if mqtt => self.open_mqtt(slot, bytes),
                 Some(_) => self.open_websocket(core, slot, bytes),
                 None => Opened::Nothing,
             },
@@ -105,6 +108,11 @@ impl Conns {
         }
     }
 
+    fn open_mqtt<'b>(&mut self, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+        self.begin_mqtt(slot, false);
+        Opened::Rest(bytes)
+    }
+
     fn open_rawsocket<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
         let conn = self.at(slot);
         let message_bytes_max = conn.listener_config(core).message_max as usize;
@@ -158,8 +166,9 @@ impl Conns {
             }
         }
         let deflate = self.deflate_accepts(core, listener);
-        let Listener { path, echo, origins, .. } = &core.config.listeners[listener];
-        let accepts = upgrade::Accepts { path, is_echo: *echo, deflate, origins: Some(origins) };
+        let Listener { path, echo, origins, mqtt, .. } = &core.config.listeners[listener];
+        let accepts =
+            upgrade::Accepts { path, is_echo: *echo, has_mqtt: *mqtt, deflate, origins: Some(origins) };
         match upgrade::parse_request(&head, accepts) {
             Ok(None) if head.len() > UPGRADE_BYTES_MAX => {
                 self.refuse_upgrade(core, slot, upgrade::UpgradeError::TooLarge);
@@ -170,6 +179,11 @@ impl Conns {
                 let mut answer = Vec::new();
                 upgrade::write_accept(&request, &mut answer);
                 self.push_bytes(core, slot, &answer);
+                let rest = request.head_bytes.saturating_sub(held).min(bytes.len());
+                if request.mqtt.is_some() {
+                    self.begin_mqtt(slot, true);
+                    return Opened::Rest(&mut bytes[rest..]);
+                }
                 self.keep_credentials(core, slot, request.credentials);
                 let spoken = request.subprotocol.unwrap_or(Serializer::Json.into());
                 self.set_framing(slot, spoken.framing(), spoken.serializer);
@@ -177,7 +191,6 @@ impl Conns {
                 if request.subprotocol.is_none() {
                     self.begin_echo(core, slot);
                 }
-                let rest = request.head_bytes.saturating_sub(held).min(bytes.len());
                 return Opened::Rest(&mut bytes[rest..]);
             }
         }

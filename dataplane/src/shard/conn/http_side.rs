@@ -5,6 +5,7 @@ use crate::shard::core::Core;
 use crate::shard::core::output::ConnId;
 use common::config::Listener;
 use common::http::{Kind, is_transport_path, requested_path};
+use common::transport::upgrade::MQTT_PATH;
 
 /// The paths that the gateway serves without a specification.
 pub(crate) const CALL_PATH: &str = "/call/";
@@ -98,9 +99,9 @@ impl Conn {
     }
 }
 
-/// Whether a path belongs to one of the listener's WAMP transports.
+/// Whether a path belongs to one of the listener's transports.
 pub(crate) fn is_wamp_path(listener: &Listener, path: &str) -> bool {
-    path == listener.path || listener.http && is_transport_path(path)
+    path == listener.path || listener.http && is_transport_path(path) || listener.mqtt && path == MQTT_PATH
 }
 
 /// Whether the request that begins with `bytes` is known to be one for the gateway.

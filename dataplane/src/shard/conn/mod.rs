@@ -12,6 +12,7 @@ pub(crate) mod echo;
 pub(crate) mod encryption;
 pub(crate) mod handshake;
 pub(crate) mod http_side;
+pub(crate) mod mqtt;
 pub(crate) mod outbound;
 pub(crate) mod queues;
 pub(crate) mod ready;
@@ -23,6 +24,7 @@ use crate::shard::conn::away::Away;
 use crate::shard::conn::compression::ConnDeflate;
 use crate::shard::conn::dropping::Dropped;
 use crate::shard::conn::http_side::Http;
+use crate::shard::conn::mqtt::MqttConn;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
@@ -32,7 +34,7 @@ use crate::shard::session::Session;
 use crate::shard::session::joining::LoggingIn;
 use crate::shard::tls::client::ClientTls;
 use common::config::Listener;
-use common::transport::{Framer, Framing};
+use common::transport::{FrameKind, Framer, Framing, write_header};
 use common::wamp::Serializer;
 
 /// Where a connection is in its life.
@@ -66,7 +68,7 @@ pub(crate) enum Phase {
 pub(crate) struct Conn {
     pub session: Option<Box<Session>>,
     pub out: Outbound,
-    /// `None` while its frames are being handled.
+    /// `None` while its frames are being handled, and for MQTT.
     pub framer: Option<Framer>,
     /// Set if permessage-deflate was negotiated.
     pub deflate: Option<Box<ConnDeflate>>,
@@ -126,6 +128,8 @@ pub(crate) struct Conn {
     pub login: Option<Box<LoggingIn>>,
     /// The port through which it carries or requests a session; otherwise 0.
     pub port: u64,
+    /// Set if the client speaks MQTT.
+    pub mqtt: Option<Box<MqttConn>>,
 }
 
 impl Phase {
@@ -173,6 +177,7 @@ impl Conn {
             away: None,
             login: None,
             port: 0,
+            mqtt: None,
         }
     }
 
@@ -195,6 +200,15 @@ impl Conn {
     /// The configuration of the listener that accepted the connection.
     pub fn listener_config<'c>(&self, core: &'c Core) -> &'c Listener {
         &core.config.listeners[usize::from(self.listener)]
+    }
+
+    /// Appends a control frame of the transport in the form in which it is queued.
+    pub fn write_control(&self, kind: FrameKind, payload: &[u8], out: &mut Vec<u8>) {
+        if self.mqtt.is_some() {
+            return mqtt::websocket::write_control(kind, payload, out);
+        }
+        write_header(self.framing, self.serializer, kind, payload.len(), out);
+        out.extend_from_slice(payload);
     }
 
     /// Bytes queued or being sent.

@@ -235,7 +235,10 @@ impl Conns {
     #[inline]
     pub(crate) fn hold_partial(&mut self, core: &mut Core, id: ConnId, http: usize) -> bool {
         let Some(conn) = self.get(id) else { return true };
-        let framed = conn.framer.as_ref().map_or(0, |framer| framer.buffered_bytes());
+        let framed = match &conn.framer {
+            Some(framer) => framer.buffered_bytes(),
+            None => conn.mqtt.as_ref().map_or(0, |mqtt| mqtt.buffered_bytes()),
+        };
         let held = framed + http + conn.postpone.as_ref().map_or(0, |bytes| bytes.len());
         let before = std::mem::replace(&mut conn.partial_bytes, held as u32) as usize;
         if held == before && conn.login_places == 0 {

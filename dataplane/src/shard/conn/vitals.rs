@@ -19,7 +19,7 @@ use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::{Tick, ticks};
 use common::metrics::Counter;
-use common::transport::{FrameKind, Framing, HEADER_BYTES_MAX, write_header};
+use common::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
 use std::time::Duration;
 
 /// What the kernel knows about the peer of a connection.
@@ -76,7 +76,7 @@ pub(crate) const STALL_TIME_MIN: Duration = Duration::from_secs(5);
 /// Estimated cost of sending a ping.
 const PING_NS: usize = 1_500;
 /// Estimated cost of asking the kernel and possibly ending a session.
-const EXAMINE_NS: usize = 15_000;
+pub(crate) const EXAMINE_NS: usize = 15_000;
 
 impl Conn {
     const fn answers_pings(&self) -> bool {
@@ -127,8 +127,7 @@ impl Conns {
         const TEXT: &[u8] = b"signalbox";
         let conn = self.at(slot);
         let mut frame = Vec::with_capacity(TEXT.len() + HEADER_BYTES_MAX);
-        write_header(conn.framing, conn.serializer, FrameKind::Ping, TEXT.len(), &mut frame);
-        frame.extend_from_slice(TEXT);
+        conn.write_control(FrameKind::Ping, TEXT, &mut frame);
         self.queued_bytes += self.at(slot).out.put_first(frame);
         self.mark_dirty(slot);
     }

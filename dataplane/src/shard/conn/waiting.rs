@@ -35,20 +35,32 @@ impl Conns {
     /// Postpones received bytes to a later turn.
     #[cold]
     pub(crate) fn postpone(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) {
+        self.keep_input(slot, bytes);
+        self.wake_input(slot);
+        core.metrics.count(Counter::InflatesPutOff);
+    }
+
+    /// Keeps received bytes, and stops reading, until [`Conns::wake_input`].
+    pub(crate) fn keep_input(&mut self, slot: u32, bytes: &[u8]) {
         let conn = self.at(slot);
         conn.postpone.get_or_insert_default().extend_from_slice(bytes);
         conn.paused = true;
-        let id = conn.id;
-        self.waiting.push_back(id);
         self.is_put_off = true;
-        core.metrics.count(Counter::InflatesPutOff);
+    }
+
+    /// Has a job handle the input that was kept, if any.
+    pub(crate) fn wake_input(&mut self, slot: u32) {
+        let conn = self.at(slot);
+        let id = conn.postpone.is_some().then_some(conn.id);
+        self.waiting.extend(id);
     }
 
     /// Takes the input that has waited longest. `None` if its connection has ended.
     pub fn take_waiting(&mut self) -> Option<(ConnId, Vec<u8>)> {
         let id = self.waiting.pop_front()?;
         let conn = self.get(id)?;
+        let bytes = conn.postpone.take()?;
         conn.paused = false;
-        Some((id, *conn.postpone.take().unwrap_or_default()))
+        Some((id, *bytes))
     }
 }

@@ -38,6 +38,17 @@ pub(crate) fn session_details(conn: &Conn, session: &Session) -> OwnedValue {
 }
 
 pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
+    if let Some(mqtt) = &conn.mqtt {
+        let transport: [(&str, OwnedValue); 6] = [
+            ("type", if conn.framing.is_websocket() { "mqtt-websocket" } else { "mqtt" }.into()),
+            ("serializer", "bytes".into()),
+            ("peer", conn.origin.to_string().into()),
+            ("version", mqtt.version.name().into()),
+            ("client_id", (&*mqtt.client_id).into()),
+            ("keep_alive", u64::from(mqtt.keep_alive_s).into()),
+        ];
+        return transport.map(|(key, value)| (key.to_owned(), value)).into();
+    }
     let transport = match (conn.transport_kind(), conn.shown_framing()) {
         _ if conn.is_hosted() => "gateway",
         (Some(kind), _) => kind.name(),

@@ -14,6 +14,7 @@ use crate::shard::core::Core;
 use crate::shard::dealer::Dealer;
 use crate::shard::relay::Relay;
 use crate::shard::routes::Routes;
+use common::config::Mqtt;
 use common::ids::ShardId;
 use common::metrics::Gauge;
 use common::rules::Bounds;
@@ -103,6 +104,9 @@ impl Router {
         own.memory_max = config.memory.max / own.shards as u64;
         own.resume.renew(&config.resume, own.shards);
         own.gateway = config.gateway_in_use();
+        // Connected clients rely on these two.
+        let Mqtt { receive_max, topic_aliases_max, .. } = own.mqtt;
+        own.mqtt = Mqtt { receive_max, topic_aliases_max, ..config.mqtt_in_use() };
         if let Some(http) = &mut own.http {
             http.settings.clone_from(&config.http);
         }

@@ -7,7 +7,7 @@ use common::resume::ResumeToken;
 use common::wamp::OwnedValue;
 use std::rc::Rc;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Joining {
     pub id: u64,
     /// The realm's index in this shard.
@@ -21,6 +21,12 @@ pub(crate) struct Joining {
     pub authextra: Vec<(String, OwnedValue)>,
     /// The user may not have a session any more.
     pub is_barred: bool,
+}
+
+impl Joining {
+    pub fn identity(&self) -> Rc<Identity> {
+        self.user.clone().unwrap_or_else(|| Rc::new(Identity::anonymous(self.id)))
+    }
 }
 
 /// The session that a client wants to resume, and its token.

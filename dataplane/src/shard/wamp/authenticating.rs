@@ -96,6 +96,7 @@ impl Sessions {
             pubkey: text(&extra, "pubkey").and_then(|key| unhex(&key)?.try_into().ok()),
             nonce,
             channel_binding,
+            sasl: None,
             authextra: (extra.bytes().len() <= AUTHEXTRA_BYTES_MAX)
                 .then(|| extra.to_owned().to_bytes(Serializer::MsgPack)),
             client: Client {
@@ -136,7 +137,7 @@ impl Sessions {
         self.request_login(slot, Step::Request(Box::new(hello), presented));
     }
 
-    pub(super) fn request_login(&mut self, slot: u32, step: Step) {
+    pub(crate) fn request_login(&mut self, slot: u32, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.core.me, cx.clients.at(slot).id);
         cx.core.logins.push_back(Request { shard, conn, step });
@@ -165,6 +166,9 @@ impl Sessions {
     pub(crate) fn take_login(&mut self, answer: Answer) {
         let Answer { conn: id, outcome } = answer;
         let cx = &mut self.router.cx;
+        if cx.clients.get(id).is_some_and(|conn| conn.mqtt.is_some()) {
+            return self.take_mqtt_login(id.slot, outcome);
+        }
         if cx.clients.get(id).is_some_and(|conn| conn.phase == Phase::Open) {
             return self.take_renewal(id.slot, outcome);
         }
@@ -230,6 +234,9 @@ impl Sessions {
         if refusal == Refusal::Limited {
             self.router.cx.clients.at(slot).note_limited();
         }
+        if self.router.cx.clients.is_mqtt(slot) {
+            return self.refuse_mqtt_login(slot, refusal, text);
+        }
         if reason.is_empty() {
             self.router.cx.clients.refused(&self.router.cx.core, slot, &text);
             return self.hang_up(slot, LATER_CODE);
@@ -253,7 +260,7 @@ pub(crate) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
     Client { ip, exporter, certificate: certificates.into_iter().next(), ..Client::default() }
 }
 
-fn admits_anonymous(realm: &Realm, origin: Origin) -> bool {
+pub(crate) fn admits_anonymous(realm: &Realm, origin: Origin) -> bool {
     match realm.settings.as_ref().map(|settings| settings.anonymous) {
         Some(Anonymous::Anybody) => true,
         Some(Anonymous::Loopback) => origin.is_local(),

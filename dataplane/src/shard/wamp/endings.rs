@@ -110,6 +110,9 @@ impl Sessions {
             let session = self.router.cx.clients.session(slot);
             session.silent = true;
             session.testaments = Vec::new();
+            if let Some(mqtt) = &mut self.router.cx.clients.at(slot).mqtt {
+                mqtt.will = None;
+            }
         }
         if let Some(counter) = ending.counter {
             self.router.cx.core.metrics.count(counter);

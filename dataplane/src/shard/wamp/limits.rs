@@ -71,7 +71,7 @@ impl Sessions {
     }
 
     /// Counts a new session. Returns false if it is one too many; its client has been refused then.
-    pub(super) fn admit_session(&mut self, slot: u32, realm: u32, identity: &Identity) -> bool {
+    pub(crate) fn admit_session(&mut self, slot: u32, realm: u32, identity: &Identity) -> bool {
         self.count_session(slot, realm, identity);
         let Some(places) = self.limited.sessions.get(slot) else { return true };
         let limits = self.router.cx.routes.realms[realm as usize].limits;

@@ -29,7 +29,7 @@ use std::time::Duration;
 /// How long a connection may stay open without a session after GOODBYE.
 const REUSE_TIME: Duration = Duration::from_secs(2);
 
-const SHUTTING_DOWN: &str = "the node is shutting down";
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 const AGENT: &str = concat!("Signalbox-", env!("CARGO_PKG_VERSION"));
 
 /// A request to resume a session. The client gets a new one if the old one cannot be found.
@@ -135,12 +135,18 @@ impl Sessions {
     }
 
     fn welcome(&mut self, slot: u32, joining: Joining) {
-        let Joining { id, realm, features, resumable, user, authextra, .. } = joining;
-        let identity = user.unwrap_or_else(|| Rc::new(Identity::anonymous(id)));
-        debug_assert!(is_wamp_id(id));
-        if !self.admit_session(slot, realm, &identity) {
-            return;
+        let identity = joining.identity();
+        if self.admit_session(slot, joining.realm, &identity) {
+            self.open_session(slot, &joining, identity);
+            self.push_welcome(slot, joining.resumable.map(|_| false), &joining.authextra);
+            self.meta.joined(&mut self.router, slot);
         }
+    }
+
+    /// Makes the session of a client of any protocol. The caller tells the client and the meta API.
+    pub(crate) fn open_session(&mut self, slot: u32, joining: &Joining, identity: Rc<Identity>) {
+        let Joining { id, realm, features, resumable, .. } = *joining;
+        debug_assert!(is_wamp_id(id));
         let strict = self.router.cx.routes.realms[realm as usize]
             .settings
             .as_ref()
@@ -169,9 +175,7 @@ impl Sessions {
         let joined = &mut cx.routes.realms[realm as usize];
         joined.sessions += 1;
         cx.core.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.core.metrics);
-        self.push_welcome(slot, resumable.map(|_| false), &authextra);
-        self.router.cx.clients.ids.insert(id, slot);
-        self.meta.joined(&mut self.router, slot);
+        cx.clients.ids.insert(id, slot);
     }
 
     /// Queues WELCOME. `resumed`: whether the session was resumed; `None` leaves resumption out.
@@ -309,6 +313,12 @@ fn check_auth(settings: &Settings, details: &Dict<'_>, loopback: bool) -> Result
         let text = format!("realm {name} offers the authentication method anonymous only");
         return refuse(wamp::NO_MATCHING_AUTH_METHOD, text);
     }
+    check_anonymous(settings, loopback)
+}
+
+/// Checks that a realm without users admits a client.
+pub(crate) fn check_anonymous(settings: &Settings, loopback: bool) -> Result<(), Refused> {
+    let name = &settings.name;
     match settings.anonymous {
         Anonymous::Nobody => {
             let text = format!("realm {name} admits no anonymous sessions");

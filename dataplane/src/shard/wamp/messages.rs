@@ -3,8 +3,10 @@
 use crate::shard::conn::Phase;
 use crate::shard::context::Violation;
 use crate::shard::dealer::calls::CallState;
+use crate::shard::mqtt::ending::reason_of;
 use crate::shard::wamp::Sessions;
 use common::metrics::Counter;
+use common::mqtt::Notice;
 use common::transport::FrameError;
 use common::uplink::Claim;
 use common::uri::wamp;
@@ -216,6 +218,9 @@ impl Sessions {
     }
 
     fn queue_abort(&mut self, slot: u32, reason: &str, message: &str, cause: &str) {
+        if self.router.cx.clients.is_mqtt(slot) {
+            return self.queue_farewell(slot, Notice::new(reason_of(reason), message), cause);
+        }
         self.router.cx.clients.refused(&self.router.cx.core, slot, &cause);
         self.end_session(slot);
         self.router.cx.clients.reply(&mut self.router.cx.core, slot, |serializer, out| {
@@ -226,12 +231,17 @@ impl Sessions {
     /// Ends a session: its subscriptions, registrations and calls. The connection stays open.
     pub(crate) fn end_session(&mut self, slot: u32) {
         self.withdraw_question(slot);
+        self.withdraw_login(slot);
         let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize) else { return };
-        let Some(session) = &conn.session else { return };
-        if !session.testaments.is_empty() {
+        if conn.mqtt.is_some() {
+            self.end_mqtt_session(slot);
+        } else if conn.session.as_ref().is_some_and(|session| !session.testaments.is_empty()) {
             self.publish_testaments(slot, true);
         }
         let cx = &mut self.router.cx;
+        if !cx.clients.has_session(slot) {
+            return;
+        }
         cx.clients.clear_detached(slot);
         let conn = cx.clients.at(slot);
         let Some(session) = conn.session.take() else { return };

@@ -26,6 +26,8 @@ pub(crate) mod users;
 
 use crate::shard::conn::Phase;
 use crate::shard::meta::Meta;
+use crate::shard::mqtt::Mqtt;
+use crate::shard::mqtt::ending::reason_of;
 use crate::shard::pushback::Pushback;
 use crate::shard::router::Router;
 use crate::shard::routes::realm::Realm;
@@ -37,6 +39,7 @@ use crate::shard::wamp::orders::Orders;
 use crate::shard::wamp::questions::Questions;
 use crate::shard::wamp::users::Users;
 use common::metrics::Counter;
+use common::mqtt::Reason;
 use common::uri::wamp;
 use std::collections::VecDeque;
 
@@ -53,6 +56,7 @@ pub(crate) struct Sessions {
     pub limited: Limited,
     pub questions: Questions,
     pub gates: Gates,
+    pub mqtt: Mqtt,
     /// The packed identity of the last caller; kept for its memory.
     caller: Vec<u8>,
     /// The current client has asked to resume a session.
@@ -72,6 +76,7 @@ impl Sessions {
             limited: Limited::default(),
             questions: Questions::default(),
             gates: Gates::default(),
+            mqtt: Mqtt::default(),
             caller: Vec::new(),
             wanted: None,
         }
@@ -121,6 +126,9 @@ impl Sessions {
 
     /// Ends the session with GOODBYE and waits for the client's answer. The caller sets the deadline.
     pub(crate) fn leave(&mut self, slot: u32, reason: &str, message: &str) {
+        if self.router.cx.clients.is_mqtt(slot) {
+            return self.end_mqtt(slot, reason_of(reason), if message.is_empty() { reason } else { message });
+        }
         self.end_session(slot);
         let cx = &mut self.router.cx;
         cx.clients.goodbye(&mut cx.core, slot, reason, message);
@@ -140,6 +148,11 @@ impl Sessions {
         }
         let text = format!("receiver too slow: {} bytes were queued", conn.out.bytes());
         self.router.cx.core.metrics.count(Counter::KilledSlow);
+        let cx = &mut self.router.cx;
+        if cx.clients.is_mqtt(slot) {
+            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);
+            return self.end_mqtt(slot, Reason::QUOTA_EXCEEDED, &text);
+        }
         self.end_session(slot);
         let cx = &mut self.router.cx;
         cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);

@@ -13,11 +13,11 @@ use common::uri::wamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The open questions of a shard, at most one for each slot.
+/// The open questions of a shard, for each slot at most one about a login and one about a request.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
     open: BTreeMap<u64, Open>,
-    by_slot: BTreeMap<u32, u64>,
+    by_slot: BTreeMap<(u32, bool), u64>,
     /// When each is due, with its token.
     timers: BTreeSet<(Instant, u64)>,
     log_limiter: LogLimiter<1>,
@@ -44,21 +44,21 @@ impl Questions {
     }
 
     fn insert(&mut self, token: u64, open: Open) {
-        self.by_slot.insert(open.slot, token);
+        self.by_slot.insert((open.slot, open.login.is_some()), token);
         self.timers.insert((open.due, token));
         self.open.insert(token, open);
     }
 
     fn remove(&mut self, token: u64) -> Option<Open> {
         let open = self.open.remove(&token)?;
-        self.by_slot.remove(&open.slot);
+        self.by_slot.remove(&(open.slot, open.login.is_some()));
         self.timers.remove(&(open.due, token));
         Some(open)
     }
 }
 
 impl Sessions {
-    pub(super) fn ask(&mut self, slot: u32, question: Question, login: Option<Box<Challenge>>) {
+    pub(crate) fn ask(&mut self, slot: u32, question: Question, login: Option<Box<Challenge>>) {
         let until = self.router.cx.core.now + Duration::from_millis(question.decider.timeout_ms.into());
         self.call_decider(Open { slot, question, login, until, due: until });
     }
@@ -71,9 +71,18 @@ impl Sessions {
         self.questions.insert(token, Open { due: open.until, ..open });
     }
 
-    /// Cancels the question of a slot, if it has one.
+    /// Cancels a slot's question to the authoriser, if it has one.
     pub(super) fn withdraw_question(&mut self, slot: u32) {
-        if let Some(&token) = self.questions.by_slot.get(&slot) {
+        self.withdraw((slot, false));
+    }
+
+    /// Cancels a slot's question to the authenticator, if it has one.
+    pub(super) fn withdraw_login(&mut self, slot: u32) {
+        self.withdraw((slot, true));
+    }
+
+    fn withdraw(&mut self, key: (u32, bool)) {
+        if let Some(&token) = self.questions.by_slot.get(&key) {
             self.questions.remove(token);
             self.router.dealer.cancel_own(&mut self.router.cx, token);
         }

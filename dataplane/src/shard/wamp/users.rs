@@ -1,6 +1,6 @@
 //! Sessions of users: they end with their user or their token, and follow a change of its groups.
 
-use crate::auth::values::{Hello, Outcome, Proof, Step, UserChanges};
+use crate::auth::values::{AdmittedUser, Hello, Outcome, Proof, Step, UserChanges};
 use crate::mesh::Caller;
 use crate::shard::meta::Meta;
 use crate::shard::meta::procedures::{Arguments, Refused, refuse};
@@ -10,6 +10,7 @@ use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::client;
 use crate::shard::wamp::endings::GOODBYE_TIME;
 use common::metrics::Counter;
+use common::mqtt::Reason;
 use common::security::Method;
 use common::uri::wamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -109,7 +110,7 @@ impl Sessions {
             }
             match groups {
                 Some(groups) => self.set_groups(slot, groups),
-                None => self.end_login(slot, "the user was disabled or deleted"),
+                None => self.end_login(slot, Reason::NOT_AUTHORIZED, "the user was disabled or deleted"),
             }
         }
         true
@@ -178,12 +179,19 @@ impl Sessions {
                 return self.router.dealer.answer_error(&mut self.router.cx, caller, uri, text);
             }
         };
+        self.renew_user(slot, user);
+        Meta::answer_value(&mut self.router, caller, None, &Part::default());
+    }
+
+    /// Gives a session the time and the groups of a later login of its user.
+    pub(crate) fn renew_user(&mut self, slot: u32, user: AdmittedUser) {
+        let session = self.router.cx.clients.session(slot);
+        let id = session.id;
         if let Some(before) = session.identity.user.as_ref().and_then(|user| user.expires_ms) {
             self.users.expiries.remove(&(before, id));
         }
         self.users.expiries.extend(user.expires_ms.map(|at| (at, id)));
         self.set_identity(slot, Rc::new(Identity::of_user(user)));
-        Meta::answer_value(&mut self.router, caller, None, &Part::default());
     }
 
     /// When the next login expires.
@@ -201,13 +209,16 @@ impl Sessions {
         while !self.router.cx.core.budget.is_spent() && self.has_expired_logins() {
             let Some((_, id)) = self.users.expiries.pop_first() else { return };
             if let Some(&slot) = self.router.cx.clients.ids.get(&id) {
-                self.end_login(slot, "the ticket or token has expired");
+                self.end_login(slot, Reason::MAXIMUM_CONNECT_TIME, "the ticket or token has expired");
             }
         }
     }
 
-    fn end_login(&mut self, slot: u32, text: &str) {
+    fn end_login(&mut self, slot: u32, reason: Reason, text: &str) {
         self.router.cx.core.metrics.count(Counter::KilledUser);
+        if self.router.cx.clients.is_mqtt(slot) {
+            return self.end_mqtt(slot, reason, text);
+        }
         self.leave(slot, wamp::KILLED, text);
         self.router.cx.clients.set_deadline(&self.router.cx.core, slot, GOODBYE_TIME);
     }
