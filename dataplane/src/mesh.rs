@@ -226,6 +226,7 @@ pub(crate) enum Item {
         payload: PayloadSpan,
         /// The event as another node encoded it, for subscribers of exactly this topic.
         event: Option<Span>,
+        is_acknowledged: bool,
     },
     /// Asks the home shard of the topic to retain an event for `ttl_ms`; 0 means without expiry. `except` is
     /// a session that must not receive it, or 0. `is_awaited`: the answer is `Stored`.
@@ -459,7 +460,7 @@ mod tests {
         let topic = batch.put(b"a.b");
         let span = batch.put_payload(Serializer::MsgPack, payload);
         let (realm, extra) = (RealmId(1), batch.put(&[]));
-        batch.push(Item::Publish { realm, topic, publication: 9, extra, payload: span, event: None });
+        batch.push(Item::Publish { realm, topic, publication: 9, extra, payload: span, event: None, is_acknowledged: false });
         assert_eq!(batch.text(topic), "a.b");
         assert_eq!(batch.payload(span), payload);
         let event = b"..\x91\x01..";

@@ -1,5 +1,6 @@
 //! The state that broker and dealer work with, and their interface to sessions of any protocol.
 
+use crate::shard::values::mqtt::{Receiver, Run};
 use crate::mesh::CancelMode;
 use crate::shard::coordination::Channel;
 use crate::shard::core::Core;
@@ -32,6 +33,10 @@ pub(crate) struct Context<C> {
 pub(crate) trait Clients {
     /// Sends an event to each of these sessions except the one in slot `except`.
     fn event(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32);
+
+    /// Sends messages to MQTT clients, each once: the receivers of one slot are neighbours. `retained`: they
+    /// have just subscribed.
+    fn messages(&mut self, _core: &mut Core, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
     /// Sends a call or a further part of one.
     fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent;

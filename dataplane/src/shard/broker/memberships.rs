@@ -113,7 +113,7 @@ impl Broker {
             let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_with(realm, &route(group)) };
             let nodes = nodes.intersection(cx.routes.cache.get(at).nodes);
             let published =
-                Published { topic, publication, extra: &FOR_MEMBERS, from, payload, encoded: None };
+                Published::new(topic, publication, &FOR_MEMBERS, from, payload);
             self.spread(cx, slot, (realm, at), nodes, &published);
         }
         publication

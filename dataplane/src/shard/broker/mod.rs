@@ -5,6 +5,7 @@ pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod marks;
 pub(crate) mod memberships;
+mod mqtt;
 pub(crate) mod publish;
 pub(crate) mod rechecks;
 pub(crate) mod replay;
@@ -13,6 +14,8 @@ pub(crate) mod scans;
 pub(crate) mod storing;
 pub(crate) mod subscribe;
 
+use crate::shard::values::mqtt::Wanted;
+use mqtt::{Filtered, Gathered};
 use crate::mesh::Owner;
 use crate::shard::context::About;
 use crate::shard::core::slots::Slots;
@@ -54,6 +57,7 @@ pub(crate) struct Broker {
     /// Ended sessions that still hold subscriptions: slot and subscription ids.
     pub leaving: VecDeque<(u32, Vec<u64>)>,
     rechecks: TopicChecks,
+gathered: Gathered,
     hasher: RandomState,
 }
 
@@ -83,6 +87,7 @@ struct Asked {
     request: u64,
     get_retained: bool,
     node_key: Option<u64>,
+mqtt: Option<Wanted>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +113,7 @@ pub(crate) struct Topic {
     keys: Keys,
     /// Slots of the subscribed sessions.
     pub subscribers: Vec<u32>,
+mqtt: Option<Box<Filtered>>,
     /// Number of subscribers with events held back.
     holding: u32,
     /// Version of the permissions that all subscribers were checked with.
@@ -134,6 +140,7 @@ impl Broker {
             memberships: Memberships::default(),
             leaving: VecDeque::new(),
             rechecks: TopicChecks::default(),
+gathered: Gathered::default(),
             hasher,
         }
     }

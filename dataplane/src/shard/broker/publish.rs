@@ -56,7 +56,7 @@ impl Broker {
         }
         let stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
         let stamped = if stamped.is_empty() { extra } else { &stamped };
-        let published = Published { topic, publication, extra: stamped, from, payload, encoded: None };
+        let published = Published { topic, publication, extra: stamped, from, payload, encoded: None, is_acknowledged: acknowledge };
         self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
         pass_to_shards(cx, realm, shards, &published);
         let sent = if nodes.is_empty() {
@@ -69,7 +69,9 @@ impl Broker {
         let is_awaited =
             acknowledge && self.await_acks(cx, slot, (request, publication), sent, retain.is_some());
         if let Some(ttl) = retain {
-            let except = if exclude_me { self.subscriber(slot).session } else { 0 };
+            // An MQTT client gets its own retained messages.
+let is_excluded = exclude_me && !published.delivery().retain;
+let except = if is_excluded { self.subscriber(slot).session } else { 0 };
             self.retain(cx, realm, &Published { extra, ..published }, except, ttl, is_awaited);
         }
     }
@@ -93,6 +95,7 @@ impl Broker {
         // A session with two matching subscriptions gets each event for both before the next.
         let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
         let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
+let only = only.filter(|it| it.mqtt.is_none());
         cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
         cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
         burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
@@ -104,7 +107,7 @@ impl Broker {
             return true;
         }
         for &Plain { id: publication, payload } in &*burst {
-            let published = Published { topic, publication, extra: &[], from, payload, encoded: None };
+            let published = Published::new(topic, publication, &[], from, payload);
             if !is_delivered {
                 self.deliver(cx, at, &published, slot);
             }
@@ -133,6 +136,9 @@ impl Broker {
         for topic in &topics {
             self.deliver_to(cx, *topic, published, extra.as_ref(), except);
         }
+if !self.gathered.receivers.is_empty() {
+self.send_gathered(cx, published, &published.delivery(), false);
+}
         if has_history {
             self.keep(&mut cx.core, &topics, published);
         }
@@ -161,7 +167,11 @@ impl Broker {
             encoded: published.encoded.filter(|_| is_exact),
         };
         let is_for_some = extra.is_some_and(|extra| extra.is_restricted() || extra.resource_key.is_some());
-        if !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes) {
+        let is_for_all = !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes);
+if topic.mqtt.is_some() {
+return self.gather(cx, index, (published, &event), is_for_all, except);
+}
+if is_for_all {
             return cx.clients.event(&mut cx.core, &event, &topic.subscribers, except);
         }
         let slots = self.receivers(cx, index, published, extra, except);
@@ -170,7 +180,7 @@ impl Broker {
 
     /// The subscribers of a topic that get a restricted event, or one that some of them hold back.
     #[cold]
-    fn receivers(
+    pub(super) fn receivers(
         &mut self,
         cx: &mut Context<impl Clients>,
         index: u32,
@@ -239,7 +249,7 @@ impl Broker {
             extra: frame.extra,
             from: frame.serializer,
             payload: frame.payload,
-            encoded: frame.event,
+            encoded: frame.event, is_acknowledged: frame.wants_ack,
         };
         self.deliver(cx, at, &published, u32::MAX);
         pass_to_shards(cx, realm, shards, &published);
@@ -262,7 +272,7 @@ impl Broker {
             let event = Event { topic: named, ..Event::plain((topic.id, Serializer::Json), &plain) };
             let is_own =
                 self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
-            if is_own && self.may_get(cx, slot, index, uri) {
+            if is_own && self.wanted(slot, index).is_none() && self.may_get(cx, slot, index, uri) {
                 cx.clients.event(&mut cx.core, &event, &[slot], u32::MAX);
             }
         }
@@ -286,7 +296,7 @@ impl Broker {
         cx.core.metrics.count(Counter::MetaEvents);
         let publication = cx.core.global_id();
         let nodes = cx.routes.cache.get(at).nodes;
-        let published = Published { topic, publication, extra, from, payload, encoded: None };
+        let published = Published::new(topic, publication, extra, from, payload);
         self.spread(cx, slot, (realm, at), nodes, &published);
     }
 
@@ -312,9 +322,9 @@ impl Broker {
 }
 
 #[inline]
-fn pass_to_shards(cx: &mut Context<impl Clients>, realm: u32, shards: ShardSet, published: &Published<'_>) {
+pub(super) fn pass_to_shards(cx: &mut Context<impl Clients>, realm: u32, shards: ShardSet, published: &Published<'_>) {
     let realm = cx.routes.realms[realm as usize].id;
-    let Published { publication, from, payload, .. } = *published;
+    let Published { publication, from, payload, is_acknowledged, .. } = *published;
     for shard in shards.iter() {
         let batch = cx.core.mesh(shard);
         let topic = batch.put(published.topic.as_bytes());
@@ -326,6 +336,6 @@ fn pass_to_shards(cx: &mut Context<impl Clients>, realm: u32, shards: ShardSet, 
             }
             None => (None, batch.put_payload(from, payload)),
         };
-        batch.push(Item::Publish { realm, topic, publication, extra, payload, event });
+        batch.push(Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged });
     }
 }

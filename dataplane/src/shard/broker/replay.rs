@@ -9,6 +9,7 @@
 //! them. An event that came both ways is delivered once, as a live one in its place. Copies from other nodes
 //! may arrive even later: for a while they are recognised by their publication id and dropped.
 
+use crate::shard::values::mqtt::Receiver;
 use crate::mesh::{Item, Owner};
 use crate::shard::broker::Broker;
 use crate::shard::broker::retained::{Kept, Recipient};
@@ -245,6 +246,11 @@ impl Broker {
         if !self.may_get(cx, slot, index, topic) {
             return;
         }
+if let Some(wanted) = self.wanted(slot, index) {
+let published = published(topic, kept);
+self.gathered.receivers.push(Receiver { slot, wanted });
+return self.send_gathered(cx, &published, &published.delivery(), retained);
+}
         let state = &self.topics[index as usize];
         let Some(extra) = Extra::parse(&kept.extra) else { return };
         let event = Event {
@@ -304,12 +310,5 @@ impl Broker {
 }
 
 pub(super) fn published<'a>(topic: &'a str, kept: &'a Kept) -> Published<'a> {
-    Published {
-        topic,
-        publication: kept.publication,
-        extra: &kept.extra,
-        from: kept.serializer,
-        payload: kept.payload(),
-        encoded: None,
-    }
+Published::new(topic, kept.publication, &kept.extra, kept.serializer, kept.payload())
 }

@@ -1,5 +1,7 @@
 //! Subscribing and unsubscribing. A SUBSCRIBE is answered once all shards of the node route to this one.
 
+use crate::shard::values::mqtt::Wanted;
+use crate::shard::broker::mqtt::Filtered;
 use crate::mesh::Owner;
 use crate::shard::broker::keys::{Keys, NODE_KEYS_MAX};
 use crate::shard::broker::{Asked, Broker, Subscribed, Topic};
@@ -23,11 +25,11 @@ pub(crate) struct Subscribe<'a> {
     pub realm: u32,
     pub policy: Match,
     pub uri: &'a str,
-    /// An MQTT filter: the pattern may have an end, and retained events come at the client's pace.
-    pub is_filter: bool,
     pub get_retained: bool,
     /// Node key, see [`super::keys`].
     pub node_key: Option<u64>,
+/// Set for the filter of an MQTT client; replaces the options with which it holds the topic.
+pub mqtt: Option<Wanted>,
 }
 
 impl Broker {
@@ -39,23 +41,24 @@ impl Broker {
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
-        let Subscribe { realm, policy, uri, is_filter, get_retained, node_key } = *wanted;
+        let Subscribe { realm, policy, uri, get_retained, node_key, mqtt } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Subscribe, request, error, text);
         };
-        let is_valid = if is_filter { is_valid_filter } else { is_valid_pattern };
+        let is_valid = if mqtt.is_some() { is_valid_filter } else { is_valid_pattern };
         if !is_valid(uri, policy, cx.routes.uri_rule(realm)) {
             let text = format!("{:?} is not a valid {} topic", shorten(uri), policy.name());
             return refuse(cx, wamp::INVALID_URI, &text);
         }
+        let known = cx.routes.realms[realm as usize].topics.get(policy, uri).copied();
+let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
         let subscriber = self.subscriber(slot);
         let subscriptions_max = subscriber.subscriptions_max;
-        if subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
+        if !replaces && subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
             cx.core.metrics.count(Counter::LimitReached);
             let text = format!("this session may hold {subscriptions_max} subscriptions");
             return refuse(cx, wamp::UNAVAILABLE, &text);
         }
-        let known = cx.routes.realms[realm as usize].topics.get(policy, uri).copied();
         let topic = known.unwrap_or_else(|| self.new_topic(cx, realm, policy, uri));
         let id = self.topics[topic as usize].id;
         let subscriber = self.subscriber(slot);
@@ -67,8 +70,8 @@ impl Broker {
         }
         let owner = Owner { shard: cx.core.me, slot, session: subscriber.session };
         let waiting = Waiting { owner, request };
-        if get_retained || node_key.is_some() {
-            subscriber.asked.push(Asked { request, get_retained, node_key });
+        if get_retained || node_key.is_some() || mqtt.is_some() {
+            subscriber.asked.push(Asked { request, get_retained, node_key, mqtt });
         }
         let asks = known.is_none() && cx.must_ask_holders(realm, RouteKind::Topic);
         let route_acks = &mut self.topics[topic as usize].route_acks;
@@ -109,6 +112,7 @@ impl Broker {
             kept: false,
             keys: Keys::default(),
             subscribers: Vec::new(),
+mqtt: None,
             holding: 0,
             checked_at: cx.routes.realms[realm as usize].rights.version,
             cut: BTreeSet::new(),
@@ -167,6 +171,9 @@ impl Broker {
         let session = subscriber.session;
         let at = subscriber.asked.iter().position(|asked| asked.request == request);
         let asked = at.map(|at| subscriber.asked.swap_remove(at));
+if subscriber.asked.is_empty() {
+subscriber.asked = Vec::new();
+}
         let key = asked.and_then(|asked| asked.node_key);
         if key.is_some_and(|key| state.keys.is_full_for(key)) {
             // The topic stays: other subscribers hold it with their keys.
@@ -190,6 +197,10 @@ impl Broker {
             state.subscribers.push(slot);
             self.subscriptions += 1;
         }
+if let Some(held) = subscriber.subscriptions.get(&subscription).filter(|held| held.topic == topic) {
+let wanted = asked.and_then(|asked| asked.mqtt);
+Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
+}
         cx.tell(slot, Tell::Subscribed { request, subscription });
         if added {
             let created = std::mem::take(&mut state.is_first).then_some((state.created_ms, ""));
@@ -255,6 +266,7 @@ impl Broker {
         let state = &mut self.topics[topic as usize];
         let id = state.id;
         let slot = state.subscribers.swap_remove(place as usize);
+Filtered::remove(&mut state.mqtt, place);
         if !state.cut.is_empty() {
             state.cut.remove(&slot);
         }

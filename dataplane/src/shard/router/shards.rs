@@ -18,12 +18,12 @@ impl Router {
     pub fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
         let cx = &mut self.cx;
         match *item {
-            Item::Publish { realm, topic, publication, extra, payload, event } => {
+            Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged } => {
                 let realm = cx.routes.realm_of(realm);
                 let (from, encoded) = (payload.serializer, event.map(|event| batch.bytes(event)));
                 let (extra, payload) = (batch.bytes(extra), batch.payload(payload));
                 let published =
-                    Published { topic: batch.text(topic), publication, extra, from, payload, encoded };
+                    Published { topic: batch.text(topic), publication, extra, from, payload, encoded, is_acknowledged };
                 self.broker.publish_from_shard(cx, realm, &published);
             }
             Item::Retain { .. }
@@ -132,7 +132,7 @@ impl Router {
             extra: batch.bytes(extra),
             from: payload.serializer,
             payload: batch.payload(payload),
-            encoded: None,
+            encoded: None, is_acknowledged: false,
         };
         match *item {
             Item::Retain { realm, topic, publication, except, ttl_ms, is_awaited, extra, payload } => {

@@ -102,6 +102,11 @@ impl Cache {
         &mut self.entries[at].resolved
     }
 
+    #[inline]
+    pub fn at(&self, at: usize) -> &Resolved {
+        &self.entries[at].resolved
+    }
+
     pub fn put(&mut self, realm: u32, kind: RouteKind, uri: &str, version: u64, resolved: Resolved) -> usize {
         if self.entries.len() >= ROUTE_CACHE_MAX {
             self.entries = Vec::new();

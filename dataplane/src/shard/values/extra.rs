@@ -7,9 +7,11 @@
 //! publisher, passthru = length u16 │ packed     text = length u16 │ UTF-8
 //! list of sessions = count u16 │ u64 ...     list of texts = count u16 │ text ...     both ascending
 //! ```
+//! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
+use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::identity::{DISCLOSED_BYTES_MAX, Disclosed};
-use crate::shard::values::options::{BadOption, PASSTHRU_BYTES_MAX, key_hash, passthru, unpacked};
+use crate::shard::values::options::{BadOption, NO_KEYS, split_attributes, PASSTHRU_BYTES_MAX, key_hash, passthru, unpacked};
 use common::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
 use common::relay::EXTRA_BYTES_MAX;
 use common::wamp::encode::Field;
@@ -99,9 +101,12 @@ pub(crate) const FOR_MEMBERS: [u8; 2] = MEMBERS.to_le_bytes();
 const NUMBERS_BYTES: usize = 2 * 8;
 
 const _: () = assert!(
-    2 + NUMBERS_BYTES + 2 + DISCLOSED_BYTES_MAX + 2 + PASSTHRU_BYTES_MAX + AUDIENCE_BYTES_MAX
+    2 + NUMBERS_BYTES + 2 + DISCLOSED_BYTES_MAX + 2 + PASSTHRU_BYTES_MAX + MQTT_BYTES_MAX + AUDIENCE_BYTES_MAX
         <= EXTRA_BYTES_MAX
 );
+/// Without properties, which take the room of the audience.
+const MQTT_BYTES_MAX: usize = NO_KEYS.len() + Delivery::HEAD_BYTES_MAX;
+const _: () = assert!(PROPERTIES_BYTES_MAX <= AUDIENCE_BYTES_MAX);
 
 /// Keys that identify a publisher (WAMP, advanced profile, "Publisher Identification").
 const PUBLISHER: [&str; 3] = ["publisher", "publisher_authid", "publisher_authrole"];
@@ -190,6 +195,44 @@ pub(crate) fn with_stamp(packed: &[u8], stamp: u64) -> Vec<u8> {
     [&flags.to_le_bytes()[..], &stamp.to_le_bytes(), rest].concat()
 }
 
+/// Writes packed options to `out`, with `delivery` as MQTT's part.
+pub(crate) fn with_mqtt(packed: &[u8], delivery: &Delivery<'_>, out: &mut Vec<u8>) {
+    out.clear();
+    if packed.is_empty() && delivery.is_plain() {
+        return;
+    }
+    let (flags, [before, attributes, after]) = around_passthru(packed).unwrap_or_default();
+    let (keys, missing, _) = split_attributes(attributes);
+    out.extend_from_slice(&(flags | PASSTHRU).to_le_bytes());
+    out.extend_from_slice(before);
+    out.extend_from_slice(&[0; 2]);
+    let start = out.len();
+    out.extend_from_slice(keys);
+    out.extend_from_slice(missing);
+    delivery.pack(out);
+    let length = (out.len() - start) as u16;
+    out[start - 2..start].copy_from_slice(&length.to_le_bytes());
+    out.extend_from_slice(after);
+}
+
+/// MQTT's part of packed options.
+pub(crate) fn mqtt(packed: &[u8]) -> Option<Delivery<'_>> {
+    let (_, [_, attributes, _]) = around_passthru(packed)?;
+    Delivery::unpack(split_attributes(attributes).2)
+}
+
+/// The flags of packed options, and the bytes before, of and after the passthru attributes.
+fn around_passthru(mut packed: &[u8]) -> Option<(u16, [&[u8]; 3])> {
+    let flags = u16::from_le_bytes(take(&mut packed)?);
+    let mut rest = packed.get(8 * (flags & (STAMP | RESOURCE_KEY)).count_ones() as usize..)?;
+    if flags & DISCLOSE != 0 {
+        take_bytes(&mut rest)?;
+    }
+    let before = &packed[..packed.len() - rest.len()];
+    let attributes = if flags & PASSTHRU == 0 { &[] } else { take_bytes(&mut rest)? };
+    Some((flags, [before, attributes, rest]))
+}
+
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u16).to_le_bytes());
     out.extend_from_slice(bytes);
@@ -247,6 +290,7 @@ pub(crate) struct Extra<'a> {
     pub is_for_members: bool,
     /// Packed attributes of payload passthru mode and payload codecs.
     pub ppt: &'a [u8],
+    pub mqtt: Option<Delivery<'a>>,
     sessions: [Option<Sessions<'a>>; SESSION_LISTS],
     texts: [Option<Vec<&'a str>>; LISTS.len() - SESSION_LISTS],
 }
@@ -283,7 +327,8 @@ impl<'a> Extra<'a> {
             extra.publisher = Some(Disclosed::unpack(take_bytes(from)?)?);
         }
         if flags & PASSTHRU != 0 {
-            extra.ppt = take_bytes(from)?;
+            let (keys, _, rest) = split_attributes(take_bytes(from)?);
+(extra.ppt, extra.mqtt) = (keys, Delivery::unpack(rest));
         }
         for at in (0..LISTS.len()).filter(|at| flags & LIST << at != 0) {
             let count = usize::from(u16::from_le_bytes(take(from)?));
@@ -425,6 +470,23 @@ mod tests {
             assert_eq!(plain.admits(7, "a", "b"), extra.admits(7, "a", "b"));
             assert_eq!(plain.is_restricted(), extra.is_restricted());
             assert_eq!(plain.resource_key, extra.resource_key);
+            assert_eq!(plain.publisher, extra.publisher);
+        }
+    }
+
+    #[test]
+    fn the_mqtt_part_changes_nothing_else_even_for_older_nodes() {
+        let delivery = Delivery { expires_ms: 9, properties: b"\x01\x01", ..Delivery::default() };
+        for options in ["{}", r#"{"disclose_me": true, "eligible": [7], "rkey": "a", "ppt_scheme": "x"}"#] {
+            let (bytes, mut first, mut second) = (packed(options, true).unwrap(), Vec::new(), Vec::new());
+            with_mqtt(&bytes, &Delivery { retain: true, ..delivery }, &mut first);
+            with_mqtt(&with_stamp(&first, 5), &delivery, &mut second);
+            let (plain, extra) = (Extra::parse(&bytes).unwrap(), Extra::parse(&second).unwrap());
+            let read = extra.mqtt.unwrap();
+            assert_eq!((read.retain, read.expires_ms, read.properties), (false, 9, delivery.properties));
+            assert_eq!(plain.admits(8, "a", "b"), extra.admits(8, "a", "b"));
+            let (_, [_, as_older_nodes_see_it, _]) = around_passthru(&second).unwrap();
+            assert!(unpacked(as_older_nodes_see_it).eq(unpacked(plain.ppt)));
             assert_eq!(plain.publisher, extra.publisher);
         }
     }

@@ -4,8 +4,11 @@
 pub(crate) mod details;
 pub(crate) mod extra;
 pub(crate) mod identity;
+pub(crate) mod mqtt;
 pub(crate) mod options;
 
+use crate::shard::values::mqtt::Delivery;
+use common::mqtt::Qos;
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::extra::Extra;
 use common::ids::{RealmId, ShardId};
@@ -22,6 +25,21 @@ pub(crate) struct Published<'a> {
     pub payload: Payload<'a>,
     /// The complete message for subscribers of exactly this topic, if it arrived as one.
     pub encoded: Option<&'a [u8]>,
+    /// Its publisher asked for an acknowledgement, which counts as QoS 1.
+    pub is_acknowledged: bool,
+}
+
+impl<'a> Published<'a> {
+    #[inline]
+    pub fn new(topic: &'a str, publication: u64, extra: &'a [u8], from: Serializer, payload: Payload<'a>) -> Self {
+        Self { topic, publication, extra, from, payload, encoded: None, is_acknowledged: false }
+    }
+
+    /// How MQTT clients get it.
+    pub fn delivery(&self) -> Delivery<'a> {
+        let qos = if self.is_acknowledged { Qos::One } else { Qos::Zero };
+        extra::mqtt(self.extra).unwrap_or(Delivery { qos, ..Delivery::default() })
+    }
 }
 
 /// An event for subscribers of one subscription.

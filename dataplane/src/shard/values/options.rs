@@ -119,6 +119,23 @@ pub(crate) fn is_passthru(packed: &[u8]) -> bool {
     !packed.is_empty() && !packed.starts_with(NO_ATTRIBUTES)
 }
 
+/// All keys that [`unpacked`] reads, absent. Every build ignores bytes that follow these keys.
+pub(super) const NO_KEYS: &[u8] = &[u8::MAX; NO_ATTRIBUTES.len() + 2];
+
+/// Splits packed attributes into their keys, the bytes that would complete those, and the rest.
+pub(super) fn split_attributes(packed: &[u8]) -> (&[u8], &'static [u8], &[u8]) {
+    if let Some(rest) = packed.strip_prefix(NO_KEYS) {
+        return (&[], NO_KEYS, rest);
+    }
+    let (mut missing, mut rest) = (NO_KEYS, packed);
+    while let ([_, _, fewer @ ..], Some((length, after))) = (missing, rest.split_first_chunk()) {
+        let length = u16::from_le_bytes(*length);
+        let length = if length == ABSENT { 0 } else { length & !BYTES };
+        (missing, rest) = (fewer, after.get(length.into()..).unwrap_or_default());
+    }
+    (&packed[..packed.len() - rest.len()], missing, rest)
+}
+
 /// Unpacks the attributes. Stops early if the bytes are malformed.
 pub(crate) fn unpacked(mut packed: &[u8]) -> impl Iterator<Item = (&'static str, Field<'_>)> {
     PASSTHRU.into_iter().chain(CODEC).chain([IDEMPOTENCY_KEY]).filter_map(move |key| {

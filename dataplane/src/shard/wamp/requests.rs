@@ -130,9 +130,8 @@ impl Sessions {
             realm,
             policy,
             uri,
-            is_filter: false,
             get_retained: options::get_retained(options, strict)?,
-            node_key: options::node_key(options, strict)?,
+            node_key: options::node_key(options, strict)?, mqtt: None,
         };
         self.router.broker.subscribe(&mut self.router.cx, slot, request, &wanted);
         Ok(())
