@@ -223,6 +223,14 @@ table! {
     Gateway4xx "signalbox_gateway_responses_total" ["class=\"4xx\""] "Responses of the API gateway.";
     Gateway5xx "signalbox_gateway_responses_total" ["class=\"5xx\""] "Responses of the API gateway.";
     GroupBroadcasts "signalbox_group_broadcasts_total" "Broadcasts to groups.";
+    DroppedExpired "signalbox_events_dropped_total" ["reason=\"expired\""]
+        "Events not delivered, by reason.";
+    MqttReceived0 "signalbox_mqtt_received_total" ["qos=\"0\""] "Messages from MQTT clients, by QoS.";
+    MqttReceived1 "signalbox_mqtt_received_total" ["qos=\"1\""] "Messages from MQTT clients, by QoS.";
+    MqttReceived2 "signalbox_mqtt_received_total" ["qos=\"2\""] "Messages from MQTT clients, by QoS.";
+    MqttSent0 "signalbox_mqtt_sent_total" ["qos=\"0\""] "Messages to MQTT clients, by QoS.";
+    MqttSent1 "signalbox_mqtt_sent_total" ["qos=\"1\""] "Messages to MQTT clients, by QoS.";
+    MqttSent2 "signalbox_mqtt_sent_total" ["qos=\"2\""] "Messages to MQTT clients, by QoS.";
 }
 
 table! {

@@ -460,7 +460,15 @@ mod tests {
         let topic = batch.put(b"a.b");
         let span = batch.put_payload(Serializer::MsgPack, payload);
         let (realm, extra) = (RealmId(1), batch.put(&[]));
-        batch.push(Item::Publish { realm, topic, publication: 9, extra, payload: span, event: None, is_acknowledged: false });
+        batch.push(Item::Publish {
+            realm,
+            topic,
+            publication: 9,
+            extra,
+            payload: span,
+            event: None,
+            is_acknowledged: false,
+        });
         assert_eq!(batch.text(topic), "a.b");
         assert_eq!(batch.payload(span), payload);
         let event = b"..\x91\x01..";

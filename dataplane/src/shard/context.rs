@@ -1,6 +1,5 @@
 //! The state that broker and dealer work with, and their interface to sessions of any protocol.
 
-use crate::shard::values::mqtt::{Receiver, Run};
 use crate::mesh::CancelMode;
 use crate::shard::coordination::Channel;
 use crate::shard::core::Core;
@@ -9,6 +8,7 @@ use crate::shard::rights::RealmRights;
 use crate::shard::routes::spread::Waiting;
 use crate::shard::routes::{Routes, creation_topics};
 use crate::shard::values::details::Details;
+use crate::shard::values::mqtt::{Receiver, Run};
 use crate::shard::values::options::BadOption;
 use crate::shard::values::{Answering, Event};
 use common::ids::{Match, RouteKind};

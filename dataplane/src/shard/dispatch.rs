@@ -510,7 +510,8 @@ impl Shard {
             self.handle_losses();
         }
         self.resumption.drop_broken_ports(&mut self.sessions);
-        if !self.cx().core.crowded.is_empty() {
+        self.sessions.take_notices();
+        if !self.cx().core.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
             self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
         }
         while let Some(id) = self.cx().clients.overflowed.pop() {

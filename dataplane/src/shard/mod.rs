@@ -269,6 +269,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         let (speaks_http, carries) = (state.http.is_some(), state.phase == Phase::Carrying);
+        let awaits_room = state.mqtt.as_ref().is_some_and(|client| client.flow.awaits_room());
         if state.wants_send() || state.phase == Phase::Flushing {
             cx.clients.mark_dirty(conn.slot);
         }
@@ -276,6 +277,10 @@ impl Machine for Shard {
         if speaks_http {
             self.sent_http(conn.slot);
             self.hold_partial(conn);
+            return self.end_input();
+        }
+        if awaits_room {
+            cx.clients.refill(&mut cx.core, conn.slot);
             return self.end_input();
         }
         if carries {

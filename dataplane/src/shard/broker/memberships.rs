@@ -112,8 +112,7 @@ impl Broker {
         if let Some(at) = cx.routes.subscribed_router_topic(realm, topic) {
             let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_with(realm, &route(group)) };
             let nodes = nodes.intersection(cx.routes.cache.get(at).nodes);
-            let published =
-                Published::new(topic, publication, &FOR_MEMBERS, from, payload);
+            let published = Published::new(topic, publication, &FOR_MEMBERS, from, payload);
             self.spread(cx, slot, (realm, at), nodes, &published);
         }
         publication

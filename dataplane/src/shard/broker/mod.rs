@@ -14,8 +14,6 @@ pub(crate) mod scans;
 pub(crate) mod storing;
 pub(crate) mod subscribe;
 
-use crate::shard::values::mqtt::Wanted;
-use mqtt::{Filtered, Gathered};
 use crate::mesh::Owner;
 use crate::shard::context::About;
 use crate::shard::core::slots::Slots;
@@ -23,6 +21,7 @@ use crate::shard::core::{Core, IdMap};
 use crate::shard::routes::ids::RouteIds;
 use crate::shard::routes::spread::RouteAcks;
 use crate::shard::values::identity::Identity;
+use crate::shard::values::mqtt::Wanted;
 use acks::Acks;
 use common::ids::{Match, RealmId, RouteKind};
 use common::uplink::Claim;
@@ -32,6 +31,7 @@ use history::{Histories, Stamps};
 use keys::Keys;
 use marks::Marks;
 use memberships::Memberships;
+use mqtt::{Filtered, Gathered};
 use rechecks::TopicChecks;
 use replay::Held;
 use retained::Retained;
@@ -57,7 +57,7 @@ pub(crate) struct Broker {
     /// Ended sessions that still hold subscriptions: slot and subscription ids.
     pub leaving: VecDeque<(u32, Vec<u64>)>,
     rechecks: TopicChecks,
-gathered: Gathered,
+    gathered: Gathered,
     hasher: RandomState,
 }
 
@@ -87,7 +87,7 @@ struct Asked {
     request: u64,
     get_retained: bool,
     node_key: Option<u64>,
-mqtt: Option<Wanted>,
+    mqtt: Option<Wanted>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -113,7 +113,7 @@ pub(crate) struct Topic {
     keys: Keys,
     /// Slots of the subscribed sessions.
     pub subscribers: Vec<u32>,
-mqtt: Option<Box<Filtered>>,
+    mqtt: Option<Box<Filtered>>,
     /// Number of subscribers with events held back.
     holding: u32,
     /// Version of the permissions that all subscribers were checked with.
@@ -140,7 +140,7 @@ impl Broker {
             memberships: Memberships::default(),
             leaving: VecDeque::new(),
             rechecks: TopicChecks::default(),
-gathered: Gathered::default(),
+            gathered: Gathered::default(),
             hasher,
         }
     }

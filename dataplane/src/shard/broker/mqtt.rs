@@ -164,7 +164,9 @@ impl Broker {
         let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.core.pool.buffer());
         if let Some(topic) = space.topic(published.topic, &mut name) {
             match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
-                Some(payload) => self.gathered.send(cx, &Run { topic, delivery, payloads: &[payload] }, retained),
+                Some(payload) => {
+                    self.gathered.send(cx, &Run { topic, delivery, payloads: &[payload] }, retained)
+                }
                 None => cx.core.metrics.add(Counter::DroppedTranscode, self.gathered.receivers.len() as u64),
             }
         }
@@ -184,7 +186,12 @@ impl Broker {
 
 /// Sends a run to the other shards and nodes of its route.
 #[inline(never)]
-fn pass_run_on(cx: &mut Context<impl Clients>, slot: u32, (realm, topic, at): (u32, &str, usize), run: &Run<'_>) {
+fn pass_run_on(
+    cx: &mut Context<impl Clients>,
+    slot: u32,
+    (realm, topic, at): (u32, &str, usize),
+    run: &Run<'_>,
+) {
     let resolved = cx.routes.cache.at(at);
     let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
     let format = cx.routes.realms[realm as usize].rules.mqtt().format(topic);

@@ -56,7 +56,15 @@ impl Broker {
         }
         let stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
         let stamped = if stamped.is_empty() { extra } else { &stamped };
-        let published = Published { topic, publication, extra: stamped, from, payload, encoded: None, is_acknowledged: acknowledge };
+        let published = Published {
+            topic,
+            publication,
+            extra: stamped,
+            from,
+            payload,
+            encoded: None,
+            is_acknowledged: acknowledge,
+        };
         self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
         pass_to_shards(cx, realm, shards, &published);
         let sent = if nodes.is_empty() {
@@ -70,8 +78,8 @@ impl Broker {
             acknowledge && self.await_acks(cx, slot, (request, publication), sent, retain.is_some());
         if let Some(ttl) = retain {
             // An MQTT client gets its own retained messages.
-let is_excluded = exclude_me && !published.delivery().retain;
-let except = if is_excluded { self.subscriber(slot).session } else { 0 };
+            let is_excluded = exclude_me && !published.delivery().retain;
+            let except = if is_excluded { self.subscriber(slot).session } else { 0 };
             self.retain(cx, realm, &Published { extra, ..published }, except, ttl, is_awaited);
         }
     }
@@ -95,7 +103,7 @@ let except = if is_excluded { self.subscriber(slot).session } else { 0 };
         // A session with two matching subscriptions gets each event for both before the next.
         let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
         let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
-let only = only.filter(|it| it.mqtt.is_none());
+        let only = only.filter(|it| it.mqtt.is_none());
         cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
         cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
         burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
@@ -136,9 +144,9 @@ let only = only.filter(|it| it.mqtt.is_none());
         for topic in &topics {
             self.deliver_to(cx, *topic, published, extra.as_ref(), except);
         }
-if !self.gathered.receivers.is_empty() {
-self.send_gathered(cx, published, &published.delivery(), false);
-}
+        if !self.gathered.receivers.is_empty() {
+            self.send_gathered(cx, published, &published.delivery(), false);
+        }
         if has_history {
             self.keep(&mut cx.core, &topics, published);
         }
@@ -168,10 +176,10 @@ self.send_gathered(cx, published, &published.delivery(), false);
         };
         let is_for_some = extra.is_some_and(|extra| extra.is_restricted() || extra.resource_key.is_some());
         let is_for_all = !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes);
-if topic.mqtt.is_some() {
-return self.gather(cx, index, (published, &event), is_for_all, except);
-}
-if is_for_all {
+        if topic.mqtt.is_some() {
+            return self.gather(cx, index, (published, &event), is_for_all, except);
+        }
+        if is_for_all {
             return cx.clients.event(&mut cx.core, &event, &topic.subscribers, except);
         }
         let slots = self.receivers(cx, index, published, extra, except);
@@ -249,7 +257,8 @@ if is_for_all {
             extra: frame.extra,
             from: frame.serializer,
             payload: frame.payload,
-            encoded: frame.event, is_acknowledged: frame.wants_ack,
+            encoded: frame.event,
+            is_acknowledged: frame.wants_ack,
         };
         self.deliver(cx, at, &published, u32::MAX);
         pass_to_shards(cx, realm, shards, &published);
@@ -322,7 +331,12 @@ if is_for_all {
 }
 
 #[inline]
-pub(super) fn pass_to_shards(cx: &mut Context<impl Clients>, realm: u32, shards: ShardSet, published: &Published<'_>) {
+pub(super) fn pass_to_shards(
+    cx: &mut Context<impl Clients>,
+    realm: u32,
+    shards: ShardSet,
+    published: &Published<'_>,
+) {
     let realm = cx.routes.realms[realm as usize].id;
     let Published { publication, from, payload, is_acknowledged, .. } = *published;
     for shard in shards.iter() {

@@ -9,7 +9,6 @@
 //! them. An event that came both ways is delivered once, as a live one in its place. Copies from other nodes
 //! may arrive even later: for a while they are recognised by their publication id and dropped.
 
-use crate::shard::values::mqtt::Receiver;
 use crate::mesh::{Item, Owner};
 use crate::shard::broker::Broker;
 use crate::shard::broker::retained::{Kept, Recipient};
@@ -17,6 +16,7 @@ use crate::shard::broker::scans::{ReplayId, Scan};
 use crate::shard::context::{Clients, Context, Tell};
 use crate::shard::core::IdMap;
 use crate::shard::values::extra::Extra;
+use crate::shard::values::mqtt::Receiver;
 use crate::shard::values::{Event, Published};
 use common::ids::{Match, RouteKind, ShardId, ShardSet};
 use common::metrics::Counter;
@@ -246,11 +246,11 @@ impl Broker {
         if !self.may_get(cx, slot, index, topic) {
             return;
         }
-if let Some(wanted) = self.wanted(slot, index) {
-let published = published(topic, kept);
-self.gathered.receivers.push(Receiver { slot, wanted });
-return self.send_gathered(cx, &published, &published.delivery(), retained);
-}
+        if let Some(wanted) = self.wanted(slot, index) {
+            let published = published(topic, kept);
+            self.gathered.receivers.push(Receiver { slot, wanted });
+            return self.send_gathered(cx, &published, &published.delivery(), retained);
+        }
         let state = &self.topics[index as usize];
         let Some(extra) = Extra::parse(&kept.extra) else { return };
         let event = Event {
@@ -310,5 +310,5 @@ return self.send_gathered(cx, &published, &published.delivery(), retained);
 }
 
 pub(super) fn published<'a>(topic: &'a str, kept: &'a Kept) -> Published<'a> {
-Published::new(topic, kept.publication, &kept.extra, kept.serializer, kept.payload())
+    Published::new(topic, kept.publication, &kept.extra, kept.serializer, kept.payload())
 }

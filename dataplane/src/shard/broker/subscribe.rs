@@ -1,15 +1,15 @@
 //! Subscribing and unsubscribing. A SUBSCRIBE is answered once all shards of the node route to this one.
 
-use crate::shard::values::mqtt::Wanted;
-use crate::shard::broker::mqtt::Filtered;
 use crate::mesh::Owner;
 use crate::shard::broker::keys::{Keys, NODE_KEYS_MAX};
+use crate::shard::broker::mqtt::Filtered;
 use crate::shard::broker::{Asked, Broker, Subscribed, Topic};
 use crate::shard::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::shard::core::text::shorten;
 use crate::shard::rights::forbidden;
 use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::shard::routes::{creation_topics, endings};
+use crate::shard::values::mqtt::Wanted;
 use common::ids::{Match, RouteKind, ShardId, route_id};
 use common::metrics::Counter;
 use common::security::{Coverage, Permission};
@@ -28,8 +28,8 @@ pub(crate) struct Subscribe<'a> {
     pub get_retained: bool,
     /// Node key, see [`super::keys`].
     pub node_key: Option<u64>,
-/// Set for the filter of an MQTT client; replaces the options with which it holds the topic.
-pub mqtt: Option<Wanted>,
+    /// Set for the filter of an MQTT client; replaces the options with which it holds the topic.
+    pub mqtt: Option<Wanted>,
 }
 
 impl Broker {
@@ -51,7 +51,7 @@ impl Broker {
             return refuse(cx, wamp::INVALID_URI, &text);
         }
         let known = cx.routes.realms[realm as usize].topics.get(policy, uri).copied();
-let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
+        let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
         let subscriber = self.subscriber(slot);
         let subscriptions_max = subscriber.subscriptions_max;
         if !replaces && subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
@@ -112,7 +112,7 @@ let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
             kept: false,
             keys: Keys::default(),
             subscribers: Vec::new(),
-mqtt: None,
+            mqtt: None,
             holding: 0,
             checked_at: cx.routes.realms[realm as usize].rights.version,
             cut: BTreeSet::new(),
@@ -171,9 +171,9 @@ mqtt: None,
         let session = subscriber.session;
         let at = subscriber.asked.iter().position(|asked| asked.request == request);
         let asked = at.map(|at| subscriber.asked.swap_remove(at));
-if subscriber.asked.is_empty() {
-subscriber.asked = Vec::new();
-}
+        if subscriber.asked.is_empty() {
+            subscriber.asked = Vec::new();
+        }
         let key = asked.and_then(|asked| asked.node_key);
         if key.is_some_and(|key| state.keys.is_full_for(key)) {
             // The topic stays: other subscribers hold it with their keys.
@@ -197,10 +197,10 @@ subscriber.asked = Vec::new();
             state.subscribers.push(slot);
             self.subscriptions += 1;
         }
-if let Some(held) = subscriber.subscriptions.get(&subscription).filter(|held| held.topic == topic) {
-let wanted = asked.and_then(|asked| asked.mqtt);
-Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
-}
+        if let Some(held) = subscriber.subscriptions.get(&subscription).filter(|held| held.topic == topic) {
+            let wanted = asked.and_then(|asked| asked.mqtt);
+            Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
+        }
         cx.tell(slot, Tell::Subscribed { request, subscription });
         if added {
             let created = std::mem::take(&mut state.is_first).then_some((state.created_ms, ""));
@@ -266,7 +266,7 @@ Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
         let state = &mut self.topics[topic as usize];
         let id = state.id;
         let slot = state.subscribers.swap_remove(place as usize);
-Filtered::remove(&mut state.mqtt, place);
+        Filtered::remove(&mut state.mqtt, place);
         if !state.cut.is_empty() {
             state.cut.remove(&slot);
         }

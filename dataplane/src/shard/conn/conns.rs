@@ -6,6 +6,7 @@ use crate::shard::conn::bound::MessageBound;
 use crate::shard::conn::delivery::Scratch;
 use crate::shard::conn::encryption::SEAL_BYTES;
 use crate::shard::conn::http_side::Ended;
+use crate::shard::conn::mqtt::outlet::Post;
 use crate::shard::conn::queues::{Class, Queued, Queues};
 use crate::shard::conn::ready::Ready;
 use crate::shard::conn::refusals::Refusals;
@@ -57,6 +58,7 @@ pub(crate) struct Conns {
     /// Fired timer entries that have not been handled yet.
     pub due: Vec<ConnId>,
     pub scratch: Scratch,
+    pub post: Post,
     /// Receivers that get the events of a burst one by one; kept for its memory.
     pub stragglers: Vec<u32>,
     /// Silent connections under observation, by slot.

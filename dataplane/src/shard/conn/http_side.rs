@@ -39,8 +39,8 @@ pub(crate) struct Ended {
 impl Conn {
     /// Whether its input may fill memory. A request that fetches messages frees memory instead, so it must be
     /// read even when memory is short.
-    pub const fn feeds(&self) -> bool {
-        !matches!(self.http, Some(Http::Requests { feeds: false }))
+    pub fn feeds(&self) -> bool {
+        !matches!(self.http, Some(Http::Requests { feeds: false })) && !self.only_acknowledges()
     }
 
     /// The kind of HTTP transport, if this is one.

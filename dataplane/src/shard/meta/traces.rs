@@ -46,6 +46,9 @@ struct Sent {
     bytes: usize,
 }
 
+/// The kind of a message and its URI.
+type Named<'a> = (&'static str, Option<&'a str>);
+
 impl Traces {
     pub fn screens(&self, session: u64) -> bool {
         self.0.iter().any(|trace| trace.session == session && trace.until.is_some())
@@ -54,6 +57,20 @@ impl Traces {
     /// Notes a message of the session in `slot` if it is traced.
     #[inline]
     pub fn record(&mut self, router: &mut Router, slot: u32, message: &Message<'_>, bytes: usize) {
+        let uri = match message {
+            Message::Publish { topic: uri, .. }
+            | Message::Subscribe { topic: uri, .. }
+            | Message::Call { procedure: uri, .. }
+            | Message::Register { procedure: uri, .. }
+            | Message::Error { error: uri, .. } => Some(&**uri),
+            _ => None,
+        };
+        self.record_named(router, slot, (message.name(), uri), bytes);
+    }
+
+    /// As [`Traces::record`], for a message of any protocol.
+    #[inline]
+    pub fn record_named(&mut self, router: &mut Router, slot: u32, message: Named<'_>, bytes: usize) {
         let is_of_slot =
             |trace: &&mut Trace| trace.until.is_some() && trace.session == router.cx.clients.session(slot).id;
         if let Some(trace) = self.0.iter_mut().find(is_of_slot) {
@@ -109,23 +126,16 @@ impl Trace {
     }
 
     #[cold]
-    fn record(&mut self, router: &mut Router, message: &Message<'_>, bytes: usize) {
+    fn record(&mut self, router: &mut Router, (kind, uri): Named<'_>, bytes: usize) {
         if self.time_left(router).is_zero() {
             self.until = None;
             return outdate_rules(router, self.session);
         }
-        let uri = match message {
-            Message::Publish { topic: uri, .. }
-            | Message::Subscribe { topic: uri, .. }
-            | Message::Call { procedure: uri, .. }
-            | Message::Register { procedure: uri, .. }
-            | Message::Error { error: uri, .. } => Some(uri.chars().take(URI_CHARS_MAX).collect()),
-            _ => None,
-        };
+        let uri = uri.map(|uri| uri.chars().take(URI_CHARS_MAX).collect());
         self.total += 1;
         self.messages.truncate(MESSAGES_MAX - 1);
         let (number, at_ms) = (self.total, router.cx.core.unix_ms());
-        self.messages.push_front(Sent { number, at_ms, kind: message.name(), uri, bytes });
+        self.messages.push_front(Sent { number, at_ms, kind, uri, bytes });
     }
 }
 

@@ -88,6 +88,7 @@ impl Sessions {
         clients.wake_input(slot);
         if clients.has_session(slot) {
             self.mqtt_leaving(slot);
+            self.router.cx.clients.end_flow(&mut self.router.cx.core, slot);
         }
     }
 }

@@ -12,23 +12,22 @@ mod connect;
 pub(crate) mod ending;
 mod input;
 mod keep_alive;
+mod publish;
+mod reading;
+mod screening;
+mod subscribe;
+mod traffic;
 
 use crate::shard::wamp::Sessions;
-use common::mqtt::{Frame, Reason};
 
 /// The state that the MQTT sessions of a shard share.
 #[derive(Debug, Default)]
-pub(crate) struct Mqtt {}
+pub(crate) struct Mqtt {
+    /// `None` while a PUBLISH is being handled.
+    scratch: Option<Box<publish::Scratch>>,
+}
 
 impl Sessions {
-    /// Handles PUBLISH, its acknowledgements, SUBSCRIBE or UNSUBSCRIBE of a connected client. `bytes` is the
-    /// input from this packet on, of which it takes `used`. Returns how many bytes were handled.
-    fn mqtt_traffic(&mut self, slot: u32, _bytes: &[u8], frame: Frame<'_>, used: usize) -> usize {
-        let words = format!("{} is not served", frame.kind().name());
-        self.end_mqtt(slot, Reason::IMPLEMENTATION_SPECIFIC_ERROR, &words);
-        used
-    }
-
     /// Goes on with a client that has a session and is the only one with its client id.
     fn mqtt_joined(&mut self, slot: u32) {
         self.accept_mqtt(slot, false);

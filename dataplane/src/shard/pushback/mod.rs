@@ -13,6 +13,9 @@
 //! then, its limit is extended from free memory, and callees are paused again only when that is used up. A
 //! caller that reads nothing at all is disconnected.
 //!
+//! MQTT messages with QoS 1 or 2 count as replies, and their publishers as callees. A client with a backlog
+//! is never paused, since only its acknowledgements make room: those for it are kept back instead.
+//!
 //! Invariants: a paused connection resumes when the crowded connection has room or ends, and after
 //! [`HOLD_TIME`] at the latest.
 
@@ -25,6 +28,7 @@ use crate::shard::conn::vitals::{STALL_TIME_MIN, Vitals};
 use crate::shard::context::Context;
 use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::{Tick, ticks};
+use crate::shard::values::mqtt::Source;
 use common::metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -116,7 +120,8 @@ impl Pushback {
     /// The connection of a client or node in a slot, the bytes queued for it and its limit.
     fn queue_state(&self, cx: &Context<Conns>, slot: u32) -> Option<(ConnId, usize, usize)> {
         if let Some(Some(conn)) = cx.clients.slots.get(slot as usize) {
-            return (!conn.has_no_client()).then(|| (conn.id, conn.out.bytes(), cx.core.replies_max()));
+            return (!conn.has_no_client())
+                .then(|| (conn.id, conn.out.bytes() + conn.backlog_bytes(), cx.core.replies_max()));
         }
         let (generation, bytes, bytes_max) = cx.relay.queue_state(slot)?;
         Some((ConnId { slot, generation }, bytes, bytes_max))
@@ -126,6 +131,10 @@ impl Pushback {
     #[cold]
     pub(crate) fn pause_senders(&mut self, cx: &mut Context<Conns>) {
         for (slot, feeder) in std::mem::take(&mut cx.core.crowded) {
+            self.crowded(cx, slot, feeder);
+        }
+        while let Some((slot, source)) = cx.clients.post.crowded.pop() {
+            let feeder = feeder_of(cx, source).unwrap_or_default();
             self.crowded(cx, slot, feeder);
         }
     }
@@ -195,6 +204,9 @@ impl Pushback {
             return;
         }
         let hold = self.holds.remove(&id.slot);
+        if cx.clients.get(id).is_some() {
+            cx.clients.withhold_answers(&mut cx.core, id.slot, false);
+        }
         if !hold.is_some_and(|hold| hold.paused) {
             return;
         }
@@ -213,6 +225,10 @@ impl Pushback {
             self.pause_senders(cx);
         }
         if self.holds.is_empty() && self.crowds.is_empty() {
+            return false;
+        }
+        if cx.clients.get(id).is_some_and(|conn| conn.backlog_bytes() > 0) {
+            cx.clients.withhold_answers(&mut cx.core, id.slot, self.holds(id));
             return false;
         }
         self.holds(id) || self.holds_itself(cx, id)
@@ -314,7 +330,8 @@ impl Pushback {
         };
         let (tick, is_client) = (cx.core.tick, cx.relay.queue_state(slot).is_none());
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
-        let is_stalled = tick - crowd.moved >= ticks(stall_time);
+        let blocked_since = cx.clients.get(id).and_then(|conn| conn.blocked_since());
+        let is_stalled = tick - blocked_since.unwrap_or(crowd.moved) >= ticks(stall_time);
         if tick - crowd.since >= ticks(CROWD_TIME) && !crowd.is_extended {
             crowd.is_extended = true;
             self.resume_feeders(cx, slot);
@@ -368,4 +385,16 @@ impl Pushback {
         }
         Flow::Pause
     }
+}
+
+/// The address under which the publisher of an MQTT message can be paused.
+fn feeder_of(cx: &Context<Conns>, Source { epoch, name }: Source) -> Option<Feeder> {
+    let (core, feeder) = (&cx.core, Feeder::named(name)?);
+    if epoch == core.config.epoch.0 {
+        return matches!(feeder, Feeder::Here { shard, .. } if shard.index() < core.config.shards)
+            .then_some(feeder);
+    }
+    let is_source = |node: &u16| core.nodes.get(*node).is_some_and(|node| node.epoch.0 == epoch);
+    let lane = cx.relay.lane_of(core.nodes.live().iter().find(is_source)?, 0) as u32;
+    Some(Feeder::There { shard: core.me, lane, name })
 }

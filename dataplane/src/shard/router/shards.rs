@@ -22,8 +22,15 @@ impl Router {
                 let realm = cx.routes.realm_of(realm);
                 let (from, encoded) = (payload.serializer, event.map(|event| batch.bytes(event)));
                 let (extra, payload) = (batch.bytes(extra), batch.payload(payload));
-                let published =
-                    Published { topic: batch.text(topic), publication, extra, from, payload, encoded, is_acknowledged };
+                let published = Published {
+                    topic: batch.text(topic),
+                    publication,
+                    extra,
+                    from,
+                    payload,
+                    encoded,
+                    is_acknowledged,
+                };
                 self.broker.publish_from_shard(cx, realm, &published);
             }
             Item::Retain { .. }
@@ -132,7 +139,8 @@ impl Router {
             extra: batch.bytes(extra),
             from: payload.serializer,
             payload: batch.payload(payload),
-            encoded: None, is_acknowledged: false,
+            encoded: None,
+            is_acknowledged: false,
         };
         match *item {
             Item::Retain { realm, topic, publication, except, ttl_ms, is_awaited, extra, payload } => {

@@ -105,7 +105,14 @@ const fn payload(text: &str) -> Payload<'_> {
 #[test]
 fn events_reach_subscribers_of_another_front_end() {
     let (mut cx, mut broker, _, realm) = shard();
-    let wanted = Subscribe { realm, policy: Match::Exact, uri: "a.b", get_retained: false, node_key: None, mqtt: None };
+    let wanted = Subscribe {
+        realm,
+        policy: Match::Exact,
+        uri: "a.b",
+        get_retained: false,
+        node_key: None,
+        mqtt: None,
+    };
     for slot in 0..2 {
         broker.subscribe(&mut cx, slot, 1, &wanted);
     }

@@ -9,9 +9,11 @@
 //! ```
 //! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
-use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::identity::{DISCLOSED_BYTES_MAX, Disclosed};
-use crate::shard::values::options::{BadOption, NO_KEYS, split_attributes, PASSTHRU_BYTES_MAX, key_hash, passthru, unpacked};
+use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
+use crate::shard::values::options::{
+    BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
+};
 use common::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
 use common::relay::EXTRA_BYTES_MAX;
 use common::wamp::encode::Field;
@@ -101,7 +103,13 @@ pub(crate) const FOR_MEMBERS: [u8; 2] = MEMBERS.to_le_bytes();
 const NUMBERS_BYTES: usize = 2 * 8;
 
 const _: () = assert!(
-    2 + NUMBERS_BYTES + 2 + DISCLOSED_BYTES_MAX + 2 + PASSTHRU_BYTES_MAX + MQTT_BYTES_MAX + AUDIENCE_BYTES_MAX
+    2 + NUMBERS_BYTES
+        + 2
+        + DISCLOSED_BYTES_MAX
+        + 2
+        + PASSTHRU_BYTES_MAX
+        + MQTT_BYTES_MAX
+        + AUDIENCE_BYTES_MAX
         <= EXTRA_BYTES_MAX
 );
 /// Without properties, which take the room of the audience.
@@ -176,6 +184,14 @@ pub(crate) fn pack(dict: &Dict<'_>, publisher: &Disclosed<'_>, strict: bool) -> 
     }
     out[..2].copy_from_slice(&flags.to_le_bytes());
     Ok(out)
+}
+
+/// Packs options that only disclose the publisher.
+pub(crate) fn pack_publisher(publisher: &Disclosed<'_>) -> Vec<u8> {
+    let (mut packed, mut out) = (Vec::new(), DISCLOSE.to_le_bytes().to_vec());
+    publisher.pack(&mut packed);
+    put_bytes(&mut out, &packed);
+    out
 }
 
 /// Packs an audience without sessions of these roles, which must be sorted. Empty if there are no roles.
@@ -328,7 +344,7 @@ impl<'a> Extra<'a> {
         }
         if flags & PASSTHRU != 0 {
             let (keys, _, rest) = split_attributes(take_bytes(from)?);
-(extra.ppt, extra.mqtt) = (keys, Delivery::unpack(rest));
+            (extra.ppt, extra.mqtt) = (keys, Delivery::unpack(rest));
         }
         for at in (0..LISTS.len()).filter(|at| flags & LIST << at != 0) {
             let count = usize::from(u16::from_le_bytes(take(from)?));

@@ -7,11 +7,11 @@ pub(crate) mod identity;
 pub(crate) mod mqtt;
 pub(crate) mod options;
 
-use crate::shard::values::mqtt::Delivery;
-use common::mqtt::Qos;
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::extra::Extra;
+use crate::shard::values::mqtt::Delivery;
 use common::ids::{RealmId, ShardId};
+use common::mqtt::Qos;
 use common::wamp::{Payload, Plain, Serializer};
 
 /// A publication for subscribers of this shard.
@@ -31,7 +31,13 @@ pub(crate) struct Published<'a> {
 
 impl<'a> Published<'a> {
     #[inline]
-    pub fn new(topic: &'a str, publication: u64, extra: &'a [u8], from: Serializer, payload: Payload<'a>) -> Self {
+    pub fn new(
+        topic: &'a str,
+        publication: u64,
+        extra: &'a [u8],
+        from: Serializer,
+        payload: Payload<'a>,
+    ) -> Self {
         Self { topic, publication, extra, from, payload, encoded: None, is_acknowledged: false }
     }
 

@@ -28,6 +28,17 @@ use common::wamp::{Dict, Message, OwnedValue, Serializer, decode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The outcome of an action that is the authoriser's to decide.
+pub(crate) enum Ruling {
+    Allowed {
+        disclose: bool,
+    },
+    /// With error URI and text.
+    Refused(&'static str, String),
+    /// The request must wait at its gate.
+    Asked,
+}
+
 impl Sessions {
     /// Handles a new message of a screened session. One that is held back passes here only once.
     pub(super) fn screened_arrival(
@@ -66,6 +77,25 @@ impl Sessions {
             let text = format!("the authoriser takes options of at most {bytes_max} bytes");
             return self.refuse_any(slot, message, wamp::INVALID_ARGUMENT, &text);
         }
+        let permission = action.permission;
+        match self.rule_on(slot, action, is_lasting, fresh) {
+            Ruling::Allowed { disclose } => self.pass(slot, message, permission, disclose),
+            Ruling::Refused(uri, text) => self.refuse_any(slot, message, uri, &text),
+            Ruling::Asked => {
+                self.hold_back(slot, bytes, Fate::Asked);
+                Ok(())
+            }
+        }
+    }
+
+    /// Applies a fresh or cached verdict to an action, or asks for one. `is_lasting`: an approval is kept.
+    pub(crate) fn rule_on(
+        &mut self,
+        slot: u32,
+        action: Action,
+        is_lasting: bool,
+        fresh: Option<Verdict>,
+    ) -> Ruling {
         let now = self.router.cx.core.now;
         if let Some(verdict @ Verdict::Given { cache: true, .. }) = fresh {
             let time = Duration::from_millis(self.decider(slot).map_or(0, |it| it.cache_ms.into()));
@@ -75,13 +105,11 @@ impl Sessions {
         let (uri, text) = match fresh.or_else(|| self.gate(slot).cached(&action, now)) {
             None => {
                 self.ask_authorizer(slot, &action);
-                self.hold_back(slot, bytes, Fate::Asked);
-                return Ok(());
+                return Ruling::Asked;
             }
             Some(Verdict::Given { allow: true, disclose, .. }) => {
-                let permission = action.permission;
                 if !is_lasting || self.approve(slot, action) {
-                    return self.pass(slot, message, permission, disclose);
+                    return Ruling::Allowed { disclose };
                 }
                 (wamp::UNAVAILABLE, "this session holds too much that the authoriser has allowed".to_owned())
             }
@@ -90,22 +118,36 @@ impl Sessions {
             Some(Verdict::Failed) => (wamp::AUTHORIZATION_FAILED, "the authoriser has failed".to_owned()),
         };
         self.router.cx.core.metrics.count(counter);
-        self.refuse_any(slot, message, uri, &text)
+        Ruling::Refused(uri, text)
+    }
+
+    /// The action to ask the authoriser about, unless there is none or grants and denials decide.
+    pub(crate) fn undecided_action(
+        &self,
+        slot: u32,
+        permission: Permission,
+        policy: Match,
+        uri: &str,
+        options: &[u8],
+    ) -> Option<Action> {
+        let cx = &self.router.cx;
+        let session = cx.clients.slots[slot as usize].as_ref()?.session.as_ref()?;
+        let rights = session.rights.as_ref().filter(|rights| rights.approvals.is_some())?;
+        let realm = &cx.routes.realms[session.realm as usize].rights;
+        let is_open =
+            realm.may_approve(permission, policy, uri) && rights.is_undecided(permission, policy, uri);
+        is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
     }
 
     /// What the authoriser must be asked about a message, and whether it has effects that last.
     fn undecided(&mut self, slot: u32, message: &Message<'_>) -> Option<(Action, bool)> {
-        let cx = &mut self.router.cx;
-        let session = cx.clients.session(slot);
-        let rights = session.rights.as_ref().filter(|rights| rights.approvals.is_some())?;
-        let realm = &cx.routes.realms[session.realm as usize].rights;
+        let session = self.router.cx.clients.session(slot);
+        let strict = session.approvals().map(|_| session.strict)?;
         let action = |permission, policy, uri: &str, options: &[u8]| {
-            let is_open =
-                realm.may_approve(permission, policy, uri) && rights.is_undecided(permission, policy, uri);
-            is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
+            self.undecided_action(slot, permission, policy, uri, options)
         };
         let held = |permission, uri: &str, options: &Dict<'_>| {
-            Some((action(permission, policy(options, "", session.strict).ok()?, uri, options.bytes())?, true))
+            Some((action(permission, policy(options, "", strict).ok()?, uri, options.bytes())?, true))
         };
         match message {
             Message::Subscribe { options, topic, .. } => held(Permission::Subscribe, topic, options),
@@ -252,7 +294,7 @@ impl Sessions {
     }
 
     /// Keeps a message until its turn. A client that is far ahead is read no further.
-    pub(super) fn hold_back(&mut self, slot: u32, bytes: &[u8], fate: Fate) {
+    pub(crate) fn hold_back(&mut self, slot: u32, bytes: &[u8], fate: Fate) {
         let held = Held { bytes: bytes.to_vec(), fate };
         let (size, gate) = (held.size(), self.gate(slot));
         gate.held_bytes += size;
@@ -270,6 +312,12 @@ impl Sessions {
         } else if held_bytes > PAUSE_BYTES + self.gate(slot).held.front().map_or(0, Held::size) {
             self.pause_for_gate(slot, true);
         }
+    }
+
+    /// Has the long request of an MQTT client go on in a later turn.
+    pub(crate) fn yield_at_gate(&mut self, slot: u32) {
+        self.hold_back(slot, &[], Fate::Unchecked);
+        self.gates.ready.push_back(slot);
     }
 
     fn pause_for_gate(&mut self, slot: u32, on: bool) {
@@ -351,6 +399,11 @@ impl Sessions {
         cx.core.budget.spend(held.size());
         self.gates.releasing = Some(slot);
         let Held { bytes, fate } = held;
+        if cx.clients.at(slot).mqtt.is_some() {
+            self.mqtt_released(slot, &bytes, verdict);
+            self.gates.releasing = None;
+            return self.settle();
+        }
         let outcome = match (fate, decode(cx.clients.at(slot).serializer, &bytes)) {
             (Fate::Refused(uri, text), _) => match self.refuse_message(slot, &bytes, uri, &text) {
                 Ok(false) => Err(Violation::new(text)),

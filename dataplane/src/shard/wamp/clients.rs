@@ -10,6 +10,7 @@ use crate::shard::rights::RealmRights;
 use crate::shard::session::features::Features;
 use crate::shard::values::details::Details;
 use crate::shard::values::identity::{self, Disclosed};
+use crate::shard::values::mqtt::{Receiver, Run};
 use crate::shard::values::options::unpacked;
 use crate::shard::values::{Answer, Answering, Event};
 use common::ids::{Match, RouteKind};
@@ -64,6 +65,10 @@ impl Clients for Conns {
         self.deliver_burst(core, of, burst, slots, except);
     }
 
+    fn messages(&mut self, core: &mut Core, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
+        self.deliver_run(core, run, receivers, retained);
+    }
+
     fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
         self.at(slot).takes_burst(core, from, Size::of(burst))
     }
@@ -75,6 +80,9 @@ impl Clients for Conns {
     }
 
     fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
+        if self.at(slot).mqtt.is_some() {
+            return self.tell_mqtt(core, slot, message);
+        }
         let mut ids = |code, ids: &[u64]| {
             self.reply(core, slot, |serializer, out| encode::ids(serializer, out, code, ids));
         };

@@ -47,7 +47,7 @@ pub(super) struct Held {
 
 /// The next step for a held message.
 #[derive(Debug)]
-pub(super) enum Fate {
+pub(crate) enum Fate {
     /// Everything: it has only waited for its turn.
     Unchecked,
     /// It has been counted against the limits, and needs the verdict.
@@ -57,7 +57,7 @@ pub(super) enum Fate {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Given {
         allow: bool,
         disclose: bool,

@@ -125,21 +125,25 @@ impl Sessions {
         if matches!(message, Call { procedure, .. } if **procedure == *"wamp.session.renew_token") {
             return Ok(true);
         }
+        let Some(text) = self.spend_request(slot) else { return Ok(true) };
+        self.refuse_any(slot, message, wamp::UNAVAILABLE, text).map(|()| false)
+    }
+
+    /// Counts a request against the rates of its session. Returns the words for one too many.
+    pub(crate) fn spend_request(&mut self, slot: u32) -> Option<&'static str> {
         let rates = self.rates(slot);
-        let Some(Places { address, user, realm }) = self.limited.sessions.get(slot) else { return Ok(true) };
+        let Places { address, user, realm } = self.limited.sessions.get(slot)?;
         let core = &mut self.router.cx.core;
         let now_ns = core.config.usage.nanos(core.now);
         let all = || [address, user, realm].into_iter().zip(rates);
-        let exceeded =
-            all().position(|(place, rate)| place.as_ref().is_some_and(|it| !it.spend(now_ns, rate)));
-        let Some(at) = exceeded else { return Ok(true) };
+        let at = all().position(|(place, rate)| place.as_ref().is_some_and(|it| !it.spend(now_ns, rate)))?;
         for (place, rate) in all().take(at) {
             place.iter().for_each(|place| place.refund(rate));
         }
         let (counter, text) = TOO_MANY[at];
         core.metrics.count(counter);
         self.router.cx.clients.at(slot).note_limited();
-        self.refuse_any(slot, message, wamp::UNAVAILABLE, text).map(|()| false)
+        Some(text)
     }
 }
 

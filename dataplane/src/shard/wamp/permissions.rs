@@ -49,7 +49,7 @@ impl Sessions {
     /// Whether a session may publish to a topic or call a procedure. For the last one that it used, this is a
     /// comparison. For others it is a look-up in the route cache, which the message would need anyway.
     #[inline]
-    pub(super) fn may_use(&mut self, slot: u32, kind: RouteKind, uri: &str) -> bool {
+    pub(crate) fn may_use(&mut self, slot: u32, kind: RouteKind, uri: &str) -> bool {
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
         let (last, noted, permission) = match kind {

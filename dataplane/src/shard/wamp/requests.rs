@@ -131,7 +131,8 @@ impl Sessions {
             policy,
             uri,
             get_retained: options::get_retained(options, strict)?,
-            node_key: options::node_key(options, strict)?, mqtt: None,
+            node_key: options::node_key(options, strict)?,
+            mqtt: None,
         };
         self.router.broker.subscribe(&mut self.router.cx, slot, request, &wanted);
         Ok(())

@@ -3,12 +3,21 @@
 //! Invariants: its queue holds whole packets and no WebSocket headers, so receivers on all transports share
 //! the same bytes; it has no [`Conn::framer`](super::Conn::framer), which keeps its input off WAMP's path.
 
+mod aliases;
+mod answers;
+mod backlog;
+mod delivery;
+mod encoding;
+pub(crate) mod flow;
+pub(crate) mod outlet;
 pub(crate) mod websocket;
 pub(crate) mod will;
+pub(crate) mod window;
 
 use crate::auth::values::Challenge;
 use crate::shard::conn::Phase;
 use crate::shard::conn::conns::Conns;
+use crate::shard::conn::mqtt::flow::Flow;
 use crate::shard::conn::mqtt::will::Will;
 use crate::shard::core::Core;
 use common::limits::LOGIN_MESSAGE_BYTES_MAX;
@@ -24,6 +33,7 @@ pub(crate) const CONNECT: u8 = 0x10;
 pub(crate) struct MqttConn {
     pub version: Version,
     pub stage: Stage,
+    pub flow: Flow,
     /// Reasons for which its packets wait.
     pub holds: u16,
     /// `None` while a TCP connection is between two packets, and while input is being handled.

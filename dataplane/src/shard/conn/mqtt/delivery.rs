@@ -1,0 +1,172 @@
+//! Delivers messages to the MQTT clients of a shard, and takes their acknowledgements.
+
+use crate::shard::conn::conns::Conns;
+use crate::shard::conn::delivery::RECEIVER_NS;
+use crate::shard::conn::mqtt::flow::{Notice, Step};
+use crate::shard::conn::mqtt::outlet::{Outlet, Parcel, Sending};
+use crate::shard::conn::mqtt::window::LIVE_IDS;
+use crate::shard::core::Core;
+use crate::shard::values::mqtt::{Message, Receiver, Run};
+use common::metrics::Counter;
+use common::mqtt::{Ack, Error, Kind, Qos, Reason};
+
+/// A client with fewer queued bytes has room for messages that can wait elsewhere.
+const ROOMY_BYTES: usize = 256 << 10;
+
+impl Conns {
+    /// See [`Clients::messages`](crate::shard::context::Clients::messages).
+    pub(crate) fn deliver_run(
+        &mut self,
+        core: &mut Core,
+        run: &Run<'_>,
+        receivers: &[Receiver],
+        retained: bool,
+    ) {
+        let parcel = Parcel::new(core, run, receivers.len() > 1);
+        let (mut identifiers, mut clients) = (std::mem::take(&mut self.post.identifiers), 0);
+        for matching in receivers.chunk_by(|one, other| one.slot == other.slot) {
+            let (mut qos, mut retain) = (Qos::Zero, retained);
+            identifiers.clear();
+            for Receiver { wanted, .. } in matching {
+                qos = qos.max(wanted.qos.min(run.delivery.qos));
+                retain |= run.delivery.retain && wanted.retain_as_published;
+                if wanted.identifier != 0 {
+                    identifiers.push(wanted.identifier);
+                }
+            }
+            let Receiver { slot, wanted } = matching[0];
+            if run.delivery.is_deposited && wanted.is_lasting && qos != Qos::Zero && !retained {
+                continue;
+            }
+            let sending = Sending { qos, retain, identifiers: &identifiers, ..Sending::default() };
+            self.with_outlet(core, slot, |outlet| {
+                outlet.send(&parcel, &sending);
+                clients += 1;
+            });
+        }
+        self.post.identifiers = identifiers;
+        self.post.encodings.clear(&mut core.pool);
+        let counter = if retained { Counter::EventsReplayed } else { Counter::Events };
+        core.metrics.add(counter, (clients * run.payloads.len()) as u64);
+        core.budget.spend((clients + run.payloads.len()) * RECEIVER_NS);
+    }
+
+    /// Sends one message to one client, now or when it has room.
+    pub(crate) fn send_message(
+        &mut self,
+        core: &mut Core,
+        slot: u32,
+        message: &Message<'_>,
+        sending: &Sending<'_>,
+    ) {
+        core.budget.spend(RECEIVER_NS);
+        self.with_outlet(core, slot, |outlet| {
+            if message.delivery.has_expired(outlet.core.unix_ms()) && !sending.dup {
+                return outlet.discard(sending, Counter::DroppedExpired);
+            }
+            outlet.core.metrics.count(Counter::Events);
+            outlet.send(&Parcel::new(outlet.core, &message.as_run(), false), sending);
+        });
+    }
+
+    /// Sends PUBREL for a message of a lasting session, which may be of an earlier connection.
+    pub(crate) fn resend_release(&mut self, core: &mut Core, slot: u32, id: u16) {
+        self.mqtt(slot).flow.busy().window.open_stored(id, Kind::Pubcomp);
+        self.push_ack(core, slot, Ack::new(Kind::Pubrel, id), "");
+    }
+
+    /// Whether few messages wait for a client. If not, [`Notice::Room`] follows when that is so.
+    pub(crate) fn has_message_room(&mut self, slot: u32) -> bool {
+        let is_roomy = self.at(slot).out.bytes() < ROOMY_BYTES;
+        let flow = &mut self.mqtt(slot).flow;
+        let has_room = is_roomy && flow.backlog_bytes() == 0 && flow.filters.is_none();
+        flow.wants_room |= !has_room;
+        has_room
+    }
+
+    /// Goes on with the messages that wait for a client.
+    pub(crate) fn refill(&mut self, core: &mut Core, slot: u32) {
+        if self.at(slot).backlog_bytes() > 0 {
+            self.with_outlet(core, slot, |outlet| outlet.refill());
+        }
+        if std::mem::take(&mut self.mqtt(slot).flow.wants_room) && self.has_message_room(slot) {
+            self.notify(slot, Notice::Room);
+        }
+    }
+
+    /// Takes the PUBACKs at the start of `bytes` that need no closer look. Returns how many they are.
+    #[inline]
+    pub(crate) fn take_pubacks(&mut self, slot: u32, bytes: &[u8]) -> usize {
+        self.mqtt(slot).flow.busy().window.take_pubacks(bytes)
+    }
+
+    /// Handles PUBACK, PUBREC or PUBCOMP. Those for unknown ids may be of an earlier session.
+    pub(crate) fn take_ack(&mut self, core: &mut Core, slot: u32, ack: Ack) -> Result<(), Error> {
+        let Ack { kind, id, reason } = ack;
+        let window = &mut self.mqtt(slot).flow.busy().window;
+        let goes_on = kind == Kind::Pubrec && !reason.is_error();
+        let mut release = Ack::new(Kind::Pubrel, id);
+        match window.awaited(id) {
+            None => release.reason = Reason::PACKET_ID_NOT_FOUND,
+            Some(awaited) if awaited == kind || goes_on && awaited == Kind::Pubcomp => {
+                window.advance(id, goes_on.then_some(Kind::Pubcomp));
+                if let Some(token) = window.tokens.remove(&id) {
+                    self.notify(slot, Notice::Ended { token });
+                }
+                if id < LIVE_IDS {
+                    self.notify(
+                        slot,
+                        Notice::Stored { id, step: if goes_on { Step::Received } else { Step::Done } },
+                    );
+                    return Ok(());
+                }
+            }
+            Some(awaited) => {
+                return Err(Error::protocol(format!(
+                    "packet {id} awaits {}, not {}",
+                    awaited.name(),
+                    kind.name()
+                )));
+            }
+        }
+        if goes_on {
+            self.push_ack(core, slot, release, "");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn notify(&mut self, slot: u32, notice: Notice) {
+        let id = self.at(slot).id;
+        self.post.notices.push((id, notice));
+    }
+
+    /// Drops the state of a client whose session has ended.
+    pub(crate) fn end_flow(&mut self, core: &mut Core, slot: u32) {
+        let flow = std::mem::take(&mut self.mqtt(slot).flow);
+        self.queued_bytes -= flow.backlog_bytes();
+        core.metrics.add(Counter::DroppedSlow, flow.busy.map_or(0, |busy| busy.backlog.len() as u64));
+    }
+
+    /// Calls `act` unless the session has ended, and accounts for the bytes that it queues.
+    #[inline(always)]
+    fn with_outlet(&mut self, core: &mut Core, slot: u32, act: impl FnOnce(&mut Outlet<'_>)) {
+        let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
+        let (Some(client), Some(_)) = (&mut conn.mqtt, &conn.session) else { return };
+        let mut outlet = Outlet {
+            core,
+            post: &mut self.post,
+            overflowed: &mut self.overflowed,
+            id: conn.id,
+            client,
+            out: &mut conn.out,
+            packet_max: conn.peer_message_max as usize,
+        };
+        let before = outlet.bytes();
+        act(&mut outlet);
+        self.queued_bytes = self.queued_bytes + outlet.bytes() - before;
+        if !conn.dirty && !conn.out.is_empty() {
+            conn.dirty = true;
+            self.ready.push(slot);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! SUBSCRIBE and UNSUBSCRIBE, filter by filter.
+//!
+//! A filter may wait for the authoriser or for other shards. The client's later packets wait with it, so they
+//! find its subscriptions as it has asked for them.
+
+use crate::shard::broker::subscribe::Subscribe;
+use crate::shard::conn::mqtt::flow::{AskedFilter, Filters};
+use crate::shard::context::Request;
+use crate::shard::mqtt::screening::{Passage, Screened, Turn};
+use crate::shard::values::mqtt::Wanted;
+use crate::shard::wamp::Sessions;
+use common::features::Feature;
+use common::ids::{Match, RouteKind, route_id};
+use common::mqtt::{
+    Error, Filter, Frame, Kind, Options, Packet, Properties, Qos, Reason, RetainHandling, Suback,
+};
+
+/// Estimated cost of a filter.
+const FILTER_NS: usize = 3_000;
+/// Filters that are handled together even if the turn's budget is spent.
+const SLICE_FILTERS: usize = 64;
+
+impl Sessions {
+    pub(super) fn handle_filters(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+        let client = self.router.cx.clients.mqtt(slot);
+        let is_lasting = false;
+        let ask = |filter, options, identifier| {
+            let Options { qos, no_local, retain_as_published, retain_handling } = options;
+            let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
+            AskedFilter { filter, wanted, retain_handling }
+        };
+        let (answer, asked) = match Packet::read(frame, client.version)? {
+            Packet::Subscribe(packet) => {
+                let identifier = packet.properties.subscription_ids.first().copied().unwrap_or(0);
+                let asked =
+                    packet.filters.into_iter().map(|(filter, options)| ask(filter, options, identifier));
+                ((Kind::Suback, packet.id), asked.collect::<Vec<_>>())
+            }
+            Packet::Unsubscribe(packet) => {
+                let asked = packet.filters.into_iter().map(|filter| ask(filter, Qos::Zero.into(), 0));
+                ((Kind::Unsuback, packet.id), asked.collect())
+            }
+            _ => return Ok(()),
+        };
+        for AskedFilter { filter, wanted, .. } in &asked {
+            if Filter::parse(filter)?.group.is_some() && wanted.no_local {
+                return Err(Error::protocol("a shared subscription may not have the option No Local"));
+            }
+        }
+        self.begin_filters(slot, Some(answer), asked);
+        Ok(())
+    }
+
+    /// Subscribes to the filters of a stored session, with the usual checks.
+    pub(super) fn restore_filters(&mut self, slot: u32, filters: Vec<(String, Wanted)>) {
+        let ask = |(filter, wanted)| AskedFilter { filter, wanted, retain_handling: RetainHandling::Never };
+        self.begin_filters(slot, None, filters.into_iter().map(ask).collect());
+    }
+
+    fn begin_filters(&mut self, slot: u32, answer: Option<(Kind, u16)>, asked: Vec<AskedFilter>) {
+        let filters = Filters { answer, asked, ..Filters::default() };
+        self.router.cx.clients.mqtt(slot).flow.filters = Some(Box::new(filters));
+        self.continue_filters(slot, Turn::First);
+    }
+
+    pub(super) fn filters(&mut self, slot: u32) -> Option<&mut Filters> {
+        self.router.cx.clients.mqtt(slot).flow.filters.as_deref_mut()
+    }
+
+    /// Goes on with the current filter, whose turn this is.
+    pub(super) fn continue_filters(&mut self, slot: u32, mut turn: Turn) {
+        for count in 0.. {
+            let Some(filters) = self.filters(slot) else { return };
+            let Some(asked) = filters.current().cloned() else { return self.conclude(slot) };
+            let (decided, unsubscribes) = (filters.reasons.len(), filters.unsubscribes());
+            if filters.answer.is_none() && matches!(turn, Turn::First) {
+                // A restored filter is no request, so no rate limit takes it away.
+                turn = Turn::Again(None);
+                self.renew_rules(slot);
+            }
+            if count >= SLICE_FILTERS && self.router.cx.core.budget.is_spent() {
+                self.hold_mqtt(slot);
+                return self.yield_at_gate(slot);
+            }
+            self.router.cx.core.budget.spend(FILTER_NS);
+            match self.take_filter(slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
+                Ok(Passage::Waits) => return,
+                Ok(_) => {}
+                Err(error) => self.router.cx.clients.decide_filter(slot, Err(error)),
+            }
+            if let Some(filters) = self.filters(slot).filter(|filters| filters.reasons.len() == decided) {
+                filters.awaits_broker = true;
+                return self.hold_mqtt(slot);
+            }
+        }
+    }
+
+    /// Hands a filter to the broker, unless it is refused or must wait.
+    fn take_filter(
+        &mut self,
+        slot: u32,
+        asked: &AskedFilter,
+        unsubscribes: bool,
+        turn: Turn,
+    ) -> Result<Passage, Error> {
+        let (filter, mut uri) = (Filter::parse(&asked.filter)?, String::new());
+        let cx = &mut self.router.cx;
+        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.mqtt();
+        let pattern @ (policy, uri) = space
+            .pattern(filter.filter, &mut uri)
+            .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
+        if filter.group.is_some() {
+            return Err(Error::new(Reason::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED, ""));
+        }
+        if unsubscribes {
+            self.unsubscribe_filter(slot, pattern);
+            return Ok(Passage::ByGrants);
+        }
+        let request =
+            Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
+        let passage = self.screen(slot, &request, turn)?;
+        if passage != Passage::Waits && self.permits_holding(slot, 0, RouteKind::Topic, pattern) {
+            self.subscribe_filter(slot, asked, pattern);
+        }
+        Ok(passage)
+    }
+
+    fn subscribe_filter(&mut self, slot: u32, asked: &AskedFilter, (policy, uri): (Match, &str)) {
+        let subscription = self.subscription_of(slot, (policy, uri));
+        let session = self.router.cx.clients.session(slot);
+        let get_retained = match asked.retain_handling {
+            _ if session.rules.off.has(Feature::EventRetention) => false,
+            RetainHandling::Always => true,
+            RetainHandling::IfNew => !self.router.broker.is_subscribed(slot, subscription),
+            RetainHandling::Never => false,
+        };
+        let (realm, mqtt) = (session.realm, Some(asked.wanted));
+        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt };
+        self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
+    }
+
+    fn unsubscribe_filter(&mut self, slot: u32, pattern: (Match, &str)) {
+        let subscription = self.subscription_of(slot, pattern);
+        self.router.broker.unsubscribe(&mut self.router.cx, slot, 0, subscription);
+    }
+
+    fn subscription_of(&mut self, slot: u32, (policy, uri): (Match, &str)) -> u64 {
+        let cx = &mut self.router.cx;
+        route_id(cx.routes.realms[cx.clients.session(slot).realm as usize].id, RouteKind::Topic, policy, uri)
+    }
+
+    /// All filters have their outcomes.
+    fn conclude(&mut self, slot: u32) {
+        self.answer_filters(slot);
+    }
+
+    /// Sends SUBACK or UNSUBACK, and then the messages that have waited for it.
+    pub(super) fn answer_filters(&mut self, slot: u32) {
+        let cx = &mut self.router.cx;
+        let bytes_max = cx.clients.at(slot).peer_message_max as usize;
+        let client = cx.clients.mqtt(slot);
+        let Some(filters) = client.flow.filters.take() else { return };
+        if let Filters { answer: Some((kind, id)), reasons, words, .. } = *filters {
+            let (version, has_words) = (client.version, client.wants_problems && !words.is_empty());
+            let properties = if has_words { Properties::words(&words) } else { Properties::default() };
+            let answer = Suback { id, reasons, properties };
+            let packet = if kind == Kind::Suback { Packet::Suback(answer) } else { Packet::Unsuback(answer) };
+            cx.clients
+                .push_packet(&mut cx.core, slot, |out| _ = packet.write_within(version, bytes_max, out));
+        }
+        cx.clients.refill(&mut cx.core, slot);
+    }
+}

@@ -1,0 +1,119 @@
+//! Dispatches the packets that carry messages and subscriptions, and the broker's answers to them.
+
+use crate::shard::conn::conns::Conns;
+use crate::shard::conn::mqtt::flow::Notice;
+use crate::shard::context::{Request, Tell};
+use crate::shard::core::Core;
+use crate::shard::mqtt::screening::{Turn, refusal};
+use crate::shard::wamp::Sessions;
+use common::metrics::Counter;
+use common::mqtt::{Ack, Error, Frame, Kind, Reason};
+
+impl Sessions {
+    /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
+    /// packet, which has `length` bytes. Returns the bytes that it has used.
+    #[inline]
+    pub(super) fn mqtt_traffic(&mut self, slot: u32, bytes: &[u8], frame: Frame<'_>, length: usize) -> usize {
+        self.router.cx.core.metrics.count(Counter::MessagesReceived);
+        let mut rest = &bytes[length..];
+        let outcome = match frame.kind() {
+            Kind::Publish => self.handle_message(slot, frame, &mut rest, Turn::First),
+            Kind::Pubrel => self.handle_release(slot, frame),
+            Kind::Subscribe | Kind::Unsubscribe => self.handle_filters(slot, frame),
+            _ => match self.router.cx.clients.take_pubacks(slot, bytes) {
+                0 => self.handle_ack(slot, frame),
+                count => {
+                    rest = &bytes[count * length..];
+                    let cx = &mut self.router.cx;
+                    cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
+                    cx.clients.refill(&mut cx.core, slot);
+                    Ok(())
+                }
+            },
+        };
+        self.end_packet(slot, outcome);
+        bytes.len() - rest.len()
+    }
+
+    fn handle_ack(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+        let cx = &mut self.router.cx;
+        let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
+        cx.clients.take_ack(&mut cx.core, slot, ack)?;
+        cx.clients.refill(&mut cx.core, slot);
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn end_packet(&mut self, slot: u32, outcome: Result<(), Error>) {
+        if let Err(error) = outcome {
+            self.bad_packet(slot, &error);
+        }
+        self.take_notices();
+    }
+
+    #[inline]
+    pub(crate) fn take_notices(&mut self) {
+        while !self.router.cx.clients.post.notices.is_empty() {
+            self.take_each_notice();
+        }
+    }
+
+    #[inline(never)]
+    fn take_each_notice(&mut self) {
+        let mut notices = std::mem::take(&mut self.router.cx.clients.post.notices);
+        for (id, notice) in notices.drain(..) {
+            if self.router.cx.clients.get(id).is_some_and(|conn| conn.session.is_some()) {
+                self.flow_notice(id.slot, notice);
+                self.settle();
+            }
+        }
+        notices.append(&mut self.router.cx.clients.post.notices);
+        self.router.cx.clients.post.notices = notices;
+    }
+
+    fn flow_notice(&mut self, slot: u32, notice: Notice) {
+        match notice {
+            Notice::Room => {}
+            Notice::Filter => {
+                self.release_mqtt(slot);
+                self.continue_filters(slot, Turn::First);
+            }
+            Notice::Ended { .. } => {}
+            Notice::Answered => self.release_mqtt(slot),
+            Notice::Stored { .. } => {}
+            Notice::Fault(error) => self.end_mqtt(slot, error.reason, &error.words),
+        }
+    }
+}
+
+impl Conns {
+    /// [`Clients::tell`](crate::shard::context::Clients::tell) for an MQTT client.
+    #[inline(never)]
+    pub(crate) fn tell_mqtt(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
+        match message {
+            Tell::Published { request, .. } => self.answer_owed(core, slot, request, Ok(())),
+            Tell::Refused { what: what @ Request::Publish, request, uri, text } => {
+                self.answer_owed(core, slot, request, Err(refusal(what, uri, text)));
+            }
+            Tell::Subscribed { .. } | Tell::Ended { .. } => self.decide_filter(slot, Ok(())),
+            Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), uri, text, .. } => {
+                self.decide_filter(slot, Err(refusal(what, uri, text)));
+            }
+            // MQTT has no packet for this. The client learns which one it was when it subscribes again.
+            Tell::Unsubscribed { reason, .. } => {
+                let words = format!("a subscription was revoked ({reason})");
+                self.notify(slot, Notice::Fault(Error::new(Reason::NOT_AUTHORIZED, words)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the outcome of the current filter of a client.
+    pub(super) fn decide_filter(&mut self, slot: u32, outcome: Result<(), Error>) {
+        let Some(filters) = &mut self.mqtt(slot).flow.filters else { return };
+        filters.decide(outcome);
+        if std::mem::take(&mut filters.awaits_broker) {
+            self.notify(slot, Notice::Filter);
+        }
+    }
+}
