@@ -231,6 +231,7 @@ table! {
     MqttSent0 "signalbox_mqtt_sent_total" ["qos=\"0\""] "Messages to MQTT clients, by QoS.";
     MqttSent1 "signalbox_mqtt_sent_total" ["qos=\"1\""] "Messages to MQTT clients, by QoS.";
     MqttSent2 "signalbox_mqtt_sent_total" ["qos=\"2\""] "Messages to MQTT clients, by QoS.";
+    MqttTakeovers "signalbox_mqtt_takeovers_total" "MQTT connections closed for a later one with their id.";
 }
 
 table! {
@@ -268,6 +269,7 @@ table! {
     RelayConnectionsMissing "signalbox_relay_connections_missing"
         "Connections to live nodes that are wanted and cannot be made, or not yet.";
     GatewayConnections "signalbox_gateway_connections" "Open connections of the API gateway.";
+    MqttConnections "signalbox_mqtt_connections" "Connected MQTT clients.";
 }
 
 /// The values of one shard at one moment.

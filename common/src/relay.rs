@@ -16,9 +16,11 @@ use rkyv::rancor::Failure;
 use rkyv::rend::unaligned::{u16_ule, u32_ule, u64_ule};
 
 /// Versions of these frames that this build speaks, oldest and newest.
-pub const VERSIONS: (u16, u16) = (1, 2);
+pub const VERSIONS: (u16, u16) = (1, 3);
 /// The first that has [`Kind::Hold`].
 pub const HOLD_VERSION: u16 = 2;
+/// The first that has [`Kind::ClientIds`].
+pub const MQTT_VERSION: u16 = 3;
 
 /// What a frame is. Unknown numbers are errors, so a new one needs a new version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Portable, CheckBytes)]
@@ -56,6 +58,9 @@ pub enum Kind {
     /// A connection of the receiving node, named in place of the realm by an answer of it, is to be held
     /// back, or to go on: its caller reads slowly. Since version [`HOLD_VERSION`].
     Hold = 15,
+    /// Client ids that MQTT connections of the sender hold, or the answer of the same id. Since version
+    /// [`MQTT_VERSION`].
+    ClientIds = 16,
 }
 
 /// The fixed part of a frame.
@@ -537,7 +542,7 @@ mod tests {
         assert_eq!([1, ID_MAX].map(publication), [None, None]);
         assert_eq!([0, ID_MAX + 1].map(publication), [Some(FrameError::Header), Some(FrameError::Header)]);
         assert_eq!(change(4, &[0]), Some(FrameError::Header));
-        assert_eq!(change(4, &[Kind::Hold as u8 + 1]), Some(FrameError::Header), "a kind to come");
+        assert_eq!(change(4, &[Kind::ClientIds as u8 + 1]), Some(FrameError::Header), "a kind to come");
         assert_eq!(change(4, &[4]), Some(FrameError::Uri), "a result has none");
         assert_eq!(change(5, &[3]), Some(FrameError::Header));
         assert_eq!(change(6, &[0x21]), Some(FrameError::Header));

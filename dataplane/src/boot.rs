@@ -16,7 +16,7 @@ use crate::reload::{self, InUse};
 use crate::secrets::{ListenerTls, SecretError, Secrets};
 use crate::shard::{HttpConfig, RelayConfig};
 use crate::uplink::Identity;
-use common::config::{Config, Listener, Outbound};
+use common::config::{Config, Listener, Outbound, Transport};
 use common::ids::BootEpoch;
 use common::noise::{Entropy, Purpose, Terms};
 use common::process::{Failure, Process, chain};
@@ -119,6 +119,17 @@ fn probe_kernel_tls(mut config: Config) -> Config {
     config
 }
 
+/// Adds a listener for MQTT to a node without a file, unless another broker has its port.
+fn with_mqtt_listener(mut config: Config) -> Config {
+    let listener = Listener::of(Transport::Mqtt);
+    if config.is_embedded && crate::io::is_free(listener.address) {
+        config.listeners.push(listener);
+    } else if config.is_embedded {
+        tracing::info!(address = %listener.address, "MQTT is not served: its address is in use");
+    }
+    config
+}
+
 /// Adds the private socket of the bridge. It is always there, so a reload can add the first webhook.
 fn with_bridge_listener(mut config: Config, folder: &File) -> Config {
     let mut path = config.data_dir.join(Outbound::SOCKET);
@@ -148,8 +159,9 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let shards = placement.shards.len();
     let epoch = BootEpoch(random_number()?);
     let folder = File::open(&config.data_dir).map_err(system("the socket of the bridge"))?;
+    let served = with_mqtt_listener(probe_kernel_tls(config.clone()));
     let plan = Plan {
-        config: with_bridge_listener(probe_kernel_tls(config.clone()), &folder),
+        config: with_bridge_listener(served.clone(), &folder),
         descriptors: client_descriptors(descriptors, shards),
         relays: relay_configs(&config, shards)?,
         tls: ListenerTls::read(&config)?,
@@ -164,8 +176,8 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let mut running = crate::io::spawn_shards(plan)?;
     drop(folder);
     // The listener of the bridge is not announced.
-    running.listening.remove(config.listeners.len());
-    let identity = identity(&config, epoch, &running);
+    running.listening.remove(served.listeners.len());
+    let identity = identity(&served, epoch, &running);
     log_start(&identity, &placement.helpers, &running);
     (process.serves)();
     let in_use = InUse::new(&config, epoch);

@@ -211,6 +211,8 @@ pub(crate) enum Item {
     Ask { realm: RealmId, token: u64, query: Span },
     /// A part of the answer to `Ask`.
     Tell { token: u64, part: Span },
+    /// Client ids that MQTT connections hold, or the answer to them.
+    ClientIds { token: u64, is_answer: bool, titles: Span },
     /// From a connection to the session it carries or asks for. `port` is the sender's number of the
     /// connection.
     ToSeat { port: u64, op: ToSeat, bytes: Span },

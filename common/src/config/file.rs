@@ -81,6 +81,8 @@ pub struct Config {
     pub relay: Relay,
     pub consensus: Consensus,
     pub log: Log,
+    /// The node was given no file.
+    pub is_embedded: bool,
 }
 
 /// The configuration that an empty file gives.

@@ -22,6 +22,14 @@ const ADDRESS_RETRY: Duration = Duration::from_millis(20);
 /// Unanswered keep-alive probes after which a client counts as gone.
 const KEEP_ALIVE_PROBES: u32 = 4;
 
+/// Whether nobody listens on an address. The sockets of a killed data plane stay for a moment.
+pub fn is_free(address: SocketAddr) -> bool {
+    const ATTEMPTS: usize = 15;
+    (0..ATTEMPTS).any(|_| {
+        std::net::TcpListener::bind(address).inspect_err(|_| std::thread::sleep(ADDRESS_RETRY)).is_ok()
+    })
+}
+
 /// A bound socket that is not listening yet.
 #[derive(Debug)]
 pub struct Bound {

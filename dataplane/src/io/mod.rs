@@ -26,7 +26,7 @@ mod vectors;
 mod vitals;
 pub mod wake;
 
-pub use listen::Place;
+pub use listen::{Place, is_free};
 pub use probe::{Features, ProbeError};
 pub use spawn::{Plan, Running, ShardHandle, SpawnError, spawn_machines, spawn_shards};
 pub use turn::Accepting;

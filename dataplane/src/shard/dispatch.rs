@@ -437,6 +437,7 @@ impl Shard {
                 let (op, bytes) = unpack(&frame, ToPort::from_number)?;
                 self.resumption.handle_port_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
             }
+            (Kind::ClientIds, _) => self.sessions.titles_from_node(circuit, &frame)?,
             (Kind::Hold, Role::Guest) => {
                 let &[on] = frame.extra else { return Err(BadFrame::Extra) };
                 let shards = router.cx.core.config.shards;
@@ -482,6 +483,9 @@ impl Shard {
                 meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
             }
             Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
+            Item::ClientIds { token, is_answer, titles } => {
+                self.sessions.titles_from_shard(from, token, is_answer, batch.bytes(titles));
+            }
             Item::ToSeat { port, op, bytes } => {
                 let carrier = Carrier { shard: from, port };
                 self.resumption.handle_for_seat(&mut self.sessions, carrier, op, batch.bytes(bytes));

@@ -142,6 +142,7 @@ impl Shard {
             (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
             (Gauge::GatewayConnections, self.gateway.len() as u64),
+            (Gauge::MqttConnections, self.sessions.mqtt.client_ids.len() as u64),
             (Gauge::SnapshotVersion, self.upkeep.version.0),
         ]);
     }
@@ -515,6 +516,7 @@ impl Machine for Shard {
         router.cx.relay.timeout(&mut router.cx.core);
         router.broker.end_late_acks(&mut router.cx);
         self.sessions.end_late_orders();
+        self.sessions.repeat_titles();
         self.sessions.check_coordination();
         self.end_input();
     }

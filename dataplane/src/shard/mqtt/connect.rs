@@ -61,7 +61,7 @@ impl Sessions {
         mqtt.alias_max = asked.topic_alias_maximum.unwrap_or(0);
         mqtt.wants_problems = is_v5 && asked.request_problem_information != Some(false);
         mqtt.will = connect.will.take().map(|will| Box::new(will.into()));
-        mqtt.greeting = Some(Box::new(Greeting { answer, challenge: None }));
+        mqtt.greeting = Some(Box::new(Greeting { answer, ..Greeting::default() }));
         Ok(())
     }
 
@@ -78,10 +78,13 @@ impl Sessions {
         if cx.routes.realms[joining.realm as usize].settings.is_none() {
             return self.end_mqtt(slot, Reason::NOT_AUTHORIZED, "the realm was removed");
         }
+        if cx.routes.realms[joining.realm as usize].rules.mqtt().is_off {
+            return self.end_mqtt(slot, Reason::NOT_AUTHORIZED, "this realm admits no MQTT clients");
+        }
         cx.clients.mqtt(slot).stage = Stage::Claim;
         self.open_session(slot, joining, joining.identity());
         self.meta.joined(&mut self.router, slot);
-        self.claimed(slot);
+        self.take_over(slot);
     }
 
     /// Goes on when no other connection has the client id. Limits on sessions apply only now, so that a

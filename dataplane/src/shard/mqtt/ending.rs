@@ -80,13 +80,15 @@ impl Sessions {
         if stage == Stage::Ended {
             return;
         }
-        (mqtt.input, mqtt.greeting) = (None, None);
+        mqtt.input = None;
+        let round = mqtt.greeting.take().map_or(0, |greeting| greeting.round);
         if stage != Stage::Connected {
             mqtt.will = None;
         }
         // Closing a socket with unread input would discard the last packet.
         clients.wake_input(slot);
         if clients.has_session(slot) {
+            self.give_up_title(slot, round);
             self.mqtt_leaving(slot);
             self.router.cx.clients.end_flow(&mut self.router.cx.core, slot);
         }

@@ -14,6 +14,12 @@ use std::time::Duration;
 impl Sessions {
     /// Handles the timer of a connection with a session.
     pub(crate) fn check_mqtt(&mut self, id: ConnId) {
+        self.end_late_round(id.slot);
+        let clients = &mut self.router.cx.clients;
+        if clients.mqtt(id.slot).stage == Stage::Ended {
+            let deadline = clients.at(id.slot).deadline;
+            return clients.schedule(id.slot, deadline);
+        }
         let left = self.silence_left(id.slot);
         let cx = &mut self.router.cx;
         // Clients without a keep-alive are watched like those of WAMP.

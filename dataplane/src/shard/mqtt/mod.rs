@@ -8,6 +8,7 @@
 //! Invariant: packets are handled in their order; while one waits for something, all behind it wait too.
 
 mod authenticating;
+mod client_ids;
 mod connect;
 pub(crate) mod ending;
 mod input;
@@ -16,8 +17,11 @@ mod publish;
 mod reading;
 mod screening;
 mod subscribe;
+mod takeover;
 mod traffic;
 
+use crate::shard::mqtt::client_ids::ClientIds;
+use crate::shard::mqtt::takeover::Takeovers;
 use crate::shard::wamp::Sessions;
 
 /// The state that the MQTT sessions of a shard share.
@@ -25,6 +29,8 @@ use crate::shard::wamp::Sessions;
 pub(crate) struct Mqtt {
     /// `None` while a PUBLISH is being handled.
     scratch: Option<Box<publish::Scratch>>,
+    pub client_ids: ClientIds,
+    takeovers: Takeovers,
 }
 
 impl Sessions {

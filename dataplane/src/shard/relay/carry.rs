@@ -1,5 +1,5 @@
 //! Frames that carry something for other parts of the shard: queries of the meta API, sessions on connections
-//! of other nodes, and back-pressure.
+//! of other nodes, MQTT's client ids, and back-pressure.
 //!
 //! For a session, the id of a frame is the port number of the connection at its node; the extra is one byte,
 //! the operation.
@@ -11,7 +11,7 @@ use crate::shard::relay::circuit::Phase;
 use crate::shard::relay::frames::BadFrame;
 use crate::shard::relay::lanes::{LaneState, Queued};
 use common::ids::RealmId;
-use common::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, put_with_extra};
+use common::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
 use common::wamp::{Payload, Serializer};
 
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
@@ -41,6 +41,31 @@ impl Relay {
     pub fn tell(&mut self, core: &mut Core, slot: u32, circuit: u64, token: u64, packed: &[u8]) {
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
             self.circuit_reply(core, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
+        }
+    }
+
+    /// Sends client ids to a node, if it is connected now and knows MQTT.
+    pub fn send_client_ids(&mut self, core: &mut Core, node: u16, token: u64, packed: &[u8]) -> Queued {
+        let at = self.lane_of(node, 0);
+        let Some(Some(lane)) = self.lanes.get(at) else { return Queued::Down };
+        let LaneState::Linked { slot, open: true } = lane.state else { return Queued::Down };
+        let circuit = self.circuits.get(slot).filter(|circuit| matches!(circuit.phase, Phase::Open));
+        if circuit.is_none_or(|circuit| circuit.version < MQTT_VERSION) {
+            return Queued::Down;
+        }
+        let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
+        self.lane_send(core, at, BARE_BYTES + packed.len(), 0, put)
+    }
+
+    /// Answers the client ids of another node if its circuit still exists.
+    pub fn answer_client_ids(
+        &mut self,
+        core: &mut Core,
+        (slot, circuit, token): (u32, u64, u64),
+        packed: &[u8],
+    ) {
+        if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
+            self.circuit_reply(core, slot, |out| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out));
         }
     }
 

@@ -198,6 +198,7 @@ impl Relay {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         lane.state = LaneState::Linked { slot, open: true };
         (lane.failures, lane.is_new) = (0, false);
+        self.uninformed.insert(lane.node);
         circuit.events_queued += std::mem::take(&mut lane.held_events);
         circuit.out.append_all(std::mem::take(&mut lane.held));
         self.set_lane_reachable(at, true);

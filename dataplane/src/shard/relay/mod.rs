@@ -34,6 +34,7 @@ use crate::secrets::Secrets;
 use crate::shard::config::RelayConfig;
 use crate::shard::core::Core;
 use crate::shard::core::IdMap;
+use crate::shard::core::nodes::NodeSet;
 use crate::shard::core::origin::Origin;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
@@ -84,6 +85,8 @@ pub(crate) struct Relay {
     finishing: bool,
     /// Losses that the other parts of the shard have yet to handle.
     pub losses: Vec<Loss>,
+    /// Nodes that may have missed client ids of this shard.
+    pub uninformed: NodeSet,
 }
 
 /// The loss of a connection to another node.
@@ -153,6 +156,7 @@ impl Relay {
             next: None,
             finishing: false,
             losses: Vec::new(),
+            uninformed: NodeSet::EMPTY,
         }
     }
 
@@ -189,7 +193,7 @@ impl Relay {
     }
 
     /// Makes sure that [`Relay::timeout`] runs at this time or earlier.
-    fn schedule(&mut self, at: Instant) {
+    pub fn schedule(&mut self, at: Instant) {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
 

@@ -120,6 +120,7 @@ impl Router {
             Item::Hold { .. }
             | Item::Ask { .. }
             | Item::Tell { .. }
+            | Item::ClientIds { .. }
             | Item::ToSeat { .. }
             | Item::ToPort { .. }
             | Item::TransportRequest { .. }

@@ -174,6 +174,7 @@ impl Sessions {
             ("credentials of pending logins", cx.clients.credentials.len()),
             ("calls of deciding procedures", self.questions.len()),
             ("sessions with an authoriser", self.gates.len()),
+            ("client ids", self.mqtt.client_ids.len()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),

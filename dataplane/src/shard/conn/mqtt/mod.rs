@@ -95,6 +95,10 @@ pub(crate) struct Greeting {
     pub answer: Properties,
     /// The challenge that the client must answer; `None`: it waits for the router.
     pub challenge: Option<Box<Challenge>>,
+    /// The token of the round in which its client id is announced; otherwise 0.
+    pub round: u64,
+    /// It has outbid a connection whose clock was ahead.
+    pub has_outbid: bool,
 }
 
 impl AuthMethod {

@@ -1,0 +1,104 @@
+//! The client ids that the connections of a shard hold.
+//!
+//! Each user of a realm has client ids of its own, so nobody can end another user's connection.
+
+use common::ids::RealmId;
+use ring::digest::{Context, SHA256};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+#[derive(Debug, Default)]
+pub(crate) struct ClientIds(BTreeMap<Name, Holder>);
+
+/// A hash of realm, user and client id, for which nobody can find another source.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Name([u8; 16]);
+
+/// Of two connections with one name, that with the higher rank stays.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Rank {
+    /// Since 1970-01-01 UTC.
+    pub connected_ms: u64,
+    pub lot: u32,
+}
+
+/// A connection's right to a name. Between shards and nodes: `name │ connected_ms u64 │ lot u32`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Title {
+    pub name: Name,
+    pub rank: Rank,
+}
+
+pub(super) const TITLE_BYTES: usize = 28;
+
+/// A rank and a slot without padding.
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    connected_ms: u64,
+    lot: u32,
+    slot: u32,
+}
+
+impl ClientIds {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The slot that holds a name, and its rank.
+    pub(super) fn get(&self, name: Name) -> Option<(u32, Rank)> {
+        self.0.get(&name).map(|holder| (holder.slot, holder.rank()))
+    }
+
+    pub(super) fn insert(&mut self, Title { name, rank }: Title, slot: u32) {
+        self.0.insert(name, Holder { connected_ms: rank.connected_ms, lot: rank.lot, slot });
+    }
+
+    pub(super) fn remove(&mut self, name: Name, slot: u32) {
+        if self.get(name).is_some_and(|(holder, _)| holder == slot) {
+            self.0.remove(&name);
+        }
+    }
+
+    /// The titles in the order of their names.
+    pub(super) fn after(&self, name: Option<Name>) -> impl Iterator<Item = Title> {
+        let later = self.0.range((name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        later.map(|(name, holder)| Title { name: *name, rank: holder.rank() })
+    }
+}
+
+impl Holder {
+    const fn rank(self) -> Rank {
+        Rank { connected_ms: self.connected_ms, lot: self.lot }
+    }
+}
+
+impl Name {
+    pub fn of(realm: RealmId, user: &str, client_id: &str) -> Self {
+        let mut hash = Context::new(&SHA256);
+        // No client id contains a NUL.
+        for part in [&realm.0.to_le_bytes(), client_id.as_bytes(), &[0], user.as_bytes()] {
+            hash.update(part);
+        }
+        Self(*hash.finish().as_ref().first_chunk().expect("SHA-256 gives 32 bytes"))
+    }
+}
+
+impl Title {
+    pub fn pack(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.name.0);
+        out.extend_from_slice(&self.rank.connected_ms.to_le_bytes());
+        out.extend_from_slice(&self.rank.lot.to_le_bytes());
+    }
+
+    pub fn unpack(packed: &[u8]) -> impl Iterator<Item = Self> {
+        packed.chunks(TITLE_BYTES).filter_map(|bytes| {
+            let (name, rest) = bytes.split_first_chunk()?;
+            let (connected_ms, lot) = rest.split_first_chunk()?;
+            let rank = Rank {
+                connected_ms: u64::from_le_bytes(*connected_ms),
+                lot: u32::from_le_bytes(*lot.first_chunk()?),
+            };
+            Some(Self { name: Name(*name), rank })
+        })
+    }
+}
