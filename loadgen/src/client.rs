@@ -7,10 +7,13 @@
 //! relay preamble ──────────────────────────────────────────────────────────▶ established
 //! ```
 
+use crate::mqtt::publisher::Publisher;
+use crate::mqtt::{MqttPlan, MqttSession};
 use crate::peer::{PeerPlan, PeerSession};
-use common::limits::{MESSAGE_BYTES_MAX, UPGRADE_BYTES_MAX};
+use common::limits::MESSAGE_BYTES_MAX;
 use common::transport::{
-    Frame, FrameError, FrameKind, Framer, Framing, Role, rawsocket, upgrade, write_client_frame,
+    Frame, FrameError, FrameKind, Framer, Framing, Role, SubprotocolName, rawsocket, upgrade,
+    write_client_frame,
 };
 use common::wamp::encode::{self, Field};
 use common::wamp::message::code;
@@ -29,11 +32,20 @@ pub enum Setup {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Opening {
     /// A WAMP session.
-    Session { realm: String, authid: Option<String>, host: String, path: String, setup: Setup },
+    Session {
+        realm: String,
+        authid: Option<String>,
+        host: String,
+        path: String,
+        setup: Setup,
+    },
     /// No WAMP session: these bytes, followed by frames (for the `relay_limit` benchmark).
-    Relay { preamble: [u8; 8] },
+    Relay {
+        preamble: [u8; 8],
+    },
     /// A connection to a broker of another protocol.
     Peer(PeerPlan),
+    Mqtt(MqttPlan),
 }
 
 /// Everything needed to open a connection, any number of times.
@@ -47,8 +59,8 @@ pub struct ClientPlan {
 }
 
 impl ClientPlan {
-    pub const fn is_wamp(&self) -> bool {
-        matches!(self.opening, Opening::Session { .. })
+    pub const fn says_goodbye(&self) -> bool {
+        matches!(self.opening, Opening::Session { .. } | Opening::Mqtt(_))
     }
 }
 
@@ -72,6 +84,8 @@ enum Stage {
     Leaving,
     Gone,
     Peer(PeerSession),
+    MqttUpgrade { head: Vec<u8>, key: [u8; 16], plan: Box<MqttPlan> },
+    Mqtt(Box<MqttSession>),
 }
 
 #[derive(Debug)]
@@ -91,6 +105,8 @@ pub enum Step<'a> {
     Ready,
     /// A message of the established session.
     Message(&'a [u8]),
+    /// An MQTT publication is complete.
+    Acknowledged,
     /// GOODBYE was answered, so the connection may be closed.
     Gone,
 }
@@ -128,6 +144,12 @@ impl Client {
         let mut mask = fastrand::Rng::with_seed(seed);
         let stage = match &plan.opening {
             Opening::Peer(plan) => Stage::Peer(PeerSession::open(plan, out)),
+            Opening::Mqtt(mqtt) if plan.framing.is_websocket() => {
+                let (key, (host, path)) = (mask.u128(..).to_le_bytes(), &mqtt.upgrade);
+                upgrade::write_request(host, path, SubprotocolName::MQTT, key, out);
+                Stage::MqttUpgrade { head: Vec::new(), key, plan: mqtt.clone().into() }
+            }
+            Opening::Mqtt(mqtt) => Stage::Mqtt(MqttSession::open(mqtt.clone(), plan.framing, out).into()),
             Opening::Relay { preamble } => {
                 out.extend_from_slice(preamble);
                 Stage::Established
@@ -160,6 +182,11 @@ impl Client {
         matches!(self.stage, Stage::Established)
     }
 
+    pub fn publisher(&self) -> Option<Box<Publisher>> {
+        let Stage::Mqtt(session) = &self.stage else { return None };
+        Some(session.publisher(self.framing).into())
+    }
+
     /// Handles the next part of the received bytes and advances `chunk` past it.
     #[inline]
     pub fn step<'b, 'c: 'b>(
@@ -167,8 +194,14 @@ impl Client {
         chunk: &mut &'c mut [u8],
         out: &mut Vec<u8>,
     ) -> Result<Step<'b>, ClientError> {
-        if matches!(self.stage, Stage::RawHandshake { .. } | Stage::Upgrade { .. }) {
+        if matches!(
+            self.stage,
+            Stage::RawHandshake { .. } | Stage::Upgrade { .. } | Stage::MqttUpgrade { .. }
+        ) {
             return self.step_handshake(chunk, out);
+        }
+        if let Stage::Mqtt(ref mut session) = self.stage {
+            return session.step(chunk, out);
         }
         if let Stage::Peer(ref mut session) = self.stage {
             return session.step(chunk, out);
@@ -200,6 +233,9 @@ impl Client {
 
     /// Sends GOODBYE. From now on, everything but the answer is ignored.
     pub fn leave(&mut self, out: &mut Vec<u8>) {
+        if let Stage::Mqtt(session) = &mut self.stage {
+            return session.leave(out);
+        }
         self.stage = Stage::Leaving;
         let mut frames =
             Frames { framing: self.framing, serializer: self.serializer, mask: &mut self.mask, out };
@@ -228,19 +264,16 @@ impl Client {
                 login
             }
             Stage::Upgrade { head, key, login } => {
-                let before = head.len();
-                head.extend_from_slice(chunk);
-                let parsed =
-                    upgrade::parse_answer(head, self.serializer, *key).map_err(ClientError::Upgrade)?;
-                let Some(head_bytes) = parsed else {
-                    if head.len() > UPGRADE_BYTES_MAX {
-                        return Err(ClientError::Upgrade("the response header is too long".into()));
-                    }
-                    take(chunk, usize::MAX);
+                if !read_upgrade(head, self.serializer, *key, chunk)? {
                     return Ok(Step::NeedsInput);
-                };
-                take(chunk, head_bytes.saturating_sub(before));
+                }
                 login
+            }
+            Stage::MqttUpgrade { head, key, plan } => {
+                if read_upgrade(head, SubprotocolName::MQTT, *key, chunk)? {
+                    self.stage = Stage::Mqtt(MqttSession::open((**plan).clone(), self.framing, out).into());
+                }
+                return Ok(Step::Progress);
             }
             _ => return Ok(Step::Progress),
         };
@@ -251,6 +284,20 @@ impl Client {
         self.stage = Stage::Welcome { setup };
         Ok(Step::Progress)
     }
+}
+
+/// Collects the answer to an upgrade in `head`. Returns whether it is complete.
+fn read_upgrade(
+    head: &mut Vec<u8>,
+    subprotocol: impl Into<SubprotocolName>,
+    key: [u8; 16],
+    chunk: &mut &mut [u8],
+) -> Result<bool, ClientError> {
+    let before = head.len();
+    head.extend_from_slice(chunk);
+    let head_bytes = upgrade::parse_answer(head, subprotocol, key).map_err(ClientError::Upgrade)?;
+    take(chunk, head_bytes.map_or(usize::MAX, |bytes| bytes.saturating_sub(before)));
+    Ok(head_bytes.is_some())
 }
 
 impl Stage {
@@ -475,7 +522,7 @@ mod tests {
         loop {
             match client.step(&mut chunk, out).unwrap() {
                 Step::NeedsInput => return steps,
-                Step::Progress => steps.push("progress"),
+                Step::Progress | Step::Acknowledged => steps.push("progress"),
                 Step::Ready => steps.push("ready"),
                 Step::Message(_) => steps.push("message"),
                 Step::Gone => steps.push("gone"),

@@ -193,7 +193,7 @@ impl Driver {
             return;
         }
         connection.leaving = true;
-        if !self.plans[index].is_wamp() || !connection.ready {
+        if !self.plans[index].says_goodbye() || !connection.ready {
             self.drop_connection(index);
             return;
         }
@@ -363,7 +363,15 @@ impl Driver {
                     workload.message(index, message, now_ns, &mut self.outbox).map_err(failed)?;
                 }
                 Step::Progress => {}
+                Step::Acknowledged => {
+                    let queue = self.outbox.queue(index);
+                    if let Some(publisher) = &mut queue.publisher {
+                        publisher.acknowledged(&mut queue.bytes);
+                    }
+                    workload.drained(index);
+                }
                 Step::Ready => {
+                    self.outbox.queue(index).publisher = connection.client.publisher();
                     connection.ready = true;
                     self.opening -= 1;
                     self.ready += 1;

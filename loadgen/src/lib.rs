@@ -10,12 +10,14 @@
 mod blob;
 mod checker;
 mod client;
+mod connections;
 mod context;
 mod cores;
 #[cfg(test)]
 mod fake;
 mod idle;
 mod io;
+mod mqtt;
 mod options;
 mod outbox;
 mod output;
@@ -37,7 +39,9 @@ mod workload;
 
 use clap::Parser;
 use common::transport::Framing;
-use options::{Cli, Command, Common, Endpoint, Load, OptionsError, PubSubOptions, RouterPid, Scenario};
+use options::{
+    Cli, Command, Common, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RouterPid, Scenario,
+};
 use process::RouterProcess;
 use report::Report;
 use run::{Part, RunError, Timing};
@@ -255,6 +259,7 @@ fn describe(load: &Load, common: &Common, endpoint: &Endpoint) -> String {
         None => format!("{} in flight each", load.window),
     };
     let transport = match load.peer {
+        Some(PeerName::Mqtt) if common.mqtt != Default::default() => common.mqtt.describe(true),
         Some(protocol) => format!("{protocol:?}"),
         None if load.relay => "bare relay".into(),
         None => describe_transport(common, endpoint),
@@ -264,10 +269,14 @@ fn describe(load: &Load, common: &Common, endpoint: &Endpoint) -> String {
 
 fn describe_transport(common: &Common, endpoint: &Endpoint) -> String {
     let transport = match endpoint.framing {
+        Framing::RawSocket if common.is_mqtt() => "TCP",
         Framing::RawSocket => "RawSocket",
         _ => "WebSocket",
     };
     let tls = if endpoint.tls.is_some() { " over TLS" } else { "" };
+    if common.is_mqtt() {
+        return format!("{transport}{tls} {}", common.mqtt.describe(false));
+    }
     format!("{transport}{tls} {:?}", common.serializer)
 }
 

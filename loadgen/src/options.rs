@@ -1,6 +1,6 @@
 //! The command line and its validation.
 
-use crate::peer::Protocol;
+use crate::mqtt::options::MqttOptions;
 use crate::results::collect::ReportOptions;
 use crate::results::compare::CompareOptions;
 use crate::tls::TlsTarget;
@@ -11,7 +11,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Generates WAMP load and reports throughput, latency and the router's resource usage.
+/// Generates WAMP or MQTT load and reports throughput, latency and the router's resource usage.
 ///
 /// Without a command: one publisher, one subscriber, 128 bytes, RawSocket with MessagePack, 1024 in flight.
 /// Exit codes: 0 everything arrived once and in order; 1 it did not, or the run failed; 2 invalid options.
@@ -119,18 +119,21 @@ pub struct Load {
     pub relay: bool,
     /// The target is a broker of this protocol, at --address. Calls and results use a pair of topics.
     #[arg(long, value_enum, requires = "address")]
-    #[arg(conflicts_with_all = ["relay", "serializer", "transport", "authid", "far_address"])]
-    pub peer: Option<Protocol>,
+    #[arg(conflicts_with_all = ["relay", "serializer", "transport", "authid", "far_address", "protocol"])]
+    pub peer: Option<PeerName>,
 }
 
 #[derive(Args, Clone, Debug)]
 pub struct Common {
+    /// [default: wamp, or what --url says]
+    #[arg(long, value_enum)]
+    pub protocol: Option<ProtocolName>,
     #[arg(long, value_enum, default_value_t = TransportName::Rawsocket)]
     pub transport: TransportName,
     #[arg(long, value_enum, default_value_t = SerializerName::Msgpack)]
     pub serializer: SerializerName,
-    /// Where to connect: rs://host:port or ws://host:port/path, with TLS rss:// or wss://; sets
-    /// --transport and --tls too.
+    /// Where to connect: rs://host:port or ws://host:port/path, with TLS rss:// or wss://; for
+    /// MQTT also mqtt:// or mqtts://. Sets --transport and --tls too.
     #[arg(long, conflicts_with_all = ["address", "transport"])]
     pub url: Option<String>,
     /// Encrypt the connections.
@@ -142,7 +145,8 @@ pub struct Common {
     /// Accept any certificate.
     #[arg(long)]
     pub insecure: bool,
-    /// Where to connect: host:port [default: 127.0.0.1:18082 for RawSocket, 127.0.0.1:18080 for WebSocket].
+    /// Where to connect: host:port [default: 127.0.0.1:18082 for RawSocket, 127.0.0.1:18080 for WebSocket,
+    /// 127.0.0.1:1883 for MQTT].
     #[arg(long)]
     pub address: Option<String>,
     /// Where subscribers and callees connect, if that is another node of the cluster: host:port.
@@ -151,7 +155,7 @@ pub struct Common {
     /// Process id of that node's data plane, whose CPU is added to that of --router-pid.
     #[arg(long, requires = "far_address")]
     pub far_router_pid: Option<u32>,
-    #[arg(long, default_value = "realm1")]
+    #[arg(long, default_value = REALM)]
     pub realm: String,
     /// Log in as this user by the method trust, which a source of the realm must allow [default: anonymous].
     #[arg(long, value_name = "USER")]
@@ -193,10 +197,26 @@ pub struct Common {
     /// Print no progress to standard error.
     #[arg(long, short)]
     pub quiet: bool,
+    #[command(flatten)]
+    pub mqtt: MqttOptions,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum ProtocolName {
+    Wamp,
+    Mqtt,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum PeerName {
+    Nats,
+    Mqtt,
+    Redis,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum TransportName {
+    #[value(alias = "tcp")]
     Rawsocket,
     Websocket,
 }
@@ -251,6 +271,11 @@ impl Scenario {
 }
 
 impl Common {
+    pub fn is_mqtt(&self) -> bool {
+        let by_url = self.url.as_ref().is_some_and(|url| url.starts_with("mqtt"));
+        self.protocol.map_or(by_url, |protocol| protocol == ProtocolName::Mqtt)
+    }
+
     /// Resolves the target address.
     ///
     /// # Errors
@@ -261,11 +286,12 @@ impl Common {
             None => {
                 let framing = self.transport.framing();
                 let standard = match framing {
+                    Framing::RawSocket if self.is_mqtt() => "127.0.0.1:1883",
                     Framing::RawSocket => "127.0.0.1:18082",
                     _ => "127.0.0.1:18080",
                 };
                 let host = self.address.clone().unwrap_or_else(|| standard.into());
-                (framing, false, host, "/ws".into())
+                (framing, false, host, if self.is_mqtt() { "/mqtt" } else { "/ws" }.into())
             }
         };
         let address = resolve(&host)?;
@@ -300,7 +326,7 @@ fn resolve(host: &str) -> Result<SocketAddr, OptionsError> {
 fn parse_url(url: &str) -> Result<(Framing, bool, String, String), OptionsError> {
     let wrong = || {
         OptionsError(format!(
-            "--url {url}: must be rs://host:port or ws://host:port/path, or rss:// or wss://"
+            "--url {url}: must be rs://host:port or ws://host:port/path, or rss://, wss://, mqtt://, mqtts://"
         ))
     };
     let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
@@ -309,9 +335,9 @@ fn parse_url(url: &str) -> Result<(Framing, bool, String, String), OptionsError>
         None => (rest, "/"),
     };
     let (framing, has_tls) = match scheme {
-        "rs" => (Framing::RawSocket, false),
+        "rs" | "mqtt" => (Framing::RawSocket, false),
         "ws" => (Framing::WebSocket, false),
-        "rss" => (Framing::RawSocket, true),
+        "rss" | "mqtts" => (Framing::RawSocket, true),
         "wss" => (Framing::WebSocket, true),
         _ => return Err(wrong()),
     };
@@ -340,6 +366,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_secs_f64(seconds))
 }
 
+pub const REALM: &str = "realm1";
 const DURATION_S_MAX: f64 = 86_400.0;
 
 impl TransportName {

@@ -1,5 +1,6 @@
 //! The send queues of the connections, and requests to renew connections.
 
+use crate::mqtt::publisher::Publisher;
 use crate::peer::Envelope;
 use common::transport::{FrameKind, Framing, write_client_frame};
 use common::wamp::Serializer;
@@ -23,6 +24,8 @@ pub struct Queue {
     serializer: Serializer,
     /// Replaces the framing on a connection to a broker of another protocol.
     pub envelope: Option<Box<Envelope>>,
+    /// The same for MQTT.
+    pub publisher: Option<Box<Publisher>>,
     pub bytes: Vec<u8>,
     /// How many of `bytes` were sent.
     pub sent: usize,
@@ -37,6 +40,7 @@ impl Outbox {
             framing,
             serializer,
             envelope: None,
+            publisher: None,
             bytes: Vec::new(),
             sent: 0,
             dirty: false,
@@ -51,6 +55,8 @@ impl Outbox {
         let queue = &mut self.queues[connection];
         if let Some(envelope) = &queue.envelope {
             envelope.write(message, &mut queue.bytes);
+        } else if let Some(publisher) = &mut queue.publisher {
+            publisher.write(message, &mut queue.bytes);
         } else {
             write_client_frame(
                 queue.framing,
@@ -67,7 +73,8 @@ impl Outbox {
     /// Whether a workload may queue more messages.
     #[inline]
     pub fn has_room(&self, connection: usize) -> bool {
-        self.queues[connection].bytes.len() < QUEUE_BYTES_MAX
+        let queue = &self.queues[connection];
+        queue.bytes.len() < QUEUE_BYTES_MAX && queue.publisher.as_deref().is_none_or(Publisher::has_room)
     }
 
     pub fn queue(&mut self, connection: usize) -> &mut Queue {

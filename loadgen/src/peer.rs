@@ -1,16 +1,14 @@
-//! Enough of NATS, MQTT 3.1.1 and Redis to put the same loads on other brokers. It does no IO.
+//! Enough of NATS and Redis to put the same loads on other brokers. It does no IO.
 //!
 //! A connection subscribes to one topic at most and publishes to one at most, without acknowledgements.
 //! Messages carry the bare payload.
 
 use crate::client::{ClientError, Step, take};
-use clap::ValueEnum;
 use std::ops::Range;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     Nats,
-    Mqtt,
     Redis,
 }
 
@@ -26,19 +24,17 @@ pub struct PeerPlan {
 pub struct Envelope {
     head: Vec<u8>,
     payload_bytes: usize,
-    tail: &'static [u8],
 }
 
 impl Envelope {
     pub fn new(protocol: Protocol, topic: &str, payload_bytes: usize) -> Self {
         let head = match protocol {
             Protocol::Nats => format!("PUB {topic} {payload_bytes}\r\n").into(),
-            Protocol::Mqtt => mqtt_packet(MQTT_PUBLISH, &mqtt_string(topic), payload_bytes),
             Protocol::Redis => {
                 format!("*3\r\n$7\r\nPUBLISH\r\n${}\r\n{topic}\r\n${payload_bytes}\r\n", topic.len()).into()
             }
         };
-        Self { head, payload_bytes, tail: if protocol == Protocol::Mqtt { b"" } else { b"\r\n" } }
+        Self { head, payload_bytes }
     }
 
     /// Publishes the payload of a workload's WAMP message. In MessagePack that is the end of the message.
@@ -46,7 +42,7 @@ impl Envelope {
     pub fn write(&self, message: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head);
         out.extend_from_slice(&message[message.len() - self.payload_bytes..]);
-        out.extend_from_slice(self.tail);
+        out.extend_from_slice(b"\r\n");
     }
 }
 
@@ -65,16 +61,11 @@ impl PeerSession {
     pub fn open(plan: &PeerPlan, out: &mut Vec<u8>) -> Self {
         out.extend_from_slice(match plan.protocol {
             Protocol::Nats => b"CONNECT {\"verbose\":false}\r\nPING\r\n",
-            // A clean session without keep-alive; the broker chooses the client id.
-            Protocol::Mqtt => b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0",
             Protocol::Redis => b"PING\r\n",
         });
         if let Some(topic) = &plan.subscribe {
             out.append(&mut match plan.protocol {
                 Protocol::Nats => format!("SUB {topic} 1\r\nPING\r\n").into(),
-                Protocol::Mqtt => {
-                    mqtt_packet(MQTT_SUBSCRIBE, &[&[0, 1], &*mqtt_string(topic), &[0]].concat(), 0)
-                }
                 Protocol::Redis => format!("*2\r\n$9\r\nSUBSCRIBE\r\n${}\r\n{topic}\r\n", topic.len()).into(),
             });
         }
@@ -98,7 +89,6 @@ impl PeerSession {
             let mut reader = Reader { bytes: if self.held.is_empty() { chunk } else { &self.held }, at: 0 };
             let read = match self.protocol {
                 Protocol::Nats => reader.nats(),
-                Protocol::Mqtt => reader.mqtt(),
                 Protocol::Redis => reader.redis(),
             };
             let length = reader.at;
@@ -178,26 +168,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn mqtt(&mut self) -> Result<Packet, Stop> {
-        let (kind, mut length) = (self.byte()?, 0);
-        for shift in [0, 7, 14, 21] {
-            let byte = self.byte()?;
-            length |= usize::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                break;
-            }
-        }
-        let body = self.skip(length)?;
-        match (kind, &self.bytes[body.clone()]) {
-            (MQTT_PUBLISH, [high, low, ..]) => {
-                let start = body.start + 2 + usize::from(u16::from_be_bytes([*high, *low]));
-                if start <= body.end { Ok(Packet::Payload(start..body.end)) } else { Err(Stop::Unexpected) }
-            }
-            (MQTT_CONNACK | MQTT_SUBACK, [.., 0]) => Ok(Packet::Acknowledgement),
-            _ => Err(Stop::Unexpected),
-        }
-    }
-
     fn bulk_string(&mut self) -> Result<Range<usize>, Stop> {
         let digits = self.line()?.strip_prefix(b"$").ok_or(Stop::Unexpected)?;
         self.counted(digits)
@@ -217,36 +187,12 @@ impl<'a> Reader<'a> {
         Ok(rest[..end].trim_ascii_end())
     }
 
-    fn byte(&mut self) -> Result<u8, Stop> {
-        self.skip(1).map(|range| self.bytes[range.start])
-    }
-
     fn skip(&mut self, count: usize) -> Result<Range<usize>, Stop> {
         self.at += count;
         if self.at <= self.bytes.len() { Ok(self.at - count..self.at) } else { Err(Stop::Needs(self.at)) }
     }
 }
 
-/// The start of a packet whose `body` is followed by `more_bytes`.
-fn mqtt_packet(kind: u8, body: &[u8], more_bytes: usize) -> Vec<u8> {
-    let (mut packet, mut length) = (vec![kind], body.len() + more_bytes);
-    while length >= 0x80 {
-        packet.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    packet.push(length as u8);
-    packet.extend_from_slice(body);
-    packet
-}
-
-fn mqtt_string(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
-}
-
-const MQTT_CONNACK: u8 = 0x20;
-const MQTT_PUBLISH: u8 = 0x30;
-const MQTT_SUBSCRIBE: u8 = 0x82;
-const MQTT_SUBACK: u8 = 0x90;
 const QUOTED_BYTES_MAX: usize = 80;
 
 #[cfg(test)]
@@ -263,7 +209,7 @@ mod tests {
                     Step::NeedsInput => break,
                     Step::Message(payload) => steps.push(String::from_utf8_lossy(payload).into()),
                     Step::Ready => steps.push("ready".into()),
-                    Step::Progress | Step::Gone => {}
+                    Step::Progress | Step::Acknowledged | Step::Gone => {}
                 }
             }
         }
@@ -272,9 +218,8 @@ mod tests {
 
     #[test]
     fn packets_may_be_cut_anywhere() {
-        let cases: [(_, &[u8], &[u8]); 3] = [
+        let cases: [(_, &[u8], &[u8]); 2] = [
             (Protocol::Nats, b"INFO {}\r\nPONG\r\nPONG\r\nPING\r\n", b"MSG t 1 3\r\na\nb\r\n"),
-            (Protocol::Mqtt, b"\x20\x02\0\0\x90\x03\0\x01\0", b"\x30\x06\0\x01ta\nb"),
             (
                 Protocol::Redis,
                 b"+PONG\r\n*3\r\n$9\r\nsubscribe\r\n$1\r\nt\r\n:1\r\n",
@@ -291,11 +236,7 @@ mod tests {
 
     #[test]
     fn refusals_are_quoted() {
-        for (protocol, input) in [
-            (Protocol::Nats, "-ERR no\r\n"),
-            (Protocol::Redis, "-NOAUTH\r\n"),
-            (Protocol::Mqtt, "\x20\x02\0\x05"),
-        ] {
+        for (protocol, input) in [(Protocol::Nats, "-ERR no\r\n"), (Protocol::Redis, "-NOAUTH\r\n")] {
             let quoted = input.as_bytes().escape_ascii().to_string();
             assert_eq!(steps(protocol, input.as_bytes(), 64), Err(ClientError::Peer(quoted)));
         }

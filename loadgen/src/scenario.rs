@@ -1,69 +1,19 @@
 //! Divides the work of a run among the threads.
 
 use crate::blob::{Coding, PAYLOAD_BYTES_MAX, SOURCES_MAX, STAMP_BYTES};
-use crate::client::{ClientPlan, Opening, Setup};
+use crate::client::Setup;
+use crate::connections::{Connections, RelayRole};
 use crate::idle::Idle;
 use crate::io::{SOURCE_CONNECTIONS_MAX, Target};
-use crate::options::{Common, ConnectOptions, Endpoint, Load, OptionsError, PubSubOptions, RpcOptions};
-use crate::peer::{Envelope, PeerPlan, Protocol};
+use crate::options::{
+    Common, ConnectOptions, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RpcOptions,
+};
 use crate::pubsub::{self, Pace, PubSub};
 use crate::rpc::{self, Rpc};
 use crate::run::Part;
 use common::transport::Framing;
 use common::wamp::Serializer;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-
-#[derive(Clone, Copy)]
-enum RelayRole {
-    Sink = 0,
-    Source = 1,
-    Both = 2,
-}
-
-/// The first bytes of a relay connection.
-const fn preamble(role: RelayRole, group: u32) -> [u8; 8] {
-    let group = (group as u16).to_le_bytes();
-    [b'R', b'L', b'Y', b'1', role as u8, 0, group[0], group[1]]
-}
-
-/// Creates the connection plans of a run.
-struct Connections<'a> {
-    endpoint: &'a Endpoint,
-    common: &'a Common,
-    /// `None` for idle sessions.
-    load: Option<&'a Load>,
-    /// The address for subscribers and callees, if they use another node.
-    far: Option<SocketAddr>,
-}
-
-impl Connections<'_> {
-    fn plan(&self, serializer: Serializer, setup: Setup, role: RelayRole, group: u32) -> ClientPlan {
-        let serves = matches!(setup, Setup::Subscribe { .. } | Setup::Register { .. });
-        let opening = if let Some(&Load { peer: Some(protocol), payload, .. }) = self.load {
-            let topic = |kind: &str| format!("{}.{kind}.{group}", self.common.prefix);
-            let (subscribe, publish) = match role {
-                RelayRole::Sink => (Some("topic"), None),
-                RelayRole::Source => (None, Some("topic")),
-                RelayRole::Both if serves => (Some("call"), Some("result")),
-                RelayRole::Both => (Some("result"), Some("call")),
-            };
-            let publish = publish.map(|kind| Envelope::new(protocol, &topic(kind), payload));
-            Opening::Peer(PeerPlan { protocol, subscribe: subscribe.map(topic), publish })
-        } else if self.load.is_some_and(|load| load.relay) {
-            Opening::Relay { preamble: preamble(role, group) }
-        } else {
-            Opening::Session {
-                realm: self.common.realm.clone(),
-                authid: self.common.authid.clone(),
-                host: self.endpoint.host.clone(),
-                path: self.endpoint.path.clone(),
-                setup,
-            }
-        };
-        let address = self.far.filter(|_| serves);
-        ClientPlan { address, framing: self.endpoint.framing, serializer, opening }
-    }
-}
+use std::net::{IpAddr, Ipv4Addr};
 
 /// Creates the parts of a `pubsub` run.
 ///
@@ -72,6 +22,10 @@ impl Connections<'_> {
 pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<PubSub>>, OptionsError> {
     let (publishers, subscribers, topics) = (options.publishers, options.subscribers, options.topics);
     check_load(&options.load, endpoint)?;
+    let connections = Connections::new(endpoint, &options.common, Some(&options.load))?;
+    if connections.is_bare() && (options.acknowledge || options.publisher_serializer.is_some()) {
+        return refuse("--acknowledge and --publisher-serializer are for WAMP; MQTT has --qos");
+    }
     check_count("topics", topics)?;
     check_count("publishers", publishers)?;
     if options.load.relay && (publishers > topics || topics > 1 << 16 || options.acknowledge) {
@@ -84,12 +38,6 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
     let subscriber_serializer = options.common.serializer.into();
     let publisher_serializer = options.publisher_serializer.unwrap_or(options.common.serializer).into();
     let coding = Coding::for_serializers([subscriber_serializer, publisher_serializer]);
-    let connections = Connections {
-        endpoint,
-        common: &options.common,
-        load: Some(&options.load),
-        far: options.common.far()?,
-    };
     let threads = options.common.threads.clamp(1, topics);
     let part = |thread: u32| {
         let mine = |count: u32| (0..count).filter(move |index| index % topics % threads == thread);
@@ -105,7 +53,7 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
             acknowledge: options.acknowledge,
             pace: pace(&options.load, mine(publishers).count(), publishers),
             relay: options.load.relay,
-            peer: options.load.peer.is_some(),
+            peer: connections.is_bare(),
             topic_prefix: options.common.prefix.clone(),
         };
         let subscriber = |index: &u32| {
@@ -130,6 +78,10 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
     let (callers, callees) = (options.callers, options.callees);
     let procedures = options.procedures.unwrap_or(callees);
     check_load(&options.load, endpoint)?;
+    let connections = Connections::new(endpoint, &options.common, Some(&options.load))?;
+    if connections.is_bare() && options.callee_serializer.is_some() {
+        return refuse("--callee-serializer is for WAMP");
+    }
     check_count("callers", callers)?;
     check_count("callees", callees)?;
     if procedures < callees {
@@ -140,21 +92,15 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
     if options.load.relay && (callers != callees || callers != procedures || callers > 1 << 16) {
         return refuse("--relay needs equal numbers of callers, callees and procedures, at most 65536");
     }
-    if options.load.peer.is_some() && (callers != callees || callers != procedures) {
-        return refuse("--peer needs equal numbers of callers, callees and procedures");
+    if connections.is_bare() && (callers != callees || callers != procedures) {
+        return refuse("--peer and MQTT need equal numbers of callers, callees and procedures");
     }
-    if options.load.peer == Some(Protocol::Redis) {
+    if options.load.peer == Some(PeerName::Redis) {
         return refuse("--peer redis has no calls: a connection that subscribes cannot publish");
     }
     let caller_serializer: Serializer = options.common.serializer.into();
     let callee_serializer = options.callee_serializer.unwrap_or(options.common.serializer).into();
     let coding = Coding::for_serializers([caller_serializer, callee_serializer]);
-    let connections = Connections {
-        endpoint,
-        common: &options.common,
-        load: Some(&options.load),
-        far: options.common.far()?,
-    };
     let threads = options.common.threads.clamp(1, callees);
     let part = |thread: u32| {
         let mine: Vec<u32> =
@@ -171,7 +117,7 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
             coding,
             payload_bytes: options.load.payload,
             relay: options.load.relay,
-            peer: options.load.peer.is_some(),
+            peer: connections.is_bare(),
             procedure_prefix: options.common.prefix.clone(),
         };
         let callee = |index: &u32| {
@@ -197,14 +143,14 @@ pub fn connect(options: &ConnectOptions, endpoint: &Endpoint) -> Result<Vec<Part
         return refuse("--churn must be zero or a number of sessions per second");
     }
     let serializer = options.common.serializer.into();
-    let connections = Connections { endpoint, common: &options.common, load: None, far: None };
+    let connections = Connections::new(endpoint, &options.common, None)?;
     let threads = options.common.threads.clamp(1, options.sessions);
     let part = |thread: u32| {
         let mine: Vec<u32> = (thread..options.sessions).step_by(threads as usize).collect();
         let session = |index: &u32| {
             let topic = format!("{}.idle.{index}", options.common.prefix);
             let setup = if options.subscribe { Setup::Subscribe { topic } } else { Setup::Nothing };
-            connections.plan(serializer, setup, RelayRole::Sink, 0)
+            connections.plan(serializer, setup, RelayRole::Sink, *index)
         };
         let churn_rate = options.churn * mine.len() as f64 / f64::from(options.sessions);
         Part {
@@ -307,6 +253,7 @@ const DESCRIPTORS_SPARE: u64 = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::{ClientPlan, Opening};
     use crate::options::{Cli, Scenario};
     use clap::Parser;
 
@@ -368,6 +315,11 @@ mod tests {
             "pubsub --rate 0",
             "pubsub --rate NaN",
             "pubsub --relay -P 2",
+            "pubsub --qos 1",
+            "pubsub --protocol mqtt --acknowledge",
+            "pubsub --protocol mqtt --serializer json",
+            "pubsub --protocol mqtt --prefix a/#",
+            "pubsub --protocol mqtt --lasting --mqtt-version 3.1.1",
             "pubsub --relay --acknowledge",
         ] {
             assert!(pubsub_parts(wrong).is_err(), "{wrong}");

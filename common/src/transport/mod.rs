@@ -21,7 +21,7 @@ pub use credentials::Credentials;
 pub use frame::{Frame, FrameError, FrameKind, Framing, HEADER_BYTES_MAX, Role};
 pub use framer::Framer;
 pub use spares::Spares;
-pub use subprotocol::Subprotocol;
+pub use subprotocol::{Subprotocol, SubprotocolName};
 pub use write::{
     HEADER_ROOM, finish_frame, is_compressed, walk_own_frame, write_client_frame, write_client_message,
     write_header, write_message,

@@ -47,6 +47,20 @@ impl Subprotocol {
     }
 }
 
+/// The subprotocol that a client asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct SubprotocolName(pub(super) &'static str);
+
+impl SubprotocolName {
+    pub const MQTT: Self = Self("mqtt");
+}
+
+impl<T: Into<Subprotocol>> From<T> for SubprotocolName {
+    fn from(wamp: T) -> Self {
+        Self(wamp.into().name())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

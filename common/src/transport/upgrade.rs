@@ -10,7 +10,7 @@ use sha1::{Digest, Sha1};
 use super::credentials::Credentials;
 use super::deflate;
 use super::request::{admits, has_token, is_host, path_of, tokens};
-use super::subprotocol::Subprotocol;
+use super::subprotocol::{Subprotocol, SubprotocolName};
 use crate::limits::{UPGRADE_BYTES_MAX, UPGRADE_HEADERS_MAX};
 
 /// What a listener answers with an upgrade.
@@ -330,12 +330,12 @@ pub fn write_refusal(error: UpgradeError, out: &mut Vec<u8>) {
 pub fn write_request(
     host: &str,
     path: &str,
-    subprotocol: impl Into<Subprotocol>,
+    subprotocol: impl Into<SubprotocolName>,
     key: [u8; 16],
     out: &mut Vec<u8>,
 ) {
     let key = BASE64.encode(key);
-    let subprotocol = subprotocol.into().name();
+    let subprotocol = subprotocol.into().0;
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: {subprotocol}\r\n\
@@ -348,10 +348,10 @@ pub fn write_request(
 /// The error says what was wrong.
 pub fn parse_answer(
     head: &[u8],
-    subprotocol: impl Into<Subprotocol>,
+    subprotocol: impl Into<SubprotocolName>,
     key: [u8; 16],
 ) -> Result<Option<usize>, String> {
-    let subprotocol = subprotocol.into().name();
+    let subprotocol = subprotocol.into().0;
     let mut headers = [httparse::EMPTY_HEADER; UPGRADE_HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let within = &head[..head.len().min(UPGRADE_BYTES_MAX)];
