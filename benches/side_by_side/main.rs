@@ -11,6 +11,7 @@ mod hub;
 #[allow(dead_code, reason = "this bench has its own loads")]
 #[path = "../support/loads.rs"]
 mod loads;
+#[path = "../support/peers.rs"]
 mod peers;
 #[path = "../support/servers.rs"]
 mod servers;

@@ -70,12 +70,16 @@ impl Server {
 
     /// A node with one shard. The configuration has only keys that every release knows.
     pub fn node(name: &'static str, binary: &Path, cpus: Cpus) -> Result<Self> {
+        Self::node_for("rawsocket", name, binary, cpus)
+    }
+
+    pub fn node_for(transport: &str, name: &'static str, binary: &Path, cpus: Cpus) -> Result<Self> {
         let mut server = Self::start(name, |folder, address| {
             let (config, data, Cpus { server, load }) = (folder.join("node.toml"), folder.join("data"), cpus);
             let text = format!(
                 "data_dir = {data:?}\ncores = \"{server}\"\ncontrol.cpus = \"{load}\"\n\
                  admin.address = \"127.0.0.1:0\"\n\
-                 [[listener]]\ntransport = \"rawsocket\"\naddress = \"{address}\"\n"
+                 [[listener]]\ntransport = \"{transport}\"\naddress = \"{address}\"\n"
             );
             fs::write(&config, text)?;
             let mut command = Command::new(binary);

@@ -1,4 +1,5 @@
-//! Other brokers: their defaults, but without persistence and without Nagle's algorithm.
+//! Other brokers: their defaults, but without persistence and without Nagle's algorithm where it can be
+//! switched off.
 
 use crate::servers::{Result, Server, pin};
 use serde_json::json;
@@ -16,10 +17,11 @@ pub struct Peer {
     configure: fn(&Path, u16) -> Result<String>,
 }
 
-pub const PEERS: [Peer; 4] = [
+pub const PEERS: [Peer; 5] = [
     Peer { name: "nats", program: "nats-server", protocol: Some("nats"), configure: nats },
     Peer { name: "redis", program: "redis-server", protocol: Some("redis"), configure: redis },
     Peer { name: "mosquitto", program: "mosquitto", protocol: Some("mqtt"), configure: mosquitto },
+    Peer { name: "rumqttd", program: "rumqttd", protocol: Some("mqtt"), configure: rumqttd },
     Peer { name: "crossbar", program: "crossbar", protocol: None, configure: crossbar },
 ];
 
@@ -68,6 +70,19 @@ fn mosquitto(folder: &Path, port: u16) -> Result<String> {
     let settings = "allow_anonymous true\nset_tcp_nodelay true\nmax_queued_messages 10000";
     fs::write(folder.join("mosquitto.conf"), format!("listener {port} 127.0.0.1\n{settings}\n"))?;
     Ok("-c mosquitto.conf".into())
+}
+
+fn rumqttd(folder: &Path, port: u16) -> Result<String> {
+    // It has no defaults. These are the values of its sample file, with less memory for each topic's log.
+    let settings = format!(
+        "id = 0\n[router]\nid = 0\nmax_connections = 10010\nmax_outgoing_packet_count = 200\n\
+         max_segment_size = 4194304\nmax_segment_count = 3\n\
+         [v4.1]\nname = 'v4'\nlisten = '127.0.0.1:{port}'\nnext_connection_delay_ms = 1\n\
+         [v4.1.connections]\nconnection_timeout_ms = 60000\nmax_payload_size = 20480\n\
+         max_inflight_count = 100\ndynamic_filters = true\n"
+    );
+    fs::write(folder.join("rumqttd.toml"), settings)?;
+    Ok("-q -c rumqttd.toml".into())
 }
 
 fn crossbar(folder: &Path, port: u16) -> Result<String> {
