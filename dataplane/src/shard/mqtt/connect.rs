@@ -3,6 +3,7 @@
 use crate::shard::conn::mqtt::{Greeting, Stage};
 use crate::shard::session::joining::Joining;
 use crate::shard::wamp::Sessions;
+use common::features::Feature;
 use common::mqtt::{Connack, Connect, Error, Frame, Packet, Properties, Reason, Version};
 use common::security::folded;
 
@@ -84,7 +85,7 @@ impl Sessions {
         cx.clients.mqtt(slot).stage = Stage::Claim;
         self.open_session(slot, joining, joining.identity());
         self.meta.joined(&mut self.router, slot);
-        self.take_over(slot);
+        self.admit_will(slot, None);
     }
 
     /// Goes on when no other connection has the client id. Limits on sessions apply only now, so that a
@@ -104,7 +105,13 @@ impl Sessions {
         let mqtt = cx.clients.mqtt(slot);
         let Some(greeting) = mqtt.greeting.take() else { return };
         let session_present = session_present && mqtt.version != Version::V31;
-        let connack = Connack { session_present, reason: Reason::SUCCESS, properties: greeting.answer };
+        let off = cx.clients.session(slot).rules.off;
+        let properties = Properties {
+            retain_available: off.has(Feature::EventRetention).then_some(false),
+            wildcards_available: off.has(Feature::PatternBasedSubscription).then_some(false),
+            ..greeting.answer
+        };
+        let connack = Connack { session_present, reason: Reason::SUCCESS, properties };
         if !cx.clients.send_packet(&mut cx.core, slot, &Packet::Connack(connack)) {
             return self.end_mqtt(
                 slot,

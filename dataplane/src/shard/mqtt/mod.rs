@@ -19,6 +19,7 @@ mod screening;
 mod subscribe;
 mod takeover;
 mod traffic;
+mod wills;
 
 use crate::shard::mqtt::client_ids::ClientIds;
 use crate::shard::mqtt::takeover::Takeovers;
@@ -41,6 +42,8 @@ impl Sessions {
 
     /// Runs once at the end of a connection, while its session still exists.
     fn mqtt_leaving(&mut self, slot: u32) {
-        self.router.cx.clients.mqtt(slot).will = None;
+        if let Some(will) = self.router.cx.clients.mqtt(slot).will.take() {
+            self.publish_will(slot, &will);
+        }
     }
 }

@@ -17,7 +17,6 @@ use arrayvec::ArrayVec;
 use common::ids::{Match, RouteKind};
 use common::metrics::Counter;
 use common::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
-use common::security::Permission;
 use common::wamp::BURST_MAX;
 use std::time::Duration;
 
@@ -142,7 +141,7 @@ impl Sessions {
     }
 
     #[inline]
-    fn uri_of<'u>(&self, realm: u32, topic: &str, uri: &'u mut String) -> Result<&'u str, Error> {
+    pub(super) fn uri_of<'u>(&self, realm: u32, topic: &str, uri: &'u mut String) -> Result<&'u str, Error> {
         let space = self.router.cx.routes.realms[realm as usize].rules.mqtt();
         space.uri(topic, uri).map_err(|error| Error::new(Reason::TOPIC_NAME_INVALID, error.to_string()))
     }
@@ -228,28 +227,8 @@ impl Sessions {
         cx.core.pool.put_back(extra);
     }
 
-    /// Publishes a will in the name of its session, if rules and permissions allow it now.
-    pub(super) fn publish_message(&mut self, slot: u32, message: &Message<'_>) {
-        self.renew_rules(slot);
-        let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
-        let Ok(uri) = self.uri_of(realm, message.topic, &mut uri) else { return };
-        let (retain, rights) = (message.delivery.retain, &self.router.cx.clients.session(slot).rights);
-        if rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, uri)) {
-            self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
-        } else if self
-            .check_rules(slot, Request::Publish, (Match::Exact, uri), retain, message.payload)
-            .is_ok()
-        {
-            self.publish_unasked(slot, realm, message);
-        }
-    }
-
-    /// Publishes a message whose session has ended.
-    pub(super) fn publish_unowned(&mut self, realm: u32, message: &Message<'_>) {
-        self.publish_unasked(u32::MAX, realm, message);
-    }
-
-    fn publish_unasked(&mut self, slot: u32, realm: u32, message: &Message<'_>) {
+    /// Publishes a message without checks or an answer. `slot` is `u32::MAX` if its session has ended.
+    pub(super) fn publish_unasked(&mut self, slot: u32, realm: u32, message: &Message<'_>) {
         match self.uri_of(realm, message.topic, &mut String::new()) {
             Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
                 self.publish_one(&Target { slot, realm, uri, near: 0, disclose: false }, message, None);

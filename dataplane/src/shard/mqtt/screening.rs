@@ -1,5 +1,6 @@
 //! Applies traces, rate limits, rules and the authoriser of a realm to MQTT's requests.
 
+use crate::shard::conn::mqtt::Stage;
 use crate::shard::context::Request;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authorizing::Ruling;
@@ -108,9 +109,12 @@ impl Sessions {
         Err(refusal(what, error, &text))
     }
 
-    /// Goes on with a request that has waited at its gate: the PUBLISH in `held`, or else the current filter.
+    /// Goes on with a request that has waited at its gate: a will, the PUBLISH in `held`, or a filter.
     pub(crate) fn mqtt_released(&mut self, slot: u32, held: &[u8], verdict: Option<Verdict>) {
         self.release_mqtt(slot);
+        if self.router.cx.clients.mqtt(slot).stage == Stage::Claim {
+            return self.admit_will(slot, verdict);
+        }
         let Some((&first, body)) = held.split_first() else {
             return self.continue_filters(slot, Turn::Again(verdict));
         };

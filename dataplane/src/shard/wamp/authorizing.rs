@@ -228,6 +228,7 @@ impl Sessions {
 
     fn drop_unused_approvals(&mut self, slot: u32) {
         let (cx, broker, dealer) = (&mut self.router.cx, &self.router.broker, &self.router.dealer);
+        let has_will = cx.clients.at(slot).mqtt.as_ref().is_some_and(|mqtt| mqtt.will.is_some());
         let session = cx.clients.session(slot);
         let Some(approvals) = session.approvals() else { return };
         let realm = cx.routes.realms[session.realm as usize].id;
@@ -238,7 +239,7 @@ impl Sessions {
                 _ if cx.core.now < at + GRACE_TIME => true,
                 Permission::Subscribe => broker.is_subscribed(slot, id(RouteKind::Topic)),
                 Permission::Register => dealer.is_callee(slot, id(RouteKind::Procedure)),
-                Permission::Publish => !session.testaments.is_empty(),
+                Permission::Publish => has_will || !session.testaments.is_empty(),
                 _ => dealer.has_calls(slot),
             }
         });
