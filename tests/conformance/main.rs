@@ -1,10 +1,13 @@
-//! Compares features.toml with WELCOME, with the tests it names and with docs/features.md.
+//! Compares features.toml with WELCOME, with the tests it names and with docs/features.md; and
+//! docs/mqtt-features.md with the MQTT probes.
 
 #[path = "../support/mod.rs"]
 mod support;
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
 use support::{Client, Node, Wire};
 use toml::de::{DeTable, DeValue};
 
@@ -99,6 +102,15 @@ fn the_page_of_features_is_up_to_date() {
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(found == wanted, "UPDATE=1 cargo test --test conformance writes docs/features.md");
+}
+
+#[test]
+fn every_statement_of_mqtt_has_its_probe_on_the_page() {
+    match Command::new("python3").arg("-B").arg(root().join("tests/conformance/mqtt/table.py")).output() {
+        Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr)),
+        // Past the capture of the test harness, so that it is seen.
+        Err(error) => writeln!(std::io::stderr(), "skipped MQTT's table: python3: {error}").expect("written"),
+    }
 }
 
 const INTRODUCTION: &str = "\

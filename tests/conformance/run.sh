@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Asks a real node every row of probes.toml, in a compatible and in a strict realm, and then Crossbar.io, as a control that
 # the probe can tell answers apart. Prints `N passed, N failed` for each; non-zero when anything failed.
+# The probes in mqtt/ come first; `run.sh mqtt [WORD...]` runs them alone, or those with such a name or statement.
 #
 # SIGNALBOX_BIN names the executable; without it, it is built. Crossbar.io is installed below target/conformance; where it
 # cannot be, the control is skipped and says so.
@@ -26,8 +27,10 @@ finish() {
 }
 trap finish EXIT
 
-free_port() {
-    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
+free_ports() {
+    python3 -c 'import socket, sys
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[1]))]
+print(*(one.getsockname()[1] for one in held))' "$1"
 }
 
 # Waits until something listens on a port of this machine.
@@ -45,7 +48,8 @@ if [ -z "${SIGNALBOX_BIN:-}" ]; then
     SIGNALBOX_BIN=$(dirname "$work")/release/signalbox
 fi
 
-port=$(free_port)
+read -r port mqtt_port websocket_port secured_port < <(free_ports 4)
+install -m 600 "$here/mqtt/security.toml" "$folder"
 cat >"$folder/signalbox.toml" <<CONFIG
 data_dir = "$folder/data"
 [admin]
@@ -53,6 +57,26 @@ address = "127.0.0.1:0"
 [[listener]]
 transport = "rawsocket"
 address = "127.0.0.1:$port"
+[[listener]]
+transport = "mqtt"
+address = "127.0.0.1:$mqtt_port"
+[[listener]]
+mqtt = true
+address = "127.0.0.1:$websocket_port"
+[[listener]]
+transport = "mqtt"
+mqtt_realm = "probes.secured"
+address = "127.0.0.1:$secured_port"
+[security]
+files = ["$folder/security.toml"]
+[logins]
+address_failures_max = 100000
+user_failures_max = 100000
+[[realm]]
+name = "probes.open"
+[[realm]]
+name = "probes.forgetful"
+features_off = ["event_retention"]
 [[realm]]
 name = "com.example.compatible"
 [[realm]]
@@ -61,7 +85,10 @@ degree = "strict"
 CONFIG
 "$SIGNALBOX_BIN" run --config "$folder/signalbox.toml" >"$folder/signalbox.log" 2>&1 &
 pids+=($!)
-await "$port"
+await "$secured_port"
+echo "--- Signalbox, MQTT"
+python3 -B "$here/mqtt/run.py" "$mqtt_port" "$websocket_port" "$secured_port" "${@:2}"
+if [ "${1:-}" = mqtt ]; then exit 0; fi
 echo "--- Signalbox, compatible"
 python3 "$here/probe.py" "127.0.0.1:$port" com.example.compatible
 echo "--- Signalbox, strict"
@@ -73,7 +100,7 @@ if ! [ -x "$work/venv/bin/crossbar" ] && ! { python3 -m venv --clear "$work/venv
     echo "skipped the control: $CROSSBAR cannot be installed"
     exit 0
 fi
-port=$(free_port)
+port=$(free_ports 1)
 mkdir "$folder/crossbar"
 cat >"$folder/crossbar/config.json" <<CONFIG
 {"version": 2, "controller": {}, "workers": [{"type": "router",
