@@ -103,7 +103,7 @@ impl Shard {
     /// True once a drain was asked for and the last connection is gone.
     pub fn is_drained(&self) -> bool {
         let cx = &self.sessions.router.cx;
-        cx.core.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.core.inbox.is_flushed()
+        cx.core.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.core.lines.is_settled()
     }
 
     /// The tables and sums that hold something for a session or a call, and how much. With no session left in
@@ -404,7 +404,7 @@ impl Machine for Shard {
                 meta.asked_by_control(router, number, &order);
             }
             FeedDown::Coordination(news) => self.sessions.coordinated(news),
-            FeedDown::Inbox(news) => _ = router.cx.core.inbox.take(news),
+            FeedDown::Inbox(news) => self.sessions.take_inbox_news(news),
             FeedDown::Resync => router.restart_reports(),
             FeedDown::Renewal(renewal) => router.renew(&renewal),
             FeedDown::Stats => self.report(),

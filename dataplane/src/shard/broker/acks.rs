@@ -1,8 +1,9 @@
 //! Publications with `acknowledge`: each waits until other nodes have received it and, if its topic retains
-//! it, until the control plane has stored it.
+//! it or lasting sessions get it, until the control plane has stored it.
 
 use crate::mesh::{Item, Owner};
 use crate::shard::broker::Broker;
+use crate::shard::broker::deposits::Deposited;
 use crate::shard::broker::storing::Waiting;
 use crate::shard::context::{Clients, Context, Request, Tell};
 use crate::shard::core::IdMap;
@@ -22,6 +23,8 @@ struct Ack {
     missing: NodeSet,
     /// It is retained, and the control plane has not confirmed that it is stored.
     awaits_store: bool,
+    /// [`Deposited::No`] once the inbox has stored it.
+    deposit: Deposited,
     deadline: Instant,
 }
 
@@ -45,6 +48,8 @@ enum Outcome {
     Unpublished(u16, &'static str),
     /// The control plane did not confirm in time that it is stored.
     Unstored,
+    /// The same for its deposit.
+    Undeposited,
 }
 
 /// Time limit for acknowledgements of other nodes, and for a store that makes no progress.
@@ -55,6 +60,7 @@ const STORE_TIME_MAX: Duration = Duration::from_secs(55);
 const ACKS_MAX: usize = 1 << 16;
 /// Cost of answering a publisher.
 const ANSWER_NS: usize = 2_000;
+const STORE_IS_LATE: &str = "the control plane did not say in time that it is stored";
 
 impl Acks {
     pub fn new(hasher: &RandomState) -> Self {
@@ -69,14 +75,15 @@ impl Acks {
 
 impl Ack {
     fn is_complete(&self) -> bool {
-        self.missing.is_empty() && !self.awaits_store
+        self.missing.is_empty() && !self.awaits_store && self.deposit == Deposited::No
     }
 
     /// When the publisher gets an error. A store that makes progress gets more time, up to a limit.
-    fn ends_at(&self, store_answered_at: Option<Instant>) -> Instant {
+    fn ends_at(&self, store_answered_at: Option<Instant>) -> Option<Instant> {
         let at_work =
             store_answered_at.filter(|_| self.missing.is_empty()).map(|answered_at| answered_at + ACK_TIME);
-        at_work.map_or(self.deadline, |at| at.clamp(self.deadline, self.deadline + STORE_TIME_MAX))
+        let at = at_work.map_or(self.deadline, |at| at.clamp(self.deadline, self.deadline + STORE_TIME_MAX));
+        (self.deposit != Deposited::ByMqtt).then_some(at)
     }
 }
 
@@ -91,27 +98,30 @@ impl Broker {
         self.acks.open.clear();
     }
 
-    /// Answers the PUBLISH at once, or when the nodes in `taken` have acknowledged the publication and, if it
-    /// `is_retained`, the control plane has stored it. `refused` is a node whose lane did not accept it.
-    /// Returns whether the publisher waits for the store.
+    /// Answers the PUBLISH at once, or when the nodes in `sent` have acknowledged the publication and, if it
+    /// is retained or deposited, the control plane has stored it. `sent` also names a node whose lane did not
+    /// accept it. Returns whether the publisher waits for the store of retained events.
     pub(super) fn await_acks(
         &mut self,
         cx: &mut Context<impl Clients>,
         slot: u32,
         (request, publication): (u64, u64),
-        (taken, refused): (NodeSet, Option<u16>),
+        sent: (NodeSet, Option<u16>),
         is_retained: bool,
+        deposit: Deposited,
     ) -> bool {
+        let (taken, refused) = if deposit == Deposited::ByMqtt { (NodeSet::EMPTY, None) } else { sent };
         let owner = Owner { shard: cx.core.me, slot, session: self.subscriber(slot).session };
         if let Some(node) = refused {
             self.answer(cx, owner, request, Outcome::Unpublished(node, "cannot be handed the event"));
             return false;
         }
-        if taken.is_empty() && !is_retained {
+        if taken.is_empty() && !is_retained && deposit == Deposited::No {
             cx.tell(slot, Tell::Published { request, publication });
             return false;
         }
-        if self.acks.open.len() >= ACKS_MAX {
+        // Deposits have a limit of their own.
+        if self.acks.open.len() >= ACKS_MAX && deposit != Deposited::ByMqtt {
             if !taken.is_empty() {
                 cx.core.metrics.count(Counter::RelayAcksFailed);
             }
@@ -121,7 +131,7 @@ impl Broker {
             return false;
         }
         let deadline = cx.core.now + ACK_TIME;
-        let ack = Ack { owner, request, missing: taken, awaits_store: is_retained, deadline };
+        let ack = Ack { owner, request, missing: taken, awaits_store: is_retained, deposit, deadline };
         self.acks.open.insert(publication, ack);
         self.acks.next = Some(self.acks.next.map_or(deadline, |next| next.min(deadline)));
         is_retained
@@ -144,6 +154,34 @@ impl Broker {
             self.unstored(cx, owner, request, reason);
         } else {
             self.end_if_complete(cx, publication);
+        }
+    }
+
+    /// The inbox has stored a publication, or has not for this reason.
+    pub fn report_deposited(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publication: u64,
+        refusal: Option<&str>,
+    ) {
+        self.acks.store_answered_at = Some(cx.core.now);
+        let Some(ack) = self.acks.open.get_mut(&publication) else { return };
+        if let Some(reason) = refusal {
+            let (owner, request) = (ack.owner, ack.request);
+            self.acks.open.remove(&publication);
+            return self.undeposited(cx, owner, request, reason);
+        }
+        if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::ByMqtt {
+            ack.deadline = cx.core.now + ACK_TIME;
+            self.acks.next.get_or_insert(ack.deadline);
+        }
+        self.end_if_complete(cx, publication);
+    }
+
+    fn undeposited(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
+        if self.subscriber_of(owner).is_some() {
+            let text = format!("the event was published, but lasting MQTT sessions may not get it: {reason}");
+            cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
         }
     }
 
@@ -187,10 +225,8 @@ impl Broker {
                     cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
                 }
             }
-            Outcome::Unstored => {
-                let reason = "the control plane did not say in time that it is stored";
-                self.unstored(cx, owner, request, reason);
-            }
+            Outcome::Unstored => self.unstored(cx, owner, request, STORE_IS_LATE),
+            Outcome::Undeposited => self.undeposited(cx, owner, request, STORE_IS_LATE),
         }
     }
 
@@ -248,13 +284,15 @@ impl Broker {
         if self.acks.next.is_none_or(|next| next > now) {
             return;
         }
-        let late = self.acks.open.iter().filter(|(_, ack)| ack.ends_at(answered_at) <= now);
+        let late =
+            self.acks.open.iter().filter(|(_, ack)| ack.ends_at(answered_at).is_some_and(|at| at <= now));
         let late = late.map(|(publication, _)| *publication).collect();
         self.give_up_acks(late, |_, ack| match ack.missing.iter().next() {
             Some(node) => Outcome::Unpublished(node, "did not say in time that it has the event"),
-            None => Outcome::Unstored,
+            None if ack.awaits_store => Outcome::Unstored,
+            None => Outcome::Undeposited,
         });
-        self.acks.next = self.acks.open.values().map(|ack| ack.ends_at(answered_at)).min();
+        self.acks.next = self.acks.open.values().filter_map(|ack| ack.ends_at(answered_at)).min();
         self.answer_ended_acks(cx);
     }
 }
@@ -277,7 +315,14 @@ mod tests {
             let owner = Owner { shard: ShardId(0), slot, session: 1 };
             let mut missing = NodeSet::default();
             missing.insert(node);
-            let ack = Ack { owner, request: 1, missing, awaits_store: false, deadline: now + ACK_TIME };
+            let ack = Ack {
+                owner,
+                request: 1,
+                missing,
+                awaits_store: false,
+                deposit: Deposited::No,
+                deadline: now + ACK_TIME,
+            };
             broker.acks.open.insert(u64::from(slot), ack);
         }
         let lost = cx.relay.lane_of(node, 1);

@@ -1,6 +1,7 @@
 //! The broker: subscriptions, delivery of events, retained events and histories.
 
 pub(crate) mod acks;
+pub(crate) mod deposits;
 pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod marks;

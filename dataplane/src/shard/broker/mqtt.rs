@@ -91,7 +91,7 @@ impl Broker {
             })
         };
         let is_kept = resolved.needs_stamp || resolved.has_history;
-        let is_awaited = qos != Qos::Zero && !resolved.nodes.is_empty();
+        let is_awaited = qos != Qos::Zero && (resolved.has_lasting || !resolved.nodes.is_empty());
         !is_kept && !is_awaited && resolved.nodes_down == 0 && resolved.topics.iter().all(is_simple)
     }
 

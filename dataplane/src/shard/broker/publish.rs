@@ -2,6 +2,7 @@
 
 use crate::mesh::Item;
 use crate::shard::broker::Broker;
+use crate::shard::broker::deposits::Deposited;
 use crate::shard::context::{Clients, Context, Request};
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::core::text::shorten;
@@ -54,7 +55,14 @@ impl Broker {
         if resolved.nodes_down > 0 {
             cx.core.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
         }
-        let stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
+        let mut stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
+        let mut deposited = Deposited::No;
+        if acknowledge || !extra.is_empty() {
+            deposited = Self::deposit(cx, (slot, request), (at, publication), publish, &mut stamped);
+            if deposited == Deposited::Refused {
+                return;
+            }
+        }
         let stamped = if stamped.is_empty() { extra } else { &stamped };
         let published = Published {
             topic,
@@ -71,11 +79,12 @@ impl Broker {
             (nodes, None)
         } else {
             let realm = cx.routes.realms[realm as usize].id;
-            let event = Publication { realm, subscription, published: &published, wants_ack: acknowledge };
+            let wants_ack = acknowledge && deposited != Deposited::ByMqtt;
+            let event = Publication { realm, subscription, published: &published, wants_ack };
             cx.relay.publish(&mut cx.core, slot, nodes, &event)
         };
-        let is_awaited =
-            acknowledge && self.await_acks(cx, slot, (request, publication), sent, retain.is_some());
+        let is_awaited = acknowledge
+            && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
         if let Some(ttl) = retain {
             // An MQTT client gets its own retained messages.
             let is_excluded = exclude_me && !published.delivery().retain;

@@ -216,6 +216,13 @@ impl Broker {
         }
     }
 
+    /// Delivers the retained events of a subscription that was made without them.
+    pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: u32, subscription: u64) {
+        if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
+            self.replay_retained(cx, slot, held.topic);
+        }
+    }
+
     pub fn unsubscribe(
         &mut self,
         cx: &mut Context<impl Clients>,

@@ -33,11 +33,6 @@ impl InboxChannel {
         self.link.is_some()
     }
 
-    /// Whether so much waits that publishers must be held back.
-    pub fn is_crowded(&self) -> bool {
-        self.pipe.waiting_bytes() > WAITING_BYTES_MAX
-    }
-
     pub fn is_flushed(&self) -> bool {
         self.pipe.waiting_bytes() == 0
     }
@@ -78,5 +73,3 @@ impl InboxChannel {
         Some(FeedUp::Inbox { shard, link: self.link?, packet: packet? })
     }
 }
-
-const WAITING_BYTES_MAX: usize = 4 << 20;

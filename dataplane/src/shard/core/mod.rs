@@ -4,6 +4,7 @@
 pub(crate) mod claims;
 pub(crate) mod clock;
 pub(crate) mod inbox;
+pub(crate) mod lines;
 pub(crate) mod neighbours;
 pub(crate) mod nodes;
 pub(crate) mod origin;
@@ -19,7 +20,7 @@ use crate::mesh::{Batch, Feeder};
 use crate::shard::config::ShardConfig;
 use crate::shard::core::claims::Claims;
 use crate::shard::core::clock::Clock;
-use crate::shard::core::inbox::InboxChannel;
+use crate::shard::core::lines::Lines;
 use crate::shard::core::neighbours::Neighbours;
 use crate::shard::core::nodes::Nodes;
 use crate::shard::core::output::{ConnId, Output};
@@ -65,7 +66,7 @@ pub(crate) struct Core {
     /// Changes for the control plane.
     pub claims: Claims,
     pub reports: VecDeque<FeedUp>,
-    pub inbox: InboxChannel,
+    pub lines: Lines,
     /// Requests of clients that are logging in.
     pub logins: VecDeque<Request>,
     /// The connection whose message is being handled, or that caused it.
@@ -99,7 +100,7 @@ impl Core {
             apis: Arc::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),
-            inbox: InboxChannel::default(),
+            lines: Lines::default(),
             logins: VecDeque::new(),
             feeder: Feeder::Nobody,
             crowded: Vec::new(),

@@ -95,7 +95,7 @@ impl Sessions {
         let (realm, identity) = (session.realm, session.identity.clone());
         if self.admit_session(slot, realm, &identity) {
             self.router.cx.clients.mqtt(slot).stage = Stage::Attach;
-            self.mqtt_joined(slot);
+            self.attach_session(slot);
         }
     }
 

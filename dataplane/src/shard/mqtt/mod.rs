@@ -13,6 +13,7 @@ mod connect;
 pub(crate) mod ending;
 mod input;
 mod keep_alive;
+mod lasting;
 mod publish;
 mod reading;
 mod screening;
@@ -30,18 +31,15 @@ use crate::shard::wamp::Sessions;
 pub(crate) struct Mqtt {
     /// `None` while a PUBLISH is being handled.
     scratch: Option<Box<publish::Scratch>>,
+    lasting: lasting::Lasting,
     pub client_ids: ClientIds,
     takeovers: Takeovers,
 }
 
 impl Sessions {
-    /// Goes on with a client that has a session and is the only one with its client id.
-    fn mqtt_joined(&mut self, slot: u32) {
-        self.accept_mqtt(slot, false);
-    }
-
     /// Runs once at the end of a connection, while its session still exists.
     fn mqtt_leaving(&mut self, slot: u32) {
+        self.detach_session(slot);
         if let Some(will) = self.router.cx.clients.mqtt(slot).will.take() {
             self.publish_will(slot, &will);
         }

@@ -253,6 +253,10 @@ impl Sessions {
         let client = self.router.cx.clients.mqtt(slot);
         let id = Ack::read(frame, client.version)?.id;
         let is_known = client.flow.busy().unreleased.remove(&id);
+        if is_known && let Some(line) = self.router.cx.core.lines.of_slot(slot) {
+            self.store_release(slot, line, id);
+            return Ok(());
+        }
         let outcome = if is_known { Ok(()) } else { Err(Error::new(Reason::PACKET_ID_NOT_FOUND, "")) };
         self.acknowledge(slot, Kind::Pubcomp, id, outcome);
         Ok(())

@@ -23,7 +23,7 @@ const SLICE_FILTERS: usize = 64;
 impl Sessions {
     pub(super) fn handle_filters(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
         let client = self.router.cx.clients.mqtt(slot);
-        let is_lasting = false;
+        let is_lasting = self.router.cx.core.lines.of_slot(slot).is_some();
         let ask = |filter, options, identifier| {
             let Options { qos, no_local, retain_as_published, retain_handling } = options;
             let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
@@ -128,13 +128,19 @@ impl Sessions {
     fn subscribe_filter(&mut self, slot: u32, asked: &AskedFilter, (policy, uri): (Match, &str)) {
         let subscription = self.subscription_of(slot, (policy, uri));
         let session = self.router.cx.clients.session(slot);
-        let get_retained = match asked.retain_handling {
+        let mut get_retained = match asked.retain_handling {
             _ if session.rules.off.has(Feature::EventRetention) => false,
             RetainHandling::Always => true,
             RetainHandling::IfNew => !self.router.broker.is_subscribed(slot, subscription),
             RetainHandling::Never => false,
         };
         let (realm, mqtt) = (session.realm, Some(asked.wanted));
+        if asked.wanted.is_lasting
+            && std::mem::take(&mut get_retained)
+            && let Some(filters) = self.filters(slot)
+        {
+            filters.replays.push(subscription);
+        }
         let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt };
         self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
     }
@@ -151,7 +157,10 @@ impl Sessions {
 
     /// All filters have their outcomes.
     fn conclude(&mut self, slot: u32) {
-        self.answer_filters(slot);
+        match self.router.cx.core.lines.of_slot(slot) {
+            Some(_) => self.store_filters(slot),
+            None => self.answer_filters(slot),
+        }
     }
 
     /// Sends SUBACK or UNSUBACK, and then the messages that have waited for it.

@@ -80,7 +80,7 @@ impl Sessions {
             }
             Notice::Ended { .. } => {}
             Notice::Answered => self.release_mqtt(slot),
-            Notice::Stored { .. } => {}
+            Notice::Stored { id, step } => self.store_step(slot, id, step),
             Notice::Fault(error) => self.end_mqtt(slot, error.reason, &error.words),
         }
     }

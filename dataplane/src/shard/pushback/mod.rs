@@ -22,6 +22,7 @@
 pub(crate) mod memory;
 
 use crate::mesh::{Feeder, Item};
+use crate::shard::broker::deposits::INBOX;
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::conn::vitals::{STALL_TIME_MIN, Vitals};
@@ -80,6 +81,8 @@ pub(crate) struct Pushback {
     /// When to check crowded connections next.
     next: Option<Instant>,
     holds: BTreeMap<u32, Hold>,
+    /// Publishers that are paused until the inbox has caught up.
+    depositors: Vec<Feeder>,
     /// When pauses end at the latest, in order.
     ends: VecDeque<(Instant, ConnId)>,
     /// Only part of a crowded connection's output went to the driver, so the shard must run again at once.
@@ -131,11 +134,23 @@ impl Pushback {
     #[cold]
     pub(crate) fn pause_senders(&mut self, cx: &mut Context<Conns>) {
         for (slot, feeder) in std::mem::take(&mut cx.core.crowded) {
-            self.crowded(cx, slot, feeder);
+            if slot == INBOX {
+                // Those beyond the limit go on when their pause is over.
+                self.depositors.extend((self.depositors.len() < FEEDERS_MAX).then_some(feeder));
+                self.hold_feeder(cx, feeder, true);
+            } else {
+                self.crowded(cx, slot, feeder);
+            }
         }
         while let Some((slot, source)) = cx.clients.post.crowded.pop() {
             let feeder = feeder_of(cx, source).unwrap_or_default();
             self.crowded(cx, slot, feeder);
+        }
+    }
+
+    pub(crate) fn resume_depositors(&mut self, cx: &mut Context<Conns>) {
+        for feeder in std::mem::take(&mut self.depositors) {
+            self.hold_feeder(cx, feeder, false);
         }
     }
 

@@ -85,7 +85,7 @@ impl Router {
             return Some(up);
         }
         let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
-        let up = up.or_else(|| self.cx.core.inbox.take_feed(self.cx.core.me));
+        let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
         up.or_else(|| self.broker.next_retained_update(&self.cx))
     }
 }

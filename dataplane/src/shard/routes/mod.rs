@@ -7,6 +7,7 @@
 pub(crate) mod cache;
 pub(crate) mod changes;
 pub(crate) mod ids;
+pub(crate) mod lasting;
 pub(crate) mod overlay;
 pub(crate) mod precedence;
 pub(crate) mod realm;
@@ -23,6 +24,7 @@ use common::metrics::Counter;
 use common::uri::{UriRule, is_reserved, is_valid};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use lasting::Interests;
 use realm::Realm;
 use resolve::{
     Callee, Folded, Resolved, Sharer, elsewhere, for_each_remote, resolve_procedure, resolve_topic,
@@ -59,6 +61,7 @@ pub(crate) struct Routes {
     /// Increases with each change that may affect cached routes of all realms.
     pub generation: u64,
     pub cache: Cache,
+    pub interests: Interests,
 }
 
 impl Routes {
@@ -71,6 +74,7 @@ impl Routes {
             folded: Folded::default(),
             changes: Changes::default(),
             generation: 0,
+            interests: Interests::default(),
             cache: Cache::new(core.hasher.clone()),
         }
     }

@@ -36,6 +36,8 @@ pub(crate) struct Realm {
     pub topics: PatternMap<u32>,
     /// Topics whose history this shard keeps.
     pub kept: Vec<u32>,
+    /// Filters of lasting MQTT sessions; see [`super::lasting`].
+    pub lasting: PatternMap<u32>,
     /// Procedures whose calls come to this shard: [`Callee::Local`] or [`Callee::Group`].
     pub procedures: PatternMap<Callee>,
     pub overlay: Overlay,
@@ -54,6 +56,7 @@ impl Realm {
             version: 1,
             topics: PatternMap::default(),
             kept: Vec::new(),
+            lasting: PatternMap::default(),
             procedures: PatternMap::default(),
             overlay: Overlay::default(),
             sessions: 0,

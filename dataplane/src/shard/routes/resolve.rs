@@ -200,6 +200,8 @@ pub(crate) struct Resolved {
     pub has_history: bool,
     /// Some shard keeps the event in a history, so it needs a stamp.
     pub needs_stamp: bool,
+    /// Some lasting MQTT session wants its messages of QoS 1 and 2 stored.
+    pub has_lasting: bool,
     pub shards: ShardSet,
     /// Other live nodes with subscribers.
     pub nodes: NodeSet,
@@ -236,8 +238,13 @@ pub(crate) fn resolve_topic(realm: &Realm, folded: &Folded, me: ShardId, uri: &s
     let has_history = topics.iter().any(|topic| realm.kept.contains(topic));
     let mut histories = realm.settings.iter().flat_map(|settings| &settings.histories);
     let needs_stamp = histories.any(|history| matches(&history.uri, history.policy, uri));
+    let mut has_lasting = false;
+    if !realm.lasting.is_empty() {
+        realm.lasting.for_each_match(uri, |_, _, _| has_lasting = true);
+    }
     Resolved {
         topics,
+        has_lasting,
         has_history,
         needs_stamp,
         shards: shards.without(me),

@@ -175,6 +175,7 @@ impl Sessions {
             ("calls of deciding procedures", self.questions.len()),
             ("sessions with an authoriser", self.gates.len()),
             ("client ids", self.mqtt.client_ids.len()),
+            ("clients of lasting sessions", cx.core.lines.clients()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),

@@ -4,6 +4,8 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::mqtt::flow::Notice;
 use crate::shard::core::Core;
+use crate::shard::core::lines::Sequel;
+use common::inbox::Request;
 use common::mqtt::{Ack, Error, Kind, Reason};
 use std::collections::VecDeque;
 
@@ -85,7 +87,9 @@ impl Conns {
             }
             // The id is free again, and repetitions of the packet share its fate.
             Err(error) if kind == Kind::Pubrec => {
-                busy.unreleased.remove(&id);
+                if busy.unreleased.remove(&id) {
+                    core.lines.request_for(slot, Request::Free(id), Sequel::Nothing);
+                }
                 let same = busy.answers.owed.range_mut(place..).filter(|owed| owed.id == id);
                 for owed in same.take_while(|owed| owed.kind == kind) {
                     owed.outcome = Some(Err(Box::new(error.clone())));

@@ -107,6 +107,10 @@ impl Conns {
         let goes_on = kind == Kind::Pubrec && !reason.is_error();
         let mut release = Ack::new(Kind::Pubrel, id);
         match window.awaited(id) {
+            // A queue sends its own PUBREL, once the first PUBREC is stored.
+            None | Some(Kind::Pubcomp) if goes_on && id < LIVE_IDS && core.lines.of_slot(slot).is_some() => {
+                return Ok(());
+            }
             None => release.reason = Reason::PACKET_ID_NOT_FOUND,
             Some(awaited) if awaited == kind || goes_on && awaited == Kind::Pubcomp => {
                 window.advance(id, goes_on.then_some(Kind::Pubcomp));

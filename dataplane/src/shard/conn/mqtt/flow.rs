@@ -43,6 +43,8 @@ pub(crate) struct Filters {
     pub words: String,
     /// The broker answers the current filter in a later turn.
     pub awaits_broker: bool,
+    /// Subscriptions of a lasting session that get their retained messages once they are stored.
+    pub replays: Vec<u64>,
 }
 
 #[derive(Clone, Debug)]

@@ -1,0 +1,113 @@
+//! Hands publications to the inbox, which stores them for lasting MQTT sessions.
+//!
+//! A deposited publication is still routed to all other receivers. Its live copy carries a mark, by which
+//! lasting sessions skip it. Invariant: its publisher is acknowledged only after the inbox has stored it.
+
+use crate::shard::broker::Broker;
+use crate::shard::broker::publish::Publish;
+use crate::shard::context::{self, Clients, Context};
+use crate::shard::core::lines::Sequel;
+use crate::shard::values::Published;
+use crate::shard::values::extra::with_mqtt;
+use crate::shard::values::mqtt::{Delivery, Source};
+use common::inbox::{Deposit, Request};
+use common::metrics::Counter;
+use common::mqtt::Qos;
+use common::uri::wamp;
+
+/// Stands for the inbox among the slots of crowded connections.
+pub(crate) const INBOX: u32 = u32::MAX;
+
+/// Estimated cost of a deposit, besides a nanosecond per byte.
+const DEPOSIT_NS: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Deposited {
+    No,
+    ByWamp,
+    /// The publisher waits for the inbox without a time limit, and for no other node: after an error it would
+    /// give up a message that is stored, or send it as a new one.
+    ByMqtt,
+    /// Too much waits for the inbox, so the publisher got an error. The publication must not be routed.
+    Refused,
+}
+
+impl Broker {
+    /// Stores a publication on the cached route `at` as far as lasting sessions need it: the message for
+    /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the live
+    /// copy, where they differ from the publisher's.
+    #[inline]
+    pub(super) fn deposit(
+        cx: &mut Context<impl Clients>,
+        publisher: (u32, u64),
+        (at, publication): (usize, u64),
+        publish: &Publish<'_>,
+        marked: &mut Vec<u8>,
+    ) -> Deposited {
+        if !cx.routes.cache.at(at).has_lasting && cx.core.lines.clients() == 0 {
+            return Deposited::No;
+        }
+        Self::send_deposit(cx, publisher, (at, publication), publish, marked)
+    }
+
+    #[inline(never)]
+    fn send_deposit(
+        cx: &mut Context<impl Clients>,
+        (slot, request): (u32, u64),
+        (at, publication): (usize, u64),
+        publish: &Publish<'_>,
+        marked: &mut Vec<u8>,
+    ) -> Deposited {
+        let Publish { realm, topic, extra, from, payload, acknowledge: is_awaited, .. } = *publish;
+        let published = Published {
+            is_acknowledged: is_awaited,
+            ..Published::new(topic, publication, extra, from, payload)
+        };
+        let delivery = published.delivery();
+        let is_wanted = cx.routes.cache.at(at).has_lasting && delivery.qos != Qos::Zero;
+        let own = cx.core.lines.of_slot(slot).filter(|_| is_awaited);
+        let packet = own.filter(|_| delivery.qos == Qos::Two).map(|_| request as u16);
+        if !is_wanted && packet.is_none() {
+            return Deposited::No;
+        }
+        if cx.core.lines.is_full() {
+            cx.core.metrics.count(Counter::LimitReached);
+            // Nobody could repeat a will, so connected clients at least get it.
+            if !is_awaited {
+                return Deposited::No;
+            }
+            let text = "too many messages wait to be stored for lasting MQTT sessions";
+            cx.refuse(slot, context::Request::Publish, request, wamp::UNAVAILABLE, text);
+            return Deposited::Refused;
+        }
+        let request = match packet {
+            Some(packet) if !is_wanted => Request::Hold(packet),
+            _ => {
+                let (mut buffer, stamped) = (cx.core.pool.buffer(), std::mem::take(marked));
+                with_mqtt(extra, &Delivery { source: Source::default(), ..delivery }, marked);
+                let body = Published { extra: marked, ..published }.to_body(&mut buffer);
+                cx.core.pool.put_back(buffer);
+                cx.core.budget.spend(DEPOSIT_NS + body.0.len());
+                let live = if stamped.is_empty() { extra } else { &stamped };
+                with_mqtt(live, &Delivery { is_deposited: true, ..delivery }, marked);
+                Request::Deposit(Deposit {
+                    realm: cx.routes.realms[realm as usize].id,
+                    uri: Some(topic.to_owned()),
+                    shares: Vec::new(),
+                    qos: delivery.qos as u8,
+                    retain: delivery.retain,
+                    expires_ms: (delivery.expires_ms != 0).then_some(delivery.expires_ms),
+                    packet,
+                    body,
+                })
+            }
+        };
+        let line = cx.core.lines.of_slot(slot).unwrap_or_else(|| cx.core.lines.common());
+        let sequel = if is_awaited { Sequel::Publication(publication) } else { Sequel::Nothing };
+        cx.core.lines.request(line, request, sequel);
+        if is_awaited && cx.core.lines.is_crowded() {
+            cx.core.crowded(INBOX);
+        }
+        if delivery.source == Source::default() { Deposited::ByWamp } else { Deposited::ByMqtt }
+    }
+}

@@ -1,0 +1,78 @@
+//! Sends a client the messages of its queue, and stores its acknowledgements (MQTT 5, 4.3 and 4.4).
+
+use crate::shard::conn::mqtt::flow::Step;
+use crate::shard::conn::mqtt::outlet::Sending;
+use crate::shard::core::lines::Sequel;
+use crate::shard::values::Published;
+use crate::shard::values::extra::Extra;
+use crate::shard::values::mqtt::Message;
+use crate::shard::wamp::Sessions;
+use common::ids::Match;
+use common::inbox::{Delivery, Down, Request};
+use common::mqtt::{Kind, Qos};
+use common::security::{Coverage, Permission};
+
+impl Sessions {
+    /// Handles [`Down::Deliver`] or [`Down::Release`].
+    pub(super) fn take_queued(&mut self, line: u64, sequence: u64, down: Down) {
+        let cx = &mut self.router.cx;
+        let Some(slot) = cx.core.lines.delivered(line, sequence) else { return };
+        if let Some(restoring) = self.mqtt.lasting.restoring.get_mut(&slot) {
+            return restoring.early.push(down);
+        }
+        match down {
+            Down::Release { packet, .. } => cx.clients.resend_release(&mut cx.core, slot, packet),
+            Down::Deliver { delivery, .. } => match self.send_queued(slot, &delivery) {
+                Some(()) => {}
+                // The client may hold the id, and would take the next message with it for a repetition.
+                None if delivery.is_duplicate && delivery.qos == Qos::Two as u8 => {
+                    self.store_step(slot, delivery.packet, Step::Received);
+                }
+                None => self.router.cx.core.lines.request(
+                    line,
+                    Request::Skipped(delivery.packet),
+                    Sequel::Nothing,
+                ),
+            },
+            _ => {}
+        }
+    }
+
+    /// `None`: the client may not get the message, or it has no form in MQTT.
+    fn send_queued(&mut self, slot: u32, queued: &Delivery) -> Option<()> {
+        let published = Published::from_body(&queued.body)?;
+        let (cx, uri) = (&mut self.router.cx, published.topic);
+        let session = cx.clients.session(slot);
+        let (realm, who) = (session.realm, &session.identity);
+        if !Extra::parse(published.extra)?.admits(session.id, &who.authid, &who.authrole)
+            || cx.coverage(slot, realm, Permission::Subscribe, (Match::Exact, uri)) != Coverage::Whole
+        {
+            return None;
+        }
+        let (space, mut converted) = (cx.routes.realms[realm as usize].rules.mqtt(), Vec::new());
+        let message = Message {
+            topic: space.topic(uri, &mut self.mqtt.lasting.topic)?,
+            delivery: published.delivery(),
+            payload: space.format(uri).bytes(published.from, published.payload, &mut converted)?,
+        };
+        let Delivery { packet: id, qos, is_duplicate: dup, retain, ref identifiers, .. } = *queued;
+        let sending = Sending { qos: Qos::new(qos)?, retain, identifiers, id, dup, ..Sending::default() };
+        cx.clients.send_message(&mut cx.core, slot, &message, &sending);
+        Some(())
+    }
+
+    /// Answers the client's PUBREL once the id is free on disk: the client may then use it for a new message.
+    pub(crate) fn store_release(&mut self, slot: u32, line: u64, id: u16) {
+        let cx = &mut self.router.cx;
+        cx.core.lines.request(line, Request::Free(id), Sequel::Owed(cx.clients.owe(slot, Kind::Pubcomp, id)));
+        self.bound_answers(slot);
+    }
+
+    pub(crate) fn store_step(&mut self, slot: u32, id: u16, step: Step) {
+        let (request, sequel) = match step {
+            Step::Received => (Request::Received(id), Sequel::Release(id)),
+            Step::Done => (Request::Acknowledged(id), Sequel::Nothing),
+        };
+        self.router.cx.core.lines.request_for(slot, request, sequel);
+    }
+}
