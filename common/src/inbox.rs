@@ -73,6 +73,9 @@ pub enum Request {
     Acknowledged(u16),
     /// The shard did not send this delivery: it is too large for the client, or not permitted.
     Skipped(u16),
+    /// The shard has sent this under a packet id of its own; `sequence` is ignored. If the queue has room, it is kept
+    /// until it is acknowledged, and later connections get it again. On this one it takes no place in the window.
+    Sent(Delivery),
     /// Replaces [`Open::window`].
     Window(u16),
     /// The connection has ended. Answered by [`Down::Closed`].
@@ -188,6 +191,8 @@ pub struct Opened {
     pub filters: Vec<Filter>,
     /// Ids of the client's QoS 2 publications that wait for PUBREL.
     pub held: Vec<u16>,
+    /// Packet ids that are still in use by [`Request::Sent`].
+    pub sent: Vec<u16>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

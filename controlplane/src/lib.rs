@@ -21,6 +21,7 @@ pub mod codec;
 pub mod consensus;
 pub mod control_plane;
 pub mod coordination;
+pub mod inbox;
 pub mod io;
 mod labels;
 pub mod lock;

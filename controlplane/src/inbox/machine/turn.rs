@@ -1,0 +1,139 @@
+//! One turn: timers, a step for each touched mailbox, and the release of effects that are safe now.
+
+use crate::inbox::machine::{Inbox, RETRY_MS, Timer};
+use crate::inbox::mailbox::{Effect, Mailbox};
+use crate::inbox::record::{Id, Stage};
+use crate::inbox::values::{Write, ms};
+use common::inbox::Reason;
+
+impl Inbox {
+    /// Does the work of the inputs so far. Returns the next write, unless one is under way: changes collect
+    /// meanwhile and share a flush.
+    pub fn poll_write(&mut self) -> Option<Write> {
+        self.count_voters();
+        if !self.is_ready && self.has_joined && self.peers.have_reported(self.now) {
+            self.is_ready = true;
+            self.touch_all();
+            self.await_hellos();
+        }
+        self.fire_timers();
+        self.end_last_calls();
+        loop {
+            while let Some(letter) = self.loopback.pop_front() {
+                letter.bodies.into_iter().for_each(|(id, body)| self.store.introduce(id, body));
+                self.note(self.node, letter.note);
+            }
+            if self.is_ready {
+                std::mem::take(&mut self.touched).into_iter().for_each(|id| self.visit(id));
+            }
+            self.spread();
+            if self.loopback.is_empty() && (self.touched.is_empty() || !self.is_ready) {
+                return self.store.poll_write();
+            }
+        }
+    }
+
+    fn fire_timers(&mut self) {
+        while let Some(&(due, timer)) = self.timers.first()
+            && due <= self.now
+        {
+            self.timers.pop_first();
+            match timer {
+                Timer::Mailbox(id) => _ = self.with(id, |_, mailbox| mailbox.wake_ms = None),
+                Timer::Opening(key) => self.try_opening(key),
+                Timer::Offer { target, source } => self.end_pause(target, source),
+            }
+        }
+        if self.hello_due_ms.take_if(|due| *due <= self.now).is_some() {
+            self.drop_silent_lines();
+        }
+        self.tend_directory();
+    }
+
+    fn visit(&mut self, id: Id) {
+        let is_owned = self.placement(id).is_some_and(|placement| placement.owner == self.node);
+        let mailbox = self.mailboxes.remove(&id).or_else(|| is_owned.then(|| Mailbox::new(id)));
+        let Some(mut mailbox) = mailbox else { return };
+        self.follow_entry(&mut mailbox);
+        if is_owned {
+            self.step(&mut mailbox);
+        } else if mailbox.placement.copy == Some(self.node) {
+            self.watch_owner(&mut mailbox);
+        } else if self.now < mailbox.kept_until_ms {
+            let until = mailbox.kept_until_ms;
+            self.wake(&mut mailbox, until);
+        } else {
+            if let Some(due) = mailbox.wake_ms {
+                self.timers.remove(&(due, Timer::Mailbox(id)));
+            }
+            return mailbox.contents.clear(&mut self.store, id);
+        }
+        self.mailboxes.insert(id, mailbox);
+    }
+
+    fn step(&mut self, mailbox: &mut Mailbox) {
+        self.tend_copy(mailbox);
+        if self.is_active(mailbox) {
+            self.carry_out_requests(mailbox);
+            self.tend_session(mailbox);
+            self.expire_items(mailbox);
+            self.deliver(mailbox);
+            self.hand_to_shard(mailbox);
+            self.forward(mailbox);
+            let contents = &mailbox.contents;
+            let end = contents.expires_ms().filter(|_| self.directory.receives(mailbox.id));
+            let times = [end, contents.will_ms(), contents.next_expiry().map(|(due, ..)| due)];
+            times.into_iter().flatten().for_each(|due| self.wake(mailbox, due));
+        }
+        self.commit(mailbox);
+        self.release(mailbox);
+        if !self.is_active(mailbox) || !mailbox.work.commits.is_empty() {
+            self.wait(mailbox);
+            return self.hand_over(mailbox);
+        }
+        mailbox.work.blocked_since_ms = None;
+        if mailbox.contents.item_count() == 0 && self.entry(mailbox).stage == Stage::Ended {
+            let stage = Stage::Gone(self.now);
+            self.amend(mailbox, |entry| entry.stage = stage);
+        }
+    }
+
+    fn release(&mut self, mailbox: &mut Mailbox) {
+        let work = &mut mailbox.work;
+        while let Some(commit) = work.commits.front() {
+            let is_copied = mailbox.placement.copy.is_none() || work.copied >= Some(commit.revision);
+            if !is_copied || !self.gossip.has_spread(commit.announcement, mailbox.id) {
+                return;
+            }
+            work.blocked_since_ms = None;
+            for effect in work.commits.pop_front().into_iter().flat_map(|commit| commit.effects) {
+                match effect {
+                    Effect::Shard(address, down) => self.answer(address, down),
+                    Effect::Node(node, letter) => self.post(node, letter),
+                }
+            }
+        }
+        work.commits.shrink_to_fit();
+    }
+
+    /// Looks again soon. A client that gets no service for long is sent away, to try another node.
+    fn wait(&mut self, mailbox: &mut Mailbox) {
+        let since = *mailbox.work.blocked_since_ms.get_or_insert(self.now);
+        if since + ms(self.settings.stand_in_after) + BLOCKED_MS_MAX <= self.now {
+            self.interrupt(mailbox, Reason::Interrupted);
+        }
+        self.wake(mailbox, self.now + self.poll_interval_ms().max(RETRY_MS));
+    }
+
+    /// Makes sure that the mailbox is visited at `due` or earlier.
+    pub(super) fn wake(&mut self, mailbox: &mut Mailbox, due: u64) {
+        if mailbox.wake_ms.is_none_or(|set| due < set) {
+            if let Some(set) = mailbox.wake_ms.replace(due) {
+                self.timers.remove(&(set, Timer::Mailbox(mailbox.id)));
+            }
+            self.timers.insert((due, Timer::Mailbox(mailbox.id)));
+        }
+    }
+}
+
+const BLOCKED_MS_MAX: u64 = 12_000;
