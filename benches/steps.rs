@@ -5,6 +5,8 @@
 //! exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs one
 //! case, for a profiler.
 
+#[path = "steps/mqtt.rs"]
+mod mqtt;
 #[path = "support/shards.rs"]
 mod shards;
 
@@ -14,6 +16,7 @@ use common::wamp::message::code;
 use common::wamp::{OwnedValue, Payload, decode, encode};
 use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{ConnId, Machine, Shard};
+use mqtt::{Load, QOS_0, QOS_1, WILD};
 use shards::{ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
@@ -28,7 +31,7 @@ type Step = Box<dyn FnMut()>;
 /// number of its messages. The limits are a tenth above what was counted.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
-const CASES: [Case; 13] = [
+const CASES: [Case; 23] = [
     ("parse", 1, 400, |_| parse()),
     ("encode", 1, 210, |_| encode()),
     ("route", 100, 1_010, route),
@@ -42,6 +45,16 @@ const CASES: [Case; 13] = [
     ("fan-out-burst", 64, 1_480, |count| publish(Node::new(100), count, 16)),
     ("call", 1, 5_690, call),
     ("call-burst", 256, 960, call),
+    ("mqtt", 1, 3_070, |count| QOS_0.step(count)),
+    ("mqtt-burst", 256, 390, |count| QOS_0.step(count)),
+    ("mqtt-burst-1KiB", 64, 690, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
+    ("mqtt-wildcard", 256, 390, |count| WILD.step(count)),
+    ("mqtt-topics", 100, 1_500, |count| Load { topics: count, ..WILD }.step(count)),
+    ("mqtt-fan-out", 64, 1_480, |count| Load { subscribers: 100, ..QOS_0 }.step(count)),
+    ("mqtt-qos1", 1, 5_690, |count| QOS_1.step(count)),
+    ("mqtt-qos1-burst", 256, 390, |count| QOS_1.step(count)),
+    ("mqtt-qos1-window", 256, 960, |count| Load { window: 16, ..QOS_1 }.step(count)),
+    ("mqtt-qos1-fan-out", 64, 6_000, |count| Load { subscribers: 100, ..QOS_1 }.step(count)),
 ];
 
 fn main() -> ExitCode {

@@ -6,3 +6,6 @@ mod support;
 mod client;
 
 mod fixture;
+
+mod flow;
+mod permissions;

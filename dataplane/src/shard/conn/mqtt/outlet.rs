@@ -173,7 +173,7 @@ impl Outlet<'_> {
             self.client.flow.busy().backlog.moved = self.core.tick;
         }
         for payload in payloads {
-            if self.make_room(sending.qos, payload.len()) {
+            if self.make_room(sending, payload.len()) {
                 self.client.flow.busy().backlog.push(&mut self.core.pool, run, payload, sending);
             } else {
                 self.core.metrics.count(Counter::DroppedSlow);
@@ -191,11 +191,12 @@ impl Outlet<'_> {
     }
 
     /// Whether the backlog can take a message, if need be in place of older ones.
-    fn make_room(&mut self, qos: Qos, bytes: usize) -> bool {
+    fn make_room(&mut self, &Sending { qos, id, .. }: &Sending<'_>, bytes: usize) -> bool {
         let slow = &self.core.config.slow_receiver;
         let drops = qos == Qos::Zero && slow.policy == SlowPolicy::DropOldest;
         let bytes_max = match qos {
             Qos::Zero => slow.queue_max as usize,
+            _ if slow.policy == SlowPolicy::Close && id == 0 => slow.queue_max as usize,
             Qos::One | Qos::Two => self.core.kept_bytes_max().max(2 * self.core.replies_max()),
         };
         while self.bytes() + bytes > bytes_max {
