@@ -96,10 +96,14 @@ impl Cli {
             Command::Session { command } => {
                 let config = options.load()?;
                 Ok(match command {
-                    SessionCommand::List { filter, json } => {
+                    SessionCommand::List { filter, stored, json } => {
                         let words = filter.words();
-                        commands::session_list(&config, filter.realm, &words, json)
+                        let list =
+                            if stored { commands::stored_session_list } else { commands::session_list };
+                        list(&config, filter.realm, &words, json)
                     }
+                    SessionCommand::Show(session) => commands::order(&config, &session.show()),
+                    SessionCommand::Remove(session) => commands::order(&config, &session.remove()),
                     SessionCommand::Kill { id, filter } => {
                         let mut words = filter.words();
                         words.extend(id.map(|id| ("session".to_owned(), id.into())));
@@ -110,8 +114,8 @@ impl Cli {
             Command::Backup { command } => Ok(match command {
                 BackupCommand::Create { file } => commands::backup::create(&options.load()?, file.as_deref()),
                 BackupCommand::Verify { file } => commands::backup::verify(&file),
-                BackupCommand::Restore { file, consensus } => {
-                    commands::backup::restore(&options.load()?, &file, consensus)
+                BackupCommand::Restore { file, consensus, mqtt } => {
+                    commands::backup::restore(&options.load()?, &file, consensus, mqtt)
                 }
             }),
             Command::Store { command: StoreCommand::Reset } => Ok(commands::store_reset(&options.load()?)),

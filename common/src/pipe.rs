@@ -41,11 +41,6 @@ impl Pipe {
     /// A packet that only shows the other end that this one exists.
     pub const GREETING: [u8; 1] = [0];
 
-    pub fn send_bytes(&mut self, message: &[u8]) {
-        self.outgoing.extend((message.len() as u32).to_le_bytes());
-        self.outgoing.extend(message);
-    }
-
     /// Queues a value as MessagePack.
     pub fn send(&mut self, message: &impl Serialize) {
         let start = self.outgoing.len();
@@ -97,11 +92,7 @@ impl Pipe {
         Ok(())
     }
 
-    /// The next complete message.
-    ///
-    /// # Errors
-    /// It is too long.
-    pub fn next_bytes(&mut self) -> Result<Option<&[u8]>, PipeError> {
+    fn next_bytes(&mut self) -> Result<Option<&[u8]>, PipeError> {
         let length = self.incoming[self.read..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
         let (start, length) = (self.read + LENGTH_BYTES, length as usize);
         if length > PIPED_BYTES_MAX {

@@ -16,12 +16,13 @@ use crate::control_plane::{ControlPlane, RelayAddress};
 use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
 use crate::io::driver::{Driver, Handle, wall_us};
 use crate::io::front::Front;
+use crate::io::inbox::InboxHandle;
 use crate::io::membership::{self, MembershipError};
 use crate::io::object_files::ObjectFiles;
 use crate::io::packet::Listener;
 use crate::io::placement::{self, control_cpus, shard_cpus};
 use crate::io::security_files::FileError;
-use crate::io::{coordination, issuers, ports, uplink};
+use crate::io::{coordination, inbox, issuers, ports, uplink};
 use crate::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::node::LocalNode;
 use crate::objects::catalog::{Catalog, NotTaken, RealmError};
@@ -242,7 +243,9 @@ async fn serve(
     if !declared.is_empty() {
         control_plane.await_files();
     }
+    let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Inbox));
     let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
+    let inbox = inbox::start(&config, NodeId(store.actor().node), peers, &mut driver, handle.clone())?;
     let facts = Arc::new(Facts {
         pid: std::process::id(),
         started,
@@ -257,6 +260,7 @@ async fn serve(
         handle: handle.clone(),
         store: store.clone(),
         coordination: coordination.clone(),
+        inbox: inbox.clone(),
         audit: AuditLog::new(&config),
         data_dir: data_dir.clone(),
     };
@@ -314,7 +318,7 @@ async fn serve(
         let mut stop = stop;
         let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
         coordination.hand_over().await;
-        settle(&handle, false, stop).await;
+        settle(&handle, &inbox, false, stop).await;
         return ended();
     };
     let bridge = BridgeSupervisor::new(&launch.program, launch.arguments.get(1..).unwrap_or_default());
@@ -329,7 +333,7 @@ async fn serve(
     match bridge.beside(data_plane, &data_dir, needs_bridge).await {
         SupervisorEnd::Stopped => {
             coordination.hand_over().await;
-            settle(&handle, true, stop).await;
+            settle(&handle, &inbox, true, stop).await;
             // The routes ended with the sessions while the data plane drained.
             if let Some(membership) = membership {
                 let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
@@ -340,8 +344,8 @@ async fn serve(
     }
 }
 
-/// Waits until pending retained events are stored. `is_alone`: the data plane has ended.
-async fn settle(handle: &Handle, is_alone: bool, mut stop: watch::Receiver<Stop>) {
+/// Waits until pending retained events and MQTT messages are stored. `is_alone`: the data plane has ended.
+async fn settle(handle: &Handle, inbox: &InboxHandle, is_alone: bool, mut stop: watch::Receiver<Stop>) {
     let ended = tokio::select! {
         ended = tokio::time::timeout(SETTLE_MAX, handle.settle(is_alone)) => ended.is_ok(),
         _ = stop.wait_for(|stop| *stop >= Stop::Now) => false,
@@ -349,6 +353,10 @@ async fn settle(handle: &Handle, is_alone: bool, mut stop: watch::Receiver<Stop>
     if !ended {
         let unstored = handle.view(|view| view.control_plane.retained().unstored()).await;
         warn!(topics = unstored, "ended before all retained events were stored");
+    }
+    tokio::select! {
+        () = inbox.settle() => {}
+        _ = stop.wait_for(|stop| *stop >= Stop::Now) => {}
     }
 }
 

@@ -123,6 +123,8 @@ struct DataPlaneState {
     is_complete_sent: bool,
     /// Retained topics to send before the first snapshot, because clients may connect after it.
     unsent: usize,
+    /// The filters of lasting MQTT sessions, which go before it too, are not sent yet.
+    lacks_filters: bool,
 }
 
 impl ControlPlane {
@@ -241,6 +243,12 @@ impl ControlPlane {
             self.security.linked(now, |protocol| self.node.speaks(protocol));
             self.hold();
         }
+    }
+
+    /// Keeps clients out of the linked data plane while it lacks the filters of lasting MQTT sessions.
+    pub fn await_filters(&mut self, lacks_filters: bool) {
+        self.data.lacks_filters = lacks_filters;
+        self.hold();
     }
 
     pub fn security(&self) -> &Security {
@@ -508,7 +516,7 @@ impl ControlPlane {
     /// Delays snapshots while the node joins, and while users, rules and retained events are sent first.
     fn hold(&mut self) {
         let is_ready = self.cluster.waiting().is_none() && self.security.is_complete();
-        self.node.hold(!is_ready || self.awaits_files || self.data.unsent > 0);
+        self.node.hold(!is_ready || self.awaits_files || self.data.unsent > 0 || self.data.lacks_filters);
     }
 
     /// Handles the result of storing retained events.

@@ -54,6 +54,7 @@ spec:
   ports:
     - {name: websocket, port: 18080, protocol: TCP}
     - {name: rawsocket, port: 18082, protocol: TCP}
+    - {name: mqtt, port: 1883, protocol: TCP}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -69,6 +70,12 @@ data:
     [[listener]]
     transport = "rawsocket"
     address = "0.0.0.0:18082"
+    [[listener]]
+    transport = "mqtt"
+    address = "0.0.0.0:1883"
+    [mqtt]
+    # Queued messages are in memory too: raise this together with the pod's memory and volume.
+    stored_bytes_max = "128MiB"
     [admin]
     address = "0.0.0.0:18081"
     [[realm]]
@@ -108,6 +115,7 @@ spec:
     - ports:
         - {port: 18080, protocol: TCP}
         - {port: 18082, protocol: TCP}
+        - {port: 1883, protocol: TCP}
     - from:
         - podSelector:
             matchLabels: {app: signalbox}
@@ -186,6 +194,7 @@ spec:
             - {name: websocket, containerPort: 18080}
             - {name: admin, containerPort: 18081}
             - {name: rawsocket, containerPort: 18082}
+            - {name: mqtt, containerPort: 1883}
             - {name: control-udp, containerPort: 18083, protocol: UDP}
             - {name: control-tcp, containerPort: 18083, protocol: TCP}
             - {name: relay, containerPort: 18084}

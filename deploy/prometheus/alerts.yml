@@ -125,3 +125,44 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} set a damaged consensus log aside. Check its disk."
+
+      - alert: SignalboxMqttQueuesAreFull
+        expr: >-
+          increase(signalbox_mqtt_queue_dropped_total{reason="full"}[10m]) > 0
+          or increase(signalbox_mqtt_quota_refusals_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops or refuses messages. See signalbox session list --stored."
+
+      - alert: SignalboxMqttSessionStalls
+        expr: signalbox_mqtt_sessions_stalled > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has connected clients whose queues stand still."
+
+      - alert: SignalboxMqttCopiesAreMissing
+        expr: signalbox_mqtt_copies_missing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the only copy of sessions that should have two."
+
+      - alert: SignalboxMqttSessionsWereLost
+        expr: increase(signalbox_mqtt_sessions_lost_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not get stored sessions back, and began new ones."
+
+      - alert: SignalboxMqttDiskFails
+        expr: signalbox_mqtt_disk_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store messages, so their publishers wait."
+
+      - alert: SignalboxMqttFileWasDamaged
+        expr: signalbox_mqtt_file_damaged == 1 or signalbox_mqtt_records_damaged_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} set damaged sessions aside. Check its disk."

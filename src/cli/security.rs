@@ -173,6 +173,9 @@ pub enum SessionCommand {
     List {
         #[command(flatten)]
         filter: SessionFilter,
+        /// List the lasting sessions of MQTT clients instead, connected or not, with their queues
+        #[arg(long, conflicts_with = "address")]
+        stored: bool,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -185,6 +188,20 @@ pub enum SessionCommand {
         #[command(flatten)]
         filter: SessionFilter,
     },
+    /// Show the stored session of an MQTT client
+    Show(StoredSession),
+    /// Delete the stored session of an MQTT client with its queue, and disconnect the client
+    Remove(StoredSession),
+}
+
+#[derive(Debug, Args)]
+pub struct StoredSession {
+    client_id: String,
+    /// Needed if several users have this client id; "" for anonymous clients
+    #[arg(long)]
+    user: Option<String>,
+    #[command(flatten)]
+    at: InRealm,
 }
 
 #[derive(Debug, Args)]
@@ -406,6 +423,24 @@ impl GrantArgs {
             "uri": self.uri, "match": compare, "deny": self.deny,
         });
         self.at.done(procedure, &[grant], text.to_owned())
+    }
+}
+
+impl StoredSession {
+    pub fn show(self) -> Wanted {
+        self.order("mqtt_session.get", Show::Fields)
+    }
+
+    pub fn remove(self) -> Wanted {
+        let text = format!("removed the session of {}", self.client_id);
+        self.order("mqtt_session.delete", Show::Done(text))
+    }
+
+    fn order(self, procedure: &'static str, show: Show) -> Wanted {
+        Wanted {
+            kwargs: json!({ "user": self.user }),
+            ..self.at.order(procedure, &[self.client_id.into()], show)
+        }
     }
 }
 

@@ -88,6 +88,17 @@ async function endsASessionByKeyboard(page) {
   await sees(sessions, "Nothing matches “onerror”");
 }
 
+async function deletesAStoredSession(page) {
+  const stored = region(page, "MQTT sessions on disk");
+  await button(page, "realm1").click();
+  await sees(stored, "offline");
+  await button(stored, scene.hostile).click();
+  await sees(page.getByRole("dialog"), "Expires");
+  await button(page, "Delete session…").click();
+  await button(page.getByRole("alertdialog"), "Delete session").click();
+  await sees(stored, "No MQTT client");
+}
+
 async function seesANodeDieAndReturn(page) {
   const nodes = region(page, "Nodes");
   await sees(nodes, "all 3 serve and agree");
@@ -131,6 +142,7 @@ async function main() {
     await namesStayText(page);
     await tracesASession(page);
     await endsASessionByKeyboard(page);
+    await deletesAStoredSession(page);
     await seesANodeDieAndReturn(page);
     await fitsAPhoneInTheDark(page);
     await reloadsForAnotherVersion(page);

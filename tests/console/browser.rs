@@ -2,6 +2,7 @@
 //!
 //! `browser.js` drives the page. It prints a line when it wants a node killed or started.
 
+use crate::stored::{LISTENER, lasting_client};
 use crate::support::cluster::{Cluster, free_ports};
 use crate::support::console::{ask, new_token, operate};
 use crate::support::{Client, Node, Wire, eventually};
@@ -31,7 +32,8 @@ fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
         let needs = "node, chromium, nginx and `tests/interop/run.sh install`";
         return writeln!(std::io::stderr(), "skipped the console in a browser: it needs {needs}").unwrap();
     };
-    let mut cluster = Cluster::start(3, "");
+    let mut cluster = Cluster::start(3, LISTENER);
+    drop(lasting_client(&cluster.nodes[2], HOSTILE));
     let _crowd: Vec<_> = (0..12).map(|at| Client::join(&cluster.nodes[at % 3], Wire::PLAIN)).collect();
     let mut victim = hostile_client(&cluster.nodes[2]);
     let tokens = [

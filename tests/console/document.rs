@@ -57,6 +57,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("session-group-members", "GET /realms/{realm}/session_groups/{name}"),
     ("session-kill", "DELETE /realms/{realm}/sessions"),
     ("session-list", "GET /realms/{realm}/sessions"),
+    ("session-remove", "DELETE /realms/{realm}/mqtt_sessions/{client_id}"),
+    ("session-show", "GET /realms/{realm}/mqtt_sessions/{client_id}"),
     ("source-add", "POST /realms/{realm}/sources"),
     ("source-list", "GET /realms/{realm}/sources"),
     ("source-remove", "DELETE /realms/{realm}/sources"),

@@ -11,4 +11,5 @@ mod endpoint;
 mod live;
 mod searches;
 mod specifications;
+mod stored;
 mod traces;

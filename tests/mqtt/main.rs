@@ -4,6 +4,8 @@
 mod support;
 
 mod client;
+mod operations;
+mod pipes;
 
 mod fixture;
 

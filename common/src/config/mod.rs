@@ -49,7 +49,7 @@ pub use gateway::Gateway;
 pub use key::{Applies, Key, Setting, Table};
 pub use kind::Kind;
 pub use listener::{Compression, Listener, Transport, UnixSocket};
-pub use mqtt::Mqtt;
+pub use mqtt::{Mqtt, WhenFull};
 pub use node::{Admin, Audit, Control, Io, Log, Memory, SnapshotConfig};
 pub use security::SecurityConfig;
 pub use session::{Http, Limits, Logins, Resume, SlowPolicy, SlowReceiver, Timeouts};

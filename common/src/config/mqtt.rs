@@ -1,10 +1,22 @@
 //! `[mqtt]`: clients that speak MQTT.
 
-use super::kind::Kind::{Integer, Text, Time};
-use super::kind::{YEAR, ms};
+use super::kind::Kind::{Choice, Integer, Size, Text, Time};
+use super::kind::{HOUR, YEAR, ms};
 use super::listener::REALM;
 use super::table::table;
+use crate::choice::choice;
 use std::time::Duration;
+
+/// The fate of a message for a lasting session whose queue is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WhenFull {
+    DropOldest,
+    DropNewest,
+    /// Its publisher gets an error.
+    Refuse,
+}
+
+choice! { WhenFull { DropOldest = "drop_oldest", DropNewest = "drop_newest", Refuse = "refuse" } }
 
 table! {
     /// MQTT clients, on listeners with `transport = "mqtt"` or `mqtt = true`.
@@ -30,6 +42,37 @@ table! {
         ///
         /// Clients before MQTT 5 name no time and get this one.
         session_expiry_max: Duration = "168h", Time(ms(0), YEAR), Now;
+        /// Nodes that have a lasting session and its messages on disk before these are acknowledged.
+        ///
+        /// With 1 a session waits for its node. With 2 it survives the loss of that node's disk, and each
+        /// acknowledgement waits for another node. Give all nodes the same value.
+        session_copies: u8 = 1, Integer(1, 2), Now;
+        /// Lasting sessions of the whole cluster.
+        ///
+        /// Every node keeps the client ids and filters of all of them.
+        sessions_max: u32 = 1000000, Integer(1, 100_000_000), Now;
+        /// Filters of one lasting session.
+        session_filters_max: u32 = 1000, Integer(1, 10_000), Now;
+        /// Messages in the queue of one lasting session.
+        queue_messages_max: u32 = 100000, Integer(1, 100_000_000), Now;
+        /// Bytes in the queue of one lasting session.
+        queue_bytes_max: u64 = "64MiB", Size(1 << 10, 1 << 30), Now;
+        /// Longest time that a message waits in a queue.
+        queue_age_max: Duration = "168h", Time(ms(100), YEAR), Now;
+        /// When a queue is full: `"drop_oldest"`, `"drop_newest"`, or `"refuse"` further publications.
+        ///
+        /// With `"refuse"` one absent client stops all who publish to it.
+        queue_policy: WhenFull = "drop_oldest", Choice(WhenFull::NAMES), Now;
+        /// Bytes of all messages that this node stores for lasting sessions.
+        ///
+        /// They take room on disk and in the control plane's memory.
+        stored_bytes_max: u64 = "1GiB", Size(1 << 10, 1 << 38), Now;
+        /// How long a node may be out of reach before the second copies of its sessions replace them.
+        stand_in_after: Duration = "4s", Time(ms(100), HOUR), Now;
+        /// How long a client is refused while no node with its session answers. Then it gets a new session.
+        ///
+        /// Keep it above the time that a node takes to restart.
+        owner_wait: Duration = "5m", Time(ms(0), YEAR), Now;
         /// Where MQTT 5 clients are sent when this node shuts down, such as `"mqtt2.example:1883"`; `""`:
         /// nowhere.
         ///

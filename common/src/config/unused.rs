@@ -3,11 +3,16 @@
 use super::cluster::{Cluster, Discovery, Relay};
 use super::error::Remark;
 use super::file::Config;
+use super::mqtt::Mqtt;
 use super::reader::Source;
 
 /// Remarks in the order of the tables.
 pub(super) fn remarks(config: &Config, source: &Source<'_>) -> Vec<Remark> {
     let mut remarks = Vec::new();
+    if config.mqtt.session_copies > 1 && config.cluster.discovery == Discovery::None {
+        let text = "not used while cluster.discovery is \"none\"; sessions are on this node's disk only";
+        remarks.push(source.section(Mqtt::TABLE).remark("session_copies", text));
+    }
     let (cluster, section) = (&config.cluster, source.section(Cluster::TABLE));
     let ways = [
         ("seeds", "static", Discovery::Static, !cluster.seeds.is_empty()),

@@ -31,13 +31,13 @@ pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
     }
 }
 
-async fn create(Orders { store, coordination, data_dir, .. }: &Orders) -> Result<Value, Reply> {
+async fn create(Orders { store, coordination, inbox, data_dir, .. }: &Orders) -> Result<Value, Reply> {
     let folder = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join(FOLDER);
     let failed = |error: String| Reply::failed(wamp::UNAVAILABLE, error);
     reset::make_data_dir(&folder).map_err(|error| failed(error.to_string()))?;
     let file = folder.join(format!("{}.{SUFFIX}", reset::show(SystemTime::now())));
     store.back_up(file.clone()).await.map_err(|error| failed(error.to_string()))?;
-    if let Err(error) = coordination.back_up(file.clone()).await {
+    if let Err(error) = coordination.back_up(file.clone()).await.and(inbox.back_up(file.clone()).await) {
         let _ = std::fs::remove_file(&file);
         return Err(failed(error.to_string()));
     }

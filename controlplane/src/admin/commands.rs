@@ -8,11 +8,13 @@ mod cluster;
 mod connection;
 pub mod consensus;
 mod orders;
+mod sessions;
 mod top;
 
 pub use changes::{reload, restart_data, tls_reload};
 pub use cluster::{conflicts, forget, join, leave, members, status as cluster_status};
-pub use orders::{Show, Wanted, order, session_kill, session_list};
+pub use orders::{Show, Wanted, order};
+pub use sessions::{session_kill, session_list, stored_session_list};
 pub use top::top;
 
 use crate::admin::access::OPERATOR_FILE;

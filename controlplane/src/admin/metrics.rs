@@ -2,14 +2,16 @@
 
 mod consensus;
 mod links;
+mod mqtt;
 mod replication;
 
 use crate::admin::Facts;
 use crate::cluster::swim::{DropReason, State};
 use crate::io::coordination::Report;
+use crate::io::disk::DiskStats;
 use crate::io::driver::View;
-use crate::io::proc;
 use crate::io::swim::MembershipView;
+use crate::io::{inbox, proc};
 use crate::node::Stats;
 use crate::objects::store::{COMMIT_MS, Store};
 use crate::objects::value::Rule;
@@ -27,6 +29,7 @@ pub fn render(
     facts: &Facts,
     cluster: Option<&MembershipView>,
     core: &Report,
+    inbox: &inbox::Report,
 ) -> String {
     let mut text = Text::default();
     process(&mut text, view, facts);
@@ -35,6 +38,7 @@ pub fn render(
     snapshots(&mut text, view);
     stored(&mut text, store);
     consensus::render(&mut text, core);
+    mqtt::render(&mut text, inbox);
     if let Some(members) = cluster {
         membership(&mut text, members);
         links::render(&mut text, members);
@@ -181,6 +185,13 @@ fn stored(text: &mut Text, store: &Store) {
     histogram.set_sample_count(get(&stats.commits));
     let mut metric = Metric::default();
     metric.set_histogram(histogram);
+    text.add(metric);
+}
+
+fn flush_times(text: &mut Text, name: &str, help: &str, disk: &DiskStats) {
+    text.head(name, MetricType::HISTOGRAM, help);
+    let (mut metric, bounds) = (Metric::default(), COMMIT_MS.map(|ms| ms as f64 / 1e3));
+    metric.set_histogram(histogram(&bounds, &disk.commit_buckets, disk.commit_time.as_secs_f64()));
     text.add(metric);
 }
 

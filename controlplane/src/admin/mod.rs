@@ -27,6 +27,7 @@ mod guard;
 mod inventory;
 mod livez;
 mod metrics;
+mod mqtt;
 mod openapi;
 pub mod orders;
 mod pages;

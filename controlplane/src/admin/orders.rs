@@ -8,11 +8,12 @@
 
 use crate::admin::audit::{AuditLog, Entry, outcome};
 use crate::admin::endpoints::Endpoints;
-use crate::admin::{backup, consensus, console, coordination, inventory, sessions, tokens, webhooks};
+use crate::admin::{backup, consensus, console, coordination, inventory, mqtt, sessions, tokens, webhooks};
 use crate::io::calls::Asked;
 use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Handle, wall_us};
 use crate::io::front::Front;
+use crate::io::inbox::InboxHandle;
 use crate::objects::store::Store;
 use crate::security::administrators;
 use crate::security::page::Page;
@@ -33,6 +34,7 @@ pub struct Orders {
     pub store: Store,
     pub coordination: CoordinationHandle,
     pub front: Front,
+    pub inbox: InboxHandle,
     pub audit: AuditLog,
     pub data_dir: PathBuf,
 }
@@ -114,6 +116,7 @@ impl Orders {
                 inventory::perform(&self.handle, order).await
             }
             Some(("console", _)) => console::lists::perform(&self.handle, order).await,
+            Some(("mqtt_session", _)) => mqtt::perform(self, order).await,
             Some(("token", _)) => tokens::perform(&self.handle, order).await,
             Some(("webhook", _)) => webhooks::perform(&self.data_dir, order).await,
             Some(("backup", _)) => backup::perform(self, order).await,

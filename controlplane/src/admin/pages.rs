@@ -65,8 +65,11 @@ pub async fn metrics(State(admin): State<Admin>) -> Result<impl IntoResponse, Re
         None => None,
     };
     let core = admin.coordination.report().await.ok_or_else(stopping)?;
-    let text =
-        admin.handle.view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core)).await;
+    let inbox = admin.orders.inbox.report().await.ok_or_else(stopping)?;
+    let text = admin
+        .handle
+        .view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core, &inbox))
+        .await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text.ok_or_else(stopping)?))
 }
 

@@ -42,6 +42,7 @@ const SECTIONS: &[Section] = &[
     ("Tickets", crate::admin::security::tickets),
     ("Sessions", crate::admin::sessions::routes),
     ("Sessions", crate::admin::inventory::routes),
+    ("Sessions", crate::admin::mqtt::routes),
     ("Coordination", crate::admin::coordination::names),
     ("Coordination", crate::admin::coordination::locks),
     ("Coordination", crate::admin::coordination::groups),

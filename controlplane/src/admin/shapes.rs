@@ -163,7 +163,15 @@ pub const SHAPES: &[(&str, &str)] = &[
     (
         "Session",
         "{session: integer, authid: string, authrole: string, authmethod: string, authprovider: string,
-          transport: {type: string, serializer: string, peer: string}}",
+          transport: {type: string, serializer: string, peer: string, version?: string, client_id?: string,
+          keep_alive?: integer}}",
+    ),
+    (
+        "MqttSession",
+        "{id: string, client_id: string, user: string|null, node: string, copy: string|null,
+          state: 'online'|'offline'|'unreachable', subscriptions: integer, queued: integer|null,
+          queued_bytes: integer|null, unacknowledged: integer|null, dropped: integer|null,
+          expires_ms: integer|null, filters?: [string]}",
     ),
     ("Registration", "{id: integer, uri: string, match: Match, callees: [integer]}"),
     ("Subscription", "{id: integer, uri: string, match: Match, subscribers: [integer]}"),

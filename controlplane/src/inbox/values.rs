@@ -1,5 +1,6 @@
 //! Settings and reports of the inbox.
 
+pub use common::config::WhenFull;
 use common::ids::{NodeId, RealmId};
 use std::time::Duration;
 
@@ -41,14 +42,6 @@ impl Default for Settings {
             owner_wait: Duration::from_secs(300),
         }
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WhenFull {
-    DropOldest,
-    DropNewest,
-    /// Refuses the publication; no lasting session gets it.
-    Refuse,
 }
 
 /// One transaction: keys with their new values. None deletes.

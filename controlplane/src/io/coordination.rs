@@ -8,7 +8,6 @@
 //! A turn takes all waiting inputs before any output, so that they share frames and one flush. Nodes of
 //! earlier builds are hidden from the machine: they would close a link that carries its channel.
 
-mod disk;
 mod handle;
 
 pub use handle::{CoordinationHandle, Report};
@@ -17,14 +16,12 @@ use crate::cluster::links::{Channel, FRAME_BYTES_MAX};
 use crate::consensus::{self, Consensus, Role};
 use crate::coordination::{Coordination, Output, State};
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
-use crate::io::coordination::disk::Disk;
-use crate::io::driver::{next_event, sleep_until};
+use crate::io::disk::Disk;
+use crate::io::driver::{next_event, sleep_until, spawn_vital};
 use crate::io::links::LinkEvent;
-use crate::objects::store::consensus_log::ConsensusLog;
-use crate::objects::store::{self, OpenError};
+use crate::objects::store::{self, OpenError, consensus_log};
 use common::config::{Config, Discovery};
 use common::ids::NodeId;
-use common::process::status;
 use common::security::order::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -37,7 +34,7 @@ pub fn start(
     node: NodeId,
     cluster: Option<ClusterEvents>,
 ) -> Result<(CoordinationHandle, mpsc::Receiver<Output>), OpenError> {
-    let (mut log, stored) = ConsensusLog::open(&config.data_dir.join(store::FOLDER))?;
+    let (mut log, stored) = consensus_log::open(&config.data_dir.join(store::FOLDER))?;
     let (now, (boot, seed)) = (Instant::now(), uuid::Uuid::new_v4().as_u64_pair());
     let is_expected = config.consensus.bootstrap_expect > 0;
     let core = (is_expected || cluster.is_some() || !stored.is_empty())
@@ -54,18 +51,13 @@ pub fn start(
         inputs,
         cluster,
         linked: BTreeSet::new(),
-        disk: Disk::new(log),
+        disk: Disk::new(log, |log, write| consensus_log::commit(log, &write.remove, &write.put)),
         deliveries,
         operations: BTreeMap::new(),
         operation_next: OPERATION_FIRST,
         standing: watch::Sender::new(Standing { role: Role::Client, leader: None }),
     };
-    tokio::spawn(async {
-        if tokio::spawn(task.run()).await.is_err_and(|error| error.is_panic()) {
-            error!("the control plane ends because coordination has failed");
-            std::process::exit(status::FAILED.into());
-        }
-    });
+    spawn_vital("coordination", task.run());
     Ok((CoordinationHandle { inputs: sender }, delivered))
 }
 
@@ -98,7 +90,7 @@ struct Task {
     cluster: Option<ClusterEvents>,
     /// Linked nodes that know the channel.
     linked: BTreeSet<NodeId>,
-    disk: Disk,
+    disk: Disk<consensus::Write>,
     deliveries: mpsc::Sender<Output>,
     /// Operators that wait for an answer; the core bounds their number and time.
     operations: BTreeMap<u64, oneshot::Sender<Reply>>,
@@ -123,9 +115,9 @@ impl Task {
                     None => return,
                 },
                 event = next_event(&mut self.cluster) => self.on_cluster_event(event),
-                (number, is_flushed) = self.disk.written() => {
+                (write, is_flushed) = self.disk.written() => {
                     let now = Instant::now();
-                    self.machine.with_core(now, |core| core.written(now, number, is_flushed));
+                    self.machine.with_core(now, |core| core.written(now, write.number, is_flushed));
                 }
                 () = sleep_until(self.machine.deadline()) => {}
             }
@@ -156,7 +148,7 @@ impl Task {
                 let able = living.filter(|identity| knows_channel(identity.about.protocol));
                 self.machine.members(now, &able.map(|identity| identity.id()).collect::<Vec<_>>());
             }
-            ClusterEvent::Peer(LinkEvent::Up { node, hello }) if knows_channel(hello.protocol) => {
+            ClusterEvent::Peer(LinkEvent::Up { node, hello, .. }) if knows_channel(hello.protocol) => {
                 self.linked.insert(node);
                 self.machine.link_up(now, node);
             }
@@ -172,7 +164,7 @@ impl Task {
         while let Some(output) = self.machine.poll() {
             match output {
                 Output::Send { to, frame } => self.send(to, frame),
-                Output::Write(write) => self.disk.write(write),
+                Output::Write(write) => self.disk.write(write.into()),
                 Output::Reply(id @ OPERATION_FIRST.., reply) => {
                     if let Some(operator) = self.operations.remove(&id) {
                         let _ = operator.send(reply);

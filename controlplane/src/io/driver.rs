@@ -6,6 +6,7 @@ use crate::control_plane::{ControlPlane, Output};
 use crate::io::calls::Calls;
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::front::{Entrance, Source};
+use crate::io::inbox::Door;
 use crate::io::links::LinkEvent;
 use crate::io::store_tasks::{self, Work};
 use crate::io::uplink::{Connection, Packet};
@@ -21,6 +22,7 @@ use crate::security::refusal::Refusal;
 use crate::security::{self, OrderId};
 use common::config::{Config, RealmConfig};
 use common::ids::{BootEpoch, SnapshotVersion};
+use common::process::status;
 use common::security::order::{Order, Reply};
 use common::uplink::{Down, Up};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -126,6 +128,8 @@ pub struct Driver {
     pub(super) calls: Calls,
     /// Takes the calls of names, locks, groups and stores.
     pub(super) entrance: Option<Entrance>,
+    /// Takes the packets of lasting MQTT sessions.
+    pub(super) inbox: Option<Door>,
     builds: Builds,
     /// The caller that waits until everything is stored; true: the data plane has ended, and its last frames
     /// must still be read.
@@ -197,8 +201,14 @@ impl Handle {
 
     /// Applies a reloaded configuration. `stored`: see [`LocalNode::configure`].
     pub async fn configure(&self, config: Config, stored: Vec<Object>) -> Option<Result<(), RealmError>> {
-        self.run(move |driver| driver.control_plane.node_mut().configure(Instant::now(), &config, &stored))
-            .await
+        self.run(move |driver| {
+            driver.control_plane.node_mut().configure(Instant::now(), &config, &stored)?;
+            if let Some(door) = &driver.inbox {
+                door.configure(&config);
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Drains the data plane so that another one replaces it. Returns its epoch; none: none is linked.
@@ -263,6 +273,7 @@ impl Driver {
             workers: Arc::new(Semaphore::new(WORKERS)),
             calls: Calls::default(),
             entrance: None,
+            inbox: None,
             builds: Builds::default(),
             settling: None,
             settings_version: watch::Sender::new(0),
@@ -275,6 +286,7 @@ impl Driver {
     pub async fn run(mut self) {
         loop {
             self.drain_outputs();
+            self.inform_inbox();
             if let Some(entrance) = &mut self.entrance {
                 entrance.pass_news(&mut self.control_plane);
             }
@@ -318,6 +330,11 @@ impl Driver {
                     self.control_plane.violation(now, wall_ms, uplink, reason);
                 }
             }
+            Event::Frame(uplink, Up::Inbox { shard, packet }) => {
+                if let Some(door) = &self.inbox {
+                    door.take(uplink, shard, packet);
+                }
+            }
             Event::Frame(uplink, mut frame) => {
                 if let Up::Hello { pid, .. } = &mut frame {
                     // The data plane may run in another PID namespace, where it has another pid.
@@ -325,6 +342,8 @@ impl Driver {
                     self.close_dead_uplink(now, uplink);
                 }
                 self.control_plane.frame(now, wall_ms, uplink, frame);
+                // Before any output: a new data plane must not get its snapshot yet.
+                self.inform_inbox();
             }
             Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
             Event::Closed(uplink) => {
@@ -340,6 +359,12 @@ impl Driver {
                     .for_each(|(token, done)| self.control_plane.cluster_mut().stored(now, token, done));
             }
             Event::Run(work) => work(self),
+        }
+    }
+
+    fn inform_inbox(&mut self) {
+        if let Some(door) = &mut self.inbox {
+            door.follow(&mut self.control_plane);
         }
     }
 
@@ -359,7 +384,7 @@ impl Driver {
             // A node that has left the cluster serves by itself.
             ClusterEvent::Members(members) if members.left => cluster.members(now, &[]),
             ClusterEvent::Members(members) => cluster.members(now, &members.members),
-            ClusterEvent::Peer(LinkEvent::Up { node, hello }) => {
+            ClusterEvent::Peer(LinkEvent::Up { node, hello, .. }) => {
                 cluster.peer_speaks(node, hello.protocol.1);
                 cluster.peer_up(now, node);
             }
@@ -572,6 +597,16 @@ impl Driver {
             }
         }
     }
+}
+
+/// Starts a task whose panic ends the process.
+pub(super) fn spawn_vital(name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(async move {
+        if tokio::spawn(task).await.is_err_and(|error| error.is_panic()) {
+            error!("the control plane ends because {name} has failed");
+            std::process::exit(status::FAILED.into());
+        }
+    });
 }
 
 /// ClusterEvent of other nodes; for ever none without a cluster.

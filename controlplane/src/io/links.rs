@@ -40,6 +40,7 @@ pub enum LinkEvent {
     Up {
         node: NodeId,
         hello: Hello,
+        link: ConnectionId,
     },
     Frame {
         node: NodeId,
@@ -80,7 +81,7 @@ pub type Members = Arc<View>;
 pub struct Links(Arc<Shared>);
 
 struct Shared {
-    up: Mutex<BTreeMap<NodeId, Arc<Cell>>>,
+    up: Mutex<BTreeMap<NodeId, (ConnectionId, Arc<Cell>)>>,
     counts: LinkCounts,
     close: mpsc::Sender<NodeId>,
 }
@@ -123,7 +124,15 @@ impl Links {
     /// # Panics
     /// When `body` is longer than [`crate::cluster::links::FRAME_BYTES_MAX`].
     pub fn send(&self, node: NodeId, channel: Channel, body: Bytes) -> bool {
-        let Some(cell) = lock(&self.0.up).get(&node).cloned() else { return false };
+        self.send_on(node, None, channel, body)
+    }
+
+    /// As [`Links::send`]. With `link`, never on a later link of which the caller has not heard yet.
+    pub fn send_on(&self, node: NodeId, link: Option<ConnectionId>, channel: Channel, body: Bytes) -> bool {
+        let current = lock(&self.0.up).get(&node).cloned();
+        let Some((_, cell)) = current.filter(|(id, _)| link.is_none_or(|link| link == *id)) else {
+            return false;
+        };
         let counts = &self.0.counts.channels[channel.index()];
         let bytes = body.len() as u64;
         let queued = lock(&cell.link).send(channel, body);
@@ -147,7 +156,7 @@ impl Links {
     pub fn links(&self) -> Vec<LinkStats> {
         let (up, now, wall_ms) = (lock(&self.0.up), Instant::now(), wall_us() / 1_000);
         up.iter()
-            .map(|(node, cell)| {
+            .map(|(node, (_, cell))| {
                 let link = lock(&cell.link);
                 let clock_ms = link.clock_ahead_ms(now, wall_ms);
                 LinkStats { node: *node, rtt: link.rtt(), clock_ms, queued_bytes: link.queued_bytes() }
@@ -301,11 +310,11 @@ impl Manager {
     ) -> Result<(), mpsc::error::SendError<LinkEvent>> {
         // If it has ended meanwhile, its report follows and takes the link down.
         if let Some(held) = self.connections.get(&connection) {
-            lock(&self.shared.up).insert(hello.node, Arc::clone(&held.cell));
+            lock(&self.shared.up).insert(hello.node, (connection, Arc::clone(&held.cell)));
             info!(node = %hello.node, address = %held.address, version = hello.version, "linked to a node");
         }
         self.shared.counts.ups.fetch_add(1, Relaxed);
-        self.events.send(LinkEvent::Up { node: hello.node, hello }).await?;
+        self.events.send(LinkEvent::Up { node: hello.node, hello, link: connection }).await?;
         self.order(connection, Order::Go);
         Ok(())
     }

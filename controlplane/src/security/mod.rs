@@ -85,6 +85,8 @@ pub struct Security {
     feed: Feed,
     /// Counts the changes of realms' settings.
     settings_version: u64,
+    /// See [`Security::take_removed`].
+    removed: Vec<(String, Option<String>)>,
     orders: BTreeMap<OrderId, Doing>,
     last: OrderId,
     /// Writes that wait for their turn. Those of no order have the number 0.
@@ -136,16 +138,31 @@ impl Security {
             self.feed.touch_api(now, &object.key);
             return self.directory.apis_mut().follow(object);
         }
+        let had_user = self.has_user(object);
         let touched = self.directory.follow(object)?;
         self.settings_version += u64::from(object.kind == Kind::Security);
         if let Some(user) = &touched.user {
             let linked: Vec<_> = self.directory.linked(&touched.realm, user).cloned().collect();
+            if had_user && !self.has_user(object) {
+                let realms = linked.iter().chain([&touched.realm]);
+                self.removed.extend(realms.map(|realm| (realm.clone(), Some(user.clone()))));
+            }
             for realm in linked {
                 self.feed.touch(now, Touched { realm, is_realm: false, user: Some(user.clone()) });
             }
         }
         self.feed.touch(now, touched);
         Ok(())
+    }
+
+    fn has_user(&self, object: &Object) -> bool {
+        let (realm, name) = object.key.split_once(' ').unwrap_or_default();
+        self.directory.get(realm).is_some_and(|members| members.users.contains_key(name))
+    }
+
+    /// Realms, and users of realms, that were deleted since the last call. Call it after each event.
+    pub fn take_removed(&mut self) -> Vec<(String, Option<String>)> {
+        std::mem::take(&mut self.removed)
     }
 
     /// Takes a stored realm. `realm_seq`: the number of the last change of realms, this one included.
@@ -156,7 +173,10 @@ impl Security {
             if self.directory.secure(name, realm::is_secured(&bytes)) {
                 self.feed.await_realm(now, name);
             }
-        } else if self.directory.get(name).is_some_and(|members| members.is_secured) {
+            return;
+        }
+        self.removed.push((name.clone(), None));
+        if self.directory.get(name).is_some_and(|members| members.is_secured) {
             self.leaving.insert(name.clone(), realm_seq);
             self.look_at = Some(now);
         }

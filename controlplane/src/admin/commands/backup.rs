@@ -4,9 +4,12 @@ use crate::admin::commands::orders::{Show, Wanted, perform};
 use crate::admin::commands::{OperatorError, report, show_bytes};
 use crate::consensus::{Consensus, Settings};
 use crate::coordination::State;
+use crate::inbox::{self, Inbox};
 use crate::io::driver::wall_us;
 use crate::objects::store::backup::{self, BackupError, Summary};
-use crate::objects::store::consensus_log::{Rows, read_backup};
+use crate::objects::store::consensus_log::{self, Rows, read_backup};
+use crate::objects::store::inbox_file;
+use crate::objects::store::table_file::{self, Records};
 use common::config::Config;
 use common::ids::NodeId;
 use common::process::chain;
@@ -39,17 +42,28 @@ pub fn verify(file: &Path) -> ExitCode {
 }
 
 /// `with_core`: the node becomes the only voter of a core with the state of the backup.
-pub fn restore(config: &Config, file: &Path, with_core: bool) -> ExitCode {
-    let log = with_core.then(|| revived_log(file)).transpose();
-    let restored =
-        log.and_then(|log| backup::restore(file, log, &config.data_dir, SystemTime::now()).map_err(refused));
-    report(restored.map(|(summary, aside)| {
+/// `with_mqtt`: it gets the backup's MQTT sessions.
+pub fn restore(config: &Config, file: &Path, with_core: bool, with_mqtt: bool) -> ExitCode {
+    let restore = || {
+        let mut tables = Vec::new();
+        if with_core {
+            tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
+        }
+        if with_mqtt {
+            tables.push((inbox_file::NAMES, read_sessions(file)?));
+        }
+        backup::restore(file, &tables, &config.data_dir, SystemTime::now()).map_err(refused)
+    };
+    report(restore().map(|(summary, aside)| {
         let mut text = format!("restored: {}", show(&summary));
         if let Some(aside) = aside {
             text += &format!("the store that was there is now {}\n", aside.display());
         }
         if !with_core && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
             text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
+        }
+        if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
+            text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n";
         }
         text
     }))
@@ -75,10 +89,31 @@ fn read_core(file: &Path, summary: &Summary) -> Result<Consensus<State>, Operato
     Ok(core)
 }
 
+/// Checks the MQTT sessions of a backup.
+fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
+    let records = table_file::read_backup(file, inbox_file::NAMES);
+    let mut records = records.map_err(|error| OperatorError::Refused(chain(&error)))?;
+    if inbox_file::drop_damaged(&mut records) > 0 {
+        return Err(OperatorError::Refused(format!("MQTT sessions in {} are damaged", file.display())));
+    }
+    Ok(records)
+}
+
+/// Counts the MQTT sessions that the backup's node owned.
+fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> {
+    let (node, records) =
+        (NodeId(summary.node.into_bytes()), inbox_file::without_checksums(read_sessions(file)?));
+    Ok(Inbox::new(wall_us() / 1_000, node, 0, inbox::Settings::default(), records).status().owned)
+}
+
 fn describe(file: &Path) -> Result<String, OperatorError> {
     let summary = backup::verify(file).map_err(refused)?;
     let log = if read_core(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
-    Ok(format!("{}: {}{log}", file.display(), show(&summary)))
+    let sessions = match count_sessions(file, &summary)? {
+        0 => String::new(),
+        count => format!("MQTT sessions: {count}\n"),
+    };
+    Ok(format!("{}: {}{log}{sessions}", file.display(), show(&summary)))
 }
 
 fn show(summary: &Summary) -> String {

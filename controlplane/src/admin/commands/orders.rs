@@ -3,7 +3,7 @@
 use crate::admin::commands::{OperatorError, call, report, table};
 use crate::security::page::PAGE_MAX;
 use common::config::Config;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::process::ExitCode;
 
 /// A procedure to call, and how to show its result.
@@ -46,7 +46,7 @@ pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
 }
 
 /// As [`perform`], with all pages of a list.
-fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
+pub(super) fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
     let mut all = perform(config, wanted)?;
     let mut next = wanted.clone();
     while let Some(rows) = all.as_array_mut().filter(|rows| rows.len().is_multiple_of(PAGE_MAX))
@@ -73,76 +73,6 @@ fn without_effect(config: &Config, wanted: &Wanted) -> String {
     }
     let realm = cell(realm);
     format!("not in force: realm {realm} allows everything until `signalbox realm secure {realm}`\n")
-}
-
-/// `signalbox session list`: of one realm, or of all.
-pub fn session_list(
-    config: &Config,
-    realm: Option<String>,
-    words: &Map<String, Value>,
-    json: bool,
-) -> ExitCode {
-    let list = || {
-        let (mut rows, mut notes) = (Vec::new(), String::new());
-        for realm in realms(config, realm)? {
-            let mut after = json!(0);
-            loop {
-                let mut words = words.clone();
-                words.insert("after".to_owned(), after.take());
-                let mut page = perform(config, &of_realm("session.list", &realm, words))?;
-                if page["partial"] == true {
-                    notes =
-                        "some shards or nodes did not answer in time; their sessions are missing\n".into();
-                }
-                let Value::Array(sessions) = page["sessions"].take() else { break };
-                rows.extend(sessions.into_iter().map(|mut session| {
-                    session["realm"] = realm.as_str().into();
-                    session["address"] = session["transport"]["peer"].clone();
-                    session
-                }));
-                after = page["after"].take();
-                if page["more"] != true {
-                    break;
-                }
-            }
-        }
-        let rows = Value::from(rows);
-        Ok(if json { format!("{rows:#}\n") } else { table(SESSIONS, &rows) + &notes })
-    };
-    report(list())
-}
-
-/// `signalbox session kill`
-pub fn session_kill(config: &Config, realm: Option<String>, words: &Map<String, Value>) -> ExitCode {
-    let kill = || {
-        let (mut ended, mut refused) = (0, None);
-        for realm in realms(config, realm)? {
-            match perform(config, &of_realm("session.kill", &realm, words.clone())) {
-                Ok(answer) => ended += answer["ended"].as_u64().unwrap_or(0),
-                Err(OperatorError::Refused(text)) => refused = Some(text),
-                Err(error) => return Err(error),
-            }
-        }
-        match refused {
-            Some(text) if ended == 0 => Err(OperatorError::Refused(text)),
-            _ => Ok(format!("sessions ended: {ended}\n")),
-        }
-    };
-    report(kill())
-}
-
-fn realms(config: &Config, realm: Option<String>) -> Result<Vec<String>, OperatorError> {
-    if let Some(realm) = realm {
-        return Ok(vec![realm]);
-    }
-    let (args, kwargs) = (json!([]), json!({}));
-    let wanted = Wanted { procedure: "realm.list", args, kwargs, show: Show::Fields, json: false };
-    let realms = perform_all(config, &wanted)?;
-    Ok(realms.as_array().into_iter().flatten().map(|realm| cell(&realm["uri"])).collect())
-}
-
-fn of_realm(procedure: &'static str, realm: &str, words: Map<String, Value>) -> Wanted {
-    Wanted { procedure, args: json!([realm]), kwargs: words.into(), show: Show::Fields, json: false }
 }
 
 pub(super) fn perform(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
@@ -201,6 +131,8 @@ pub(super) fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::Bool(flag) => if *flag { "yes" } else { "no" }.to_owned(),
+        // Clients choose their ids and filters, and must not steer the operator's terminal.
+        Value::String(text) if text.contains(char::is_control) => format!("{text:?}"),
         Value::String(text) => text.clone(),
         Value::Array(list) if list.is_empty() => "-".to_owned(),
         Value::Array(list) => list.iter().map(cell).collect::<Vec<_>>().join(", "),
@@ -220,14 +152,6 @@ pub(super) fn cell(value: &Value) -> String {
 
 /// A list is sorted by the first of these keys that its entries have.
 const PAGE_KEYS: [&str; 4] = ["id", "username", "name", "uri"];
-const SESSIONS: &[(&str, &str)] = &[
-    ("SESSION", "session"),
-    ("REALM", "realm"),
-    ("USER", "authid"),
-    ("ROLE", "authrole"),
-    ("METHOD", "authmethod"),
-    ("ADDRESS", "address"),
-];
 
 #[cfg(test)]
 mod tests {

@@ -72,6 +72,7 @@ const ASSETS: &[(&str, &str)] = embedded![
     "layout.css",
     "list.js",
     "main.js",
+    "mqtt.js",
     "nodes.js",
     "realms.js",
     "sessions.js",

@@ -1,11 +1,10 @@
 //! Metrics of the consensus core. A node without one has them too, at zero.
 
-use crate::admin::metrics::{Text, histogram};
+use crate::admin::metrics::{Text, flush_times};
 use crate::consensus::{Counters, Role, Status};
 use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::Report;
-use crate::objects::store::COMMIT_MS;
-use prometheus::proto::{Metric, MetricType};
+use prometheus::proto::MetricType;
 use std::time::Duration;
 
 /// Name, help and value.
@@ -94,10 +93,7 @@ fn disk(text: &mut Text, Report { disk, .. }: &Report) {
     let name = "signalbox_consensus_log_damaged";
     text.gauge(name, "1 if a damaged log was set aside at this start.", u8::from(disk.was_damaged));
     let name = "signalbox_consensus_flush_seconds";
-    text.head(name, MetricType::HISTOGRAM, "Time of a write to the log, flush included.");
-    let (mut metric, bounds) = (Metric::default(), COMMIT_MS.map(|ms| ms as f64 / 1e3));
-    metric.set_histogram(histogram(&bounds, &disk.commit_buckets, disk.commit_time.as_secs_f64()));
-    text.add(metric);
+    flush_times(text, name, "Time of a write to the log, flush included.", disk);
 }
 
 fn members(status: &Status, is_voter: bool) -> u64 {

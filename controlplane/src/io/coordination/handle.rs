@@ -4,11 +4,10 @@ use crate::consensus::{Operation, Role, Status};
 use crate::coordination::Coordination;
 use crate::coordination::GroupCounts;
 use crate::coordination::names::values::NameCounts;
-use crate::io::coordination::disk::DiskStats;
 use crate::io::coordination::{Input, Task};
-use crate::objects::store::{StoreError, consensus_log};
+use crate::io::disk::DiskStats;
+use crate::objects::store::StoreError;
 use common::ids::NodeId;
-use common::process::chain;
 use common::security::order::Reply;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -84,14 +83,9 @@ impl CoordinationHandle {
         }
     }
 
-    /// Adds the log to a backup of the objects. Commits wait only while it is read.
+    /// Adds the log to a backup of the objects.
     pub async fn back_up(&self, backup: PathBuf) -> Result<(), StoreError> {
-        let log = self.run(|task, _| task.disk.log()).await.ok_or(StoreError::Closed)?;
-        let copied = tokio::task::spawn_blocking(move || {
-            let rows = log.blocking_lock().rows()?;
-            consensus_log::write_all(&backup, rows)
-        });
-        copied.await.map_err(|_| StoreError::Closed)?.map_err(|error| StoreError::Copy(chain(&error)))
+        self.run(|task, _| task.disk.back_up(backup)).await.ok_or(StoreError::Closed)?.await
     }
 
     async fn run<T: Send + 'static>(

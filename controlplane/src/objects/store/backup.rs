@@ -2,16 +2,17 @@
 //!
 //! A backup is one file in the store's own format. Whoever starts from it begins a new epoch, as at every
 //! start, so nothing that is written then is taken for something that other nodes know already.
-//! The consensus log is a further table in it, which no node reads: a voter with an old log would have
-//! forgotten its later promises.
+//! The consensus log and the MQTT sessions are further tables in it, restored only on request: a voter with
+//! an old log would have forgotten its later promises, and old queues would deliver messages again.
 
 use crate::lock::{CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::objects::record::{Object, place};
-use crate::objects::store::consensus_log::{self, Rows};
 use crate::objects::store::engine::{Engine, EngineError, Row};
 use crate::objects::store::env::{DATA_FILE, LmdbEngine};
 use crate::objects::store::identity::Identity;
+use crate::objects::store::inbox_file;
 use crate::objects::store::reset::{self, FOLDER};
+use crate::objects::store::table_file::{self, Names, Records};
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
@@ -75,10 +76,10 @@ pub fn verify(path: &Path) -> Result<Summary, BackupError> {
 }
 
 /// Puts a backup in the place of a stopped node's store. Returns where the old store is now, if there was
-/// one. `log`: the consensus log that the node starts with.
+/// one. `tables`: the further files that the node starts with.
 pub fn restore(
     path: &Path,
-    log: Option<Rows>,
+    tables: &[(Names, Records)],
     data_dir: &Path,
     now: SystemTime,
 ) -> Result<(Summary, Option<PathBuf>), BackupError> {
@@ -102,15 +103,19 @@ pub fn restore(
         let mut file =
             File::options().write(true).create_new(true).mode(0o600).open(begun.join(DATA_FILE))?;
         io::copy(&mut File::open(path)?, &mut file)?;
-        let log_file = begun.join(consensus_log::FILE);
-        log.map_or(Ok(()), |rows| consensus_log::write_all(&log_file, rows)).map_err(io::Error::other)?;
+        // Frees the pages of queued messages, which no node reads from this file.
+        table_file::write_all(&begun.join(DATA_FILE), inbox_file::NAMES, &vec![])
+            .map_err(io::Error::other)?;
+        for (names, records) in tables {
+            table_file::write_all(&begun.join(names.file), *names, records).map_err(io::Error::other)?;
+        }
         // Root restores for the user that runs the node.
         let owner = data_dir.metadata()?;
         if file.metadata()?.uid() == 0 && owner.uid() != 0 {
             let (user, group) = (Some(owner.uid()), Some(owner.gid()));
             fchown(&file, user, group)?;
-            if log_file.exists() {
-                lchown(&log_file, user, group)?;
+            for (names, _) in tables {
+                lchown(begun.join(names.file), user, group)?;
             }
             for name in [RESTORED_FOLDER, CONTROL_LOCK, DATA_LOCK] {
                 lchown(data_dir.join(name), user, group)?;
@@ -139,7 +144,7 @@ mod tests {
         let file = dir.path().join("a");
         for bytes in [&b""[..], b"nonsense", &[0; 9_000]] {
             std::fs::write(&file, bytes).unwrap();
-            assert!(restore(&file, None, &dir.path().join("data"), SystemTime::now()).is_err());
+            assert!(restore(&file, &[], &dir.path().join("data"), SystemTime::now()).is_err());
         }
         assert!(verify(&dir.path().join("none")).is_err());
         assert!(!dir.path().join("data").exists());

@@ -99,6 +99,7 @@ impl<'a> Survey<'a> {
         let is_wanted = (self.query.id == 0 || self.holds(router, slot, self.query.id))
             && (identity.authid.contains(self.search)
                 || identity.authrole.contains(self.search)
+                || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.client_id.contains(self.search))
                 || self.search.parse() == Ok(session.id)
                 || self.may_be_address() && conn.origin.to_string().starts_with(self.search));
         if is_wanted {

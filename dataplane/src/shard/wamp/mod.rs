@@ -146,7 +146,8 @@ impl Sessions {
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
         }
-        let text = format!("receiver too slow: {} bytes were queued", conn.out.bytes() + conn.backlog_bytes());
+        let text =
+            format!("receiver too slow: {} bytes were queued", conn.out.bytes() + conn.backlog_bytes());
         self.router.cx.core.metrics.count(Counter::KilledSlow);
         let cx = &mut self.router.cx;
         if cx.clients.is_mqtt(slot) {

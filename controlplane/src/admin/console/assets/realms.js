@@ -4,11 +4,12 @@ import { get, me } from "./api.js";
 import { badge, link } from "./dom.js";
 import { count } from "./format.js";
 import { List } from "./list.js";
+import { storedSessionList } from "./mqtt.js";
 import { routeLists, sessionList } from "./sessions.js";
 
 export function realmSections() {
   const scope = {};
-  const lists = [sessionList(scope), ...routeLists(scope)];
+  const lists = [sessionList(scope), ...routeLists(scope), storedSessionList(scope)];
 
   function show(realm) {
     if (!realm) return;

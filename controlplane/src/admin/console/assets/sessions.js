@@ -17,6 +17,8 @@ const ROUTES = [
 const loader = (subject, scope) => async (terms) =>
   scope.realm ? get(`console/${subject}`, { ...scope, ...terms }) : { rows: [] };
 
+const clientId = ({ client_id }) => client_id && element("div", { class: "muted" }, client_id);
+
 export function sessionList(scope, title = "Sessions") {
   return new List({
     title,
@@ -26,7 +28,7 @@ export function sessionList(scope, title = "Sessions") {
     keyOf: (row) => row.session,
     columns: [
       ["Session", (row) => link(row.session, () => showSession(scope.realm, row)), "short"],
-      ["User", (row) => row.authid, "long"],
+      ["User", (row) => [row.authid, clientId(row.transport)], "long"],
       ["Role", (row) => row.authrole],
       ["Address", (row) => row.transport.peer, "short address"],
       ["Transport", (row) => row.transport.type, "short"],
@@ -95,7 +97,9 @@ function describe({ session, authid, authrole, authmethod, authprovider, transpo
     ["Role", authrole],
     ["Login", `${authmethod} (${authprovider})`],
     ["Address", transport.peer],
-    ["Transport", `${transport.type}, ${transport.serializer}`],
+    ["Transport", `${transport.type}, ${transport.version ?? transport.serializer}`],
+    ["Client id", transport.client_id],
+    ["Keep-alive", transport.keep_alive && `${transport.keep_alive} s`],
     ["Added details", Object.keys(added).length > 0 && JSON.stringify(added)],
   ];
 }

@@ -1,0 +1,171 @@
+//! The task that owns the [`Inbox`] of lasting MQTT sessions. The driver uses a [`Door`], other tasks an
+//! [`InboxHandle`].
+//!
+//! ```text
+//! shards ◀─ pipes ─▶ Inbox ◀─ pipes ─▶ other nodes
+//!                     ▲ └▶ Write ─▶ disk, on another thread
+//!                     └─── flushed ◀──┘
+//! ```
+//! A turn takes all waiting inputs before any output, so that they share packets and one flush. The task
+//! never waits for a receiver: outputs stay in the machine while their pipe is full.
+
+mod door;
+mod handle;
+mod nodes;
+mod shards;
+
+pub use door::Door;
+pub use handle::{InboxHandle, Report};
+
+use crate::inbox::{Inbox, Settings, Write};
+use crate::io::cluster_events::ClusterEvents;
+use crate::io::disk::Disk;
+use crate::io::driver::{Driver, Handle, next_event, sleep_until, spawn_vital, wall_us};
+use crate::io::inbox::nodes::Nodes;
+use crate::io::inbox::shards::Shards;
+use crate::objects::store::{self, OpenError, inbox_file};
+use common::config::{Config, Discovery};
+use common::ids::NodeId;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// Reads the stored sessions and starts the task.
+pub fn start(
+    config: &Config,
+    node: NodeId,
+    cluster: Option<ClusterEvents>,
+    driver: &mut Driver,
+    handle: Handle,
+) -> Result<InboxHandle, OpenError> {
+    let (file, records, records_damaged) = inbox_file::open(&config.data_dir.join(store::FOLDER))?;
+    let clock = Clock { start: Instant::now(), start_ms: wall_us() / 1_000 };
+    let seed = uuid::Uuid::new_v4().as_u64_pair().0;
+    let (sender, inputs) = mpsc::unbounded_channel();
+    let task = Task {
+        machine: Inbox::new(clock.now(), node, seed, settings(config), records),
+        clock,
+        inputs,
+        shards: Shards::new(handle),
+        nodes: Nodes::new(cluster),
+        disk: Disk::new(file, |file, write| inbox_file::commit(file, write)),
+        failed: None,
+        records_damaged,
+    };
+    spawn_vital("the task of MQTT sessions", task.run());
+    let inbox = InboxHandle { inputs: sender };
+    driver.inbox = Some(Door::new(inbox.clone()));
+    Ok(inbox)
+}
+
+fn settings(Config { mqtt, cluster, .. }: &Config) -> Settings {
+    Settings {
+        copies: if cluster.discovery == Discovery::None { 1 } else { mqtt.session_copies },
+        sessions_max: mqtt.sessions_max as usize,
+        filters_max: mqtt.session_filters_max as usize,
+        queue_messages_max: mqtt.queue_messages_max as usize,
+        queue_bytes_max: mqtt.queue_bytes_max,
+        total_bytes_max: mqtt.stored_bytes_max,
+        queue_age_max: mqtt.queue_age_max,
+        expiry_max: mqtt.session_expiry_max,
+        when_full: mqtt.queue_policy,
+        stand_in_after: mqtt.stand_in_after,
+        owner_wait: mqtt.owner_wait,
+    }
+}
+
+/// Work for the task, given the machine's time.
+type Input = Box<dyn FnOnce(&mut Task, u64) + Send>;
+
+struct Task {
+    machine: Inbox,
+    clock: Clock,
+    /// Bounded by the windows of the shards' pipes, and by the number of operators that wait.
+    inputs: mpsc::UnboundedReceiver<Input>,
+    shards: Shards,
+    nodes: Nodes,
+    disk: Disk<Write>,
+    /// A write that has failed, and when it is repeated.
+    failed: Option<(Arc<Write>, u64)>,
+    /// Records that failed their checksum at this start.
+    records_damaged: usize,
+}
+
+impl Task {
+    async fn run(mut self) {
+        loop {
+            self.take_waiting();
+            self.drain_outputs();
+            let deadline = self.deadline().and_then(|at| self.clock.instant(at));
+            tokio::select! {
+                input = self.inputs.recv() => match (input, self.clock.now()) {
+                    (Some(input), now) => input(&mut self, now),
+                    (None, _) => return,
+                },
+                event = next_event(&mut self.nodes.cluster) => {
+                    self.nodes.take(&mut self.machine, self.clock.now(), event);
+                }
+                written = self.disk.written() => match written {
+                    (_, true) => self.machine.flushed(self.clock.now()),
+                    (write, false) => self.failed = Some((write, self.clock.now() + WRITE_RETRY_MS)),
+                },
+                () = sleep_until(deadline) => {}
+            }
+            // Lets the readers of the sockets add to this turn, and membership run between long turns.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn take_waiting(&mut self) {
+        let now = self.clock.now();
+        self.machine.timeout(now);
+        while let Some(event) = self.nodes.cluster.as_mut().and_then(ClusterEvents::try_next) {
+            self.nodes.take(&mut self.machine, now, event);
+        }
+        for _ in 0..TURN_INPUTS_MAX {
+            let Ok(input) = self.inputs.try_recv() else { break };
+            input(self, now);
+        }
+    }
+
+    fn drain_outputs(&mut self) {
+        let now = self.clock.now();
+        let repeated = self.failed.take_if(|(_, at)| *at <= now).map(|(write, _)| write);
+        if let Some(write) = self.machine.poll_write().map(Arc::new).or(repeated) {
+            self.disk.write(write);
+        }
+        self.shards.send(&mut self.machine);
+        self.shards.admit_clients(&self.machine, now, self.nodes.cluster.is_none());
+        self.nodes.send(&mut self.machine, now);
+    }
+
+    fn deadline(&self) -> Option<u64> {
+        let repeat_at = self.failed.as_ref().map(|(_, at)| *at);
+        [self.machine.deadline(), self.shards.deadline(), self.nodes.retry_at, repeat_at]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}
+
+/// Milliseconds since 1970 that never go back.
+struct Clock {
+    start: Instant,
+    start_ms: u64,
+}
+
+impl Clock {
+    fn now(&self) -> u64 {
+        self.start_ms + self.start.elapsed().as_millis() as u64
+    }
+
+    fn instant(&self, at: u64) -> Option<Instant> {
+        self.start.checked_add(Duration::from_millis(at.saturating_sub(self.start_ms)))
+    }
+}
+
+const TURN_INPUTS_MAX: usize = 64;
+const WRITE_RETRY_MS: u64 = 500;
+/// A pipe in which this much waits takes no further output. It is more than a window, so such a pipe always
+/// gets a confirmation, which wakes the task.
+const WAITING_BYTES_MAX: usize = 2 * common::pipe::WINDOW_PACKETS as usize * common::pipe::PACKET_BYTES_MAX;

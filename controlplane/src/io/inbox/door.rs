@@ -1,0 +1,63 @@
+//! The driver's end: tells the task of uplinks, their packets, settings, and deleted realms and users.
+
+use crate::control_plane::ControlPlane;
+use crate::io::inbox::{InboxHandle, settings};
+use crate::node::UplinkId;
+use common::config::Config;
+use common::ids::{RealmId, ShardId};
+use std::collections::BTreeSet;
+
+pub struct Door {
+    inbox: InboxHandle,
+    /// The uplink that the task knows.
+    uplink: Option<UplinkId>,
+    has_joined: bool,
+}
+
+impl Door {
+    pub(super) fn new(inbox: InboxHandle) -> Self {
+        Self { inbox, uplink: None, has_joined: false }
+    }
+
+    pub fn take(&self, uplink: UplinkId, shard: ShardId, packet: Vec<u8>) {
+        if self.uplink == Some(uplink) {
+            self.inbox.tell(move |task, now| task.shards.take(&mut task.machine, now, shard, &packet));
+        }
+    }
+
+    pub fn configure(&self, config: &Config) {
+        let settings = settings(config);
+        self.inbox.tell(|task, now| task.machine.configure(now, settings));
+    }
+
+    /// Passes on the changes of the control plane since the last call.
+    pub fn follow(&mut self, control_plane: &mut ControlPlane) {
+        let data = control_plane.node().data_plane().filter(|data| data.protocol >= UPLINK_PROTOCOL_MIN);
+        let (uplink, shards) = data.map(|data| (data.uplink, data.shards)).unzip();
+        if std::mem::replace(&mut self.uplink, uplink) != uplink {
+            control_plane.await_filters(uplink.is_some());
+            self.inbox.tell(move |task, now| task.shards.link(&mut task.machine, now, uplink.zip(shards)));
+        }
+        if !self.has_joined && control_plane.cluster().waiting().is_none() {
+            self.has_joined = true;
+            self.inbox.tell(|task, now| {
+                task.machine.joined(now);
+                task.shards.joined_at = Some(now);
+            });
+        }
+        let mut removed = control_plane.security_mut().take_removed();
+        // The configuration may have a realm with the name of a deleted one.
+        removed.retain(|(realm, user)| user.is_some() || control_plane.node().catalog().get(realm).is_none());
+        if !removed.is_empty() {
+            self.inbox.tell(move |task, now| {
+                let gone: BTreeSet<_> =
+                    removed.iter().map(|(realm, user)| (RealmId::of(realm), user.as_deref())).collect();
+                task.machine.retain(now, |realm, user| {
+                    !gone.contains(&(realm, None)) && !gone.contains(&(realm, Some(user)))
+                });
+            });
+        }
+    }
+}
+
+const UPLINK_PROTOCOL_MIN: u32 = 8;

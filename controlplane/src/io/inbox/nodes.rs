@@ -1,0 +1,154 @@
+//! The pipes between the inbox and those of other nodes. They also carry operators' questions about queues.
+//!
+//! Nodes of earlier builds are hidden from the machine: they would close a link that carries its channel.
+
+use crate::cluster::links::Channel;
+use crate::cluster::links::table::ConnectionId;
+use crate::cluster::swim::State;
+use crate::inbox::{Inbox, Queue};
+use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
+use crate::io::inbox::WAITING_BYTES_MAX;
+use crate::io::links::LinkEvent;
+use bytes::Bytes;
+use common::ids::{NodeId, RealmId};
+use common::inbox::Body;
+use common::pipe::{Pipe, PipeError};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use tokio::sync::oneshot;
+use tracing::warn;
+
+pub struct Nodes {
+    /// None: the node is in no cluster.
+    pub cluster: Option<ClusterEvents>,
+    /// Linked nodes that know the channel.
+    linked: BTreeMap<NodeId, Peer>,
+    /// When to offer packets again that a full link has refused.
+    pub retry_at: Option<u64>,
+}
+
+struct Peer {
+    /// The link on which the pipe began.
+    link: ConnectionId,
+    pipe: Pipe,
+    refused: Option<Bytes>,
+    /// Answers come in the order of the questions.
+    askers: VecDeque<oneshot::Sender<Queues>>,
+}
+
+/// The queue of each client that was asked for, if the node has it.
+pub type Queues = Vec<Option<Queue>>;
+
+#[derive(Serialize, Deserialize)]
+enum Message {
+    Frame(Body),
+    Question(RealmId, Vec<String>),
+    Answer(Queues),
+}
+
+impl Nodes {
+    pub fn new(cluster: Option<ClusterEvents>) -> Self {
+        Self { cluster, linked: BTreeMap::new(), retry_at: None }
+    }
+
+    pub fn take(&mut self, machine: &mut Inbox, now: u64, event: ClusterEvent) {
+        match event {
+            ClusterEvent::Members(view) => {
+                let members = view.members.iter().filter(|member| {
+                    member.state != State::Left && member.identity.about.protocol.1 >= PROTOCOL_MIN
+                });
+                machine.members(now, &members.map(|member| member.identity.id()).collect::<Vec<_>>());
+            }
+            ClusterEvent::Peer(LinkEvent::Up { node, hello, link }) => {
+                self.unlink(machine, now, node);
+                if hello.protocol.1 >= PROTOCOL_MIN {
+                    let peer = Peer { link, pipe: Pipe::default(), refused: None, askers: VecDeque::new() };
+                    self.linked.insert(node, peer);
+                    machine.linked(now, node);
+                }
+            }
+            ClusterEvent::Peer(LinkEvent::Down { node, .. }) => self.unlink(machine, now, node),
+            ClusterEvent::Peer(LinkEvent::Frame { node, body, .. }) => {
+                if let Some((peer, cluster)) = self.linked.get_mut(&node).zip(self.cluster.as_ref())
+                    && let Err(error) = peer.receive(machine, now, node, &body)
+                {
+                    warn!(%node, %error, "closing the link to a node because of its MQTT channel");
+                    cluster.links.close(node);
+                    self.unlink(machine, now, node);
+                }
+            }
+            ClusterEvent::Links(_) => {}
+        }
+    }
+
+    pub fn send(&mut self, machine: &mut Inbox, now: u64) {
+        let Some(cluster) = &self.cluster else { return };
+        self.retry_at = None;
+        for (node, Peer { link, pipe, refused, .. }) in &mut self.linked {
+            while pipe.waiting_bytes() < WAITING_BYTES_MAX
+                && let Some(frame) = machine.poll_frame(*node)
+            {
+                pipe.send(&Message::Frame(Body(frame.into())));
+            }
+            while let Some(packet) = refused.take().or_else(|| pipe.next_packet().map(Bytes::from)) {
+                if !cluster.links.send_on(*node, Some(*link), Channel::Inbox, packet.clone()) {
+                    (*refused, self.retry_at) = (Some(packet), Some(now + LINK_RETRY_MS));
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Asks the owner of sessions for their queues. None: it is not linked, or far behind with its answers.
+    pub fn ask(
+        &mut self,
+        owner: NodeId,
+        realm: RealmId,
+        clients: Vec<String>,
+    ) -> Option<oneshot::Receiver<Queues>> {
+        let peer = self.linked.get_mut(&owner).filter(|peer| peer.askers.len() < QUESTIONS_MAX)?;
+        let (asker, answer) = oneshot::channel();
+        peer.askers.push_back(asker);
+        peer.pipe.send(&Message::Question(realm, clients));
+        Some(answer)
+    }
+
+    pub fn has_links(&self) -> bool {
+        !self.linked.is_empty()
+    }
+
+    fn unlink(&mut self, machine: &mut Inbox, now: u64, node: NodeId) {
+        if self.linked.remove(&node).is_some() {
+            machine.unlinked(now, node);
+        }
+    }
+}
+
+impl Peer {
+    fn receive(
+        &mut self,
+        machine: &mut Inbox,
+        now: u64,
+        from: NodeId,
+        packet: &[u8],
+    ) -> Result<(), PipeError> {
+        self.pipe.receive(packet)?;
+        while let Some(message) = self.pipe.next_message()? {
+            match message {
+                Message::Frame(frame) => machine.frame(now, from, &frame.0),
+                Message::Question(realm, clients) => {
+                    let queues = clients.iter().map(|client| machine.session(realm, client)?.queue);
+                    self.pipe.send(&Message::Answer(queues.collect()));
+                }
+                Message::Answer(queues) => _ = self.askers.pop_front().map(|asker| asker.send(queues)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The protocol version that brought [`Channel::Inbox`].
+const PROTOCOL_MIN: u16 = 4;
+const LINK_RETRY_MS: u64 = 5;
+/// Unanswered questions to one node.
+const QUESTIONS_MAX: usize = 64;
