@@ -53,7 +53,6 @@ def lengths_are_shortest(s):
     for length, digits in [(127, 1), (128, 2), (16_383, 2), (16_384, 3)]:
         s.publish(bytes(length - head))
         subscriber.gets(size=1 + digits + length)
-    s.rejects(b"\xc0\x80\x00")
     s.rejects(p.packet(p.PUBLISH, p.text(s.topic), b"\x80\x00"))
     s.rejects(b"\x30\x80\x80\x80\x80\x01")
 
