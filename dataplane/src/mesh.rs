@@ -245,7 +245,7 @@ pub(crate) enum Item {
     /// The event is stored and would survive a power cut, unless `refusal` is the reason why not.
     Stored { publication: u64, refusal: Option<Span> },
     /// Asks for the retained events of a new subscription. The answer is `Retained` for each, then
-    /// `RetainedEnd`.
+    /// `RetainedEnd`. With `page`, it asks for one page after that topic, which `PageEnd` ends.
     RetainedAsk {
         owner: Owner,
         token: u64,
@@ -255,7 +255,12 @@ pub(crate) enum Item {
         uri: Span,
         authid: Span,
         authrole: Span,
+        page: Option<Span>,
     },
+    /// `after` is the last topic checked, or empty if no page follows.
+    PageEnd { owner: Owner, token: u64, subscription: u64, after: Span },
+    /// A value that another node has retained, for subscribers that may have missed it.
+    RetainedLate { realm: RealmId, topic: Span, extra: Span, payload: PayloadSpan },
     /// A retained event for a new subscription.
     Retained {
         owner: Owner,

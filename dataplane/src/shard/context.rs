@@ -38,6 +38,11 @@ pub(crate) trait Clients {
     /// have just subscribed.
     fn messages(&mut self, _core: &mut Core, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
+    /// Whether an MQTT client can take a page of retained messages. If not, it resumes them when it can.
+    fn has_room(&mut self, _slot: u32) -> bool {
+        true
+    }
+
     /// Sends a call or a further part of one.
     fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent;
 

@@ -423,7 +423,8 @@ impl Machine for Shard {
         if let Some(up) = self.sessions.router.take_feed() {
             return Some(up);
         }
-        if !self.is_drained() || std::mem::replace(&mut self.drain_reported, true) {
+        let is_storing = self.sessions.router.broker.retained.is_writing();
+        if !self.is_drained() || is_storing || std::mem::replace(&mut self.drain_reported, true) {
             return None;
         }
         self.sessions.router.broker.forget_acks();

@@ -168,7 +168,23 @@ impl Upkeep {
             realm.version += 1;
             sessions.router.broker.keep_histories(cx, index as u32);
         }
-        cx.routes.realms[index].rules.set(rules, anonymous);
+        let realm = &mut cx.routes.realms[index];
+        let before = realm.rules.mqtt().clone();
+        realm.rules.set(rules, anonymous);
+        let now = realm.rules.mqtt();
+        if realm.sessions > 0 && (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
+            sessions.meta.endings.push(Ending {
+                realm: index as u32,
+                whom: SessionFilter::Mqtt,
+                except: 0,
+                reason: wamp::KILLED.to_owned(),
+                message: "the MQTT settings of the realm have changed".to_owned(),
+                silent: false,
+                counter: None,
+                limit: 0,
+                asker: None,
+            });
+        }
     }
 
     /// Removes a realm: ends its sessions and refuses new ones.

@@ -3,10 +3,14 @@
 pub(crate) mod acks;
 pub(crate) mod deposits;
 pub(crate) mod history;
+pub(crate) mod kept;
 pub(crate) mod keys;
+mod levels;
 pub(crate) mod marks;
 pub(crate) mod memberships;
 mod mqtt;
+mod pages;
+mod pieces;
 pub(crate) mod publish;
 pub(crate) mod rechecks;
 pub(crate) mod replay;
@@ -33,6 +37,7 @@ use keys::Keys;
 use marks::Marks;
 use memberships::Memberships;
 use mqtt::{Filtered, Gathered};
+use pages::Pages;
 use rechecks::TopicChecks;
 use replay::Held;
 use retained::Retained;
@@ -51,6 +56,7 @@ pub(crate) struct Broker {
     awaited: IdMap<u32>,
     acks: Acks,
     pub retained: Retained,
+    pages: Pages,
     pub histories: Histories,
     stamps: Stamps,
     marks: Marks,
@@ -135,6 +141,7 @@ impl Broker {
             awaited: HashMap::with_hasher(hasher.clone()),
             acks: Acks::new(&hasher),
             retained: Retained::default(),
+            pages: Pages::default(),
             histories: Histories::default(),
             stamps: Stamps::default(),
             marks: Marks::new(),

@@ -128,21 +128,21 @@ impl Broker {
         is_for_all: bool,
         publisher: u32,
     ) {
+        if !self.pages.is_empty()
+            && event.extra.is_some_and(|it| it.mqtt.is_some_and(|it| it.retain) && !it.is_restricted())
+        {
+            self.note_renewed(cx.core.now, index, published.topic);
+        }
         let topic = &self.topics[index as usize];
         if let Some(filtered) = topic.mqtt.as_ref().filter(|_| is_for_all) {
             self.gathered.add_all(&topic.subscribers, filtered, publisher);
         } else {
             let wants_own = self.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
             let except = if wants_own { u32::MAX } else { publisher };
-            // An event that is held back keeps only its options, so they must contain its QoS.
-            let mut extra = cx.core.pool.buffer();
-            with_mqtt(published.extra, &published.delivery(), &mut extra);
-            let published = Published { extra: &extra, ..*published };
             self.gathered.may_overlap = !self.gathered.receivers.is_empty();
-            for slot in self.receivers(cx, index, &published, event.extra, except) {
+            for slot in self.receivers(cx, index, published, event.extra, except) {
                 self.gathered.add(slot, self.wanted(slot, index), except);
             }
-            cx.core.pool.put_back(extra);
         }
         if !self.gathered.others.is_empty() {
             cx.clients.event(&mut cx.core, event, &self.gathered.others, u32::MAX);
@@ -173,6 +173,19 @@ impl Broker {
         self.gathered.receivers.clear();
         self.gathered.topic = name;
         cx.core.pool.put_back(bytes);
+    }
+
+    /// The filters through which the client in `slot` may get a message on `uri`.
+    pub fn own_receivers(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, uri): (u32, &str),
+    ) -> Vec<Receiver> {
+        let mut topics = Vec::new();
+        cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
+        let own = |index| self.wanted(slot, index).filter(|_| self.may_get(cx, slot, index, uri));
+        topics.into_iter().filter_map(own).map(|wanted| Receiver { slot, wanted }).collect()
     }
 
     /// The options with which the session in `slot` holds a topic, if it does and speaks MQTT.

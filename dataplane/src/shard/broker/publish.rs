@@ -87,7 +87,7 @@ impl Broker {
             && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
         if let Some(ttl) = retain {
             // An MQTT client gets its own retained messages.
-            let is_excluded = exclude_me && !published.delivery().retain;
+            let is_excluded = exclude_me && !published.delivery().is_retained_by_mqtt();
             let except = if is_excluded { self.subscriber(slot).session } else { 0 };
             self.retain(cx, realm, &Published { extra, ..published }, except, ttl, is_awaited);
         }

@@ -11,12 +11,11 @@
 
 use crate::mesh::{Item, Owner};
 use crate::shard::broker::Broker;
-use crate::shard::broker::retained::{Kept, Recipient};
+use crate::shard::broker::kept::{Kept, Recipient};
 use crate::shard::broker::scans::{ReplayId, Scan};
 use crate::shard::context::{Clients, Context, Tell};
 use crate::shard::core::IdMap;
 use crate::shard::values::extra::Extra;
-use crate::shard::values::mqtt::Receiver;
 use crate::shard::values::{Event, Published};
 use common::ids::{Match, RouteKind, ShardId, ShardSet};
 use common::metrics::Counter;
@@ -154,6 +153,7 @@ impl Broker {
                 uri,
                 authid,
                 authrole,
+                page: None,
             });
         }
     }
@@ -167,7 +167,9 @@ impl Broker {
     ) {
         let Some(subscriber) = self.subscriber_of(owner) else { return };
         let fits = subscriber.held.bytes + hold_bytes(published) <= HELD_BYTES_MAX;
-        let Some(hold) = subscriber.held.get(subscription, token) else { return };
+        let Some(hold) = subscriber.held.get(subscription, token) else {
+            return self.take_paged(cx, (owner, token, subscription), published);
+        };
         if fits {
             hold.retained.push(HeldEvent::of(published));
             subscriber.held.bytes += hold_bytes(published);
@@ -245,11 +247,6 @@ impl Broker {
     ) {
         if !self.may_get(cx, slot, index, topic) {
             return;
-        }
-        if let Some(wanted) = self.wanted(slot, index) {
-            let published = published(topic, kept);
-            self.gathered.receivers.push(Receiver { slot, wanted });
-            return self.send_gathered(cx, &published, &published.delivery(), retained);
         }
         let state = &self.topics[index as usize];
         let Some(extra) = Extra::parse(&kept.extra) else { return };

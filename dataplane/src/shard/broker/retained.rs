@@ -5,91 +5,37 @@
 //! the control plane, which stores it and replicates it to the other nodes; the latest value wins.
 //!
 //! Invariants: the list of a topic is never empty, and only its first event may be unrestricted; `bytes` is
-//! the sum over all events; a packed topic fits a frame of the uplink.
+//! the sum over all events; `levels` counts exactly the topics; a packed topic has at most
+//! [`PACKED_BYTES_MAX`].
 
-use crate::feed::FeedUp;
-use crate::mesh::Item;
-use crate::shard::broker::Broker;
+mod updates;
+
+use crate::shard::broker::kept::{Kept, PACK_BYTES, Recipient, digest, pack, ttl_ms};
+use crate::shard::broker::levels::{Levels, skip_to};
+use crate::shard::broker::pieces::{PACKED_BYTES_MAX, Pieces};
 use crate::shard::broker::scans::{ReplayId, Scan};
-use crate::shard::broker::storing::{Key, Storing, Waiting};
-use crate::shard::context::{Clients, Context};
+use crate::shard::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::shard::core::Core;
-use crate::shard::values::Published;
-use crate::shard::values::extra::Extra;
-use common::ids::{Match, RealmId, RouteKind, ShardId};
+use common::ids::Match;
 use common::limits::RETAINED_BYTES_MAX;
-use common::metrics::Counter;
 use common::pattern::literal_head;
 use common::uplink::RetainedTopic;
 use common::uri::matches;
-use common::wamp::{Payload, Serializer};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+/// Limit on the updates of a topic whose echoes are recognised.
+const ECHOES_MAX: usize = 1_024;
+/// A search skips ahead after this many misses, since that costs more than a step.
+const MISSES_MAX: usize = 8;
 /// Limit on restricted events of a topic; the oldest goes first.
 const RESTRICTED_MAX: usize = 8;
 /// How many topics are checked for expired events on each put.
 const SWEEP_TOPICS: usize = 4;
-/// Cost of applying a topic from the control plane, besides a nanosecond per byte, and of checking one.
-const TAKE_NS: usize = 1_000;
-const LOOK_NS: usize = 50;
 /// Memory of a topic besides the bytes of its events.
 const TOPIC_BYTES: usize = 256;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Kept {
-    pub publication: u64,
-    /// The publisher's session if it is excluded, else 0.
-    pub except: u64,
-    pub until: Option<Instant>,
-    pub serializer: Serializer,
-    /// Packed [`Extra`]: the receivers and details of the event.
-    pub extra: Box<[u8]>,
-    pub args: Option<Box<[u8]>>,
-    pub kwargs: Option<Box<[u8]>>,
-}
-
-impl Kept {
-    pub fn of(published: &Published<'_>, except: u64, until: Option<Instant>) -> Self {
-        let Published { publication, from, payload, .. } = *published;
-        let (args, kwargs) = (payload.args.map(Into::into), payload.kwargs.map(Into::into));
-        Self { publication, except, until, serializer: from, extra: published.extra.into(), args, kwargs }
-    }
-
-    pub fn payload(&self) -> Payload<'_> {
-        Payload { args: self.args.as_deref(), kwargs: self.kwargs.as_deref() }
-    }
-
-    fn bytes(&self) -> usize {
-        HEAD_BYTES + self.extra.len() + self.payload().bytes_len()
-    }
-
-    fn is_restricted(&self) -> bool {
-        Extra::parse(&self.extra).is_some_and(|extra| extra.is_restricted())
-    }
-
-    fn is_live(&self, now: Instant) -> bool {
-        self.until.is_none_or(|until| until > now)
-    }
-
-    /// Whether a subscriber may get it.
-    fn admits(&self, who: &Recipient<'_>) -> bool {
-        self.except != who.session
-            && (self.extra.is_empty()
-                || Extra::parse(&self.extra)
-                    .is_some_and(|extra| extra.admits(who.session, who.authid, who.authrole)))
-    }
-}
-
-/// The subscriber that asks for retained events.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Recipient<'a> {
-    pub session: u64,
-    pub authid: &'a str,
-    pub authrole: &'a str,
-}
 
 /// Limits on what a shard retains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -117,6 +63,10 @@ pub(crate) struct Retained {
     bytes: usize,
     /// Updates for the control plane.
     pub storing: Storing,
+    pub(super) pieces: Pieces,
+    levels: Levels,
+    /// Digests of the updates that the control plane has yet to send back, oldest first.
+    echoes: BTreeMap<Key, VecDeque<u64>>,
     /// Where the sweep for expired events continues.
     swept: Option<Key>,
     /// Searches for subscribers that continue in later turns.
@@ -125,18 +75,6 @@ pub(crate) struct Retained {
     arrivals: VecDeque<(Arc<[RetainedTopic]>, usize)>,
     /// Position of the search for unconfirmed topics, which are sent to the control plane again.
     resend_from: Option<Bound<Key>>,
-}
-
-#[derive(Debug)]
-pub(crate) struct TopicUpdate {
-    pub realm: u32,
-    pub topic: Box<str>,
-    /// All events of the topic, packed.
-    pub events: Vec<u8>,
-    /// Time until the last of them expires; 0 if one never does.
-    pub ttl_ms: u64,
-    /// Request number for the answer; 0 if none is needed.
-    pub number: u64,
 }
 
 #[derive(Debug, Default)]
@@ -176,18 +114,21 @@ impl Retained {
     ) -> Result<(), &'static str> {
         self.sweep(now);
         let (new_bytes, key) = (kept.bytes(), (realm, Box::from(topic)));
-        let is_new = !self.topics.contains_key(&key);
-        if kept.payload().bytes_len() > bounds.event_bytes || new_bytes + PACK_BYTES > RETAINED_BYTES_MAX {
+        let before = self.topics.get(&key).map_or(0, Topic::bytes);
+        let (is_new, freed) = (before == 0, if kept.is_restricted() { 0 } else { before });
+        if kept.payload().bytes_len() > bounds.event_bytes || new_bytes + PACK_BYTES > PACKED_BYTES_MAX {
             return Err("it is longer than limits.retained_event_max allows");
         }
         if is_new && self.topics.len() >= bounds.topics {
             return Err("limits.retained_max is reached");
         }
-        if self.bytes + new_bytes + TOPIC_BYTES > bounds.bytes {
+        if self.bytes - freed + new_bytes + TOPIC_BYTES > bounds.bytes && (freed == 0 || !kept.clears()) {
             return Err("limits.retained_memory_max is reached");
         }
+        if is_new {
+            self.levels.add(realm, topic);
+        }
         let topic = self.topics.entry(key.clone()).or_default();
-        let before = if is_new { 0 } else { topic.bytes() };
         if kept.is_restricted() {
             topic.events.retain(|kept| kept.is_live(now));
         } else {
@@ -195,7 +136,7 @@ impl Retained {
         }
         topic.events.push(kept);
         while topic.events.len() > RESTRICTED_MAX + 1
-            || topic.events.iter().map(Kept::bytes).sum::<usize>() + PACK_BYTES > RETAINED_BYTES_MAX
+            || topic.events.iter().map(Kept::bytes).sum::<usize>() + PACK_BYTES > PACKED_BYTES_MAX
         {
             // Keep the unrestricted event as long as restricted ones can go.
             let oldest = usize::from(topic.events.len() > 2 && !topic.events[0].is_restricted());
@@ -217,8 +158,7 @@ impl Retained {
         }
         let old_bytes = self.topics.get(&key).map_or(0, Topic::bytes);
         if events.is_empty() {
-            self.topics.remove(&key);
-            self.bytes -= old_bytes;
+            self.remove(&key);
             return true;
         }
         let new = Topic { events, unconfirmed: false };
@@ -232,12 +172,46 @@ impl Retained {
             return false;
         }
         self.bytes = bytes;
+        if is_new {
+            self.levels.add(realm, topic);
+        }
         self.topics.insert(key, new);
         true
     }
 
+    fn remove(&mut self, key: &Key) {
+        if let Some(topic) = self.topics.remove(key) {
+            self.bytes -= topic.bytes();
+            self.levels.remove(key.0, &key.1);
+            self.echoes.remove(key);
+        }
+    }
+
+    fn latest(&self, key: &Key, now: Instant) -> Option<&Kept> {
+        self.topics.get(key)?.events.iter().rfind(|kept| kept.is_live(now))
+    }
+
+    /// Whether stored events are an update of this shard that a later one is about to replace.
+    fn is_outdated_echo(&mut self, key: &Key, packed: &[u8]) -> bool {
+        let Some(echoes) = self.echoes.get_mut(key) else { return false };
+        let digest = digest(packed);
+        let Some(at) = echoes.iter().rposition(|sent| *sent == digest) else { return false };
+        echoes.drain(..=at);
+        let is_outdated = !echoes.is_empty();
+        if !is_outdated {
+            self.echoes.remove(key);
+        }
+        is_outdated
+    }
+
+    /// Whether updates wait for the store to confirm pieces.
+    pub fn is_writing(&self) -> bool {
+        self.pieces.is_writing()
+    }
+
     /// Starts sending the control plane again what it may have missed.
     pub fn resend_unconfirmed(&mut self) {
+        self.pieces.abandon();
         self.storing.resend();
         self.resend_from = Some(Bound::Unbounded);
     }
@@ -264,9 +238,7 @@ impl Retained {
         let of_realm = (realm, Box::from(""))..(realm + 1, Box::from(""));
         let keys: Vec<Key> = self.topics.range(of_realm).map(|(key, _)| key.clone()).collect();
         for key in keys {
-            if let Some(topic) = self.topics.remove(&key) {
-                self.bytes -= topic.bytes();
-            }
+            self.remove(&key);
             self.storing.forget(&key);
         }
     }
@@ -286,25 +258,49 @@ impl Retained {
             Some(after) => Bound::Excluded((realm, Box::from(after))),
             None => Bound::Included((realm, Box::from(literal))),
         };
-        self.topics
-            .range((first, Bound::Unbounded))
-            .take_while(move |((of, topic), _)| *of == realm && topic.starts_with(literal))
-            .take_while(move |((_, topic), _)| policy != Match::Exact || **topic == *uri)
-            .map(move |((_, topic), held)| {
-                let is_match = policy != Match::Wildcard || matches(uri, policy, topic);
-                let mut events = held.events.iter().rev().filter(|kept| is_match && kept.is_live(now));
-                (&**topic, events.find(|kept| kept.admits(who)))
-            })
+        let may_match = policy != Match::Wildcard || self.levels.may_match(realm, uri);
+        let (mut rest, mut misses) = (self.topics.range((first, Bound::Unbounded)), 0);
+        std::iter::from_fn(move || {
+            let ((of, topic), held) = rest.next().filter(|_| may_match)?;
+            if *of != realm || !topic.starts_with(literal) || policy == Match::Exact && **topic != *uri {
+                return None;
+            }
+            if policy != Match::Wildcard || matches(uri, policy, topic) {
+                return Some((
+                    &**topic,
+                    held.events.iter().rfind(|kept| kept.is_live(now) && kept.admits(who)),
+                ));
+            }
+            misses += 1;
+            if misses % MISSES_MAX == 0
+                && let Some(next) = skip_to(uri, topic)
+            {
+                rest = self.topics.range((realm, next.into())..);
+            }
+            Some((&**topic, None))
+        })
     }
 
     pub fn next_update(&mut self, now: Instant) -> Option<TopicUpdate> {
         loop {
+            if !self.pieces.outbox.is_empty() || self.pieces.is_writing() {
+                return self.pieces.outbox.pop_front();
+            }
             // Topics that are gone have expired, or their realm was removed.
             let (key, waiting) = self.storing.next()?;
             if let Some(topic) = self.topics.get(&key) {
                 let (events, ttl_ms) = (pack(&topic.events, now), ttl_ms(&topic.events, now));
                 let number = self.storing.add_request(&key, waiting);
-                return Some(TopicUpdate { realm: key.0, topic: key.1, events, ttl_ms, number });
+                let echoes = self.echoes.entry(key.clone()).or_default();
+                if echoes.len() == ECHOES_MAX {
+                    echoes.pop_front();
+                }
+                echoes.push_back(digest(&events));
+                let update = TopicUpdate { realm: key.0, topic: key.1, events, ttl_ms, number };
+                if update.events.len() <= RETAINED_BYTES_MAX {
+                    return Some(update);
+                }
+                self.pieces.write(update, &mut self.storing);
             }
         }
     }
@@ -321,200 +317,28 @@ impl Retained {
         self.swept = keys.last().filter(|_| keys.len() == SWEEP_TOPICS).cloned();
         for key in keys {
             let Some(topic) = self.topics.get_mut(&key) else { continue };
+            // The mark of a cleared topic stays until the store has it.
+            if topic.unconfirmed && topic.events.iter().any(Kept::clears) {
+                continue;
+            }
             let before = topic.bytes();
             topic.events.retain(|kept| kept.is_live(now));
+            self.bytes = self.bytes + topic.bytes() - before;
             if topic.events.is_empty() {
-                self.topics.remove(&key);
-                self.bytes -= before;
-            } else {
-                self.bytes = self.bytes + topic.bytes() - before;
+                self.remove(&key);
             }
         }
-    }
-}
-
-/// Packed event: `publication u64 │ except u64 │ ttl_ms u64 │ serializer u8 │ 3 × length u32 │ extra │ args │
-/// kwargs`, where the length `ABSENT` stands for a missing part. Packed topic: `count u8 │ events`.
-const HEAD_BYTES: usize = 8 * 3 + 1 + 3 * 4;
-const PACK_BYTES: usize = 1;
-const ABSENT: u32 = u32::MAX;
-
-fn remaining_ms(until: Option<Instant>, now: Instant) -> u64 {
-    until.map_or(0, |until| (until.saturating_duration_since(now).as_millis() as u64).max(1))
-}
-
-fn ttl_ms(events: &[Kept], now: Instant) -> u64 {
-    let each = || events.iter().map(|kept| remaining_ms(kept.until, now));
-    if each().any(|ttl| ttl == 0) { 0 } else { each().max().unwrap_or(0) }
-}
-
-fn pack(events: &[Kept], now: Instant) -> Vec<u8> {
-    let mut out = vec![events.len() as u8];
-    for kept in events {
-        for number in [kept.publication, kept.except, remaining_ms(kept.until, now)] {
-            out.extend_from_slice(&number.to_le_bytes());
-        }
-        out.push(kept.serializer.index() as u8);
-        let parts = [Some(&*kept.extra), kept.args.as_deref(), kept.kwargs.as_deref()];
-        for part in parts {
-            out.extend_from_slice(&part.map_or(ABSENT, |part| part.len() as u32).to_le_bytes());
-        }
-        parts.into_iter().flatten().for_each(|part| out.extend_from_slice(part));
-    }
-    out
-}
-
-/// Unpacks a topic's unexpired events, packed `age_ms` ago on any node; `None` if malformed.
-fn unpack(mut from: &[u8], age_ms: u64, now: Instant) -> Option<Vec<Kept>> {
-    fn take<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
-        let (taken, rest) = from.split_first_chunk::<N>()?;
-        *from = rest;
-        Some(*taken)
-    }
-    let from = &mut from;
-    let [count] = take(from)?;
-    let mut events = Vec::new();
-    for _ in 0..count {
-        let mut number = || take(from).map(u64::from_le_bytes);
-        let (publication, except, ttl) = (number()?, number()?, number()?);
-        let [serializer] = take(from)?;
-        let mut length = || take(from).map(u32::from_le_bytes);
-        let lengths = [length()?, length()?, length()?];
-        let mut part = |length: u32| {
-            if length == ABSENT {
-                return Some(None);
-            }
-            let (part, rest) = from.split_at_checked(length as usize)?;
-            *from = rest;
-            Some(Some(Box::<[u8]>::from(part)))
-        };
-        let (extra, args, kwargs) =
-            (part(lengths[0])?.unwrap_or_default(), part(lengths[1])?, part(lengths[2])?);
-        Extra::parse(&extra)?;
-        let serializer = *Serializer::ALL.get(usize::from(serializer))?;
-        let until = match ttl {
-            0 => None,
-            ttl => match ttl.checked_sub(age_ms).filter(|left| *left > 0) {
-                Some(left) => now.checked_add(Duration::from_millis(left)),
-                None => continue,
-            },
-        };
-        events.push(Kept { publication, except, until, serializer, extra, args, kwargs });
-    }
-    from.is_empty().then_some(events)
-}
-
-impl Broker {
-    /// Sends a publication of this node to the home shard of its topic. Without `ttl` the configured time
-    /// applies. `is_awaited`: the publisher waits until the event is stored.
-    pub fn retain(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        realm: u32,
-        published: &Published<'_>,
-        except: u64,
-        ttl: Option<Duration>,
-        is_awaited: bool,
-    ) {
-        let ttl = ttl.unwrap_or(cx.core.config.limits.retained_ttl);
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
-        if home == cx.core.me {
-            return self.retain_here(cx, realm, published, except, ttl_ms, is_awaited.then_some(cx.core.me));
-        }
-        let realm = cx.routes.realms[realm as usize].id;
-        let batch = cx.core.mesh(home);
-        let topic = batch.put(published.topic.as_bytes());
-        let extra = batch.put(published.extra);
-        let payload = batch.put_payload(published.from, published.payload);
-        batch.push(Item::Retain {
-            realm,
-            topic,
-            publication: published.publication,
-            except,
-            ttl_ms,
-            is_awaited,
-            extra,
-            payload,
-        });
-    }
-
-    /// Retains an event as the home shard. `awaits` is the shard whose publisher waits for the store.
-    pub fn retain_here(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        realm: u32,
-        published: &Published<'_>,
-        except: u64,
-        ttl_ms: u64,
-        awaits: Option<ShardId>,
-    ) {
-        let until = (ttl_ms > 0).then(|| cx.core.now.checked_add(Duration::from_millis(ttl_ms))).flatten();
-        let kept = Kept::of(published, except, until);
-        let (now, bounds) = (cx.core.now, Bounds::of(&cx.core));
-        let mut waiting = awaits.map(|shard| Waiting { shard, publication: published.publication });
-        if let Some(waiting) = waiting.take_if(|_| !self.retained.storing.has_room()) {
-            self.report_stored(cx, waiting, Some("too many events wait for the store"));
-        }
-        match self.retained.put((realm, published.topic), kept, waiting, now, bounds) {
-            Ok(()) => cx.core.metrics.count(Counter::EventsRetained),
-            Err(reason) => {
-                cx.core.metrics.count(Counter::RetainedRefused);
-                waiting.into_iter().for_each(|waiting| self.report_stored(cx, waiting, Some(reason)));
-            }
-        }
-    }
-
-    pub fn take_retained(&mut self, cx: &mut Context<impl Clients>, topics: Arc<[RetainedTopic]>) {
-        self.retained.arrivals.push_back((topics, 0));
-        self.take_arrivals(cx);
-    }
-
-    /// Applies updates from the control plane, then looks for unconfirmed topics, within the budget.
-    pub fn take_arrivals(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
-            && let Some((topics, taken)) = self.retained.arrivals.pop_front()
-        {
-            let Some(topic) = topics.get(taken) else { continue };
-            cx.core.budget.spend(TAKE_NS + topic.bytes.len());
-            self.take_topic(cx, topic);
-            self.retained.arrivals.push_front((topics, taken + 1));
-        }
-        if !cx.core.budget.is_spent() && self.retained.resend_from.is_some() {
-            let steps = cx.core.budget.steps(LOOK_NS);
-            self.retained.queue_unconfirmed(steps);
-            cx.core.budget.spend(steps * LOOK_NS);
-        }
-    }
-
-    fn take_topic(&mut self, cx: &mut Context<impl Clients>, topic: &RetainedTopic) {
-        let realm = cx.routes.realm_of(topic.realm);
-        if cx.routes.home(realm, RouteKind::Topic, Match::Exact, &topic.topic) != cx.core.me {
-            return;
-        }
-        let events = match topic.bytes.is_empty() {
-            true => Some(Vec::new()),
-            false => unpack(&topic.bytes, topic.age_ms, cx.core.now),
-        };
-        let bounds = Bounds::of(&cx.core);
-        if !events.is_some_and(|events| self.retained.replace(realm, &topic.topic, events, bounds)) {
-            cx.core.metrics.count(Counter::RetainedRefused);
-        }
-    }
-
-    pub fn next_retained_update(&mut self, cx: &Context<impl Clients>) -> Option<FeedUp> {
-        let TopicUpdate { realm, topic, events, ttl_ms, number } = self.retained.next_update(cx.core.now)?;
-        let realm: RealmId = cx.routes.realms[realm as usize].id;
-        let topic = RetainedTopic { realm, topic: topic.into(), age_ms: 0, bytes: events };
-        Some(FeedUp::Retain { shard: cx.core.me, number, topic, ttl_ms })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shard::broker::kept::unpack;
+    use common::wamp::Serializer;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use std::time::Duration;
 
     const BOUNDS: Bounds = Bounds { topics: 100, bytes: 1 << 20, event_bytes: 1 << 16 };
     const ANYBODY: Recipient<'static> = Recipient { session: 5, authid: "5", authrole: "anonymous" };

@@ -4,8 +4,8 @@
 
 use crate::mesh::{Item, Owner};
 use crate::shard::broker::Broker;
+use crate::shard::broker::kept::{Kept, Recipient};
 use crate::shard::broker::replay::published;
-use crate::shard::broker::retained::{Kept, Recipient};
 use crate::shard::context::{Clients, Context};
 use common::ids::Match;
 use common::metrics::Counter;
@@ -19,6 +19,9 @@ const SLICE_TOPICS_MAX: usize = 1_024;
 const TOPIC_NS: usize = 150;
 const BYTES_PER_NS: usize = 2;
 const SLICE_BYTES_MAX: usize = 1 << 18;
+/// Limits of one page, far below those of a client's queue.
+const PAGE_EVENTS_MAX: usize = 256;
+const PAGE_BYTES_MAX: usize = 32 << 10;
 /// Limit on searches that continue in later turns; beyond it a search ends after its first slice.
 const SCANS_MAX: usize = 1_024;
 
@@ -37,6 +40,8 @@ pub(crate) struct Scan {
     authrole: Box<str>,
     /// The last topic checked.
     after: Option<Box<str>>,
+    /// It ends after one slice; see [`super::pages`].
+    is_page: bool,
     events: usize,
     bytes: usize,
 }
@@ -45,7 +50,23 @@ impl Scan {
     pub fn new((realm, policy, uri): (u32, Match, &str), who: &Recipient<'_>) -> Self {
         let Recipient { session, authid, authrole } = *who;
         let (uri, authid, authrole) = (uri.into(), authid.into(), authrole.into());
-        Self { realm, policy, uri, session, authid, authrole, after: None, events: 0, bytes: 0 }
+        Self {
+            realm,
+            policy,
+            uri,
+            session,
+            authid,
+            authrole,
+            after: None,
+            is_page: false,
+            events: 0,
+            bytes: 0,
+        }
+    }
+
+    /// The same for one page, which begins after a topic unless that is empty.
+    pub fn page(self, after: &str) -> Self {
+        Self { after: (!after.is_empty()).then(|| after.into()), is_page: true, ..self }
     }
 }
 
@@ -60,20 +81,21 @@ impl Broker {
             looked_at += 1;
             if let Some(kept) = kept {
                 let bytes = kept.payload().bytes_len();
-                slice_bytes += bytes;
+                slice_bytes += bytes + topic.len() + kept.extra.len();
                 (scan.events, scan.bytes) = (scan.events + 1, scan.bytes + bytes);
-                if scan.events > REPLAY_EVENTS_MAX || scan.bytes > REPLAY_BYTES_MAX {
+                if !scan.is_page && (scan.events > REPLAY_EVENTS_MAX || scan.bytes > REPLAY_BYTES_MAX) {
                     cx.core.metrics.count(Counter::LimitReached);
                     return (found, true);
                 }
                 found.push((topic.to_owned(), kept.clone()));
             }
-            if looked_at >= SLICE_TOPICS_MAX || slice_bytes > SLICE_BYTES_MAX {
+            let is_full = scan.is_page && (found.len() >= PAGE_EVENTS_MAX || slice_bytes > PAGE_BYTES_MAX);
+            if is_full || looked_at >= SLICE_TOPICS_MAX || slice_bytes > SLICE_BYTES_MAX {
                 stopped_at = Some(Box::from(topic));
                 break;
             }
         }
-        cx.core.budget.spend(looked_at * TOPIC_NS + slice_bytes / BYTES_PER_NS);
+        cx.core.budget.spend((1 + looked_at) * TOPIC_NS + slice_bytes / BYTES_PER_NS);
         let done = stopped_at.is_none();
         scan.after = stopped_at;
         (found, done)
@@ -83,6 +105,9 @@ impl Broker {
     pub fn send_retained(&mut self, cx: &mut Context<impl Clients>, replay: ReplayId, mut scan: Scan) {
         let (found, done) = self.scan_slice(cx, &mut scan);
         self.send_found(cx, replay, &found);
+        if scan.is_page {
+            return self.finish_page(cx, replay, scan.after.as_deref().unwrap_or_default());
+        }
         self.queue_scan(cx, replay, scan, done);
     }
 

@@ -17,6 +17,18 @@ use std::ops::Bound;
 
 pub(crate) type Key = (u32, Box<str>);
 
+#[derive(Debug)]
+pub(crate) struct TopicUpdate {
+    pub realm: u32,
+    pub topic: Box<str>,
+    /// All events of the topic, packed.
+    pub events: Vec<u8>,
+    /// Time until the last of them expires; 0 if one never does.
+    pub ttl_ms: u64,
+    /// Request number for the answer; 0 if none is needed.
+    pub number: u64,
+}
+
 /// A publication whose publisher waits for the store, and the shard of that publisher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Waiting {
@@ -77,8 +89,14 @@ impl Storing {
             return 0;
         }
         self.waiting += waiting.len();
+        let number = self.number();
+        self.sent.insert(number, (key.clone(), waiting));
+        number
+    }
+
+    /// A new request number.
+    pub fn number(&mut self) -> u64 {
         self.last_number += 1;
-        self.sent.insert(self.last_number, (key.clone(), waiting));
         self.last_number
     }
 
@@ -101,7 +119,8 @@ impl Broker {
     /// The control plane has stored the updates with these request numbers, or refused them with a reason.
     pub fn take_stored(&mut self, cx: &mut Context<impl Clients>, numbers: &[u64], refusal: Option<&str>) {
         for number in numbers {
-            for waiting in self.retained.storing.answered(*number) {
+            let number = self.retained.pieces.answered(*number, refusal.is_some());
+            for waiting in self.retained.storing.answered(number) {
                 self.report_stored(cx, waiting, refusal);
             }
         }

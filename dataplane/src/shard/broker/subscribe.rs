@@ -201,7 +201,10 @@ impl Broker {
             let wanted = asked.and_then(|asked| asked.mqtt);
             Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
         }
-        cx.tell(slot, Tell::Subscribed { request, subscription });
+        let is_paged = asked.is_some_and(|asked| asked.get_retained && asked.mqtt.is_some());
+        if !is_paged {
+            cx.tell(slot, Tell::Subscribed { request, subscription });
+        }
         if added {
             let created = std::mem::take(&mut state.is_first).then_some((state.created_ms, ""));
             if cx.routes.is_any_heard(state.realm, creation_topics(RouteKind::Topic)) {
@@ -211,7 +214,9 @@ impl Broker {
         if key.is_some() || !state.keys.is_empty() {
             self.set_node_key(cx, topic, slot, key);
         }
-        if asked.is_some_and(|asked| asked.get_retained) {
+        if is_paged {
+            self.begin_pages(cx, slot, topic, request);
+        } else if asked.is_some_and(|asked| asked.get_retained) {
             self.replay_retained(cx, slot, topic);
         }
     }
@@ -286,6 +291,9 @@ impl Broker {
             subscribed.place = place;
         }
         self.forget_held(slot, topic);
+        if !self.pages.is_empty() {
+            self.end_pages(cx, slot, topic);
+        }
         if has_keys {
             self.set_node_key(cx, topic, slot, None);
         }
@@ -319,6 +327,7 @@ impl Broker {
         let Some(subscriber) = self.subscribers.get_mut(slot) else { return };
         (subscriber.has_ended, subscriber.silent) = (true, silent);
         let mut subscriptions: Vec<u64> = subscriber.subscriptions.keys().copied().collect();
+        self.drop_line(slot);
         self.unmark_all(cx, slot);
         self.give_up(cx, slot, &mut subscriptions, false);
         if subscriptions.is_empty() {

@@ -6,6 +6,7 @@ use common::metrics::Counter;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SessionFilter {
     All,
+    Mqtt,
     Session(u64),
     Authid(String),
     Authrole(String),

@@ -16,6 +16,7 @@ mod keep_alive;
 mod lasting;
 mod publish;
 mod reading;
+mod requests;
 mod screening;
 mod subscribe;
 mod takeover;

@@ -63,7 +63,11 @@ impl Sessions {
             received.message.delivery.source = Source::new(cx.core.config.epoch.0, feeder);
         }
         if publish.qos == Qos::Zero || client.flow.owes_nothing() || self.is_new(slot, &publish)? {
-            match self.route_message(slot, &received, rest, turn, &mut scratch.uri) {
+            let routed = match received.is_request {
+                true => self.route_request(slot, &received, turn, &mut scratch.uri).map(|()| 0),
+                false => self.route_message(slot, &received, rest, turn, &mut scratch.uri),
+            };
+            match routed {
                 Ok(used) => *rest = &rest[used..],
                 Err(error) => self.refuse_packet(slot, &publish, error)?,
             }
@@ -92,8 +96,8 @@ impl Sessions {
     ///
     /// # Errors
     /// The message is refused.
-    #[inline]
-    fn route_message(
+    #[inline(always)]
+    pub(super) fn route_message(
         &mut self,
         slot: u32,
         received: &Received<'_>,
@@ -263,7 +267,7 @@ impl Sessions {
     }
 
     /// Sends an acknowledgement behind those that are owed.
-    fn acknowledge(&mut self, slot: u32, kind: Kind, id: u16, outcome: Result<(), Error>) {
+    pub(super) fn acknowledge(&mut self, slot: u32, kind: Kind, id: u16, outcome: Result<(), Error>) {
         let cx = &mut self.router.cx;
         let request = cx.clients.owe(slot, kind, id);
         cx.clients.answer_owed(&mut cx.core, slot, request, outcome);

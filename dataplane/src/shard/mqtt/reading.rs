@@ -21,6 +21,8 @@ pub(super) struct Received<'a> {
     pub frame: Frame<'a>,
     pub message: Message<'a>,
     pub id: u16,
+    /// It has a response topic.
+    pub is_request: bool,
     /// The client says that the payload is UTF-8.
     is_text: bool,
     /// Where the topic ends in the frame's body.
@@ -40,7 +42,8 @@ impl<'a> Received<'a> {
         let Publish { topic, qos, retain, id, properties, payload, .. } = *publish;
         let message =
             Message { topic: "", delivery: Delivery { qos, retain, ..Delivery::default() }, payload };
-        let mut this = Self { frame, message, id, is_text: false, topic_end: 2 + topic.len() };
+        let mut this =
+            Self { frame, message, id, is_request: false, is_text: false, topic_end: 2 + topic.len() };
         if properties.is_empty() {
             this.message.topic = check_topic(topic)?;
         } else {
@@ -91,6 +94,7 @@ impl<'a> Received<'a> {
         properties.forward(&mut parts.properties);
         self.message.delivery.properties = &parts.properties;
         self.message.delivery.expires_ms = expires_ms(core, properties.message_expiry);
+        self.is_request = properties.response_topic.is_some();
         self.is_text = properties.utf8;
         Ok(())
     }

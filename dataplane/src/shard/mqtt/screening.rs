@@ -49,6 +49,7 @@ impl Sessions {
         let Screened { what, policy, uri, retain, payload, frame } = *request;
         let (name, permission) = match what {
             Request::Publish => ("PUBLISH", Permission::Publish),
+            Request::Call => ("PUBLISH", Permission::Call),
             _ => ("SUBSCRIBE", Permission::Subscribe),
         };
         let verdict = match turn {
@@ -128,7 +129,7 @@ pub(super) fn refusal(what: Request, uri: &str, text: &str) -> Error {
     let reason = match (uri, what) {
         (wamp::NO_SUCH_SUBSCRIPTION, _) => return Error::new(Reason::NO_SUBSCRIPTION_EXISTED, ""),
         (wamp::NOT_AUTHORIZED, _) => Reason::NOT_AUTHORIZED,
-        (wamp::INVALID_URI, Request::Publish) => Reason::TOPIC_NAME_INVALID,
+        (wamp::INVALID_URI, Request::Publish | Request::Call) => Reason::TOPIC_NAME_INVALID,
         (wamp::INVALID_URI, _) => Reason::TOPIC_FILTER_INVALID,
         (wamp::FEATURE_NOT_SUPPORTED, Request::Publish) => Reason::RETAIN_NOT_SUPPORTED,
         (wamp::FEATURE_NOT_SUPPORTED, _) => Reason::WILDCARDS_NOT_SUPPORTED,

@@ -73,7 +73,8 @@ impl Sessions {
 
     fn flow_notice(&mut self, slot: u32, notice: Notice) {
         match notice {
-            Notice::Room => {}
+            Notice::Room => self.router.broker.resume_pages(&mut self.router.cx, slot),
+            Notice::Response(response) => self.respond(slot, &response),
             Notice::Filter => {
                 self.release_mqtt(slot);
                 self.continue_filters(slot, Turn::First);
@@ -94,6 +95,9 @@ impl Conns {
             Tell::Published { request, .. } => self.answer_owed(core, slot, request, Ok(())),
             Tell::Refused { what: what @ Request::Publish, request, uri, text } => {
                 self.answer_owed(core, slot, request, Err(refusal(what, uri, text)));
+            }
+            Tell::Refused { what: Request::Call, request, uri, text } => {
+                self.fail_request(slot, request, uri, text)
             }
             Tell::Subscribed { .. } | Tell::Ended { .. } => self.decide_filter(slot, Ok(())),
             Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), uri, text, .. } => {

@@ -1,7 +1,7 @@
 //! Messages from other shards of the node.
 
 use crate::mesh::{Batch, Caller, Feeder, Item, Owner, PayloadSpan, RouteSpan, Span};
-use crate::shard::broker::retained::Recipient;
+use crate::shard::broker::kept::Recipient;
 use crate::shard::broker::scans::Scan;
 use crate::shard::broker::storing::Waiting;
 use crate::shard::dealer::Asker;
@@ -37,6 +37,8 @@ impl Router {
             | Item::Stored { .. }
             | Item::RetainedAsk { .. }
             | Item::Retained { .. }
+            | Item::PageEnd { .. }
+            | Item::RetainedLate { .. }
             | Item::RetainedSync { .. }
             | Item::RetainedEnd { .. } => self.mesh_retained(from, batch, item),
             Item::Call { realm, procedure, caller, terms, who, ppt, payload, forwarded } => {
@@ -153,11 +155,24 @@ impl Router {
                 let waiting = Waiting { shard: cx.core.me, publication };
                 self.broker.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
             }
-            Item::RetainedAsk { owner, token, subscription, realm, policy, uri, authid, authrole } => {
+            Item::RetainedAsk { owner, token, subscription, realm, policy, uri, authid, authrole, page } => {
                 let what = (cx.routes.realm_of(realm), policy, batch.text(uri));
                 let (authid, authrole) = (batch.text(authid), batch.text(authrole));
                 let who = Recipient { session: owner.session, authid, authrole };
-                self.broker.send_retained(cx, (owner, token, subscription), Scan::new(what, &who));
+                let (replay, scan) = ((owner, token, subscription), Scan::new(what, &who));
+                match page {
+                    Some(after) => {
+                        self.broker.retained.scans.push_back((replay, scan.page(batch.text(after))))
+                    }
+                    None => self.broker.send_retained(cx, replay, scan),
+                }
+            }
+            Item::PageEnd { owner, token, subscription, after } => {
+                self.broker.page_ended(cx, (owner, token, subscription), from, batch.text(after));
+            }
+            Item::RetainedLate { realm, topic, extra, payload } => {
+                let realm = cx.routes.realm_of(realm);
+                self.broker.take_late(cx, (realm, from), &published(topic, 0, extra, payload));
             }
             Item::Retained { owner, token, subscription, topic, publication, extra, payload } => {
                 let published = published(topic, publication, extra, payload);

@@ -216,6 +216,12 @@ pub(crate) struct Resolved {
     pub turn: u32,
 }
 
+impl Resolved {
+    pub fn has_receivers(&self) -> bool {
+        !self.topics.is_empty() || !self.shards.is_empty() || !self.nodes.is_empty()
+    }
+}
+
 /// A node whose callees share a procedure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sharer {

@@ -14,10 +14,12 @@ use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::options::{
     BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
 };
+use crate::shard::values::properties;
 use common::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
 use common::relay::EXTRA_BYTES_MAX;
 use common::wamp::encode::Field;
-use common::wamp::{Dict, Value};
+use common::wamp::{Dict, OwnedValue, Value};
+use std::cell::OnceCell;
 use std::time::Duration;
 
 /// The options of PUBLISH that its own shard needs.
@@ -46,7 +48,7 @@ impl PublishOptions {
                     options.retain = flag("retain", &value, false, strict)?.then_some(None);
                     options.is_plain &= options.retain.is_none();
                 }
-                "disclose_me" | "rkey" => options.is_plain &= value.is_null(),
+                "disclose_me" | "rkey" | properties::KEY => options.is_plain &= value.is_null(),
                 key if key.starts_with("ppt_") || key.starts_with("enc_") || LISTS.contains(&key) => {
                     options.is_plain &= value.is_null()
                 }
@@ -307,6 +309,8 @@ pub(crate) struct Extra<'a> {
     /// Packed attributes of payload passthru mode and payload codecs.
     pub ppt: &'a [u8],
     pub mqtt: Option<Delivery<'a>>,
+    /// Its properties as a detail, once a WAMP subscriber has needed them.
+    properties: OnceCell<Option<Box<OwnedValue>>>,
     sessions: [Option<Sessions<'a>>; SESSION_LISTS],
     texts: [Option<Vec<&'a str>>; LISTS.len() - SESSION_LISTS],
 }
@@ -365,7 +369,9 @@ impl<'a> Extra<'a> {
 
     /// Whether the event has details.
     pub fn has_details(&self) -> bool {
-        self.publisher.is_some() || !self.ppt.is_empty()
+        self.publisher.is_some()
+            || !self.ppt.is_empty()
+            || self.mqtt.is_some_and(|it| !it.properties.is_empty())
     }
 
     /// The details of the event, by key.
@@ -373,6 +379,10 @@ impl<'a> Extra<'a> {
         let mut details = Vec::new();
         details.extend(self.publisher.iter().flat_map(|publisher| publisher.fields(PUBLISHER)));
         details.extend(unpacked(self.ppt));
+        if let Some(delivery) = &self.mqtt {
+            let detail = self.properties.get_or_init(|| properties::detail(delivery).map(Box::new));
+            details.extend(detail.as_deref().map(|detail| (properties::KEY, Field::Value(detail))));
+        }
         details
     }
 

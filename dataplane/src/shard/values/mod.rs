@@ -7,6 +7,7 @@ pub(crate) mod extra;
 pub(crate) mod identity;
 pub(crate) mod mqtt;
 pub(crate) mod options;
+pub(crate) mod properties;
 
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::extra::Extra;

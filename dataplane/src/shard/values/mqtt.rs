@@ -27,6 +27,8 @@ pub(crate) struct Run<'a> {
 pub(crate) struct Delivery<'a> {
     pub qos: Qos,
     pub retain: bool,
+    /// WAMP's rules for retained events apply: the publisher is excluded, and no payload clears the topic.
+    pub is_from_wamp: bool,
     /// Lasting sessions get the message from their queues, so they skip the live copy.
     pub is_deposited: bool,
     /// Milliseconds since 1970-01-01 UTC; 0 if it never expires.
@@ -85,6 +87,10 @@ impl<'a> Delivery<'a> {
         self.flags() == 0 && self.properties.is_empty()
     }
 
+    pub fn is_retained_by_mqtt(&self) -> bool {
+        self.retain && !self.is_from_wamp
+    }
+
     pub fn has_expired(&self, now_ms: u64) -> bool {
         self.expires_ms != 0 && self.expires_ms < now_ms
     }
@@ -93,6 +99,7 @@ impl<'a> Delivery<'a> {
         let set = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         self.qos as u8
             | set(self.retain, RETAIN)
+            | set(self.is_from_wamp, FROM_WAMP)
             | set(self.is_deposited, DEPOSITED)
             | set(self.expires_ms != 0, EXPIRES)
             | set(self.source.name != 0, SOURCE)
@@ -118,6 +125,7 @@ impl<'a> Delivery<'a> {
         Some(Self {
             qos: Qos::new(flags & QOS)?,
             retain: flags & RETAIN != 0,
+            is_from_wamp: flags & FROM_WAMP != 0,
             is_deposited: flags & DEPOSITED != 0,
             expires_ms: number(EXPIRES)?,
             source: Source { epoch: number(SOURCE)?, name: number(SOURCE)? },
@@ -131,3 +139,4 @@ const RETAIN: u8 = 1 << 2;
 const DEPOSITED: u8 = 1 << 3;
 const EXPIRES: u8 = 1 << 4;
 const SOURCE: u8 = 1 << 5;
+const FROM_WAMP: u8 = 1 << 7;

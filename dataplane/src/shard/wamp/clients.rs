@@ -42,6 +42,9 @@ impl Clients for Conns {
 
     #[inline]
     fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+        if self.at(slot).mqtt.is_some() {
+            return self.answer_mqtt(slot, request, answering);
+        }
         let Answering { kind, ppt, from, payload } = *answering;
         let mut details = Vec::new();
         if !ppt.is_empty() || kind == Answer::Progress {
@@ -69,8 +72,13 @@ impl Clients for Conns {
         self.deliver_run(core, run, receivers, retained);
     }
 
+    fn has_room(&mut self, slot: u32) -> bool {
+        self.has_page_room(slot)
+    }
+
     fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
-        self.at(slot).takes_burst(core, from, Size::of(burst))
+        let conn = self.at(slot);
+        conn.mqtt.is_none() && conn.takes_burst(core, from, Size::of(burst))
     }
 
     fn send_burst(&mut self, core: &mut Core, slot: u32, registration: Option<u64>, messages: &[Plain<'_>]) {

@@ -98,6 +98,7 @@ impl Sessions {
         let Session { id, realm, join_order, ref identity, .. } = *session;
         let is_whom = match &ending.whom {
             SessionFilter::All => true,
+            SessionFilter::Mqtt => conn.mqtt.is_some(),
             SessionFilter::Session(session) => id == *session,
             SessionFilter::Authid(authid) => *identity.authid == **authid,
             SessionFilter::Authrole(authrole) => identity.authrole == *authrole,

@@ -6,6 +6,7 @@ pub(crate) mod bursts;
 pub(crate) mod clients;
 pub(crate) mod coordination;
 pub(crate) mod endings;
+mod for_mqtt;
 pub(crate) mod gates;
 pub(crate) mod groups;
 pub(crate) mod hosted;

@@ -12,7 +12,7 @@ use crate::shard::values::options::{
     self, call_key, call_terms, cancel_mode, is_progress, passthru, register_options,
 };
 use crate::shard::values::{Answer, Answering, Calling};
-use crate::shard::wamp::Sessions;
+use crate::shard::wamp::{Sessions, for_mqtt};
 use common::features::Feature;
 use common::ids::RouteKind;
 use common::limits::AUDIENCE_ENTRIES_MAX;
@@ -110,7 +110,11 @@ impl Sessions {
         if asked.retain.is_some() {
             asked.retain = Some(extra::retained_ttl(options, strict)?);
         }
-        Ok(Some(packed))
+        let packed = for_mqtt::pack(packed, asked, options, self.router.cx.core.unix_ms());
+        if let (Err(text), true) = (&packed, asked.acknowledge) {
+            self.router.cx.refuse(slot, Request::Publish, request, wamp::INVALID_ARGUMENT, text);
+        }
+        Ok(packed.ok())
     }
 
     pub(crate) fn subscribe(

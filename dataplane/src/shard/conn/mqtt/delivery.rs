@@ -84,6 +84,13 @@ impl Conns {
         has_room
     }
 
+    /// The same for retained messages, the first of which may wait behind their SUBACK.
+    pub(crate) fn has_page_room(&mut self, slot: u32) -> bool {
+        let conn = self.at(slot);
+        let is_roomy = conn.out.bytes() + conn.backlog_bytes() < ROOMY_BYTES;
+        is_roomy && self.mqtt(slot).flow.filters.is_some() || self.has_message_room(slot)
+    }
+
     /// Goes on with the messages that wait for a client.
     pub(crate) fn refill(&mut self, core: &mut Core, slot: u32) {
         if self.at(slot).backlog_bytes() > 0 {

@@ -4,6 +4,7 @@ use crate::shard::conn::Conn;
 use crate::shard::conn::mqtt::aliases::Aliases;
 use crate::shard::conn::mqtt::answers::Answers;
 use crate::shard::conn::mqtt::backlog::Backlog;
+use crate::shard::conn::mqtt::calls::Calls;
 use crate::shard::conn::mqtt::window::Window;
 use crate::shard::core::timers::Tick;
 use crate::shard::values::mqtt::Wanted;
@@ -16,6 +17,7 @@ pub(crate) struct Flow {
     pub(super) busy: Option<Box<Busy>>,
     /// The SUBSCRIBE or UNSUBSCRIBE in progress. Messages for the client wait for its answer.
     pub filters: Option<Box<Filters>>,
+    pub calls: Option<Box<Calls>>,
     /// When the client last published.
     pub published: Tick,
     /// [`Notice::Room`] is due once there is room.
@@ -67,6 +69,8 @@ pub(crate) enum Notice {
     Filter,
     /// Few enough acknowledgements are owed to read the client again.
     Answered,
+    /// A procedure has answered a request.
+    Response(Box<common::mqtt::Message>),
     /// The connection must end.
     Fault(Error),
 }

@@ -6,6 +6,7 @@
 mod aliases;
 mod answers;
 mod backlog;
+pub(crate) mod calls;
 mod delivery;
 mod encoding;
 pub(crate) mod flow;
