@@ -10,4 +10,8 @@ mod pipes;
 mod fixture;
 
 mod flow;
+mod names;
+mod namespace;
 mod permissions;
+mod requests;
+mod retained;

@@ -47,8 +47,13 @@ fn pattern(space: &Space, filter: &str) -> Result<(Match, String), TopicError> {
 fn names_map_as_the_manual_says() {
     let space = Space::default();
     for (topic, expected) in [
-        ("a/b/c", "a.b.c"), ("v1.2/living room", "v1%2E2.living%20room"), ("/a//b", "%.a.%.b"),
-        ("wamp/x", "%wamp.x"), ("a%2Fb", "a/b"), ("a%2Eb", "a%252Eb"), ("$SYS/größe/50%", "$SYS.größe.50%"),
+        ("a/b/c", "a.b.c"),
+        ("v1.2/living room", "v1%2E2.living%20room"),
+        ("/a//b", "%.a.%.b"),
+        ("wamp/x", "%wamp.x"),
+        ("a%2Fb", "a/b"),
+        ("a%2Eb", "a%252Eb"),
+        ("$SYS/größe/50%", "$SYS.größe.50%"),
     ] {
         assert_eq!(uri(&space, topic).as_deref(), Ok(expected));
     }
@@ -63,7 +68,10 @@ fn topics_and_uris_are_one_to_one() {
     let (mut rng, mut out) = (Rng::with_seed(1), String::new());
     for space in spaces().iter().cycle().take(60_000) {
         let any = rng.char('\u{1}'..'\u{3100}').to_string();
-        let parts = ["%", "%", "25", "2E", "2F", "2B", "2e", "20", "u00A0", "\u{a0}", ".", "/", "+", " ", "wamp", "$", &any];
+        let parts = [
+            "%", "%", "25", "2E", "2F", "2B", "2e", "20", "u00A0", "\u{a0}", ".", "/", "+", " ", "wamp", "$",
+            &any,
+        ];
         let name = join(&mut rng, &parts, 7, "");
         if !name.contains(['+', '#']) {
             let uri = uri(space, &name).unwrap();
@@ -88,7 +96,14 @@ fn tables_and_snapshots_find_what_filters_match() {
             assert!(map.insert(policy, &pattern, filter.clone()).is_none_or(|other| other == filter));
         }
         map.retain(|_, _, _| rng.bool());
-        let route = |(policy, uri, _): (_, &str, _)| Route { realm, kind, policy, uri: uri.into(), shards: 1, nodes: vec![] };
+        let route = |(policy, uri, _): (_, &str, _)| Route {
+            realm,
+            kind,
+            policy,
+            uri: uri.into(),
+            shards: 1,
+            nodes: vec![],
+        };
         let source = Source { routes: map.iter().map(route).collect(), ..Source::default() };
         let snapshot = Snapshot::check(build(&source, 1)).unwrap();
         let found = |uri: &str| {
@@ -162,7 +177,8 @@ fn a_filter_that_is_wholly_covered_matches_nothing_forbidden() {
 #[test]
 fn bytes_come_back_unchanged_in_every_format() {
     let mut rng = Rng::with_seed(4);
-    let parts = ["[", "]", "{", "}", "[]", "{}", "\"a\":", "\"a\"", "\"\\u0000QQ==\"", "1.0", "null", ",", " ", "\n"];
+    let parts =
+        ["[", "]", "{", "}", "[]", "{}", "\"a\":", "\"a\"", "\"\\u0000QQ==\"", "1.0", "null", ",", " ", "\n"];
     for _ in 0..20_000 {
         let binary = (0..rng.usize(..4)).map(|_| rng.u8(..)).collect();
         for bytes in [join(&mut rng, &parts, 4, "").into_bytes(), binary] {

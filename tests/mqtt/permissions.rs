@@ -9,12 +9,12 @@ use common::mqtt::Version::{V5, V311};
 use common::mqtt::{Message, Notice, Packet, Qos, Reason, Subscribe};
 use serde_json::{Value, json};
 
-fn grant(prefix: &str, permissions: &[&str], deny: bool) -> Value {
+pub fn grant(prefix: &str, permissions: &[&str], deny: bool) -> Value {
     json!({ "roles": "all", "permissions": permissions, "uri": prefix, "match": "prefix", "deny": deny })
 }
 
 /// A node whose anonymous clients may do only what is granted.
-fn secured(grants: &[Value]) -> Node {
+pub fn secured(grants: &[Value]) -> Node {
     let node = node("");
     let source = json!({ "usernames": ["anonymous"], "cidr": "127.0.0.0/8", "authmethod": "anonymous" });
     operate(&node, "POST /realms/realm1/sources", &source);

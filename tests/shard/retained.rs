@@ -24,7 +24,7 @@ struct World {
 
 impl World {
     fn new(place: &Place, realm: &str) -> Self {
-        let mut rig = place.rig(|_| {});
+        let mut rig = place.rig(|config| config.limits.retained_event_max = 32 << 10);
         let (publisher, publisher_id) = join(&mut rig, place.first, realm, ROLES);
         Self { rig, place: *place, realm: realm.to_owned(), publisher, publisher_id, request: 0 }
     }

@@ -59,8 +59,11 @@ fn translate(text: &str, escapes: fn(char) -> bool, unescapes: fn(char) -> bool,
         match (char == '%').then(|| escaped(rest.trim_start_matches(STEP))).flatten() {
             Some(meant) if escapes(meant) => out.extend(["%", STEP]),
             Some(meant) if unescapes(meant) => {
-                out.push(if rest.starts_with(STEP) { '%' } else { meant });
-                chars = rest[STEP.len()..].chars();
+                let code_bytes = if meant.is_ascii() { 2 } else { 5 };
+                let (char, used) =
+                    if rest.starts_with(STEP) { ('%', STEP.len()) } else { (meant, code_bytes) };
+                out.push(char);
+                chars = rest[used..].chars();
             }
             _ if !escapes(char) => out.push(char),
             _ if char.is_ascii() => _ = write!(out, "%{:02X}", u32::from(char)),

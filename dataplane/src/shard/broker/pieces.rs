@@ -130,7 +130,7 @@ impl Pieces {
     /// The packed events of a topic, once its head and all its pieces have arrived.
     pub fn whole(&self, key: &Key) -> Option<Vec<u8>> {
         let head = self.heads.get(key)?;
-        let set = self.sets.get(&head.digest).filter(|set| set.pieces.len() == head.count.into())?;
+        let set = self.sets.get(&head.digest).filter(|set| set.pieces.len() == usize::from(head.count))?;
         Some(set.pieces.values().map(Vec::as_slice).collect::<Vec<_>>().concat())
     }
 

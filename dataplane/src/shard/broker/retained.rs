@@ -65,6 +65,8 @@ pub(crate) struct Retained {
     pub storing: Storing,
     pub(super) pieces: Pieces,
     levels: Levels,
+    /// When a refusal was last logged.
+    warned_at: Option<Instant>,
     /// Digests of the updates that the control plane has yet to send back, oldest first.
     echoes: BTreeMap<Key, VecDeque<u64>>,
     /// Where the sweep for expired events continues.

@@ -184,7 +184,7 @@ impl Sessions {
         let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
         let message = Message { topic: &response.topic, delivery, payload: &response.payload };
         if self.is_granted(slot, Permission::Publish, uri) {
-            self.publish_unowned(realm, &message);
+            self.publish_unasked(u32::MAX, realm, &message);
         } else {
             let cx = &mut self.router.cx;
             let receivers = self.router.broker.own_receivers(cx, slot, (realm, uri));

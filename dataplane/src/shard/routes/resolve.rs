@@ -218,7 +218,7 @@ pub(crate) struct Resolved {
 
 impl Resolved {
     pub fn has_receivers(&self) -> bool {
-        !self.topics.is_empty() || !self.shards.is_empty() || !self.nodes.is_empty()
+        !self.topics.is_empty() || !self.shards.is_empty() || !self.nodes.is_empty() || self.has_lasting
     }
 }
 

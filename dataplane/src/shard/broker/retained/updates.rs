@@ -20,6 +20,7 @@ use std::time::Duration;
 /// Cost of applying a topic from the control plane, besides a nanosecond per byte, and of checking one.
 const TAKE_NS: usize = 1_000;
 const LOOK_NS: usize = 50;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Broker {
     /// Sends a publication of this node to the home shard of its topic. Without `ttl` the configured time
@@ -79,6 +80,11 @@ impl Broker {
         match self.retained.put((realm, published.topic), kept, waiting, now, bounds) {
             Ok(()) => cx.core.metrics.count(Counter::EventsRetained),
             Err(reason) => {
+                // Most publishers ask for no answer, and MQTT 3 has none for this.
+                if self.retained.warned_at.is_none_or(|at| at + WARNING_INTERVAL <= now) {
+                    self.retained.warned_at = Some(now);
+                    tracing::warn!(topic = published.topic, "an event is not retained: {reason}");
+                }
                 cx.core.metrics.count(Counter::RetainedRefused);
                 waiting.into_iter().for_each(|waiting| self.report_stored(cx, waiting, Some(reason)));
             }

@@ -1,0 +1,168 @@
+//! Retained messages: many, long ones, across shards, nodes and restarts.
+
+use crate::client::Client;
+use crate::fixture::{cluster, node, tcp};
+use crate::names::{random_filter, random_topic};
+use crate::support::{self, Node, Wire, eventually};
+use common::mqtt::{Message, Packet, Qos, Reason, Version, matches};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub fn connect(node: &Node) -> Client {
+    Client::connect(tcp(node), Version::V5, "")
+}
+
+fn retained(topic: &str, payload: impl AsRef<[u8]>, qos: Qos) -> Message {
+    Message { retain: true, ..Message::new(topic, payload, qos) }
+}
+
+fn retain(client: &mut Client, topic: &str, payload: impl AsRef<[u8]>) -> Reason {
+    client.publish_message(retained(topic, payload, Qos::One))
+}
+
+fn retain_all(client: &mut Client, messages: impl Iterator<Item = (String, String)>) {
+    let mut bytes = Vec::new();
+    for (topic, payload) in messages {
+        Packet::Publish(retained(&topic, payload, Qos::Zero)).write(Version::V5, &mut bytes).unwrap();
+    }
+    client.send_bytes(&bytes);
+}
+
+/// The retained messages of a filter, if they are few.
+fn read(client: &mut Client, filter: &str) -> Vec<Message> {
+    assert_eq!(client.subscribe(filter, Qos::One), Reason::GRANTED_QOS_1);
+    let messages = client.arrived();
+    client.unsubscribe(filter);
+    assert!(messages.iter().all(|message| message.retain));
+    messages
+}
+
+fn value(client: &mut Client, topic: &str) -> Option<Vec<u8>> {
+    read(client, topic).pop().map(|message| message.payload)
+}
+
+#[test]
+fn random_filters_find_exactly_their_topics() {
+    let (node, mut rng) = (node(""), fastrand::Rng::with_seed(5));
+    let mut client = connect(&node);
+    let mut topics: BTreeSet<_> = (0..300).map(|_| random_topic(&mut rng)).collect();
+    retain_all(&mut client, topics.iter().map(|topic| (topic.clone(), "x".into())));
+    retain_all(&mut client, topics.iter().step_by(5).map(|topic| (topic.clone(), String::new())));
+    let mut places = 0..;
+    topics.retain(|_| places.next().unwrap() % 5 != 0);
+    for filter in (0..150).map(|_| random_filter(&mut rng)) {
+        let mut found: Vec<_> = read(&mut client, &filter).into_iter().map(|message| message.topic).collect();
+        found.sort();
+        assert!(
+            found.iter().eq(topics.iter().filter(|topic| matches(&filter, topic))),
+            "{filter}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn all_of_100_000_topics_reach_a_client_that_pauses() {
+    const TOPICS: usize = 100_000;
+    let mut node = node("");
+    let (mut publisher, mut slow) = (connect(&node), connect(&node));
+    // The store is no part of this, and would take most of the time.
+    node.kill_control();
+    for first in (0..TOPICS).step_by(5_000) {
+        retain_all(&mut publisher, (first..first + 5_000).map(|n| (format!("d/{n}/state"), "x".repeat(200))));
+        assert_eq!(read(&mut publisher, "d/+/alarm"), []);
+    }
+    slow.subscribe("d/#", Qos::Zero);
+    let renewed = ["d/0/state", "d/99999/state"];
+    retain_all(&mut publisher, renewed.into_iter().map(|topic| (topic.into(), "new".into())));
+    // Another client reads them all meanwhile.
+    publisher.subscribe("+/+/state", Qos::Zero);
+    for client in [&mut publisher, &mut slow] {
+        let mut last = BTreeMap::new();
+        while last.len() < TOPICS {
+            let message = client.message();
+            assert!(last.insert(message.topic, message.payload).is_none() || !message.retain);
+        }
+        assert!(renewed.iter().all(|topic| last[*topic] == b"new"));
+    }
+}
+
+#[test]
+fn the_store_never_brings_back_an_older_value() {
+    let node = node("");
+    let mut client = connect(&node);
+    for n in 0..300 {
+        let payload = (n % 3 != 0).then(|| n.to_string().into_bytes());
+        client.publish_message(retained("a", payload.clone().unwrap_or_default(), Qos::Zero));
+        client.ping();
+        assert_eq!(value(&mut client, "a"), payload);
+    }
+}
+
+#[test]
+fn long_and_cleared_messages_reach_other_nodes_and_survive_a_kill() {
+    let mut cluster = cluster(2, "");
+    let mut publisher = connect(&cluster.nodes[0]);
+    let long = |seed, bytes| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        (0..bytes).map(|_| rng.u8(..)).collect::<Vec<_>>()
+    };
+    let last = [("image", Some(long(1, 1_000_000))), ("short", Some(long(2, 9))), ("cleared", None)];
+    for (topic, payload) in &last {
+        assert_eq!(retain(&mut publisher, topic, long(3, 130_000)), Reason::SUCCESS);
+        assert_eq!(retain(&mut publisher, topic, payload.as_deref().unwrap_or_default()), Reason::SUCCESS);
+    }
+    let has_all =
+        |node: &Node| last.iter().all(|(topic, payload)| value(&mut connect(node), topic) == *payload);
+    let first = &mut cluster.nodes[0];
+    let data = first.data_pid().unwrap();
+    first.kill_control();
+    support::node::signal(data, libc::SIGKILL);
+    support::node::await_end(data);
+    first.start_control();
+    first.wait_ready();
+    assert!(has_all(first));
+    eventually("the other node has them", || has_all(&cluster.nodes[1]).then_some(()));
+}
+
+#[test]
+fn a_subscriber_on_another_node_ends_with_the_last_value() {
+    let cluster = cluster(2, "");
+    let (mut publisher, mut subscriber) = (connect(&cluster.nodes[0]), connect(&cluster.nodes[1]));
+    for round in 1..=20 {
+        let (topic, last) = (format!("t/{round}"), round * 10);
+        retain_all(&mut publisher, (0..=last).map(|n| (topic.clone(), n.to_string())));
+        subscriber.subscribe(&topic, Qos::Zero);
+        let last = last.to_string().into_bytes();
+        let mut seen = Vec::new();
+        eventually("live and retained values agree", || {
+            seen.extend(subscriber.arrived().into_iter().filter(|it| it.topic == topic).map(|it| it.payload));
+            let stored = value(&mut connect(&cluster.nodes[1]), &topic);
+            (seen.last() == Some(&last) && stored.as_ref() == Some(&last)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn both_protocols_share_what_is_retained_until_it_expires() {
+    let node = node("");
+    let (mut device, mut service) = (connect(&node), support::Client::join(&node, Wire::PLAIN));
+    service.ask(json!([16, 0, {"retain": true, "acknowledge": true}, "a.wamp", ["on"]]));
+    assert!(matches!(&read(&mut device, "a/#")[..], [it] if it.payload == b"on" && it.qos == Qos::One));
+    retain(&mut device, "a/mqtt", "A");
+    service.ask(json!([32, 0, {"get_retained": true, "match": "prefix"}, "a."]));
+    let event = service.event();
+    assert_eq!([&event[3], &event[4]], [&json!({"topic": "a.mqtt", "retained": true}), &json!(["\0QQ=="])]);
+    retain(&mut device, "a/wamp", "");
+    let mut brief = retained("a/mqtt", "B", Qos::One);
+    brief.properties.message_expiry = Some(1);
+    device.publish_message(brief);
+    eventually("nothing is left", || read(&mut device, "#").is_empty().then_some(()));
+}
+
+#[test]
+fn a_refusal_is_answered_counted_and_logged() {
+    let node = node("[limits]\nretained_event_max = 64");
+    assert_eq!(retain(&mut connect(&node), "a", [0; 100]), Reason::QUOTA_EXCEEDED);
+    node.await_metric("signalbox_retained_refused_total", |count| count == 1.0);
+    eventually("a warning", || node.log().contains("longer than limits.retained_event_max").then_some(()));
+}
