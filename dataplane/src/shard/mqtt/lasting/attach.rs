@@ -37,7 +37,7 @@ impl Sessions {
     }
 
     pub(super) fn restore_session(&mut self, slot: u32, opened: Opened) {
-        let Opened { is_present, expiry_s, filters, held } = opened;
+        let Opened { is_present, expiry_s, filters, held, sent } = opened;
         let cx = &mut self.router.cx;
         let mqtt = cx.clients.mqtt(slot);
         if let (Some(line), 0, true) = (cx.core.lines.of_slot(slot), mqtt.session_expiry_s, mqtt.clean_start)
