@@ -59,7 +59,10 @@ impl Contents {
             Change::Taken(source, None) => _ = self.taken.remove(&source),
             Change::Held(packet, true) => _ = self.held.insert(packet),
             Change::Held(packet, false) => _ = self.held.remove(&packet),
-            Change::Will(will) => self.will = will,
+            Change::Will(will) => {
+                store.replace_will(self.will.as_ref(), will.as_ref());
+                self.will = will;
+            }
         }
         None
     }

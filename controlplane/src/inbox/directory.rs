@@ -28,6 +28,7 @@ pub struct Directory {
     groups: BTreeMap<Group, usize>,
     nodes: BTreeMap<NodeId, usize>,
     tombstones: BTreeSet<(u64, Id)>,
+    bytes: u64,
 }
 
 pub type Sums = BTreeMap<u16, u64>;
@@ -105,6 +106,11 @@ impl Directory {
         if let Some(key) = key {
             set(&mut self.births, (key, entry.born_ms, entry.id), is_added);
         }
+        if entry.stage == Stage::Open {
+            let bytes =
+                ENTRY_BYTES + 2 * (entry.name.len() + entry.user.len()) as u64 + weight(&entry.filters);
+            self.bytes = if is_added { self.bytes + bytes } else { self.bytes - bytes };
+        }
         match entry.stage {
             Stage::Gone(since) => set(&mut self.tombstones, (since, entry.id), is_added),
             _ => entry.placement.nodes().for_each(|node| _ = count(&mut self.nodes, &node, is_added)),
@@ -167,6 +173,11 @@ impl Directory {
         self.current.range(range).filter_map(|(_, &id)| self.get(id))
     }
 
+    /// An estimate of the memory that open entries take.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub fn session_count(&self) -> usize {
         self.current.len()
     }
@@ -221,6 +232,11 @@ impl Directory {
     }
 }
 
+/// The share of these filters in [`Directory::bytes`].
+pub fn weight(filters: &[Filter]) -> u64 {
+    filters.iter().map(|filter| FILTER_BYTES + (filter.text.len() + 3 * filter.pattern.len()) as u64).sum()
+}
+
 fn key(entry: &Entry) -> Option<u64> {
     (entry.kind == Kind::Session).then(|| client_key(entry.realm, &entry.name))
 }
@@ -249,5 +265,7 @@ fn count<T: Ord + Clone>(counts: &mut BTreeMap<T, usize>, key: &T, is_added: boo
     false
 }
 
+const ENTRY_BYTES: u64 = 512;
+const FILTER_BYTES: u64 = 384;
 /// Divides the ids into 4,096 ranges.
 const RANGE_SHIFT: u32 = 52;

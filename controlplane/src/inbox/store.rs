@@ -2,7 +2,7 @@
 
 use crate::inbox::record::{BodyId, Key, Record, encode};
 use crate::inbox::values::Write;
-use common::inbox::Body;
+use common::inbox::{Body, Will};
 use std::collections::{BTreeMap, HashMap};
 use std::mem::take;
 
@@ -16,6 +16,7 @@ pub struct Store {
     /// Bodies that may have no item. They stay until the end of the turn, so an item can move between trays.
     unused: Vec<BodyId>,
     bytes: u64,
+    will_bytes: u64,
 }
 
 struct Counted {
@@ -106,6 +107,15 @@ impl Store {
     pub fn cost(&self, id: BodyId) -> u64 {
         let unused = self.bodies.get(&id).filter(|counted| counted.items == 0);
         ITEM_BYTES + unused.map_or(0, |counted| counted.body.0.len() as u64)
+    }
+
+    pub fn replace_will(&mut self, old: Option<&Will>, new: Option<&Will>) {
+        let bytes = |will: Option<&Will>| will.map_or(0, |will| will.body.0.len() as u64);
+        self.will_bytes = self.will_bytes + bytes(new) - bytes(old);
+    }
+
+    pub fn will_bytes(&self) -> u64 {
+        self.will_bytes
     }
 
     pub fn bytes(&self) -> u64 {

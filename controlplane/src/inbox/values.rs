@@ -13,7 +13,7 @@ pub struct Settings {
     pub filters_max: usize,
     pub queue_messages_max: usize,
     pub queue_bytes_max: u64,
-    /// All messages on this node, copies included.
+    /// All messages on this node, copies included. Names with filters, and wills, may each take as much again.
     pub total_bytes_max: u64,
     pub queue_age_max: Duration,
     /// The longest life of a session without a connection.
@@ -23,6 +23,13 @@ pub struct Settings {
     pub stand_in_after: Duration,
     /// Absence of an owner before its clients get new sessions.
     pub owner_wait: Duration,
+}
+
+impl Settings {
+    /// The bound of the directory, and that of this node's wills.
+    pub(super) fn table_bytes_max(&self) -> u64 {
+        self.total_bytes_max.max(1 << 20)
+    }
 }
 
 impl Default for Settings {

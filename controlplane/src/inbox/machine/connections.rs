@@ -1,5 +1,6 @@
 //! The connections of shards and their requests, across restarts of either plane.
 
+use crate::inbox::directory::weight;
 use crate::inbox::machine::Inbox;
 use crate::inbox::mailbox::{Effect, Line, Mailbox};
 use crate::inbox::record::{Change, Id, Item};
@@ -175,12 +176,17 @@ impl Inbox {
 
     fn subscribe(&mut self, mailbox: &mut Mailbox, added: Vec<Filter>) -> bool {
         let mut filters = self.entry(mailbox).filters.clone();
+        let known = filters.len();
         for filter in added {
             match filters.iter().position(|known| known.text == filter.text) {
                 Some(at) => filters[at] = filter,
                 None if filters.len() < self.settings.filters_max => filters.push(filter),
                 None => return false,
             }
+        }
+        let growth = weight(&filters[known..]);
+        if growth > 0 && self.directory.bytes() + growth > self.settings.table_bytes_max() {
+            return false;
         }
         self.set_filters(mailbox, filters);
         true

@@ -6,7 +6,7 @@
 use crate::inbox::machine::queues::batch;
 use crate::inbox::machine::{Inbox, RETRY_MS};
 use crate::inbox::mailbox::{Effect, Hand, Mailbox};
-use crate::inbox::record::{Group, Id, Item, Kind};
+use crate::inbox::record::{Entry, Group, Id, Item, Kind};
 use common::inbox::{Down, Handed, Reason};
 
 impl Inbox {
@@ -98,8 +98,8 @@ impl Inbox {
         for (&sequence, outcome) in sequences.iter().zip(outcomes) {
             let member = match *outcome {
                 Handed::Sent => None,
-                Handed::Member(key) => match self.directory.session(key).map(|entry| entry.id) {
-                    Some(member) if self.may_take(member) => Some(member),
+                Handed::Member(key) => match self.directory.session(key) {
+                    Some(member) if self.may_take(member, &self.entry(mailbox).name) => Some(member.id),
                     _ => continue,
                 },
             };
@@ -117,10 +117,11 @@ impl Inbox {
         }
     }
 
-    /// False for a member of this node that has just left. Its item then keeps its place in the group's queue.
-    fn may_take(&self, member: Id) -> bool {
-        let own = self.mailboxes.get(&member).filter(|mailbox| mailbox.placement.owner == self.node);
+    /// False for a member that is known to have left. Its item then keeps its place in the group's queue.
+    fn may_take(&self, member: &Entry, group: &str) -> bool {
+        let own = self.mailboxes.get(&member.id).filter(|mailbox| mailbox.placement.owner == self.node);
         own.is_none_or(|mailbox| mailbox.work.line.is_some())
+            && member.filters.iter().any(|filter| filter.text == group && filter.qos > 0)
     }
 }
 

@@ -45,14 +45,17 @@ impl Inbox {
         if self.is_ready && is_cut_off {
             return self.refuse(&opening, Reason::Minority);
         }
-        let existing = self.directory.session(key);
+        let (existing, bytes_max) = (self.directory.session(key), self.settings.table_bytes_max());
         let is_too_many = kind == Kind::Session
             && existing.is_none()
-            && self.directory.session_count() >= self.settings.sessions_max;
+            && (self.directory.session_count() >= self.settings.sessions_max
+                || self.directory.bytes() >= bytes_max);
+        if is_too_many || (opening.open.will.is_some() && self.store.will_bytes() >= bytes_max) {
+            return self.refuse(&opening, Reason::TooMany);
+        }
         let resumed = existing.filter(|entry| opening.resumes(entry) && !self.is_given_up(entry));
         let waited_ms = self.now.saturating_sub(opening.since_ms);
         match resumed.map(|entry| (entry.id, entry.placement.owner)) {
-            None if is_too_many => return self.refuse(&opening, Reason::TooMany),
             None if self.is_ready => {
                 let id = self.create(kind, opening.open.realm, &opening.open.client, &opening.open.user);
                 self.with(id, |inbox, mailbox| inbox.attach(mailbox, opening, false));
@@ -64,7 +67,9 @@ impl Inbox {
             _ => {}
         }
         self.openings.insert(key, opening);
-        self.timers.insert((self.now + (waited_ms / 2).clamp(20, 500), Timer::Opening(key)));
+        // The pause grows with the crowd, so that repeated requests do not swamp a busy owner.
+        let pause_ms = (waited_ms / 2).clamp(20, 500).max(self.openings.len() as u64 / RETRIES_PER_MS);
+        self.timers.insert((self.now + pause_ms.min(OPENING_MS_MAX / 3), Timer::Opening(key)));
     }
 
     /// Whether the owner has been absent for too long. A linked copy first gets its time to stand in.
@@ -190,4 +195,5 @@ impl Inbox {
     }
 }
 
+const RETRIES_PER_MS: u64 = 20;
 const OPENING_MS_MAX: u64 = 5_000;
