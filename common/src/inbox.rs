@@ -1,8 +1,8 @@
 //! Messages between a shard and the inbox of its control plane, which keeps lasting MQTT sessions.
 //!
-//! Both directions keep their order. A shard numbers the requests of each connection and keeps them until they
-//! are done. On a new uplink it says [`Up::Hello`] and repeats them; the inbox carries out each one once.
-//! Times are milliseconds since 1970.
+//! Both directions keep their order. A shard numbers the requests of each connection and keeps them until
+//! they are done. On a new uplink it says [`Up::Hello`] and repeats them; the inbox carries out each one
+//! once. Times are milliseconds since 1970.
 
 use crate::ids::{Match, RealmId, head_of};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -73,8 +73,9 @@ pub enum Request {
     Acknowledged(u16),
     /// The shard did not send this delivery: it is too large for the client, or not permitted.
     Skipped(u16),
-    /// The shard has sent this under a packet id of its own; `sequence` is ignored. If the queue has room, it is kept
-    /// until it is acknowledged, and later connections get it again. On this one it takes no place in the window.
+    /// The shard has sent this under a packet id of its own; `sequence` is ignored. If the queue has room, it
+    /// is kept until it is acknowledged, and later connections get it again. On this one it takes no place in
+    /// the window.
     Sent(Delivery),
     /// Replaces [`Open::window`].
     Window(u16),
@@ -135,7 +136,8 @@ pub enum Handed {
 pub enum Down {
     /// An interest has appeared (true) or vanished.
     Interest(Interest, bool),
-    /// To be answered once the interests before it are in force. The first after [`Up::Hello`] ends a full list.
+    /// To be answered once the interests before it are in force. The first after [`Up::Hello`] ends a full
+    /// list.
     Sync(u64),
     Opened {
         connection: u64,

@@ -1,8 +1,8 @@
 //! The entries of all mailboxes of the cluster, and the index that finds a topic's sessions.
 //!
 //! Of two entries with one id the later term wins, then the later version, so nodes may merge in any order. A
-//! session is *current* while it is open and its client has no younger entry, not even a tombstone. Only current
-//! sessions are in the index.
+//! session is *current* while it is open and its client has no younger entry, not even a tombstone. Only
+//! current sessions are in the index.
 
 use crate::inbox::record::{Entry, Group, Id, Kind, Stage, encode};
 use common::ids::{NodeId, RealmId};

@@ -24,7 +24,7 @@ pub struct Mailbox {
 #[derive(Default)]
 pub struct Work {
     pub line: Option<Line>,
-    pub requests: Vec<(u64, Request)>,
+    pub requests: VecDeque<(u64, Request)>,
     /// Changes and effects since the last commit.
     pub changes: Vec<Change>,
     pub effects: Vec<Effect>,

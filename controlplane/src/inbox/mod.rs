@@ -1,8 +1,8 @@
 //! Lasting MQTT sessions, stored and forwarded, as a machine without IO.
 //!
-//! All state lives in mailboxes. A mailbox has one owner node, at most one copy, and an entry in the directory
-//! that every node keeps. It holds the queue of a session, and the messages that the session has published and
-//! their receivers have not yet taken.
+//! All state lives in mailboxes. A mailbox has one owner node, at most one copy, and an entry in the
+//! directory that every node keeps. It holds the queue of a session, and the messages that the session has
+//! published and their receivers have not yet taken.
 //!
 //! ```text
 //! shard ─ deposit ▶ publisher's mailbox ─ offer ▶ subscriber's mailbox ─ deliver ▶ shard

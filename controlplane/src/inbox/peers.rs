@@ -1,7 +1,7 @@
 //! The other nodes: their links, how long they have been absent, and the majorities among them.
 //!
-//! The voters are this node, the members, and all nodes that the directory names. So a node that starts while it
-//! is cut off does not take itself for the whole cluster.
+//! The voters are this node, the members, and all nodes that the directory names. So a node that starts while
+//! it is cut off does not take itself for the whole cluster.
 
 use crate::inbox::wire::Wire;
 use common::ids::NodeId;
@@ -124,7 +124,8 @@ impl Peers {
         self.is_absent_for(now, owner, wait_ms) && 2 * (1 + votes) > self.voters()
     }
 
-    /// Whether half of the voters have had links to this node for so long that `copy` cannot be standing in for it.
+    /// Whether half of the voters have had links to this node for so long that `copy` cannot be standing in
+    /// for it.
     pub fn may_replace_copy(&self, now: u64, copy: NodeId, wait_ms: u64) -> bool {
         let witnesses = self.reports(now, wait_ms).filter(|(link, _)| link.since_ms + wait_ms <= now).count();
         self.is_absent_for(now, copy, wait_ms) && 2 * (1 + witnesses) >= self.voters()

@@ -1,7 +1,7 @@
 //! The values that are stored and copied.
 //!
-//! A stored value is a version byte and a [`Record`] in MessagePack. Fields count by position, so any change of
-//! these types needs a new version.
+//! A stored value is a version byte and a [`Record`] in MessagePack. Fields count by position, so any change
+//! of these types needs a new version.
 
 use common::ids::{NodeId, RealmId, ShardId};
 use common::inbox::{Body, Filter, PACKET_ID_MAX, Will};

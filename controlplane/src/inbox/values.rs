@@ -13,7 +13,8 @@ pub struct Settings {
     pub filters_max: usize,
     pub queue_messages_max: usize,
     pub queue_bytes_max: u64,
-    /// All messages on this node, copies included. Names with filters, and wills, may each take as much again.
+    /// All messages on this node, copies included. Names with filters, and wills, may each take as much
+    /// again.
     pub total_bytes_max: u64,
     pub queue_age_max: Duration,
     /// The longest life of a session without a connection.

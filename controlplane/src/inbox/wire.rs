@@ -1,7 +1,7 @@
 //! Notes between the inboxes of two nodes.
 //!
-//! Notes travel in parcels, which are versioned like records and carry each body once. A parcel is cut into frames;
-//! the first byte of a frame says whether more follow.
+//! Notes travel in parcels, which are versioned like records and carry each body once. A parcel is cut into
+//! frames; the first byte of a frame says whether more follow.
 
 use crate::inbox::directory::Sums;
 use crate::inbox::record::{BodyId, Change, Entry, Head, Id, Item, Placement, Revision, decode, encode};
@@ -183,7 +183,8 @@ impl Wire {
 }
 
 const FRAME_BYTES_MAX: usize = 256 << 10;
-/// A parcel takes no further note once it has this many rows, and no further body once it has this many bytes.
+/// A parcel takes no further note once it has this many rows, and no further body once it has this many
+/// bytes.
 const PARCEL_ROWS: usize = 4_096;
 const PARCEL_BYTES: usize = 1 << 20;
 /// Room for entries, and for mailboxes that were filled under a higher limit.

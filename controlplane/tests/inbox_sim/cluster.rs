@@ -232,7 +232,7 @@ impl Cluster {
 }
 
 impl Node {
-    fn flush(&mut self) -> bool {
+    pub fn flush(&mut self) -> bool {
         let Some(write) = self.write.take() else { return false };
         self.rows_written += write.len();
         for (key, value) in write {

@@ -1,5 +1,5 @@
-//! Random faults under load. Nothing acknowledged is lost, QoS 2 is never doubled, each publisher's order holds, and
-//! at the end everything is freed.
+//! Random faults under load. Nothing acknowledged is lost, QoS 2 is never doubled, each publisher's order
+//! holds, and at the end everything is freed.
 
 use crate::client::{Client, SHARED};
 use crate::cluster::{Cluster, Disk, STEP_MS};

@@ -4,8 +4,8 @@ use crate::cluster::{Cluster, Disk};
 use crate::script::{open, settings};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-/// A node that was killed with every kind of record: session "a" is connected, has a will, the open QoS 2 id 5 and
-/// two unacknowledged messages from another node. Never rewrite the file.
+/// A node that was killed with every kind of record: session "a" is connected, has a will, the open QoS 2 id
+/// 5 and two unacknowledged messages from another node. Never rewrite the file.
 fn version_1() -> Disk {
     let bytes = |text| BASE64_STANDARD.decode(text).unwrap();
     let rows = include_str!("records-1.txt").lines().filter_map(|line| line.split_once(' '));

@@ -368,6 +368,28 @@ fn removed_sessions_end_and_their_publications_still_arrive() {
 }
 
 #[test]
+fn a_burst_that_takes_several_turns_survives_a_kill_between_them() {
+    let mut cluster = Cluster::new(1, 1, settings(1));
+    for connection in (0..200).map(|at| cluster.open(0, open(&at.to_string()))).collect::<Vec<_>>() {
+        cluster.opened(connection).unwrap();
+        cluster.request(connection, Request::Subscribe(vec![filter("t")]));
+    }
+    let outbox = cluster.connect(0, open(""));
+    let texts: Vec<String> = (0..180).map(|count| count.to_string()).collect();
+    texts.iter().for_each(|text| cluster.request(outbox, Request::Deposit(deposit("t", text))));
+    for up in std::mem::take(&mut cluster.nodes[0].shard.ups) {
+        cluster.tell(0, |inbox, now| inbox.up(now, common::ids::ShardId(0), up));
+    }
+    cluster.step();
+    assert!(cluster.sum(|it| it.counters.deposited) < 180);
+    assert!(cluster.nodes[0].flush());
+    cluster.kill_control_plane(0);
+    cluster.heal();
+    assert_eq!(cluster.collect(0, "7"), texts);
+    assert_eq!(cluster.sum(|it| it.counters.records_damaged), 0);
+}
+
+#[test]
 fn a_crowd_moves_at_once_shares_one_body_and_costs_others_nothing() {
     let count = std::env::var("SESSIONS").map_or(1_000, |text| text.parse().unwrap());
     let mut cluster = Cluster::new(1, 2, settings(1));

@@ -6,7 +6,7 @@ use crate::inbox::mailbox::{Effect, Line, Mailbox};
 use crate::inbox::record::{Change, Id, Item};
 use common::ids::ShardId;
 use common::inbox::{Down, Filter, REQUESTS_MAX, Reason, Request, Resumed};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
 impl Inbox {
@@ -24,7 +24,7 @@ impl Inbox {
                 let holder = mailbox.contents.head.holder;
                 sent.filter(|(at, item)| !holder.is_some_and(|holder| holder.has_sent(*at, item)))
                     .for_each(|(_, item)| line.unacknowledged.add(item));
-                (mailbox.work.line, mailbox.work.requests) = (Some(line), Vec::new());
+                (mailbox.work.line, mailbox.work.requests) = (Some(line), VecDeque::new());
             });
         }
         for connection in listed.into_keys() {
@@ -50,8 +50,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the shard has been heard once more. A client that reconnects at once can overtake its own DISCONNECT,
-    /// and a take-over would then publish a will that it has withdrawn.
+    /// Whether the shard has been heard once more. A client that reconnects at once can overtake its own
+    /// DISCONNECT, and a take-over would then publish a will that it has withdrawn.
     pub(super) fn is_heard_out(&mut self, mailbox: &mut Mailbox) -> bool {
         let Some(line) = &mut mailbox.work.line else { return true };
         let update = *line.last_call.get_or_insert_with(|| self.shards.ask());
@@ -76,7 +76,7 @@ impl Inbox {
         mailbox.tell(|connection| Down::Closed { connection, reason });
         self.drop_line(mailbox);
         let work = &mut mailbox.work;
-        work.requests = Vec::new();
+        work.requests = VecDeque::new();
         if let Some(hand) = work.hand.take() {
             self.hands.remove(&hand.ticket);
         }
@@ -97,17 +97,24 @@ impl Inbox {
             if mailbox.work.requests.len() >= REQUESTS_MAX {
                 inbox.interrupt(mailbox, Reason::Interrupted);
             } else if mailbox.work.line.is_some() {
-                mailbox.work.requests.push((number, request));
+                mailbox.work.requests.push_back((number, request));
             }
-            // At once, so that requests of different connections keep their order.
-            if inbox.is_active(mailbox) {
+            // At once, so that requests of different connections keep their order. A backlog waits for its
+            // visit.
+            if mailbox.work.requests.len() == 1 && inbox.is_active(mailbox) {
                 inbox.carry_out_requests(mailbox);
             }
         });
     }
 
     pub(super) fn carry_out_requests(&mut self, mailbox: &mut Mailbox) {
-        for (number, request) in take(&mut mailbox.work.requests) {
+        let mut requests = take(&mut mailbox.work.requests);
+        while let Some((number, request)) = requests.pop_front() {
+            if matches!(request, Request::Deposit(_)) && !self.turn.takes_deposits() {
+                requests.push_front((number, request));
+                mailbox.work.requests = requests;
+                return;
+            }
             let Some(holder) = &mut mailbox.contents.head.holder else { return };
             if number <= holder.refused_last {
                 // The shard has missed a refusal, and only the last one is stored.

@@ -1,7 +1,8 @@
 //! Keeps the contents of a mailbox equal on its owner and its copy.
 //!
-//! On each new link the two compare revisions, and the one that is ahead sends all it has. From then on the owner
-//! sends its changes. These leave after its own flush, so the copy is ahead only if the owner has lost data.
+//! On each new link the two compare revisions, and the one that is ahead sends all it has. From then on the
+//! owner sends its changes. These leave after its own flush, so the copy is ahead only if the owner has lost
+//! data.
 
 use crate::inbox::machine::{HAND_OVER_MS, Inbox};
 use crate::inbox::mailbox::{Commit, Copying, Mailbox};

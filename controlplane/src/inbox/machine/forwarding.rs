@@ -1,7 +1,7 @@
 //! Moves items from one mailbox to another, once and in order, wherever the two are.
 //!
-//! The source offers the front of a tray and waits for the answer. The target stores the last sequence that it took
-//! from each source. So an offer can be repeated at any time, and none leaves a gap.
+//! The source offers the front of a tray and waits for the answer. The target stores the last sequence that
+//! it took from each source. So an offer can be repeated at any time, and none leaves a gap.
 
 use crate::inbox::machine::queues::batch;
 use crate::inbox::machine::{Inbox, RETRY_MS, Timer};

@@ -1,7 +1,7 @@
 //! Keeps the directory equal on all nodes.
 //!
-//! An owner announces its changes to every linked node. A node pulls the ranges that differ when a link comes or goes,
-//! and again and again while a voter is absent, which also carries entries around a broken link.
+//! An owner announces its changes to every linked node. A node pulls the ranges that differ when a link comes
+//! or goes, and again and again while a voter is absent, which also carries entries around a broken link.
 
 use crate::inbox::directory::Sums;
 use crate::inbox::machine::Inbox;

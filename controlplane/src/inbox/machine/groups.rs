@@ -1,7 +1,7 @@
 //! Messages that need a shard: those of a group without a member, and wills.
 //!
-//! Only shards know a group's members. So each node keeps such messages in a mailbox of its own for the group, and
-//! asks a shard until it names a member. Nodes need not agree on one queue.
+//! Only shards know a group's members. So each node keeps such messages in a mailbox of its own for the
+//! group, and asks a shard until it names a member. Nodes need not agree on one queue.
 
 use crate::inbox::machine::queues::batch;
 use crate::inbox::machine::{Inbox, RETRY_MS};

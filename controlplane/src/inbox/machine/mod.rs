@@ -1,7 +1,8 @@
 //! [`Inbox`]: its state, inputs and outputs.
 //!
-//! Most inputs only note a fact and touch the mailboxes it concerns. The turn (`turn.rs`) then compares each of them
-//! with its entry, the links and the clock, so the same code serves after a message, a restart and a failure.
+//! Most inputs only note a fact and touch the mailboxes it concerns. The turn (`turn.rs`) then compares each
+//! of them with its entry, the links and the clock, so the same code serves after a message, a restart and a
+//! failure.
 
 mod connections;
 mod copies;
@@ -48,6 +49,7 @@ pub struct Inbox {
     mailboxes: HashMap<Id, Box<Mailbox>>,
     /// Mailboxes that the turn must look at.
     touched: BTreeSet<Id>,
+    turn: turn::Turn,
     timers: BTreeSet<(u64, Timer)>,
     /// Notes between mailboxes of this node.
     loopback: VecDeque<Letter>,
@@ -214,6 +216,9 @@ impl Inbox {
     }
 
     pub fn deadline(&self) -> Option<u64> {
+        if self.is_ready && !self.touched.is_empty() {
+            return Some(self.now);
+        }
         let timer = self.timers.first().map(|&(due, _)| due);
         let receipts = [self.peers.deadline(self.now), self.shards.deadline(self.now)];
         [timer, self.hello_due_ms, self.gossip_deadline()].into_iter().chain(receipts).flatten().min()
@@ -224,6 +229,9 @@ impl Inbox {
         let mut mailbox = self.mailboxes.remove(&id)?;
         self.follow_entry(&mut mailbox);
         let result = action(self, &mut mailbox);
+        if mailbox.work.is_changed {
+            self.turn.changed.insert(id);
+        }
         self.mailboxes.insert(id, mailbox);
         self.touched.insert(id);
         Some(result)
@@ -279,7 +287,8 @@ impl Inbox {
 
 /// The pause before a refused or blocked step is tried again.
 const RETRY_MS: u64 = 250;
-/// The most that is unacknowledged towards one client, or in one offer. The last message may exceed the bytes.
+/// The most that is unacknowledged towards one client, or in one offer. The last message may exceed the
+/// bytes.
 const WINDOW_MESSAGES_MAX: usize = 1_024;
 const WINDOW_BYTES_MAX: u64 = 1 << 20;
 /// The longest hand-over. The receiver keeps unclaimed contents for twice as long.

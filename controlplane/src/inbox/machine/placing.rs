@@ -1,6 +1,7 @@
 //! Decides which nodes have a mailbox: creation, hand-over, stand-in and new copies.
 //!
-//! An owner without its copy serves nothing. So the copy can stand in, and the owner is fenced even before it learns so.
+//! An owner without its copy serves nothing. So the copy can stand in, and the owner is fenced even before it
+//! learns so.
 
 use crate::inbox::machine::{HAND_OVER_MS, Inbox};
 use crate::inbox::mailbox::{Copying, Leaving, Mailbox, Work};
@@ -72,7 +73,8 @@ impl Inbox {
         mailbox.work = Work { is_removed, announcement, ..Work::default() };
     }
 
-    /// Makes this node the owner, with a new copy. A node that was not asked needs a new term to be overruled.
+    /// Makes this node the owner, with a new copy. A node that was not asked needs a new term to be
+    /// overruled.
     fn place_here(&mut self, mailbox: &mut Mailbox, is_new_term: bool) {
         (mailbox.work.copying, mailbox.work.copied, mailbox.work.leaving) = (Copying::Unknown, None, None);
         let Revision { term, count } = mailbox.revision().max(mailbox.placement.since);
@@ -153,7 +155,8 @@ impl Inbox {
         }
     }
 
-    /// Sends the contents ahead, then names the new owner. This node stays as the copy until that one decides.
+    /// Sends the contents ahead, then names the new owner. This node stays as the copy until that one
+    /// decides.
     pub(super) fn hand_over(&mut self, mailbox: &mut Mailbox) {
         let Some(leaving) = mailbox.work.leaving else { return };
         if self.peers.serial(leaving.to) != Some(leaving.link) || leaving.until_ms <= self.now {

@@ -42,6 +42,7 @@ impl Inbox {
             let target = member.unwrap_or_else(|| self.group_mailbox(&group));
             items.push((target, Item { qos, retain, group: Some(Box::new(group)), ..blank.clone() }));
         }
+        self.turn.items += items.len();
         if self.settings.when_full == WhenFull::Refuse
             && let Some((full, _)) =
                 items.iter().find(|(target, item)| !self.can_route(source, *target, item))
@@ -108,7 +109,8 @@ impl Inbox {
         self.push(mailbox, tray, item);
     }
 
-    /// The last eighth of the node's bytes is for short trays that drain, so absent clients cannot stop the others.
+    /// The last eighth of the node's bytes is for short trays that drain, so absent clients cannot stop the
+    /// others.
     fn has_room(&self, mailbox: &Mailbox, tray: Id, item: &Item) -> bool {
         let (fill, settings) = (mailbox.contents.fill(tray), &self.settings);
         let drains = || match tray {
@@ -179,7 +181,8 @@ impl Inbox {
         }
     }
 
-    /// Fills the client's window. A new connection starts at the front, so it first gets the unacknowledged again.
+    /// Fills the client's window. A new connection starts at the front, so it first gets the unacknowledged
+    /// again.
     pub(super) fn deliver(&mut self, mailbox: &mut Mailbox) {
         let Some(holder) = mailbox.contents.head.holder else { return };
         while let Some(line) = &mut mailbox.work.line

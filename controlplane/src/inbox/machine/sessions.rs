@@ -146,7 +146,8 @@ impl Inbox {
         }
     }
 
-    /// Ends the connection, if there is one. Then publishes the will and ends the session if their time has come.
+    /// Ends the connection, if there is one. Then publishes the will and ends the session if their time has
+    /// come.
     pub(super) fn detach(&mut self, mailbox: &mut Mailbox, reason: Reason) {
         self.dismiss_holder(mailbox, reason);
         let is_due = |time: Option<u64>| time.is_some_and(|time| time <= self.now);
@@ -161,7 +162,7 @@ impl Inbox {
     fn dismiss_holder(&mut self, mailbox: &mut Mailbox, reason: Reason) {
         mailbox.tell(|connection| Down::Closed { connection, reason });
         self.drop_line(mailbox);
-        mailbox.work.requests = Vec::new();
+        mailbox.work.requests = Default::default();
         if mailbox.contents.head.holder.take().is_none() {
             return;
         }

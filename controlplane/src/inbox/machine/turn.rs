@@ -1,10 +1,30 @@
 //! One turn: timers, a step for each touched mailbox, and the release of effects that are safe now.
+//!
+//! The inbox shares a thread with membership, so a turn has bounds and leaves the rest to the next.
 
 use crate::inbox::machine::{Inbox, RETRY_MS, Timer};
 use crate::inbox::mailbox::{Effect, Mailbox};
 use crate::inbox::record::{Id, Stage};
 use crate::inbox::values::{Write, ms};
 use common::inbox::Reason;
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub struct Turn {
+    /// Mailboxes that were changed outside a step. Their heads must go into the same write as their rows.
+    pub changed: BTreeSet<Id>,
+    /// Items that deposits have made, counted once for the inputs and once for the visits.
+    pub items: usize,
+    visits: usize,
+    /// Visits go round the ids, so that no mailbox starves.
+    cursor: u64,
+}
+
+impl Turn {
+    pub fn takes_deposits(&self) -> bool {
+        self.items < TURN_ITEMS_MAX
+    }
+}
 
 impl Inbox {
     /// Does the work of the inputs so far. Returns the next write, unless one is under way: changes collect
@@ -16,6 +36,7 @@ impl Inbox {
             self.touch_all();
             self.await_hellos();
         }
+        self.turn.items = 0;
         self.fire_timers();
         self.end_last_calls();
         loop {
@@ -23,20 +44,32 @@ impl Inbox {
                 letter.bodies.into_iter().for_each(|(id, body)| self.store.introduce(id, body));
                 self.note(self.node, letter.note);
             }
-            if self.is_ready {
-                std::mem::take(&mut self.touched).into_iter().for_each(|id| self.visit(id));
+            while let Some(id) = self.next_visit() {
+                self.touched.remove(&id);
+                (self.turn.cursor, self.turn.visits) = (id.0.wrapping_add(1), self.turn.visits + 1);
+                self.visit(id);
+                self.turn.changed.remove(&id);
+            }
+            while let Some(id) = self.turn.changed.pop_first() {
+                self.with(id, Self::commit);
             }
             self.spread();
-            if self.loopback.is_empty() && (self.touched.is_empty() || !self.is_ready) {
+            if self.loopback.is_empty() && self.next_visit().is_none() {
+                (self.turn.items, self.turn.visits) = (0, 0);
                 return self.store.poll_write();
             }
         }
     }
 
+    fn next_visit(&self) -> Option<Id> {
+        let next = self.touched.range(Id(self.turn.cursor)..).next().or(self.touched.first());
+        next.copied()
+            .filter(|_| self.is_ready && self.turn.visits < TURN_VISITS_MAX && self.turn.takes_deposits())
+    }
+
     fn fire_timers(&mut self) {
-        while let Some(&(due, timer)) = self.timers.first()
-            && due <= self.now
-        {
+        for _ in 0..TURN_VISITS_MAX {
+            let Some(&(_, timer)) = self.timers.first().filter(|(due, _)| *due <= self.now) else { break };
             self.timers.pop_first();
             match timer {
                 Timer::Mailbox(id) => _ = self.with(id, |_, mailbox| mailbox.wake_ms = None),
@@ -75,7 +108,13 @@ impl Inbox {
         self.tend_copy(mailbox);
         if self.is_active(mailbox) {
             self.carry_out_requests(mailbox);
-            self.tend_session(mailbox);
+            if !mailbox.work.requests.is_empty() {
+                self.touched.insert(mailbox.id);
+            }
+            // The last requests of a broken connection may withdraw its will.
+            if mailbox.work.requests.is_empty() || mailbox.work.line.is_some() {
+                self.tend_session(mailbox);
+            }
             self.expire_items(mailbox);
             self.deliver(mailbox);
             self.hand_to_shard(mailbox);
@@ -136,4 +175,6 @@ impl Inbox {
     }
 }
 
+const TURN_VISITS_MAX: usize = 2_048;
+const TURN_ITEMS_MAX: usize = 16_384;
 const BLOCKED_MS_MAX: u64 = 12_000;

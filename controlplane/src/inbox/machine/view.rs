@@ -42,7 +42,8 @@ impl Inbox {
         }
     }
 
-    /// As of the last input, so call [`Self::timeout`] first. Takes time in proportion to the mailboxes of this node.
+    /// As of the last input, so call [`Self::timeout`] first. Takes time in proportion to the mailboxes of
+    /// this node.
     pub fn status(&self) -> Status {
         let mut status = Status {
             sessions: self.directory.session_count() as u64,
