@@ -1,11 +1,12 @@
 //! Tables of hostile handshakes, frames and HTTP requests.
 
-use crate::site::Protocol::{self, Admin, Http, RawSocket, WebSocket};
+use crate::mqtt;
+use crate::site::Protocol::{self, Admin, Http, Mqtt, MqttWebSocket, RawSocket, WebSocket};
 use crate::site::{Failures, Site};
 use crate::support::eventually;
 
 /// What it is, the input, and a part of the answer. The node must then close the connection.
-type Row = (&'static str, Vec<u8>, &'static [u8]);
+pub type Row = (&'static str, Vec<u8>, &'static [u8]);
 
 pub const UPGRADE: &str = "GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n\
     Connection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
@@ -44,10 +45,10 @@ fn websocket() -> Vec<Row> {
     vec![
         ("a foreign origin", with("Origin: https://other.example"), b" 403 "),
         ("no key", changed("-Key", "-Other"), b" 400 "),
-        ("500 subprotocols", changed("wamp.2.json", &["mqtt"; 500].join(",")), b" 400 "),
+        ("500 subprotocols", changed("wamp.2.json", &["amqp"; 500].join(",")), b" 400 "),
         ("a header of 100 KiB", with(&format!("X: {}", "x".repeat(100 << 10))), b" 431 "),
         ("HTTP/1.0", changed("HTTP/1.1", "HTTP/1.0"), b" 400 "),
-        ("the path of another protocol", changed("/ws", "/mqtt"), b" 404 "),
+        ("the path of another protocol", changed("/ws", "/amqp"), b" 404 "),
         ("a second request", frame(UPGRADE.as_bytes()), CLOSE_1002),
         ("no mask", frame(b"\x81\x02[]"), CLOSE_1002),
         ("compression that was not agreed", frame(b"\xc1\x80\0\0\0\0"), CLOSE_1002),
@@ -122,6 +123,8 @@ fn rows(site: &Site, protocol: Protocol) -> Vec<Row> {
         RawSocket => [noise(), rawsocket()].concat(),
         WebSocket => [noise(), websocket()].concat(),
         Http => [noise(), ambiguous("/wamp/longpoll/open", ""), http()].concat(),
+        Mqtt => [noise(), mqtt::before_connect(protocol)].concat(),
+        MqttWebSocket => [mqtt::frames(), mqtt::before_connect(protocol)].concat(),
         Admin => [noise(), ambiguous("/realms/realm1/users", &token), admin(&token)].concat(),
     }
 }
@@ -131,6 +134,8 @@ fn bad_bytes_are_answered_and_end_their_connection() {
     let mut failures = Failures::default();
     // No deadline may be what closes a connection.
     let mut site = Site::start("1h");
+    // The first use creates this realm, which rows of MQTT try to enter.
+    site.run("user list --realm signalbox.admin");
     site.visit(|site, endpoint| {
         for (row, input, answer) in rows(site, endpoint.protocol) {
             let mut connection = site.connect(endpoint);
@@ -162,9 +167,12 @@ fn silence_and_trickles_end_at_the_deadline() {
     site.visit(|site, endpoint| {
         silent.extend((0..8).flat_map(|_| [endpoint.connect(None), site.connect(endpoint)]));
         let mut slow = site.connect(endpoint);
+        let in_frame = [mqtt::upgrade().as_bytes(), b"\x82\xfe\x7f\xff\0\0\0\0\x10\xff\x7f"].concat();
         slow.send(match endpoint.protocol {
             RawSocket => b"\x7f\xf1\0\0\0\0\xff\xff",
             WebSocket => b"GET /ws HTTP/1.1\r\nX: ",
+            Mqtt => b"\x10\xff\x7f",
+            MqttWebSocket => &in_frame,
             Http | Admin => b"POST /wamp/longpoll/open HTTP/1.1\r\nX: ",
         });
         trickling.push(slow);

@@ -1,6 +1,7 @@
 //! Tables of hostile TLS handshakes, records and client certificates.
 
 use crate::bytes::{UPGRADE, request};
+use crate::mqtt;
 use crate::site::{Connection, Failures, NAME, Protocol, Site};
 use crate::support::tls::{Authority, Pair, client, plain_client};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
@@ -71,7 +72,13 @@ fn clients(
     vec![
         ("a good certificate", signed(|_| {}), true),
         ("no server name", changed(|config| config.enable_sni = false), true),
-        ("16 KiB of ALPN", changed(|config| config.alpn_protocols = vec![vec![b'x'; 255]; 64]), true),
+        (
+            "16 KiB of ALPN",
+            changed(|config| {
+                config.alpn_protocols = [vec![vec![b'x'; 255]; 64], vec![b"mqtt".to_vec()]].concat()
+            }),
+            true,
+        ),
         ("a foreign authority", showing(Authority::new().sign("client")), false),
         ("an expired certificate", showing(authority.sign_expired("client")), false),
         ("a certificate of the future", signed(|own| own.not_before = date_time_ymd(2999, 1, 1)), false),
@@ -88,6 +95,7 @@ fn clients(
 fn is_served(connection: &mut Connection, protocol: Protocol) -> bool {
     match protocol {
         Protocol::RawSocket => connection.send(&[0x7f, 0xf1, 0, 0]) && connection.hears(&[0x7f]),
+        Protocol::Mqtt | Protocol::MqttWebSocket => mqtt::is_served(connection, protocol),
         _ => connection.send(&request("GET /ping", "", b"")) && connection.hears(b"HTTP/1.1 "),
     }
 }

@@ -5,6 +5,7 @@
 mod bytes;
 mod encryption;
 mod messages;
+mod mqtt;
 mod site;
 #[path = "../support/mod.rs"]
 mod support;

@@ -91,7 +91,7 @@ fn bad_messages_get_the_same_answer_on_every_transport() {
         let mut aborted = Vec::new();
         for (row, (serializer, message), outcome) in &rows {
             let transports: &[_] = match (endpoint.protocol, serializer) {
-                (Protocol::Admin, _) => &[],
+                (Protocol::Admin | Protocol::Mqtt | Protocol::MqttWebSocket, _) => &[],
                 (Protocol::RawSocket, _) => &[Transport::Framed(Framing::RawSocket)],
                 (Protocol::WebSocket, _) => &[Transport::Framed(Framing::WebSocket)],
                 (Protocol::Http, Json) => &[Transport::LongPoll, Transport::Events],

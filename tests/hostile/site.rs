@@ -30,6 +30,8 @@ pub enum Protocol {
     WebSocket,
     RawSocket,
     Http,
+    Mqtt,
+    MqttWebSocket,
     Admin,
 }
 
@@ -58,9 +60,10 @@ impl Site {
         // Receive buffers become resident when they are first used, which must not count as growth.
         let mut text = format!("{timeouts}\n[io]\nreceive_buffers = 16\n");
         for (socket, tls) in [("plain", ""), ("tls", &tls)] {
-            for transport in ["websocket", "rawsocket", "http", "auto"] {
+            for transport in ["websocket", "rawsocket", "http", "mqtt", "auto"] {
                 let place = match transport {
-                    "auto" => format!("http = true\nsocket = {:?}", folder.path().join(socket)),
+                    "auto" => format!("http = true\nmqtt = true\nsocket = {:?}", folder.path().join(socket)),
+                    "websocket" => "mqtt = true\naddress = '127.0.0.1:0'".to_owned(),
                     _ => "address = '127.0.0.1:0'".to_owned(),
                 };
                 text += &format!(
@@ -96,8 +99,9 @@ impl Site {
         assert!(!self.node.log().contains("panicked"));
     }
 
-    fn run(&self, command: &str) {
-        let output = self.node.command(&[command]).output().expect("the command");
+    pub fn run(&self, command: &str) {
+        let output =
+            self.node.command(&command.split(' ').collect::<Vec<_>>()).output().expect("the command");
         assert!(output.status.success(), "{output:?}");
     }
 
@@ -106,11 +110,15 @@ impl Site {
         // The first two are the witness's.
         let listeners = &status["data_plane"]["listeners"].as_array().expect("listeners")[2..];
         let mut all = Vec::new();
-        for (listeners, has_tls) in listeners.chunks(4).zip([false, true]) {
-            for (protocol, own) in
-                [Protocol::WebSocket, Protocol::RawSocket, Protocol::Http].into_iter().zip(listeners)
-            {
-                for listener in [own, &listeners[3]] {
+        for (listeners, has_tls) in listeners.chunks(5).zip([false, true]) {
+            for (protocol, own) in [
+                (Protocol::WebSocket, 0),
+                (Protocol::MqttWebSocket, 0),
+                (Protocol::RawSocket, 1),
+                (Protocol::Http, 2),
+                (Protocol::Mqtt, 3),
+            ] {
+                for listener in [&listeners[own], &listeners[4]] {
                     let address = listener["address"].as_str().expect("an address").to_owned();
                     all.push(Endpoint { protocol, has_tls, address });
                 }
@@ -118,7 +126,7 @@ impl Site {
             let address = self.node.admin().expect("an address").to_string();
             all.push(Endpoint { protocol: Protocol::Admin, has_tls, address });
         }
-        assert_eq!(all.len(), 14);
+        assert_eq!(all.len(), 22);
         all
     }
 
@@ -182,7 +190,12 @@ impl Connection {
 
     /// Reads until `wanted` has come. Returns false if it does not come.
     pub fn hears(&mut self, wanted: &[u8]) -> bool {
-        while !contains(&self.heard, wanted) {
+        self.reads_until(|connection| contains(&connection.heard, wanted))
+    }
+
+    /// Returns false if the input ends before `is_done` holds.
+    pub fn reads_until(&mut self, is_done: impl Fn(&Self) -> bool) -> bool {
+        while !is_done(self) {
             if !matches!(self.read(), Ok(1..)) {
                 return false;
             }
