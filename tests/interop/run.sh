@@ -2,7 +2,7 @@
 # Clients that others wrote against a real node: Autobahn|Python and Autobahn|JS with every transport and serializer they
 # have, each alone and all of them mixed; then those two, Wampy.js, xconn, xconn-core, swampyer, battler-wamp and wampproto in all
 # pairs: on one node, and on two that compress; and what their sessions last through: being idle, a restart of the node, many large
-# results; and logins by every method.
+# results; and logins by every method. Then MQTT: paho, MQTT.js, rumqttc and mosquitto's commands in all pairs and with Autobahn.
 # Prints `N passed, N failed, N skipped`; non-zero when anything failed.
 #
 # SIGNALBOX_BIN names the executable; without it, it is built. The clients are installed below target/interop.
@@ -312,6 +312,12 @@ logins() {
     suite logins "$python" "$suites/logins/run.py" "$binary" "$modules"
 }
 
+mqtt() {
+    local modules=
+    if [ ${#javascript[@]} -gt 0 ]; then modules=$NODE_PATH; fi
+    suite mqtt "$python" "$suites/mqtt/run.py" "$binary" "$modules" "$rust_clients"
+}
+
 pairs() {
     local modules=
     if [ ${#javascript[@]} -gt 0 ]; then modules=$NODE_PATH; fi
@@ -327,6 +333,7 @@ elif start_node; then
     stop_nodes
     if [ -n "$python" ]; then lasting; fi
     if [ -n "$python" ]; then logins; fi
+    if [ -n "$python" ]; then mqtt; fi
     if [ -n "$python" ] && start_two; then
         pairs "${WS_URLS[@]}"
         check_compression

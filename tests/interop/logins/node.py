@@ -1,4 +1,4 @@
-"""The node of the login suite, and certificates for it and its clients."""
+"""The node of the login and MQTT suites, and certificates for it and its clients."""
 
 import datetime
 import ipaddress
@@ -54,16 +54,18 @@ class Authority:
 class Node:
     """Both planes as separate processes, with one listener without TLS and one with it."""
 
-    def __init__(self, binary, folder, authority):
+    def __init__(self, binary, folder, authority, listener_keys="", tables=""):
         self.folder, own, config = folder, authority.sign("node"), folder / "config.toml"
         config.write_text(
             f"""
             data_dir = "{folder}/data"
             [[listener]]
             transport = "auto"
+            {listener_keys}
             address = "127.0.0.1:0"
             [[listener]]
             transport = "auto"
+            {listener_keys}
             address = "127.0.0.1:0"
             tls_certificate = "{own['cert']}"
             tls_key = "{own['key']}"
@@ -75,6 +77,7 @@ class Node:
             [logins]
             address_failures_max = 100000
             user_failures_max = 100000
+            {tables}
             """
         )
         with open(folder / "log", "ab") as log:

@@ -1,9 +1,10 @@
 //! Rust clients behind the commands of ../pairs/adapter.py: one line of JSON for each command and each
 //! answer.
 //!
-//! Started with CLIENT URL SERIALIZER REALM.
+//! Started with CLIENT URL SERIALIZER REALM, or with `rumqttc` alone.
 
 mod battler;
+mod mqtt;
 mod proto;
 
 use serde_json::{Map, Value, json};
@@ -51,6 +52,9 @@ trait Client {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments == ["rumqttc"] {
+        return mqtt::serve().await;
+    }
     let [client, url, serializer, realm] = &arguments[..] else { panic!("CLIENT URL SERIALIZER REALM") };
     let outcome = match client.as_str() {
         "battler-wamp" => match battler::Battler::join(url, serializer, realm).await {

@@ -208,9 +208,7 @@ impl Reader {
             "echo" => give(Dict::new(), args.unwrap_or(Wamp::Null)),
             "large" => give(Dict::new(), Wamp::Str("x".repeat(LARGE_BYTES))),
             "named" => give(Dict::new(), Wamp::Dict(invocation.kwargs.clone().unwrap_or_default())),
-            "caller" => {
-                give(Dict::new(), invocation.details.get("caller").cloned().unwrap_or(Wamp::Null))
-            }
+            "caller" => give(Dict::new(), invocation.details.get("caller").cloned().unwrap_or(Wamp::Null)),
             "fail" => {
                 let _ = self.outgoing.send(Box::new(Error {
                     message_type: MESSAGE_TYPE_INVOCATION,
