@@ -240,3 +240,13 @@ fn a_receiver_that_never_acknowledges_is_told_and_frees_its_publisher() {
         node.await_metric("signalbox_queued_bytes", |bytes| bytes == 0.0);
     }
 }
+
+#[test]
+fn many_receivers_that_never_acknowledge_cannot_keep_the_memory() {
+    let node = node("[memory]\nmax = \"16MiB\"\n");
+    let mut receivers: Vec<Client> = (0..12).map(|_| with_window(&node, 1)).collect();
+    receivers.iter_mut().for_each(|receiver| _ = receiver.subscribe("a", Qos::One));
+    let mut publisher = client(&node);
+    (0..30).for_each(|_| assert_eq!(publisher.publish("a", vec![0; 100_000], Qos::One), Reason::SUCCESS));
+    node.await_metric("signalbox_events_dropped_total", |count| count > 0.0);
+}

@@ -2,7 +2,9 @@
 
 use crate::mesh::Item;
 use crate::shard::conn::conns::Conns;
+use crate::shard::conn::vitals::STALL_TIME_MIN;
 use crate::shard::context::Context;
+use crate::shard::core::timers::ticks;
 
 impl Context<Conns> {
     /// Bytes that count against `memory.max`.
@@ -38,6 +40,20 @@ impl Context<Conns> {
         for shard in self.core.others().iter() {
             self.core.mesh(shard).push(Item::Memory { short });
         }
+    }
+
+    /// Ends the MQTT clients that acknowledge nothing while memory is short. Many of them could fill it for
+    /// good, each within its own limit.
+    pub(super) fn check_backlogs(&mut self) {
+        let (is_short, tick) = (!self.has_room_again(), self.core.tick);
+        let Conns { slots, post, overflowed, .. } = &mut self.clients;
+        post.lagging.retain(|slot| {
+            let Some(Some(conn)) = slots.get(*slot as usize) else { return false };
+            if is_short && conn.blocked_since().is_some_and(|since| tick - since >= ticks(STALL_TIME_MIN)) {
+                overflowed.push(conn.id);
+            }
+            conn.backlog_bytes() > 0
+        });
     }
 
     /// Paused connections may be read again.

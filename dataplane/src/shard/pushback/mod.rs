@@ -143,8 +143,10 @@ impl Pushback {
             }
         }
         while let Some((slot, source)) = cx.clients.post.crowded.pop() {
-            let feeder = feeder_of(cx, source).unwrap_or_default();
-            self.crowded(cx, slot, feeder);
+            match source.map(|source| feeder_of(cx, source)) {
+                Some(feeder) => self.crowded(cx, slot, feeder.unwrap_or_default()),
+                None => self.schedule_check(cx),
+            }
         }
     }
 
@@ -331,7 +333,8 @@ impl Pushback {
             self.next = None;
             let slots: Vec<u32> = self.crowds.keys().copied().collect();
             slots.into_iter().for_each(|slot| self.check_crowd(cx, slot));
-            if !self.crowds.is_empty() {
+            cx.check_backlogs();
+            if !self.crowds.is_empty() || !cx.clients.post.lagging.is_empty() {
                 self.schedule_check(cx);
             }
         }

@@ -19,6 +19,7 @@ use crate::shard::values::mqtt::{Run, Source};
 use common::config::SlowPolicy;
 use common::metrics::Counter;
 use common::mqtt::{Hop, Publish, Qos};
+use std::collections::BTreeSet;
 
 /// Most bytes of a PUBLISH beside topic, payload, passed properties and identifiers.
 const AROUND_BYTES_MAX: usize = 5 + 2 + 2 + 4 + 5 + 3;
@@ -41,8 +42,10 @@ pub(crate) struct Sending<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Post {
     pub notices: Vec<(ConnId, Notice)>,
-    /// Slots with too long a backlog, each with a publisher that has added to it.
-    pub crowded: Vec<(u32, Source)>,
+    /// Slots with a new backlog, or with too long a one and a publisher that has added to it.
+    pub crowded: Vec<(u32, Option<Source>)>,
+    /// Slots that have had a backlog since they were last checked.
+    pub lagging: BTreeSet<u32>,
     pub(super) encodings: Encodings,
     /// Kept for its memory.
     pub(super) identifiers: Vec<u32>,
@@ -171,6 +174,9 @@ impl Outlet<'_> {
     fn keep(&mut self, run: &Run<'_>, payloads: &[&[u8]], sending: &Sending<'_>) {
         if self.client.flow.backlog_bytes() == 0 {
             self.client.flow.busy().backlog.moved = self.core.tick;
+            if self.post.lagging.insert(self.id.slot) {
+                self.post.crowded.push((self.id.slot, None));
+            }
         }
         for payload in payloads {
             if self.make_room(sending, payload.len()) {
@@ -184,8 +190,8 @@ impl Outlet<'_> {
                 Feeder::Nobody => run.delivery.source,
                 feeder => Source::new(self.core.config.epoch.0, feeder),
             };
-            if self.post.crowded.last() != Some(&(self.id.slot, source)) {
-                self.post.crowded.push((self.id.slot, source));
+            if self.post.crowded.last() != Some(&(self.id.slot, Some(source))) {
+                self.post.crowded.push((self.id.slot, Some(source)));
             }
         }
     }
