@@ -15,3 +15,4 @@ mod namespace;
 mod permissions;
 mod requests;
 mod retained;
+mod codec;
