@@ -1,7 +1,7 @@
 //! The codec alone: against `mqtt-protocol-core`, under damage, and with each kind of bad packet.
 
 mod laws;
-mod samples;
+pub mod samples;
 
 use common::mqtt::Version::{V5, V31, V311};
 use common::mqtt::*;

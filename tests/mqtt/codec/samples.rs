@@ -182,7 +182,7 @@ impl Samples {
         (0..self.rng.u8(1..4)).map(|_| make(self)).collect()
     }
 
-    fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
+    pub fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
         choices[self.rng.usize(..choices.len())].clone()
     }
 }
