@@ -232,6 +232,8 @@ table! {
     MqttSent1 "signalbox_mqtt_sent_total" ["qos=\"1\""] "Messages to MQTT clients, by QoS.";
     MqttSent2 "signalbox_mqtt_sent_total" ["qos=\"2\""] "Messages to MQTT clients, by QoS.";
     MqttTakeovers "signalbox_mqtt_takeovers_total" "MQTT connections closed for a later one with their id.";
+    DroppedNoMember "signalbox_events_dropped_total" ["reason=\"no_member\""]
+        "Events not delivered, by reason.";
 }
 
 table! {

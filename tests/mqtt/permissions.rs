@@ -28,7 +28,7 @@ pub fn secured(grants: &[Value]) -> Node {
 }
 
 #[test]
-fn grants_and_denials_hold_within_runs_and_a_revoked_subscription_ends_the_connection() {
+pub fn grants_and_denials_hold_within_runs_and_a_revoked_subscription_ends_the_connection() {
     let reading = grant("a.", &["wamp.subscribe"], false);
     let node = secured(&[
         reading.clone(),

@@ -73,6 +73,10 @@ table! {
         ///
         /// Keep it above the time that a node takes to restart.
         owner_wait: Duration = "5m", Time(ms(0), YEAR), Now;
+        /// How long a shared subscription collects messages of QoS 1 and 2 after its last member has left.
+        ///
+        /// With `"0s"` only groups with a lasting session do. At most `mqtt.session_expiry_max` applies.
+        group_expiry: Duration = "0s", Time(ms(0), YEAR), Now;
         /// Where MQTT 5 clients are sent when this node shuts down, such as `"mqtt2.example:1883"`; `""`:
         /// nowhere.
         ///

@@ -26,6 +26,20 @@ impl<B: Deref<Target = [u8]>> Snapshot<B> {
         Some(tables.view(&tables.routes[tables.find(hash, realm, kind, policy, uri.as_bytes())? as usize]))
     }
 
+    /// The exact topic that follows `uri` in the order of bytes.
+    pub fn topic_after(&self, realm: RealmId, uri: &str) -> Option<&str> {
+        let (tables, topics) = (self.tables(), (realm.0, RouteKind::Topic));
+        let last = (topics, Match::Exact, uri);
+        let at = tables.routes.partition_point(|row| {
+            ((row.realm.to_native(), row.kind()), row.policy(), tables.uri(row)) <= last
+        });
+        let row = tables
+            .routes
+            .get(at)
+            .filter(|row| (row.realm.to_native(), row.kind()) == topics && row.policy() == Match::Exact)?;
+        Some(tables.uri(row))
+    }
+
     /// What other nodes, by index of [`Snapshot::nodes`], announce of their callees that share exactly this
     /// procedure. A node with a single callee is left out.
     pub fn shares(&self, realm: RealmId, policy: Match, uri: &str) -> impl Iterator<Item = (u16, Share)> {

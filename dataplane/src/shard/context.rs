@@ -8,7 +8,7 @@ use crate::shard::rights::RealmRights;
 use crate::shard::routes::spread::Waiting;
 use crate::shard::routes::{Routes, creation_topics};
 use crate::shard::values::details::Details;
-use crate::shard::values::mqtt::{Receiver, Run};
+use crate::shard::values::mqtt::{Message, Receiver, Run};
 use crate::shard::values::options::BadOption;
 use crate::shard::values::{Answering, Event};
 use common::ids::{Match, RouteKind};
@@ -42,6 +42,9 @@ pub(crate) trait Clients {
     fn has_room(&mut self, _slot: u32) -> bool {
         true
     }
+
+    /// Sends a member of a shared subscription its message, whose end is reported under `token` unless 0.
+    fn shared_message(&mut self, _core: &mut Core, _message: &Message<'_>, _member: Receiver, _token: u64) {}
 
     /// Sends a call or a further part of one.
     fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent;

@@ -19,6 +19,8 @@ const REALM_NS: usize = 500;
 const ENTRY_NS: usize = 250;
 /// The cost of a realm without overlay entries, in entries.
 const REALM_ENTRIES: usize = 2;
+/// The cost of checking a member of a shared subscription, in entries.
+const MEMBER_ENTRIES: usize = 6;
 
 /// Progress of applying the current snapshot.
 #[derive(Debug, Default)]
@@ -62,6 +64,10 @@ impl Upkeep {
                 sessions.router.cx.core.budget = Budget::new();
                 self.take_realms(sessions);
             }
+            while self.sweep.is_some() {
+                sessions.router.cx.core.budget = Budget::new();
+                self.sweep_overlays(sessions);
+            }
         }
         self.take_realms(sessions);
         self.sweep_overlays(sessions);
@@ -102,14 +108,17 @@ impl Upkeep {
         self.sweep = Some((0, Sweep::default()));
     }
 
-    /// Removes overlay entries that the current snapshot contains.
+    /// Removes overlay entries that the current snapshot contains, and follows its shared subscriptions.
     pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions) {
         let Some((mut index, mut sweep)) = self.sweep.take() else { return };
         let cx = &mut sessions.router.cx;
         let steps = cx.core.budget.steps(ENTRY_NS);
         let mut left = steps;
-        while let Some(realm) = cx.routes.realms.get_mut(index) {
-            let looked_at = realm.overlay.sweep(&mut sweep, &cx.routes.folded, left);
+        while index < cx.routes.realms.len() {
+            while left > 0 && cx.routes.sweep_member(index as u32, &mut sweep.member) {
+                left = left.saturating_sub(MEMBER_ENTRIES);
+            }
+            let looked_at = cx.routes.realms[index].overlay.sweep(&mut sweep, &cx.routes.folded, left);
             // Even an empty realm costs as much as some entries.
             left = left.saturating_sub(looked_at.max(REALM_ENTRIES));
             if sweep.is_done() {
@@ -155,7 +164,12 @@ impl Upkeep {
     fn open_realm(&mut self, sessions: &mut Sessions, realm: &RealmView<'_>, histories: Vec<History>) {
         let RealmView { id, name, strict, uri_strict, anonymous, rules } = *realm;
         let cx = &mut sessions.router.cx;
+        let known = cx.routes.realms.len();
         let index = cx.routes.realm_of(id) as usize;
+        if index == known {
+            // The snapshot may have members of its shared subscriptions.
+            self.sweep.get_or_insert((index, Sweep::default()));
+        }
         let uri_rule = if uri_strict { UriRule::Strict } else { UriRule::Loose };
         let realm = &mut cx.routes.realms[index];
         let same = |old: &Settings| {

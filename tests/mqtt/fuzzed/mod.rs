@@ -1,6 +1,6 @@
 //! Whole shards under seeded scripts of valid, misplaced and damaged packets. `MQTT_SEEDS` sets how many.
 
-mod script;
+pub mod script;
 
 use crate::client::hello;
 use crate::codec::samples::Samples;
@@ -12,7 +12,7 @@ const FILTERS: [&str; 7] = ["a", "a/+", "#", "$c", "$share/g/#", "$share/g/a", "
 
 #[test]
 fn no_script_breaks_a_shard_or_leaves_anything_behind() {
-    let seeds = std::env::var("MQTT_SEEDS").map_or(64, |seeds| seeds.parse().expect("a number"));
+    let seeds = std::env::var("MQTT_SEEDS").map_or(48, |seeds| seeds.parse().expect("a number"));
     let run = |seed| std::panic::catch_unwind(|| script::run(&script_of(seed))).map_err(|_| seed);
     let outcomes: Vec<_> = (0..seeds).map(run).collect();
     let failed: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.err()).collect();

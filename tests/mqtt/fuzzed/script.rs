@@ -58,14 +58,14 @@ pub fn run(script: &[u8]) -> usize {
             PASS_SECONDS => rig.pass(Duration::from_secs(length.into())),
             CUT_RELAY => rig.cut(),
             TURN => rig.turn(shard),
-            RUN => rig.run(),
+            RUN => settle(&mut rig),
             PACKET.. => {
                 frame.write(&mut out).expect("a short packet");
                 rig.receive(link, &out);
             }
         }
     }
-    rig.run();
+    settle(&mut rig);
     rig.close_all();
     for _ in 0..3 {
         rig.run();
@@ -74,6 +74,14 @@ pub fn run(script: &[u8]) -> usize {
     rig.run();
     rig.check_empty();
     versions.into_iter().map(|(link, version)| count_messages(&rig.links[link].got, version)).sum()
+}
+
+/// Lets everything under way arrive, with a few turns for jobs.
+pub fn settle(rig: &mut Rig) {
+    for _ in 0..4 {
+        rig.pass(Duration::from_millis(1));
+        rig.run();
+    }
 }
 
 fn start(setup: u8) -> Rig {

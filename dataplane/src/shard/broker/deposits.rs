@@ -6,10 +6,12 @@
 use crate::shard::broker::Broker;
 use crate::shard::broker::publish::Publish;
 use crate::shard::context::{self, Clients, Context};
+use crate::shard::core::Core;
 use crate::shard::core::lines::Sequel;
 use crate::shard::values::Published;
 use crate::shard::values::extra::with_mqtt;
 use crate::shard::values::mqtt::{Delivery, Source};
+use common::ids::RealmId;
 use common::inbox::{Deposit, Request};
 use common::metrics::Counter;
 use common::mqtt::Qos;
@@ -38,20 +40,25 @@ impl Broker {
     /// copy, where they differ from the publisher's.
     #[inline]
     pub(super) fn deposit(
+        &mut self,
         cx: &mut Context<impl Clients>,
         publisher: (u32, u64),
         (at, publication): (usize, u64),
         publish: &Publish<'_>,
         marked: &mut Vec<u8>,
     ) -> Deposited {
-        if !cx.routes.cache.at(at).has_lasting && cx.core.lines.clients() == 0 {
+        if !cx.routes.cache.at(at).has_lasting
+            && cx.core.lines.clients() == 0
+            && self.shared.deposits.is_empty()
+        {
             return Deposited::No;
         }
-        Self::send_deposit(cx, publisher, (at, publication), publish, marked)
+        self.send_deposit(cx, publisher, (at, publication), publish, marked)
     }
 
     #[inline(never)]
     fn send_deposit(
+        &mut self,
         cx: &mut Context<impl Clients>,
         (slot, request): (u32, u64),
         (at, publication): (usize, u64),
@@ -64,7 +71,9 @@ impl Broker {
             ..Published::new(topic, publication, extra, from, payload)
         };
         let delivery = published.delivery();
-        let is_wanted = cx.routes.cache.at(at).has_lasting && delivery.qos != Qos::Zero;
+        let (has_lasting, shares) =
+            (cx.routes.cache.at(at).has_lasting, std::mem::take(&mut self.shared.deposits));
+        let is_wanted = has_lasting && delivery.qos != Qos::Zero || !shares.is_empty();
         let own = cx.core.lines.of_slot(slot).filter(|_| is_awaited);
         let packet = own.filter(|_| delivery.qos == Qos::Two).map(|_| request as u16);
         if !is_wanted && packet.is_none() {
@@ -83,22 +92,15 @@ impl Broker {
         let request = match packet {
             Some(packet) if !is_wanted => Request::Hold(packet),
             _ => {
-                let (mut buffer, stamped) = (cx.core.pool.buffer(), std::mem::take(marked));
-                with_mqtt(extra, &Delivery { source: Source::default(), ..delivery }, marked);
-                let body = Published { extra: marked, ..published }.to_body(&mut buffer);
-                cx.core.pool.put_back(buffer);
-                cx.core.budget.spend(DEPOSIT_NS + body.0.len());
+                let stamped = std::mem::take(marked);
                 let live = if stamped.is_empty() { extra } else { &stamped };
-                with_mqtt(live, &Delivery { is_deposited: true, ..delivery }, marked);
+                with_mqtt(live, &Delivery { is_deposited: has_lasting, ..delivery }, marked);
+                let deposit = deposit_of(&mut cx.core, cx.routes.realms[realm as usize].id, &published);
                 Request::Deposit(Deposit {
-                    realm: cx.routes.realms[realm as usize].id,
-                    uri: Some(topic.to_owned()),
-                    shares: Vec::new(),
-                    qos: delivery.qos as u8,
-                    retain: delivery.retain,
-                    expires_ms: (delivery.expires_ms != 0).then_some(delivery.expires_ms),
+                    uri: has_lasting.then(|| topic.to_owned()),
+                    shares,
                     packet,
-                    body,
+                    ..deposit
                 })
             }
         };
@@ -110,4 +112,17 @@ impl Broker {
         }
         if delivery.source == Source::default() { Deposited::ByWamp } else { Deposited::ByMqtt }
     }
+}
+
+/// The deposit of a publication, still without receivers.
+pub(super) fn deposit_of(core: &mut Core, realm: RealmId, published: &Published<'_>) -> Deposit {
+    let (delivery, mut extra, mut buffer) = (published.delivery(), core.pool.buffer(), core.pool.buffer());
+    with_mqtt(published.extra, &Delivery { source: Source::default(), ..delivery }, &mut extra);
+    let body = Published { extra: &extra, ..*published }.to_body(&mut buffer);
+    core.pool.put_back(buffer);
+    core.pool.put_back(extra);
+    core.budget.spend(DEPOSIT_NS + body.0.len());
+    let Delivery { qos, retain, expires_ms, .. } = delivery;
+    let expires_ms = (expires_ms != 0).then_some(expires_ms);
+    Deposit { realm, uri: None, shares: Vec::new(), qos: qos as u8, retain, expires_ms, packet: None, body }
 }

@@ -88,7 +88,7 @@ impl Keys {
 }
 
 /// The score of a node key for a resource key (the finalizer of MurmurHash3, twice).
-fn score(resource_key: u64, node_key: u64) -> u64 {
+pub(super) fn score(resource_key: u64, node_key: u64) -> u64 {
     let mix = |mut hash: u64| {
         hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
         hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);

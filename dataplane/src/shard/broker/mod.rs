@@ -16,6 +16,7 @@ pub(crate) mod rechecks;
 pub(crate) mod replay;
 pub(crate) mod retained;
 pub(crate) mod scans;
+pub(crate) mod shared;
 pub(crate) mod storing;
 pub(crate) mod subscribe;
 
@@ -41,6 +42,8 @@ use pages::Pages;
 use rechecks::TopicChecks;
 use replay::Held;
 use retained::Retained;
+use shared::Shared;
+use shared::members::Membership;
 use slab::Slab;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -65,6 +68,7 @@ pub(crate) struct Broker {
     pub leaving: VecDeque<(u32, Vec<u64>)>,
     rechecks: TopicChecks,
     gathered: Gathered,
+    shared: Shared,
     hasher: RandomState,
 }
 
@@ -121,6 +125,8 @@ pub(crate) struct Topic {
     /// Slots of the subscribed sessions.
     pub subscribers: Vec<u32>,
     mqtt: Option<Box<Filtered>>,
+    /// Set if the topic stands for one member of a shared subscription.
+    membership: Option<Box<Membership>>,
     /// Number of subscribers with events held back.
     holding: u32,
     /// Version of the permissions that all subscribers were checked with.
@@ -149,6 +155,7 @@ impl Broker {
             leaving: VecDeque::new(),
             rechecks: TopicChecks::default(),
             gathered: Gathered::default(),
+            shared: Shared::default(),
             hasher,
         }
     }
@@ -189,9 +196,10 @@ impl Broker {
     }
 
     /// Sizes of all tables that must be empty once all sessions have ended.
-    pub fn remains(&self) -> [(&'static str, usize); 6] {
+    pub fn remains(&self) -> [(&'static str, usize); 7] {
         [
             ("subscribers", self.subscribers.len()),
+            ("members of groups and their messages", self.shared.entries()),
             ("sessions with marks", self.marks.len()),
             ("subscriptions", self.subscriptions as usize),
             ("topics", self.topics.len() - self.histories.len()),
@@ -242,8 +250,11 @@ impl Topic {
 
     /// What the control plane must know of it.
     pub fn claims(&self, realm: RealmId) -> impl Iterator<Item = Claim> {
-        let (kind, policy, uri) = (RouteKind::Topic, self.policy, self.uri.to_string());
+        let (policy, uri) = match self.entry() {
+            Some(entry) => (Match::Exact, entry.route()),
+            None => (self.policy, self.uri.to_string()),
+        };
         let keys = self.keys.announced().map(move |key| keys::claim(realm, self.id, key));
-        std::iter::once(Claim::Routed { realm, kind, policy, uri }).chain(keys)
+        std::iter::once(Claim::Routed { realm, kind: RouteKind::Topic, policy, uri }).chain(keys)
     }
 }

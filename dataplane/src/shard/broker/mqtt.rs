@@ -92,7 +92,11 @@ impl Broker {
         };
         let is_kept = resolved.needs_stamp || resolved.has_history;
         let is_awaited = qos != Qos::Zero && (resolved.has_lasting || !resolved.nodes.is_empty());
-        !is_kept && !is_awaited && resolved.nodes_down == 0 && resolved.topics.iter().all(is_simple)
+        !is_kept
+            && !is_awaited
+            && resolved.nodes_down == 0
+            && resolved.groups.is_empty()
+            && resolved.topics.iter().all(is_simple)
     }
 
     /// Publishes messages of the client in `slot` on a route that [takes runs](Broker::takes_runs).

@@ -6,6 +6,7 @@ use crate::shard::broker::deposits::Deposited;
 use crate::shard::context::{Clients, Context, Request};
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::core::text::shorten;
+use crate::shard::values::address::Address;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Event, Publication, Published};
 use common::ids::{Match, RouteKind, ShardSet};
@@ -56,9 +57,13 @@ impl Broker {
             cx.core.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
         }
         let mut stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
+        let has_groups = !resolved.groups.is_empty();
+        if has_groups {
+            self.share(cx, slot, (at, publication), publish);
+        }
         let mut deposited = Deposited::No;
         if acknowledge || !extra.is_empty() {
-            deposited = Self::deposit(cx, (slot, request), (at, publication), publish, &mut stamped);
+            deposited = self.deposit(cx, (slot, request), (at, publication), publish, &mut stamped);
             if deposited == Deposited::Refused {
                 return;
             }
@@ -75,7 +80,7 @@ impl Broker {
         };
         self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
         pass_to_shards(cx, realm, shards, &published);
-        let sent = if nodes.is_empty() {
+        let mut sent = if nodes.is_empty() {
             (nodes, None)
         } else {
             let realm = cx.routes.realms[realm as usize].id;
@@ -83,6 +88,9 @@ impl Broker {
             let event = Publication { realm, subscription, published: &published, wants_ack };
             cx.relay.publish(&mut cx.core, slot, nodes, &event)
         };
+        if acknowledge && has_groups && deposited != Deposited::ByMqtt {
+            sent = self.await_members(cx, slot, (realm, publication), sent);
+        }
         let is_awaited = acknowledge
             && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
         if let Some(ttl) = retain {
@@ -105,7 +113,11 @@ impl Broker {
     ) -> bool {
         let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else { return false };
         let resolved = cx.routes.cache.get(at);
-        if resolved.needs_stamp || resolved.has_history || resolved.nodes_down > 0 {
+        if resolved.needs_stamp
+            || resolved.has_history
+            || resolved.nodes_down > 0
+            || !resolved.groups.is_empty()
+        {
             return false;
         }
         let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
@@ -237,7 +249,9 @@ impl Broker {
         realm: u32,
         published: &Published<'_>,
     ) {
-        if let Some(at) = cx.routes.any_topic(&mut cx.core, realm, published.topic) {
+        if let Some((address, published)) = Address::split(published) {
+            self.receive_shared(cx, realm, address, &published);
+        } else if let Some(at) = cx.routes.any_topic(&mut cx.core, realm, published.topic) {
             self.deliver(cx, at, published, u32::MAX);
         }
     }

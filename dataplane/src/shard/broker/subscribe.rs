@@ -3,6 +3,7 @@
 use crate::mesh::Owner;
 use crate::shard::broker::keys::{Keys, NODE_KEYS_MAX};
 use crate::shard::broker::mqtt::Filtered;
+use crate::shard::broker::shared::members::Joining;
 use crate::shard::broker::{Asked, Broker, Subscribed, Topic};
 use crate::shard::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::shard::core::text::shorten;
@@ -30,6 +31,7 @@ pub(crate) struct Subscribe<'a> {
     pub node_key: Option<u64>,
     /// Set for the filter of an MQTT client; replaces the options with which it holds the topic.
     pub mqtt: Option<Wanted>,
+    pub shared: Option<Joining<'a>>,
 }
 
 impl Broker {
@@ -41,7 +43,7 @@ impl Broker {
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
-        let Subscribe { realm, policy, uri, get_retained, node_key, mqtt } = *wanted;
+        let Subscribe { realm, policy, uri, get_retained, node_key, mqtt, shared } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Subscribe, request, error, text);
         };
@@ -50,7 +52,12 @@ impl Broker {
             let text = format!("{:?} is not a valid {} topic", shorten(uri), policy.name());
             return refuse(cx, wamp::INVALID_URI, &text);
         }
-        let known = cx.routes.realms[realm as usize].topics.get(policy, uri).copied();
+        let known = match shared {
+            Some(joining) => {
+                self.subscriber(slot).subscriptions.get(&joining.member.id).map(|held| held.topic)
+            }
+            None => cx.routes.realms[realm as usize].topics.get(policy, uri).copied(),
+        };
         let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
         let subscriber = self.subscriber(slot);
         let subscriptions_max = subscriber.subscriptions_max;
@@ -59,7 +66,11 @@ impl Broker {
             let text = format!("this session may hold {subscriptions_max} subscriptions");
             return refuse(cx, wamp::UNAVAILABLE, &text);
         }
-        let topic = known.unwrap_or_else(|| self.new_topic(cx, realm, policy, uri));
+        let topic = match shared {
+            Some(joining) => self.add_member(cx, (slot, request), wanted, joining, known),
+            None => known.or_else(|| Some(self.new_topic(cx, realm, policy, uri))),
+        };
+        let Some(topic) = topic else { return };
         let id = self.topics[topic as usize].id;
         let subscriber = self.subscriber(slot);
         if subscriber.subscriptions.get(&id).is_some_and(|held| held.topic != topic) {
@@ -73,7 +84,7 @@ impl Broker {
         if get_retained || node_key.is_some() || mqtt.is_some() {
             subscriber.asked.push(Asked { request, get_retained, node_key, mqtt });
         }
-        let asks = known.is_none() && cx.must_ask_holders(realm, RouteKind::Topic);
+        let asks = known.is_none() && shared.is_none() && cx.must_ask_holders(realm, RouteKind::Topic);
         let route_acks = &mut self.topics[topic as usize].route_acks;
         if asks {
             route_acks.missing = route_acks.missing.with(cx.core.me);
@@ -100,7 +111,24 @@ impl Broker {
         uri: &str,
     ) -> u32 {
         let realm_id = cx.routes.realms[realm as usize].id;
-        let id = route_id(realm_id, RouteKind::Topic, policy, uri);
+        let index =
+            self.add_topic(cx, realm, route_id(realm_id, RouteKind::Topic, policy, uri), (policy, uri));
+        let topic = &mut self.topics[index as usize];
+        topic.is_first = !cx.routes.is_elsewhere(realm, (RouteKind::Topic, policy, uri));
+        cx.routes.changing(realm).topics.insert(policy, uri, index);
+        let claim = Claim::Routed { realm: realm_id, kind: RouteKind::Topic, policy, uri: uri.to_owned() };
+        announce(&mut cx.core, claim, (realm_id, RouteKind::Topic, policy, uri), topic.route_acks.token);
+        index
+    }
+
+    /// Adds a topic that has no route yet.
+    pub(super) fn add_topic(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: u32,
+        id: u64,
+        (policy, uri): (Match, &str),
+    ) -> u32 {
         let token = cx.core.token();
         let topic = Topic {
             id,
@@ -108,11 +136,12 @@ impl Broker {
             policy,
             uri: uri.into(),
             created_ms: cx.core.unix_ms(),
-            is_first: !cx.routes.is_elsewhere(realm, (RouteKind::Topic, policy, uri)),
+            is_first: true,
             kept: false,
             keys: Keys::default(),
             subscribers: Vec::new(),
             mqtt: None,
+            membership: None,
             holding: 0,
             checked_at: cx.routes.realms[realm as usize].rights.version,
             cut: BTreeSet::new(),
@@ -120,12 +149,9 @@ impl Broker {
         };
         let index = self.topics.insert(topic) as u32;
         self.ids.insert(id, index);
-        cx.routes.changing(realm).topics.insert(policy, uri, index);
         if !cx.core.others().is_empty() {
             self.awaited.insert(token, index);
         }
-        let claim = Claim::Routed { realm: realm_id, kind: RouteKind::Topic, policy, uri: uri.to_owned() };
-        announce(&mut cx.core, claim, (realm_id, RouteKind::Topic, policy, uri), token);
         index
     }
 
@@ -317,6 +343,9 @@ impl Broker {
         let state = self.topics.remove(topic as usize);
         self.ids.remove(state.id, topic);
         self.awaited.remove(&state.route_acks.token);
+        if state.membership.is_some() {
+            return self.remove_member(cx, topic, &state);
+        }
         cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
         let realm = cx.routes.realms[state.realm as usize].id;
         withdraw(&mut cx.core, realm, RouteKind::Topic, state.policy, &state.uri);

@@ -49,6 +49,8 @@ pub(crate) enum Sequel {
     Release(u16),
     /// Goes on with the client's SUBSCRIBE or UNSUBSCRIBE.
     Filters,
+    /// Acknowledges the route with this token: the group of its member lasts.
+    Route(u64),
     /// Tells the inbox that the wills of a ticket are published.
     Wills {
         ticket: u64,
@@ -71,6 +73,10 @@ impl Lines {
     #[inline]
     pub fn of_slot(&self, slot: u32) -> Option<u64> {
         self.by_slot.get(&slot).copied()
+    }
+
+    pub fn exists(&self, line: u64) -> bool {
+        self.lines.contains_key(&line)
     }
 
     pub fn slot(&self, line: u64) -> Option<u32> {
@@ -212,7 +218,11 @@ fn open_bytes(open: &Open) -> usize {
 fn request_bytes(up: &Up) -> usize {
     let Up::Request { request, .. } = up else { return REQUEST_BYTES };
     let own = match request {
-        Request::Deposit(deposit) => deposit.body.0.len() + deposit.uri.as_ref().map_or(0, String::len),
+        Request::Deposit(deposit) => {
+            deposit.body.0.len()
+                + deposit.shares.iter().map(|it| size_of_val(it) + it.group.len()).sum::<usize>()
+                + deposit.uri.as_ref().map_or(0, String::len)
+        }
         Request::Subscribe(filters) => filters.iter().map(|it| it.text.len() + it.pattern.len()).sum(),
         Request::Unsubscribe(filters) => filters.iter().map(String::len).sum(),
         _ => 0,

@@ -40,6 +40,8 @@ pub(crate) struct Mqtt {
 impl Sessions {
     /// Runs once at the end of a connection, while its session still exists.
     fn mqtt_leaving(&mut self, slot: u32) {
+        let sent = self.router.cx.clients.sent_tokens(slot);
+        self.router.broker.hand_on(&mut self.router.cx, slot, &sent);
         self.detach_session(slot);
         if let Some(will) = self.router.cx.clients.mqtt(slot).will.take() {
             self.publish_will(slot, &will);

@@ -3,14 +3,17 @@
 //! A filter may wait for the authoriser or for other shards. The client's later packets wait with it, so they
 //! find its subscriptions as it has asked for them.
 
+use crate::shard::broker::shared::members::{Joining, member_id};
 use crate::shard::broker::subscribe::Subscribe;
 use crate::shard::conn::mqtt::flow::{AskedFilter, Filters};
 use crate::shard::context::Request;
 use crate::shard::mqtt::screening::{Passage, Screened, Turn};
+use crate::shard::routes::groups::Member;
 use crate::shard::values::mqtt::Wanted;
 use crate::shard::wamp::Sessions;
 use common::features::Feature;
 use common::ids::{Match, RouteKind, route_id};
+use common::inbox::client_key;
 use common::mqtt::{
     Error, Filter, Frame, Kind, Options, Packet, Properties, Qos, Reason, RetainHandling, Suback,
 };
@@ -109,27 +112,31 @@ impl Sessions {
         let pattern @ (policy, uri) = space
             .pattern(filter.filter, &mut uri)
             .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
-        if filter.group.is_some() {
-            return Err(Error::new(Reason::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED, ""));
-        }
+        let shared = filter.group.map(|_| self.joining(slot, asked));
         if unsubscribes {
-            self.unsubscribe_filter(slot, pattern);
+            self.unsubscribe_filter(slot, pattern, shared);
             return Ok(Passage::ByGrants);
         }
         let request =
             Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
         let passage = self.screen(slot, &request, turn)?;
         if passage != Passage::Waits && self.permits_holding(slot, 0, RouteKind::Topic, pattern) {
-            self.subscribe_filter(slot, asked, pattern);
+            self.subscribe_filter(slot, asked, pattern, shared);
         }
         Ok(passage)
     }
 
-    fn subscribe_filter(&mut self, slot: u32, asked: &AskedFilter, (policy, uri): (Match, &str)) {
+    fn subscribe_filter(
+        &mut self,
+        slot: u32,
+        asked: &AskedFilter,
+        (policy, uri): (Match, &str),
+        shared: Option<Joining<'_>>,
+    ) {
         let subscription = self.subscription_of(slot, (policy, uri));
         let session = self.router.cx.clients.session(slot);
         let mut get_retained = match asked.retain_handling {
-            _ if session.rules.off.has(Feature::EventRetention) => false,
+            _ if shared.is_some() || session.rules.off.has(Feature::EventRetention) => false,
             RetainHandling::Always => true,
             RetainHandling::IfNew => !self.router.broker.is_subscribed(slot, subscription),
             RetainHandling::Never => false,
@@ -141,13 +148,26 @@ impl Sessions {
         {
             filters.replays.push(subscription);
         }
-        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt };
+        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt, shared };
         self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
     }
 
-    fn unsubscribe_filter(&mut self, slot: u32, pattern: (Match, &str)) {
-        let subscription = self.subscription_of(slot, pattern);
+    fn unsubscribe_filter(&mut self, slot: u32, pattern: (Match, &str), shared: Option<Joining<'_>>) {
+        let subscription = shared.map_or_else(|| self.subscription_of(slot, pattern), |it| it.member.id);
         self.router.broker.unsubscribe(&mut self.router.cx, slot, 0, subscription);
+    }
+
+    fn joining<'a>(
+        &mut self,
+        slot: u32,
+        AskedFilter { filter: text, wanted, .. }: &'a AskedFilter,
+    ) -> Joining<'a> {
+        let session = self.router.cx.clients.session(slot);
+        let realm = self.router.cx.routes.realms[session.realm as usize].id;
+        let id = member_id(realm, session.id, text);
+        let client = (wanted.is_lasting && wanted.qos != Qos::Zero)
+            .then(|| client_key(realm, &self.stored_name(slot)));
+        Joining { text, member: Member { id, client, is_busy: false } }
     }
 
     fn subscription_of(&mut self, slot: u32, (policy, uri): (Match, &str)) -> u64 {

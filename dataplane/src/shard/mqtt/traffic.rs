@@ -79,7 +79,7 @@ impl Sessions {
                 self.release_mqtt(slot);
                 self.continue_filters(slot, Turn::First);
             }
-            Notice::Ended { .. } => {}
+            Notice::Ended { token } => self.router.broker.drop_copy(&mut self.router.cx, slot, token),
             Notice::Answered => self.release_mqtt(slot),
             Notice::Stored { id, step } => self.store_step(slot, id, step),
             Notice::Fault(error) => self.end_mqtt(slot, error.reason, &error.words),

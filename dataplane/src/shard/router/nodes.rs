@@ -8,8 +8,9 @@ use crate::shard::relay::calls::read_call;
 use crate::shard::relay::circuit::Role;
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::router::Router;
+use crate::shard::values::address::Address;
 use crate::shard::values::extra::Extra;
-use crate::shard::values::{Answer, Answering, Route};
+use crate::shard::values::{Answer, Answering, Published, Route};
 use common::relay::{Frame, Kind};
 use common::uri::wamp;
 use std::vec::IntoIter;
@@ -50,7 +51,7 @@ impl Router {
     #[inline]
     fn guest_publishes(&mut self, circuit: &mut Frames, frame: &Frame<'_>) -> Result<(), BadFrame> {
         if !frame.extra.is_empty() && Extra::parse(frame.extra).is_none() {
-            return Err(BadFrame::Extra);
+            return self.guest_shares(frame);
         }
         // An unknown realm has no subscribers here.
         if let Some(realm) = circuit.guess.realm(frame.realm, || self.cx.routes.find(frame.realm)) {
@@ -58,6 +59,18 @@ impl Router {
         }
         if frame.wants_ack {
             self.cx.relay.acknowledge(&mut self.cx.core, circuit.slot, frame.id);
+        }
+        Ok(())
+    }
+
+    /// Handles a publication for one member of a shared subscription.
+    #[inline(never)]
+    fn guest_shares(&mut self, frame: &Frame<'_>) -> Result<(), BadFrame> {
+        let copy = Published::new(frame.uri, frame.id, frame.extra, frame.serializer, frame.payload);
+        let (address, published) = Address::split(&copy).ok_or(BadFrame::Extra)?;
+        Extra::parse(published.extra).ok_or(BadFrame::Extra)?;
+        if let Some(realm) = self.cx.routes.find(frame.realm) {
+            self.broker.receive_shared(&mut self.cx, realm, address, &published);
         }
         Ok(())
     }

@@ -111,6 +111,7 @@ fn events_reach_subscribers_of_another_front_end() {
         uri: "a.b",
         get_retained: false,
         node_key: None,
+        shared: None,
         mqtt: None,
     };
     for slot in 0..2 {

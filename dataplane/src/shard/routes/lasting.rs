@@ -4,15 +4,19 @@
 //! no publication is acknowledged without its deposit while a control plane restarts.
 
 use crate::shard::routes::Routes;
+use crate::shard::routes::groups::GroupId;
 use common::ids::RouteKind;
 use common::inbox::Interest;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Interests {
     /// Keys of clients, each with the last list that named it. The filters are in their realms.
     clients: HashMap<u64, u32, RandomState>,
+    /// Lasting groups, likewise.
+    groups: BTreeMap<Interest, u32>,
     /// The number of the latest list.
     list: u32,
     is_complete: bool,
@@ -35,7 +39,17 @@ impl Routes {
         match interest {
             Interest::Client(key) if exists => _ = self.interests.clients.insert(key, list),
             Interest::Client(key) => _ = self.interests.clients.remove(&key),
-            Interest::Filter { group: Some(_), .. } => {}
+            Interest::Filter { realm, policy, ref pattern, group: Some(ref name) } => {
+                let (index, id) = (self.realm_of(realm), GroupId::of(realm, name, (policy, pattern)));
+                self.change_group(index, id, (policy, pattern), |it| {
+                    it.queue = exists.then(|| name[..].into())
+                });
+                if exists {
+                    self.interests.groups.insert(interest, list);
+                } else {
+                    self.interests.groups.remove(&interest);
+                }
+            }
             Interest::Filter { realm, policy, pattern, group: None } => {
                 let realm = self.realm_of(realm);
                 let filters = &mut self.realms[realm as usize].lasting;
@@ -56,6 +70,9 @@ impl Routes {
         }
         let latest = self.interests.list;
         self.interests.clients.retain(|_, list| *list == latest);
+        for (group, list) in std::mem::take(&mut self.interests.groups) {
+            self.take_interest(group, list == latest);
+        }
         for realm in self.realms.iter_mut().filter(|realm| !realm.lasting.is_empty()) {
             realm.lasting.retain(|_, _, list| *list == latest);
             realm.version += 1;

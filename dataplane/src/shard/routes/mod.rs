@@ -6,6 +6,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod changes;
+pub(crate) mod groups;
 pub(crate) mod ids;
 pub(crate) mod lasting;
 pub(crate) mod overlay;
@@ -118,6 +119,7 @@ impl Routes {
         match policy {
             Match::Exact => {
                 self.cache.forget(realm, kind, uri);
+                self.follow_member(realm, uri);
                 if is_reserved(uri) {
                     self.cache.forget(realm | ROUTER_TOPICS, kind, uri);
                 }

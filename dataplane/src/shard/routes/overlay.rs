@@ -150,7 +150,7 @@ impl Overlay {
         {
             looked_at += map.sweep(&mut sweep.cursor, budget - looked_at, |_, _, route| route.sweep(folded));
             if sweep.cursor.is_done() {
-                *sweep = Sweep { at: sweep.at + 1, cursor: SweepCursor::default() };
+                (sweep.at, sweep.cursor) = (sweep.at + 1, SweepCursor::default());
             }
         }
         looked_at
@@ -162,6 +162,8 @@ pub(crate) struct Sweep {
     /// Index in [`Overlay::routes`].
     at: usize,
     cursor: SweepCursor,
+    /// The last route that [`super::Routes::sweep_member`] has followed.
+    pub member: String,
 }
 
 impl Sweep {

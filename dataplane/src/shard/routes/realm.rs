@@ -1,6 +1,7 @@
 //! The state of a realm in one shard.
 
 use crate::shard::rights::RealmRights;
+use crate::shard::routes::groups::Groups;
 use crate::shard::routes::overlay::Overlay;
 use crate::shard::routes::resolve::Callee;
 use crate::shard::session::rules::RealmRules;
@@ -41,6 +42,7 @@ pub(crate) struct Realm {
     /// Procedures whose calls come to this shard: [`Callee::Local`] or [`Callee::Group`].
     pub procedures: PatternMap<Callee>,
     pub overlay: Overlay,
+    pub groups: Groups,
     pub sessions: u32,
 }
 
@@ -59,6 +61,7 @@ impl Realm {
             lasting: PatternMap::default(),
             procedures: PatternMap::default(),
             overlay: Overlay::default(),
+            groups: Groups::default(),
             sessions: 0,
         }
     }

@@ -10,6 +10,7 @@
 
 use crate::feed::SharedSnapshot;
 use crate::shard::core::nodes::{NodeSet, Nodes};
+use crate::shard::routes::groups::GroupId;
 use crate::shard::routes::overlay::{Source, Sources, Updates};
 use crate::shard::routes::precedence::{Precedence, precedence};
 use crate::shard::routes::realm::Realm;
@@ -137,6 +138,11 @@ impl Folded {
         route.map_or_else(Sources::default, |route| self.sources(&route))
     }
 
+    /// The exact topic that follows `uri` in the order of bytes.
+    pub fn topic_after(&self, realm: RealmId, uri: &str) -> Option<&str> {
+        self.snapshot.as_ref()?.topic_after(realm, uri)
+    }
+
     /// How the callees of each node share exactly this procedure.
     fn shares(&self, realm: RealmId, policy: Match, uri: &str) -> impl Iterator<Item = (u16, Share)> {
         let known = self.snapshot.iter().flat_map(move |snapshot| snapshot.shares(realm, policy, uri));
@@ -209,6 +215,8 @@ pub(crate) struct Resolved {
     pub nodes_down: u16,
     /// The id of exact subscriptions to this topic if there are such nodes, else 0.
     pub subscription: u64,
+    /// Shared subscriptions, of which one member each gets the event.
+    pub groups: Box<[GroupId]>,
     pub callee: Callee,
     /// Other live nodes whose callees share the procedure.
     pub sharers: Vec<Sharer>,
@@ -257,6 +265,7 @@ pub(crate) fn resolve_topic(realm: &Realm, folded: &Folded, me: ShardId, uri: &s
         nodes,
         nodes_down,
         subscription: if nodes.is_empty() { 0 } else { exact() },
+        groups: realm.groups.matching(uri),
         ..Resolved::default()
     }
 }
@@ -330,7 +339,13 @@ pub(crate) fn resolve_procedure<'a>(
 }
 
 /// Other shards and live nodes with exactly this route.
-pub(super) fn elsewhere(
+pub(super) fn elsewhere(realm: &Realm, folded: &Folded, route: (RouteKind, Match, &str)) -> Sources {
+    let found = holders(realm, folded, route);
+    Sources { nodes: found.nodes.intersection(folded.live), ..found }
+}
+
+/// As [`elsewhere`], with the nodes that are down.
+pub(super) fn holders(
     realm: &Realm,
     folded: &Folded,
     (kind, policy, uri): (RouteKind, Match, &str),
@@ -338,8 +353,7 @@ pub(super) fn elsewhere(
     let updates = realm.overlay.kind(kind).get(policy, uri);
     let held = still_wanted(folded.exactly(realm.id, kind, policy, uri), updates, folded);
     let known = updates.map_or_else(Sources::default, |updates| updates.sources(folded, true));
-    let nodes = held.nodes.union(known.nodes).intersection(folded.live);
-    Sources { shards: held.shards.union(known.shards), nodes }
+    Sources { shards: held.shards.union(known.shards), nodes: held.nodes.union(known.nodes) }
 }
 
 /// The other live nodes with exactly this procedure whose callees share it, ascending.

@@ -9,6 +9,7 @@
 //! ```
 //! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
+use crate::shard::values::address::Address;
 use crate::shard::values::identity::{DISCLOSED_BYTES_MAX, Disclosed};
 use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::options::{
@@ -105,7 +106,9 @@ pub(crate) const FOR_MEMBERS: [u8; 2] = MEMBERS.to_le_bytes();
 const NUMBERS_BYTES: usize = 2 * 8;
 
 const _: () = assert!(
-    2 + NUMBERS_BYTES
+    Address::BYTES
+        + 2
+        + NUMBERS_BYTES
         + 2
         + DISCLOSED_BYTES_MAX
         + 2

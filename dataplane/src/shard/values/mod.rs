@@ -1,6 +1,7 @@
 //! Publications, calls and answers as passed between sessions, broker, dealer and relay. Payloads are
 //! borrowed from the buffers in which they were received.
 
+pub(crate) mod address;
 mod body;
 pub(crate) mod details;
 pub(crate) mod extra;

@@ -237,7 +237,10 @@ impl Sessions {
             let id = |kind| route_id(realm, kind, policy, uri);
             match permission {
                 _ if cx.core.now < at + GRACE_TIME => true,
-                Permission::Subscribe => broker.is_subscribed(slot, id(RouteKind::Topic)),
+                Permission::Subscribe => {
+                    broker.is_subscribed(slot, id(RouteKind::Topic))
+                        || broker.is_in_group(slot, id(RouteKind::Topic))
+                }
                 Permission::Register => dealer.is_callee(slot, id(RouteKind::Procedure)),
                 Permission::Publish => has_will || !session.testaments.is_empty(),
                 _ => dealer.has_calls(slot),

@@ -10,7 +10,7 @@ use crate::shard::rights::RealmRights;
 use crate::shard::session::features::Features;
 use crate::shard::values::details::Details;
 use crate::shard::values::identity::{self, Disclosed};
-use crate::shard::values::mqtt::{Receiver, Run};
+use crate::shard::values::mqtt::{Message, Receiver, Run};
 use crate::shard::values::options::unpacked;
 use crate::shard::values::{Answer, Answering, Event};
 use common::ids::{Match, RouteKind};
@@ -74,6 +74,10 @@ impl Clients for Conns {
 
     fn has_room(&mut self, slot: u32) -> bool {
         self.has_page_room(slot)
+    }
+
+    fn shared_message(&mut self, core: &mut Core, message: &Message<'_>, member: Receiver, token: u64) {
+        self.deliver_shared(core, message, member, token);
     }
 
     fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {

@@ -136,6 +136,7 @@ impl Sessions {
             uri,
             get_retained: options::get_retained(options, strict)?,
             node_key: options::node_key(options, strict)?,
+            shared: None,
             mqtt: None,
         };
         self.router.broker.subscribe(&mut self.router.cx, slot, request, &wanted);

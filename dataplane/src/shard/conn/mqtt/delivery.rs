@@ -9,6 +9,7 @@ use crate::shard::core::Core;
 use crate::shard::values::mqtt::{Message, Receiver, Run};
 use common::metrics::Counter;
 use common::mqtt::{Ack, Error, Kind, Qos, Reason};
+use std::collections::BTreeSet;
 
 /// A client with fewer queued bytes has room for messages that can wait elsewhere.
 const ROOMY_BYTES: usize = 256 << 10;
@@ -49,6 +50,27 @@ impl Conns {
         let counter = if retained { Counter::EventsReplayed } else { Counter::Events };
         core.metrics.add(counter, (clients * run.payloads.len()) as u64);
         core.budget.spend((clients + run.payloads.len()) * RECEIVER_NS);
+    }
+
+    /// See [`Clients::shared_message`](crate::shard::context::Clients::shared_message).
+    pub(crate) fn deliver_shared(
+        &mut self,
+        core: &mut Core,
+        message: &Message<'_>,
+        member: Receiver,
+        token: u64,
+    ) {
+        let (Receiver { slot, wanted }, delivery) = (member, &message.delivery);
+        let (qos, retain) = (wanted.qos.min(delivery.qos), delivery.retain && wanted.retain_as_published);
+        let identifier = (wanted.identifier != 0).then_some(wanted.identifier);
+        let sending =
+            Sending { qos, retain, identifiers: identifier.as_slice(), token, ..Sending::default() };
+        self.send_message(core, slot, message, &sending);
+    }
+
+    /// The tokens of the messages that a client has been sent and has not acknowledged.
+    pub(crate) fn sent_tokens(&mut self, slot: u32) -> BTreeSet<u64> {
+        self.mqtt(slot).flow.busy.iter().flat_map(|busy| busy.window.tokens.values().copied()).collect()
     }
 
     /// Sends one message to one client, now or when it has room.

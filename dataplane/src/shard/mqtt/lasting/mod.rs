@@ -90,8 +90,9 @@ impl Sessions {
             Down::Hand { ticket, realm, group: None, messages } => {
                 self.publish_wills(ticket, realm, &messages)
             }
-            Down::Hand { ticket, .. } => {
-                cx.core.lines.channel.send(&Up::Handed { ticket, outcomes: Vec::new() })
+            Down::Hand { ticket, realm, group: Some(name), messages } => {
+                let outcomes = self.router.broker.serve_queue(cx, realm, &name, &messages);
+                cx.core.lines.channel.send(&Up::Handed { ticket, outcomes });
             }
         }
     }
@@ -108,6 +109,7 @@ impl Sessions {
         match (sequel, slot) {
             (Sequel::Publication(id), _) => self.router.broker.report_deposited(cx, id, refusal),
             (Sequel::Wills { ticket, count }, _) => self.report_wills(ticket, count),
+            (Sequel::Route(token), _) => _ = self.router.broker.acknowledged(cx, token, cx.core.me),
             (Sequel::Nothing, _) | (_, None) => {}
             (Sequel::Owed(request), Some(slot)) => {
                 cx.clients.answer_owed(&mut cx.core, slot, request, Ok(()))
