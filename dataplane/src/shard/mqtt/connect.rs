@@ -84,6 +84,9 @@ impl Sessions {
         }
         cx.clients.mqtt(slot).stage = Stage::Claim;
         self.open_session(slot, joining, joining.identity());
+        // The will takes up no places of pending logins any more.
+        let id = self.router.cx.clients.at(slot).id;
+        self.router.cx.clients.hold_partial(&mut self.router.cx.core, id, 0);
         self.meta.joined(&mut self.router, slot);
         self.admit_will(slot, None);
     }

@@ -92,8 +92,7 @@ impl Sessions {
 }
 
 fn check_content(will: &Will, bytes_max: usize) -> Result<(), Error> {
-    let bytes = will.topic.len() + will.properties.len() + will.payload.len();
-    if bytes > bytes_max || will.properties.len() > PROPERTIES_BYTES_MAX {
+    if will.bytes() > bytes_max || will.properties.len() > PROPERTIES_BYTES_MAX {
         let words = format!("it may have {bytes_max} bytes, its properties {PROPERTIES_BYTES_MAX}");
         return Err(Error::new(Reason::PACKET_TOO_LARGE, words));
     }

@@ -114,10 +114,11 @@ impl AuthMethod {
 }
 
 impl MqttConn {
-    /// Memory held for input that has not been handled.
+    /// Memory held for input that has not been handled, and for the will of a stranger.
     pub fn buffered_bytes(&self) -> usize {
-        let Some(input) = &self.input else { return 0 };
-        input.bytes.capacity() + input.framer.as_ref().map_or(0, Framer::buffered_bytes)
+        let will = if self.stage == Stage::Login { self.will.as_deref().map_or(0, Will::bytes) } else { 0 };
+        let Some(input) = &self.input else { return will };
+        will + input.bytes.capacity() + input.framer.as_ref().map_or(0, Framer::buffered_bytes)
     }
 }
 

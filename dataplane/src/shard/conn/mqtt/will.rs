@@ -13,6 +13,12 @@ pub(crate) struct Will {
     pub delay_s: u32,
 }
 
+impl Will {
+    pub fn bytes(&self) -> usize {
+        self.topic.len() + self.properties.len() + self.payload.len()
+    }
+}
+
 impl From<Message> for Will {
     fn from(Message { topic, payload, qos, retain, mut properties, .. }: Message) -> Self {
         let delay_s = properties.will_delay.take().unwrap_or(0);
