@@ -570,7 +570,7 @@ mod tests {
         assert_eq!(Hello::parse(&hello.bytes()[1..]), None);
         assert_eq!(hello.common_version(), Some(VERSIONS.1));
         assert_eq!(Hello { versions: (1, 1), ..hello }.common_version(), Some(1));
-        assert_eq!(Hello { versions: (3, 3), ..hello }.common_version(), None);
+        assert_eq!(Hello { versions: (VERSIONS.1 + 1, u16::MAX), ..hello }.common_version(), None);
         assert_eq!(Hello { versions: (0, 0), ..hello }.common_version(), None);
     }
 

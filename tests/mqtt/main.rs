@@ -3,21 +3,29 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+#[allow(dead_code, unused_imports, reason = "the tests of WAMP use the rest")]
+#[path = "../shard/rig/mod.rs"]
+mod rig;
+
 mod client;
 mod operations;
 mod pipes;
 
+mod connections;
+mod endings;
 mod fixture;
 
 mod codec;
 mod flow;
 mod fuzzed;
+mod logins;
 mod names;
 mod namespace;
 mod permissions;
 mod requests;
 mod retained;
+mod rigged;
 #[allow(dead_code, unused_imports, reason = "the tests of WAMP use the rest")]
 #[path = "../shard/rig/mod.rs"]
-mod rig;
 mod shared;
+mod takeover;

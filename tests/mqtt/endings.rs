@@ -1,0 +1,84 @@
+//! Wills, and connections that the router ends.
+
+use crate::client::{Client, hello};
+use crate::fixture::{node, tcp};
+use crate::logins::{PASSWORD, admitted, call, login, refusal, secured};
+use crate::support::console::operate;
+use crate::support::{self, Wire};
+use common::mqtt::Version::V5;
+use common::mqtt::{Connect, Message, Qos, Reason};
+use serde_json::{Value, json};
+
+/// Adds a will whose payload is the client id.
+pub fn with_will(connect: Connect, topic: &str) -> Connect {
+    Connect { will: Some(Message::new(topic, &connect.client_id, Qos::One)), ..connect }
+}
+
+#[track_caller]
+pub fn assert_ended(client: &mut Client, reason: Reason, words: &str) {
+    let notice = client.ended().expect("DISCONNECT");
+    let has_words = notice.properties.reason_string.as_ref().is_some_and(|text| text.contains(words));
+    assert!(notice.reason == reason && has_words, "{notice:?}");
+}
+
+#[test]
+fn each_end_has_its_code_and_words() {
+    let node = secured("", &json!({}));
+    let mut watcher = admitted(&node, login("bob", PASSWORD));
+    watcher.subscribe("open/gone", Qos::One);
+    let mut killed = admitted(&node, with_will(login("ann", PASSWORD), "open/gone"));
+    operate(&node, "DELETE /realms/realm1/sessions?user=ann", &Value::Null);
+    assert_ended(&mut killed, Reason::ADMINISTRATIVE_ACTION, "");
+    assert_eq!(watcher.message().payload, b"pump");
+
+    let mut disabled = admitted(&node, login("ann", PASSWORD));
+    call(&node, "user.disable", &json!(["realm1", "ann"]));
+    assert_ended(&mut disabled, Reason::NOT_AUTHORIZED, "disabled");
+
+    operate(&node, "PUT /realms/shop", &json!({"anonymous": "loopback"}));
+    let mut homeless = admitted(&node, login("shop/", ""));
+    operate(&node, "DELETE /realms/shop", &Value::Null);
+    assert_ended(&mut homeless, Reason::ADMINISTRATIVE_ACTION, "realm");
+
+    node.terminate();
+    assert_ended(&mut watcher, Reason::SERVER_SHUTTING_DOWN, "shutting down");
+}
+
+#[test]
+fn a_node_that_drains_names_another() {
+    let mut node = node("[mqtt]\nredirect = \"other.example:1883\"");
+    let mut client = Client::connect(tcp(&node), V5, "pump");
+    node.terminate();
+    let notice = client.ended().expect("DISCONNECT");
+    assert_eq!(notice.reason, Reason::USE_ANOTHER_SERVER);
+    assert_eq!(notice.properties.server_reference.as_deref(), Some("other.example:1883"));
+    drop(client);
+    assert!(node.wait().success() && !node.log().contains("still holds"));
+}
+
+#[test]
+fn a_will_needs_a_permission_at_both_ends_of_its_connection() {
+    let node = secured("", &json!({}));
+    let mut watcher = admitted(&node, login("bob", PASSWORD));
+    watcher.subscribe("open/#", Qos::One);
+    let mut holder = admitted(&node, with_will(login("ann", PASSWORD), "open/denied"));
+    assert_eq!(refusal(&node, with_will(login("ann", PASSWORD), "closed")), Reason::NOT_AUTHORIZED);
+    holder.ping();
+    let denial = json!({"roles": ["ann"], "permissions": ["wamp.publish"], "uri": "open.denied", "match": "exact", "deny": true});
+    call(&node, "grant.create", &json!(["realm1", denial]));
+    drop(admitted(&node, with_will(login("ann", PASSWORD), "open/allowed")));
+    assert_eq!(watcher.message().topic, "open/allowed");
+}
+
+#[test]
+fn wamp_clients_see_the_session_and_get_its_will() {
+    let node = node("");
+    let mut observer = support::Client::join(&node, Wire::raw(common::wamp::Serializer::Json));
+    observer.subscribe("wamp.session.on_join");
+    let gone = observer.subscribe("pumps.gone");
+    let client = admitted(&node, with_will(hello(common::mqtt::Version::V31, "pump"), "pumps/gone"));
+    let transport = &observer.event()[4][0]["transport"];
+    assert_eq!([&transport["type"], &transport["version"], &transport["client_id"]], ["mqtt", "3.1", "pump"]);
+    drop(client);
+    assert_eq!(observer.event()[1], gone);
+}

@@ -1,0 +1,310 @@
+//! Realms, users and their credentials.
+
+use crate::client::{Client, hello, lasting};
+use crate::endings::{assert_ended, with_will};
+use crate::fixture::{addresses, node, tcp};
+use crate::support::console::{list, operate};
+use crate::support::tls::{self, Authority, Folder};
+use crate::support::{self, Node, Wire, eventually};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use common::mqtt::Version::{V5, V311};
+use common::mqtt::{Connect, Notice, Packet, Properties, Qos, Reason};
+use ring::{digest, hmac, pbkdf2};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+pub const PASSWORD: &str = "correct horse";
+const SCRAM: &str = "SCRAM-SHA-256";
+
+/// A node whose users ann and bob may use the topics below `open`. `fields`: further ones of the realm.
+pub fn secured(tables: &str, fields: &Value) -> Node {
+    let node = node(tables);
+    let permissions = ["wamp.publish", "wamp.subscribe", "wamp.register"];
+    let mut realm = json!({
+        "uri": "realm1",
+        "authmethods": ["password", "ticket", "wamp-scram", "tls"],
+        "users": [{"username": "ann", "password": PASSWORD}, {"username": "bob", "password": PASSWORD}],
+        "grants": [{"roles": "all", "permissions": permissions, "uri": "open", "match": "prefix"}],
+    });
+    realm.as_object_mut().expect("fields").extend(fields.as_object().expect("fields").clone());
+    operate(&node, "POST /security", &json!([realm]));
+    node
+}
+
+pub fn call(node: &Node, procedure: &str, args: &Value) -> Value {
+    operate(node, "POST /call", &json!({"procedure": format!("signalbox.{procedure}"), "args": args}))
+}
+
+/// A CONNECT with the client id `pump`.
+pub fn login(user: &str, password: &str) -> Connect {
+    Connect { user_name: Some(user.into()), password: Some(password.into()), ..hello(V5, "pump") }
+}
+
+#[track_caller]
+pub fn admitted(node: &Node, connect: Connect) -> Client {
+    let (client, connack) = Client::connect_with(tcp(node), connect);
+    assert_eq!(connack.reason, Reason::SUCCESS, "{connack:?}");
+    client
+}
+
+#[track_caller]
+pub fn refusal(node: &Node, connect: Connect) -> Reason {
+    let (mut client, connack) = Client::connect_with(tcp(node), connect);
+    assert!(connack.reason.is_error() && client.ended().is_none());
+    assert_eq!(connack.properties.reason_string.is_some(), client.version.is_v5());
+    connack.reason
+}
+
+fn output(node: &Node, arguments: &[&str]) -> String {
+    let output = node.command(arguments).output().expect("the command");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text").trim().to_owned()
+}
+
+/// Waits until a list of the console has all these texts.
+#[track_caller]
+fn assert_listed(node: &Node, query: &str, texts: &[&str]) {
+    eventually(&format!("{query} has {texts:?}"), || {
+        let page = list(node, query).to_string();
+        texts.iter().all(|text| page.contains(text)).then_some(())
+    });
+}
+
+fn enhanced(method: &str, data: &str) -> Properties {
+    Properties { auth_method: Some(method.into()), auth_data: Some(data.into()), ..Properties::default() }
+}
+
+#[test]
+fn passwords_tickets_and_keys_log_in() {
+    let node = secured("", &json!({}));
+    let (ticket, key) =
+        (output(&node, &["ticket", "issue", "ann"]), output(&node, &["api-key", "add", "ann", "pump"]));
+    let mut holder = admitted(&node, login("ann", PASSWORD));
+    for (user, secret) in [("realm1/ANN", PASSWORD), ("bob", &ticket), ("", &key)] {
+        let mut earlier = std::mem::replace(&mut holder, admitted(&node, login(user, secret)));
+        assert_ended(&mut earlier, Reason::SESSION_TAKEN_OVER, "client id");
+    }
+    for (user, secret) in
+        [("ann", "wrong"), ("eve", PASSWORD), ("ann", &key[..key.len() - 1]), ("", PASSWORD)]
+    {
+        assert_eq!(refusal(&node, login(user, secret)), Reason::BAD_USER_NAME_OR_PASSWORD);
+    }
+    assert_eq!(
+        refusal(&node, Connect { version: V311, ..login("ann", "wrong") }),
+        Reason::BAD_USER_NAME_OR_PASSWORD
+    );
+    assert_eq!(refusal(&node, login("ann", "")), Reason::NOT_AUTHORIZED);
+    assert_eq!(refusal(&node, hello(V5, "pump")), Reason::NOT_AUTHORIZED);
+    assert_listed(&node, "refusals", &["\"eve\""]);
+    assert!((0..100).any(|_| refusal(&node, login("bob", "wrong")) == Reason::CONNECTION_RATE_EXCEEDED));
+    holder.ping();
+    assert!(!node.log().contains(PASSWORD));
+}
+
+#[test]
+fn a_user_can_neither_end_nor_read_the_session_of_another() {
+    let node = secured("", &json!({}));
+    let stored = |user| Connect {
+        clean_start: false,
+        properties: lasting(V5, "").properties,
+        ..login(user, PASSWORD)
+    };
+    let mut ann = admitted(&node, stored("ann"));
+    ann.subscribe("open/ann", Qos::One);
+    assert!(!Client::connect_with(tcp(&node), stored("bob")).1.session_present);
+    ann.ping();
+    ann.disconnect();
+    let mut bob = admitted(&node, login("bob", PASSWORD));
+    bob.publish("open/ann", "kept", Qos::One);
+    assert_eq!(admitted(&node, stored("ann")).message().payload, b"kept");
+    assert_eq!(bob.arrived(), []);
+}
+
+#[test]
+fn a_dead_connection_does_not_use_up_its_clients_limit() {
+    let node = secured("", &json!({"limits": {"user_sessions_max": 1}}));
+    let _clients: Vec<_> = (0..4).map(|_| admitted(&node, login("ann", PASSWORD))).collect();
+    let another = Connect { client_id: "valve".into(), ..login("ann", PASSWORD) };
+    assert_eq!(refusal(&node, another), Reason::QUOTA_EXCEEDED);
+}
+
+#[test]
+fn sources_and_the_anonymous_rule_see_the_address_behind_a_proxy() {
+    let source = json!({"usernames": ["ann"], "cidr": "192.0.2.0/24", "authmethod": "password"});
+    let tables = "proxy_protocol = true\n[[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"local\"";
+    let node = secured(tables, &json!({"sources": [source]}));
+    for (address, user, reason) in [
+        ("192.0.2.1", "ann", Reason::SUCCESS),
+        ("198.51.100.1", "ann", Reason::BAD_USER_NAME_OR_PASSWORD),
+        ("192.0.2.1", "local/", Reason::NOT_AUTHORIZED),
+        ("127.0.0.1", "local/", Reason::SUCCESS),
+    ] {
+        let mut client = Client::open(tcp(&node), V5);
+        client.send_bytes(format!("PROXY TCP4 {address} 127.0.0.1 1 1883\r\n").as_bytes());
+        client.send(&Packet::Connect(Box::new(login(user, PASSWORD))));
+        assert!(
+            matches!(client.receive(), Packet::Connack(it) if it.reason == reason),
+            "{user} at {address}"
+        );
+    }
+}
+
+#[test]
+fn tls_names_the_user_and_the_realm_unless_the_listener_has_one() {
+    let (folder, authority) = (Folder::new(), Authority::new());
+    let name = rcgen::SanType::DnsName("shop.example".try_into().expect("a name"));
+    let keys =
+        authority.sign_as("localhost", |it| it.subject_alt_names.push(name)).write(folder.path(), "node");
+    let tables = format!(
+        "{keys}\ntls_clients = \"requested\"\ntls_authorities = {:?}\n\
+         [[listener]]\ntransport = \"mqtt\"\naddress = \"127.0.0.1:0\"\nmqtt_realm = \"fixed\"\n{keys}\n\
+         [[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"shop.example\"\n[[realm]]\nname = \"fixed\"",
+        folder.write("authority.pem", &authority.pem)
+    );
+    let node = secured(&tables, &json!({}));
+    let mut config = tls::client(&authority, &rustls::version::TLS13, Some(&authority.sign("ann")));
+    Arc::make_mut(&mut config).alpn_protocols = vec![b"mqtt".to_vec()];
+    for (listener, host, user, realm, authid) in [
+        (0, "localhost", "", "realm1", "ann"),
+        (0, "shop.example", "", "shop.example", "anonymous"),
+        (0, "shop.example", "realm1/ann", "realm1", "ann"),
+        (1, "shop.example", "realm1/ann", "fixed", "anonymous"),
+    ] {
+        let tunnel = tls::tunnel(addresses(&node, "mqtt")[listener], &config, host);
+        let (mut client, _) = Client::connect_with(tunnel, login(user, ""));
+        assert_listed(&node, &format!("sessions?realm={realm}"), &["pump", authid]);
+        client.disconnect();
+    }
+    let (_, connack) = Client::connect_with(tls::tunnel(tcp(&node), &config, "localhost"), login("bob", ""));
+    assert_eq!(connack.reason, Reason::NOT_AUTHORIZED);
+    let connect = crate::rigged::encoded(&[Packet::Connect(Box::new(hello(V5, "")))]);
+    let session = tls::greet(tcp(&node), &config, "localhost", &connect).expect("a handshake");
+    assert_eq!(session.alpn_protocol(), Some(&b"mqtt"[..]));
+}
+
+/// Goes through SCRAM as RFC 5802, 3 describes it, by CONNECT or else `again`. Returns the last reason code.
+fn scram(client: &mut Client, again: bool, user: &str, password: &str) -> Reason {
+    let bare = format!("n={user},r=own%nonce");
+    let properties = enhanced(SCRAM, &format!("n,,{bare}"));
+    client.send(&match again {
+        true => Packet::Auth(Notice { reason: Reason::REAUTHENTICATE, properties }),
+        false => Packet::Connect(Box::new(Connect { properties, ..hello(V5, "") })),
+    });
+    let Packet::Auth(challenge) = client.receive() else { panic!("no challenge") };
+    if again {
+        client.ping();
+    }
+    let first = String::from_utf8(challenge.properties.auth_data.expect("data")).expect("text");
+    let field = |key| first.split(',').find_map(|field| field.strip_prefix(key)).expect(key);
+    assert!(field("r=own%nonce").len() >= 16);
+    let (mut salted, salt) = ([0; 32], BASE64_STANDARD.decode(field("s=")).expect("base64"));
+    let iterations = field("i=").parse().expect("a number");
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, &salt, password.as_bytes(), &mut salted);
+    let sign = |key: &[u8], text: &str| {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
+    };
+    let (last, key) = (format!("c=biws,r={}", field("r=")), sign(&salted, "Client Key"));
+    let message = format!("{bare},{first},{last}");
+    let signature = sign(digest::digest(&digest::SHA256, &key).as_ref(), &message);
+    let proof: Vec<u8> = key.iter().zip(signature).map(|(key, signed)| key ^ signed).collect();
+    let properties = enhanced(SCRAM, &format!("{last},p={}", BASE64_STANDARD.encode(proof)));
+    client.send(&Packet::Auth(Notice { reason: Reason::CONTINUE_AUTHENTICATION, properties }));
+    let (reason, properties) = match client.receive() {
+        Packet::Connack(it) => (it.reason, it.properties),
+        Packet::Auth(it) | Packet::Disconnect(it) => (it.reason, it.properties),
+        other => panic!("{other:?}"),
+    };
+    let verifier = format!("v={}", BASE64_STANDARD.encode(sign(&sign(&salted, "Server Key"), &message)));
+    assert_eq!(properties.auth_data, (reason == Reason::SUCCESS).then(|| verifier.into_bytes()));
+    reason
+}
+
+#[test]
+fn scram_proves_both_sides_at_connect_and_later() {
+    let node = secured("", &json!({}));
+    let open = || Client::open(tcp(&node), V5);
+    for (user, password) in [("ann", "wrong"), ("eve", PASSWORD)] {
+        assert_eq!(scram(&mut open(), false, user, password), Reason::BAD_USER_NAME_OR_PASSWORD);
+    }
+    for (user, password) in [("ann", "wrong"), ("bob", PASSWORD)] {
+        let mut client = open();
+        assert_eq!(scram(&mut client, false, "realm1/ann", PASSWORD), Reason::SUCCESS);
+        assert_eq!(scram(&mut client, true, "ann", PASSWORD), Reason::SUCCESS);
+        assert_eq!(scram(&mut client, true, user, password), Reason::NOT_AUTHORIZED);
+        assert_eq!(client.ended(), None);
+    }
+    let refused =
+        |method, data| refusal(&node, Connect { properties: enhanced(method, data), ..hello(V5, "") });
+    assert_eq!(refused("SCRAM-SHA-1", "n,,n=ann,r=a"), Reason::BAD_AUTHENTICATION_METHOD);
+    for data in
+        ["", "n,,n=ann", "n,,n=a=b,r=a", "p=tls-unique,,n=ann,r=a", "n,a=bob,n=ann,r=a", "n,,m=x,n=ann,r=a"]
+    {
+        assert_eq!(refused(SCRAM, data), Reason::NOT_AUTHORIZED, "{data}");
+    }
+}
+
+#[test]
+fn a_connection_lasts_as_long_as_its_latest_token() {
+    let node = secured("", &json!({}));
+    let properties = enhanced("BEARER", &output(&node, &["ticket", "issue", "ann"]));
+    // On a busy machine the short ticket may expire before it is shown.
+    let mut client = eventually("a short ticket is accepted", || {
+        let mut client = admitted(&node, Connect { properties: properties.clone(), ..hello(V5, "") });
+        let short = operate(&node, "POST /realms/realm1/users/ann/tickets", &json!({"expiry_time_secs": 2}));
+        let properties = enhanced("BEARER", short["ticket"].as_str().expect("a ticket"));
+        client.send(&Packet::Auth(Notice { reason: Reason::REAUTHENTICATE, properties }));
+        matches!(client.receive(), Packet::Auth(it) if it.reason == Reason::SUCCESS).then_some(client)
+    });
+    assert_ended(&mut client, Reason::MAXIMUM_CONNECT_TIME, "expired");
+}
+
+#[test]
+fn procedures_decide_over_login_and_will() {
+    let fields = json!({
+        "authenticator": {"procedure": "authenticate", "realm": "deciders", "timeout_ms": 30_000},
+        "authorizer": {"procedure": "authorize", "realm": "deciders", "roles": ["device"], "timeout_ms": 30_000},
+        "grants": [{"roles": ["bob"], "permissions": ["wamp.subscribe"], "uri": "gone", "match": "exact"}],
+    });
+    let node = secured("[[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"deciders\"", &fields);
+    let mut decider = support::Client::join_realm(&node, Wire::PLAIN, "deciders");
+    decider.register("authenticate");
+    decider.register("authorize");
+    let mut watcher = admitted(&node, login("bob", PASSWORD));
+    watcher.subscribe("gone", Qos::One);
+    for (id, reason) in [("refused", Reason::NOT_AUTHORIZED), ("allowed", Reason::SUCCESS)] {
+        let mut client = Client::open(tcp(&node), V5);
+        let connect = with_will(Connect { client_id: id.into(), ..login("guest", "secret") }, "gone");
+        client.send(&Packet::Connect(Box::new(connect)));
+        let asked = decider.invocation();
+        let details = &asked[4][2];
+        assert_eq!(
+            [&details["authid"], &details["ticket"], &details["transport"]["client_id"]],
+            ["guest", "secret", id]
+        );
+        decider.send(&json!([70, asked[1], {}, ["device"]]));
+        let asked = decider.invocation();
+        assert_eq!([&asked[4][1], &asked[4][2]], ["gone", "publish"]);
+        decider.send(&json!([70, asked[1], {}, [!reason.is_error()]]));
+        assert!(matches!(client.receive(), Packet::Connack(it) if it.reason == reason));
+    }
+    assert_eq!(watcher.message().payload, b"allowed");
+}
+
+#[test]
+fn wills_of_strangers_count_against_the_limit_on_pending_logins() {
+    let node = secured("[limits]\nlogins_pending_max = 128\n[timeouts]\nlogin = \"1h\"", &json!({}));
+    let will = Some(common::mqtt::Message::new("open/gone", vec![0; 60_000], Qos::Zero));
+    let user = Connect { will: will.clone(), client_id: String::new(), ..login("ann", PASSWORD) };
+    let mut clients: Vec<_> = (0..8).map(|_| admitted(&node, user.clone())).collect();
+    let stranger = Connect { will, properties: enhanced(SCRAM, "n,,n=eve,r=a"), ..hello(V5, "") };
+    let challenged = (0..8).filter(|_| {
+        let mut client = Client::open(tcp(&node), V5);
+        let answer = client
+            .try_send(&Packet::Connect(Box::new(stranger.clone())))
+            .and_then(|()| client.try_receive(support::PATIENCE));
+        clients.push(client);
+        matches!(answer, Ok(Some(Packet::Auth(_))))
+    });
+    assert!((2..=4).contains(&challenged.count()));
+    admitted(&node, login("bob", PASSWORD));
+}
