@@ -207,6 +207,7 @@ async fn serve(
     let stopper = forward_signals(stop)?;
     let stop = stopper.subscribe();
     let hang_ups = take_hang_ups().map_err(BootError::Runtime)?;
+    let sessions = inbox::load(&config, NodeId(store.actor().node))?;
     let data_dir = config.data_dir.clone();
     let path = data_dir.join(uplink::SOCKET);
     let listener =
@@ -245,7 +246,7 @@ async fn serve(
     }
     let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Inbox));
     let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
-    let inbox = inbox::start(&config, NodeId(store.actor().node), peers, &mut driver, handle.clone())?;
+    let inbox = inbox::start(sessions, peers, &mut driver, handle.clone());
     let facts = Arc::new(Facts {
         pid: std::process::id(),
         started,

@@ -178,6 +178,35 @@ fn a_node_sets_damage_aside_and_starts() {
 }
 
 #[test]
+fn a_session_waits_for_its_node_during_an_upgrade() {
+    let mut cluster = cluster(3, "");
+    let [owner, other, _] = &mut cluster.nodes[..] else { unreachable!() };
+    leave_queue(owner, "meter", &["before"]);
+    stop(owner);
+    assert_eq!(operate(other, &format!("GET {SESSIONS}/meter"), &Value::Null)["state"], "unreachable");
+    assert_eq!(ask(other, &other.operator_token(), &format!("DELETE {SESSIONS}/meter"), &Value::Null).0, 503);
+    publish(other, &["meanwhile"]);
+    start(owner);
+    other.await_metric("signalbox_mqtt_forwarding_messages", |count| count == 0.0);
+    let mut meter = resume(owner, "meter", true);
+    assert_eq!([meter.message().payload, meter.message().payload], [&b"before"[..], b"meanwhile"]);
+}
+
+#[test]
+fn the_second_copy_replaces_a_damaged_file() {
+    let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2");
+    let owner = &mut cluster.nodes[0];
+    leave_queue(owner, "meter", &["kept"]);
+    stop(owner);
+    std::fs::write(file(owner), "ruined").unwrap();
+    start(owner);
+    eventually("the node knows the session", || {
+        operate(owner, &format!("GET {SESSIONS}"), &Value::Null).get(0).cloned()
+    });
+    assert_eq!(resume(owner, "meter", true).message().payload, b"kept");
+}
+
+#[test]
 fn a_full_disk_delays_acknowledgements_and_nobody_else() {
     let node = node("");
     leave_queue(&node, "meter", &[]);

@@ -215,10 +215,11 @@ impl Writer {
 /// In the data folder.
 pub const FILE: &str = "audit.log";
 /// Procedures whose arguments are names and objects. The first argument of others may be a secret.
-const NAMING: [&str; 10] = [
+const NAMING: [&str; 11] = [
     "backup.",
     "grant.",
     "group.",
+    "mqtt_session.",
     "realm.",
     "session.",
     "source.",

@@ -54,7 +54,7 @@ pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
         "mqtt_session.delete" => {
             let Listed { realm, client, owner, .. } = find(orders, &Given::read(order, 1)?).await?;
             let silent =
-                || Refusal::unavailable(format!("node {owner} has the session and does not answer")).into();
+                || Refusal::unavailable(format!("node {owner} has not confirmed the deletion")).into();
             orders.inbox.delete(realm, client).await.then_some(Value::Null).ok_or_else(silent)
         }
         other => Err(unknown(other)),

@@ -23,6 +23,7 @@ use crate::io::disk::Disk;
 use crate::io::driver::{Driver, Handle, next_event, sleep_until, spawn_vital, wall_us};
 use crate::io::inbox::nodes::Nodes;
 use crate::io::inbox::shards::Shards;
+use crate::objects::store::table_file::TableFile;
 use crate::objects::store::{self, OpenError, inbox_file};
 use common::config::{Config, Discovery};
 use common::ids::NodeId;
@@ -30,32 +31,46 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// Reads the stored sessions and starts the task.
-pub fn start(
-    config: &Config,
-    node: NodeId,
-    cluster: Option<ClusterEvents>,
-    driver: &mut Driver,
-    handle: Handle,
-) -> Result<InboxHandle, OpenError> {
+/// The stored sessions before their task runs.
+pub struct Loaded {
+    machine: Inbox,
+    clock: Clock,
+    file: TableFile,
+    records_damaged: usize,
+}
+
+/// Blocks for as long as it takes to read all queues, so call it before the timers of membership start.
+pub fn load(config: &Config, node: NodeId) -> Result<Loaded, OpenError> {
     let (file, records, records_damaged) = inbox_file::open(&config.data_dir.join(store::FOLDER))?;
     let clock = Clock { start: Instant::now(), start_ms: wall_us() / 1_000 };
     let seed = uuid::Uuid::new_v4().as_u64_pair().0;
+    let machine = Inbox::new(clock.now(), node, seed, settings(config), records);
+    Ok(Loaded { machine, clock, file, records_damaged })
+}
+
+pub fn start(
+    loaded: Loaded,
+    cluster: Option<ClusterEvents>,
+    driver: &mut Driver,
+    handle: Handle,
+) -> InboxHandle {
+    let Loaded { machine, clock, file, records_damaged } = loaded;
     let (sender, inputs) = mpsc::unbounded_channel();
     let task = Task {
-        machine: Inbox::new(clock.now(), node, seed, settings(config), records),
+        machine,
         clock,
         inputs,
         shards: Shards::new(handle),
         nodes: Nodes::new(cluster),
         disk: Disk::new(file, |file, write| inbox_file::commit(file, write)),
         failed: None,
+        flushes: 0,
         records_damaged,
     };
     spawn_vital("the task of MQTT sessions", task.run());
     let inbox = InboxHandle { inputs: sender };
     driver.inbox = Some(Door::new(inbox.clone()));
-    Ok(inbox)
+    inbox
 }
 
 fn settings(Config { mqtt, cluster, .. }: &Config) -> Settings {
@@ -87,6 +102,7 @@ struct Task {
     disk: Disk<Write>,
     /// A write that has failed, and when it is repeated.
     failed: Option<(Arc<Write>, u64)>,
+    flushes: u64,
     /// Records that failed their checksum at this start.
     records_damaged: usize,
 }
@@ -106,7 +122,10 @@ impl Task {
                     self.nodes.take(&mut self.machine, self.clock.now(), event);
                 }
                 written = self.disk.written() => match written {
-                    (_, true) => self.machine.flushed(self.clock.now()),
+                    (_, true) => {
+                        self.flushes += 1;
+                        self.machine.flushed(self.clock.now());
+                    }
                     (write, false) => self.failed = Some((write, self.clock.now() + WRITE_RETRY_MS)),
                 },
                 () = sleep_until(deadline) => {}

@@ -34,7 +34,7 @@ impl InboxHandle {
         .await
     }
 
-    /// The first wanted sessions of a realm in the whole cluster whose names follow `after` and have `prefix`.
+    /// The first wanted sessions of a realm whose names follow `after` and have `prefix`.
     pub async fn list(
         &self,
         realm: RealmId,
@@ -68,17 +68,19 @@ impl InboxHandle {
         Some(found)
     }
 
-    /// Deletes a session and waits until it is gone. False: its owner does not answer.
+    /// Deletes a session and waits until it is gone. False: its owner or the disk does not answer.
     pub async fn delete(&self, realm: RealmId, client: String) -> bool {
         let name = client.clone();
         let is_begun = self.run(move |task, now| task.machine.remove(now, realm, &name)).await == Some(true);
-        is_begun && self.until(move |task| task.machine.session(realm, &client).is_none()).await
+        is_begun
+            && self.until(move |task| task.machine.session(realm, &client).is_none()).await
+            && self.flush().await
     }
 
     /// Before the process ends: waits a moment until messages have gone on to other nodes and all is stored.
     pub async fn settle(&self) {
         self.until(|task| !task.nodes.has_links() || task.machine.status().forwarding == 0).await;
-        self.until(|task| task.disk.is_idle()).await;
+        self.flush().await;
     }
 
     /// Adds the sessions to a backup of the objects.
@@ -103,6 +105,13 @@ impl InboxHandle {
                 sessions.into_iter().zip(queues).for_each(|(session, queue)| session.queue = queue);
             }
         }
+    }
+
+    /// Waits until the changes so far are on disk: they are in the write under way, or in the next.
+    async fn flush(&self) -> bool {
+        let Some(before) = self.run(|task, _| task.flushes).await else { return false };
+        self.until(move |task| task.flushes >= before + 2 || task.disk.is_idle() && task.failed.is_none())
+            .await
     }
 
     /// Whether the condition comes true within [`WAIT_MAX`].
