@@ -1,6 +1,6 @@
 //! Retained messages: many, long ones, across shards, nodes and restarts.
 
-use crate::client::Client;
+use crate::client::{Client, lasting};
 use crate::fixture::{cluster, node, tcp};
 use crate::names::{random_filter, random_topic};
 use crate::support::{self, Node, Wire, eventually};
@@ -84,6 +84,21 @@ fn all_of_100_000_topics_reach_a_client_that_pauses() {
         }
         assert!(renewed.iter().all(|topic| last[*topic] == b"new"));
     }
+}
+
+#[test]
+fn a_lasting_session_gets_many_pages_through_a_small_window() {
+    let node = node("");
+    let mut publisher = connect(&node);
+    for id in 1..=600 {
+        publisher.send(&Packet::Publish(Message { id, ..retained(&format!("d/{id}"), "x", Qos::One) }));
+    }
+    (0..600).for_each(|_| assert!(matches!(publisher.receive(), Packet::Ack(..))));
+    let mut hello = lasting(Version::V5, "device");
+    hello.properties.receive_maximum = Some(20);
+    let mut device = Client::connect_with(tcp(&node), hello).0;
+    device.subscribe("d/+", Qos::One);
+    assert_eq!((0..600).map(|_| device.message().topic).collect::<BTreeSet<_>>().len(), 600);
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl Broker {
         cx: &mut Context<impl Clients>,
         slot: u32,
         index: u32,
-        request: u64,
+        request: Option<u64>,
     ) {
         self.pages.expire(cx.core.now);
         self.end_pages(cx, slot, index);
@@ -105,9 +105,7 @@ impl Broker {
             }
             Match::Prefix | Match::Wildcard => cx.core.others().with(cx.core.me),
         };
-        self.pages
-            .readers
-            .insert((index, slot), Reader { request: Some(request), homes, ..Reader::default() });
+        self.pages.readers.insert((index, slot), Reader { request, homes, ..Reader::default() });
         self.pages.lines.entry(slot).or_default().topics.push_back(index);
         self.resume_pages(cx, slot);
         if self.pages.readers.get(&(index, slot)).is_some_and(|reader| reader.token == 0) {

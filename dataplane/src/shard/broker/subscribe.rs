@@ -241,16 +241,16 @@ impl Broker {
             self.set_node_key(cx, topic, slot, key);
         }
         if is_paged {
-            self.begin_pages(cx, slot, topic, request);
+            self.begin_pages(cx, slot, topic, Some(request));
         } else if asked.is_some_and(|asked| asked.get_retained) {
             self.replay_retained(cx, slot, topic);
         }
     }
 
-    /// Delivers the retained events of a subscription that was made without them.
+    /// Delivers the retained messages of an MQTT subscription that was made without them.
     pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: u32, subscription: u64) {
         if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
-            self.replay_retained(cx, slot, held.topic);
+            self.begin_pages(cx, slot, held.topic, None);
         }
     }
 
