@@ -47,7 +47,7 @@ const CASES: [Case; 23] = [
     ("call-burst", 256, 960, call),
     ("mqtt", 1, 3_070, |count| QOS_0.step(count)),
     ("mqtt-burst", 256, 390, |count| QOS_0.step(count)),
-    ("mqtt-burst-1KiB", 30, 690, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
+    ("mqtt-burst-1KiB", 64, 690, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
     ("mqtt-wildcard", 256, 390, |count| WILD.step(count)),
     ("mqtt-topics", 100, 1_500, |count| Load { topics: count, ..WILD }.step(count)),
     ("mqtt-fan-out", 64, 1_480, |count| Load { subscribers: 100, ..QOS_0 }.step(count)),

@@ -7,7 +7,7 @@ pub struct Spares([Vec<Vec<u8>>; BUFFER_BYTES_MAX.ilog2() as usize + 1]);
 
 impl Spares {
     /// Moves the contents of `buffer` to a spare with room for `more`, unless none is that large.
-    pub(super) fn reserve(&mut self, buffer: &mut Vec<u8>, more: usize) {
+    pub fn reserve(&mut self, buffer: &mut Vec<u8>, more: usize) {
         let needed = buffer.len() + more;
         if needed <= buffer.capacity() || needed > BUFFER_BYTES_MAX {
             return;
@@ -18,7 +18,7 @@ impl Spares {
         self.keep(std::mem::replace(buffer, larger));
     }
 
-    pub(super) fn keep(&mut self, mut buffer: Vec<u8>) {
+    pub fn keep(&mut self, mut buffer: Vec<u8>) {
         let size = buffer.capacity();
         if size.is_power_of_two() && (BUFFER_BYTES_MIN..=BUFFER_BYTES_MAX).contains(&size) {
             let kept = &mut self.0[size.ilog2() as usize];

@@ -20,8 +20,8 @@ impl Sessions {
         if mqtt.holds > 0 || conn.postpone.is_some() {
             return clients.keep_input(slot, chunk);
         }
-        let (mut kept, mut fresh) = (mqtt.input.take(), Input::default());
-        let Input { framer, bytes } = kept.as_deref_mut().unwrap_or(&mut fresh);
+        let mut input = mqtt.input.take().or_else(|| self.mqtt.spare_input.take()).unwrap_or_default();
+        let Input { framer, bytes } = &mut *input;
         match framer {
             Some(framer) => self.mqtt_frames(slot, framer, bytes, &mut chunk),
             None => self.mqtt_stream(slot, bytes, &*std::mem::take(&mut chunk)),
@@ -32,11 +32,10 @@ impl Sessions {
             return;
         }
         let has_rest = !bytes.is_empty() || !chunk.is_empty();
-        if bytes.is_empty() && bytes.capacity() > 0 {
-            *bytes = Vec::new();
-        }
         if has_rest || framer.is_some() {
-            mqtt.input = kept.or_else(|| Some(Box::new(fresh)));
+            mqtt.input = Some(input);
+        } else {
+            self.mqtt.spare_input = Some(input);
         }
         if has_rest && mqtt.holds > 0 {
             cx.clients.keep_input(slot, chunk);
@@ -103,6 +102,7 @@ impl Sessions {
             let used = self.mqtt_packets(slot, kept);
             kept.drain(..used);
             if kept.is_empty() {
+                self.router.cx.core.pool.spares.keep(std::mem::take(kept));
                 break;
             }
             let Some(bytes_max) = self.packet_max(slot).filter(|_| !bytes.is_empty()) else {
@@ -111,7 +111,8 @@ impl Sessions {
             let header = Header::read(kept, bytes_max).ok().flatten();
             let missing = header.map_or(1, |header| header.packet_bytes - kept.len());
             let (part, rest) = bytes.split_at(missing.min(bytes.len()));
-            // Memory grows with the bytes that have come, and no further than the packet.
+            self.router.cx.core.pool.spares.reserve(kept, part.len());
+            // Beyond the spares, memory grows with the bytes that have come, and no further than the packet.
             if kept.len() + part.len() > kept.capacity() {
                 kept.reserve_exact(kept.len().clamp(part.len(), missing));
             }
@@ -119,7 +120,10 @@ impl Sessions {
             bytes = rest;
         }
         let used = self.mqtt_packets(slot, bytes);
-        *kept = bytes[used..].to_vec();
+        if used < bytes.len() {
+            self.router.cx.core.pool.spares.reserve(kept, bytes.len() - used);
+            kept.extend_from_slice(&bytes[used..]);
+        }
     }
 
     /// Handles whole packets until the client is held or has ended. Returns their length.

@@ -23,6 +23,7 @@ mod takeover;
 mod traffic;
 mod wills;
 
+use crate::shard::conn::mqtt::Input;
 use crate::shard::mqtt::client_ids::ClientIds;
 use crate::shard::mqtt::takeover::Takeovers;
 use crate::shard::wamp::Sessions;
@@ -35,6 +36,8 @@ pub(crate) struct Mqtt {
     lasting: lasting::Lasting,
     pub client_ids: ClientIds,
     takeovers: Takeovers,
+    /// Lent to a TCP connection for one read; it stays there if the read ends within a packet.
+    spare_input: Option<Box<Input>>,
 }
 
 impl Sessions {

@@ -3,6 +3,7 @@
 //! A control frame waits among the packets, as the body of a packet of the reserved type 0.
 
 use common::limits::CONTROL_FRAME_BYTES_MAX;
+use common::mqtt::Header;
 use common::transport::{FrameKind, Framing, write_header, write_message};
 use common::wamp::Serializer;
 
@@ -24,7 +25,7 @@ pub(crate) fn frame(mut packets: &[u8], out: &mut Vec<u8>) {
     while let Some(&first) = packets.first() {
         let mut bytes = packet_bytes(packets);
         if first == CONTROL {
-            out.extend_from_slice(&packets[2..bytes]);
+            out.extend_from_slice(packets.get(2..bytes).unwrap_or_default());
         } else {
             while bytes < FULL_BYTES && packets.get(bytes).is_some_and(|first| *first != CONTROL) {
                 bytes += packet_bytes(&packets[bytes..]);
@@ -36,7 +37,10 @@ pub(crate) fn frame(mut packets: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The length of the first of some queued packets.
-pub(crate) fn packet_bytes(packets: &[u8]) -> usize {
-    let digits = packets[1..].iter().take_while(|digit| **digit >= 0x80).count() + 1;
-    1 + digits + packets[1..=digits].iter().rfold(0, |sum, digit| sum << 7 | usize::from(digit & 0x7f))
+fn packet_bytes(packets: &[u8]) -> usize {
+    let bytes = match packets {
+        [_, length @ ..0x80, ..] => Some(2 + usize::from(*length)),
+        _ => Header::read(packets, packets.len()).ok().flatten().map(|header| header.packet_bytes),
+    };
+    bytes.unwrap_or(usize::MAX).min(packets.len())
 }
