@@ -23,6 +23,9 @@ mod cluster;
 mod history;
 mod lab;
 mod load;
+#[allow(dead_code, reason = "the scenarios use a part of it")]
+#[path = "../mqtt/client.rs"]
+mod mqtt_client;
 mod net;
 mod node;
 mod record;

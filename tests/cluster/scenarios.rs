@@ -4,6 +4,7 @@ mod consensus;
 mod cuts;
 mod deaths;
 mod disks;
+mod mqtt;
 mod pauses;
 mod security;
 mod service;
@@ -52,6 +53,7 @@ pub const ALL: &[Scenario] = &[
     scenario("a_cut_between_two_of_three_under_load_heals", 35, cuts::partial),
     scenario("two_sides_of_a_cut_register_the_same_procedure_and_agree_afterwards", 30, cuts::same_procedure),
     scenario("what_is_revoked_on_one_side_of_a_cut_is_denied_everywhere_afterwards", 20, security::revoked),
+    scenario("mqtt_sessions_go_on_in_the_majority_and_the_minority_refuses_them", 25, mqtt::cut),
     scenario("loss_of_a_tenth_of_all_packets_under_load_kills_nobody", 30, cuts::loss),
     scenario("a_node_that_stands_still_for_5_s_comes_back", 25, pauses::short),
     scenario("a_data_plane_that_stands_still_is_not_ready_and_comes_back_with_its_clients", 25, pauses::data),

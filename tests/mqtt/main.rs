@@ -17,6 +17,7 @@ mod fixture;
 
 mod codec;
 mod flow;
+mod lasting;
 mod fuzzed;
 mod logins;
 mod names;

@@ -1,0 +1,64 @@
+//! Wills of lasting sessions, and wills for them.
+
+use super::{attach, begin, expect, publish, restart, resume, text};
+use crate::client::{hello, lasting};
+use crate::fixture::{cluster, node};
+use common::mqtt::{Connect, Message, Qos, Version};
+
+/// The will's payload is the client id.
+fn with_will(connect: Connect, delay_s: u32) -> Connect {
+    let mut will = Message::new("state", &connect.client_id, Qos::One);
+    will.properties.will_delay = Some(delay_s);
+    Connect { will: Some(will), ..connect }
+}
+
+#[test]
+fn a_take_over_sends_the_will_once_and_before_the_next_message() {
+    let cluster = cluster(2, "");
+    let mut watcher = begin(&cluster.nodes[0], "watcher", "state");
+    let connect = with_will(lasting(Version::V5, "gone"), 0);
+    let (mut device, _) = attach(&cluster.nodes[0], &connect);
+    for round in 0..40 {
+        let says_goodbye = round % 3 == 0;
+        if says_goodbye {
+            device.disconnect();
+        }
+        device = attach(&cluster.nodes[round / 2 % 2], &connect).0;
+        device.publish("state", "back", Qos::One);
+        expect(&mut watcher, if says_goodbye { &["back"] } else { &["gone", "back"] });
+    }
+}
+
+#[test]
+fn a_return_to_another_node_cancels_a_delayed_will() {
+    let cluster = cluster(2, "");
+    let mut watcher = begin(&cluster.nodes[0], "watcher", "state");
+    let mut connect = with_will(lasting(Version::V5, "returns"), 600);
+    attach(&cluster.nodes[0], &connect);
+    // The end of the session would send a will that is still there.
+    (connect.will, connect.properties.session_expiry) = (None, None);
+    assert!(attach(&cluster.nodes[1], &connect).1);
+    attach(&cluster.nodes[1], &with_will(lasting(Version::V5, "stays away"), 1));
+    expect(&mut watcher, &["stays away"]);
+    let mut connect = with_will(lasting(Version::V5, "expires"), 600);
+    connect.properties.session_expiry = Some(1);
+    attach(&cluster.nodes[1], &connect);
+    expect(&mut watcher, &["expires"]);
+}
+
+#[test]
+fn wills_are_queued_and_survive_a_killed_node() {
+    let mut node = node("");
+    begin(&node, "watcher", "state").disconnect();
+    attach(&node, &with_will(hello(Version::V311, "clean"), 0));
+    node.await_metric("signalbox_mqtt_queued_messages", |queued| queued == 1.0);
+    let _connected = [("at once", 0), ("delayed", 1)]
+        .map(|(id, delay_s)| attach(&node, &with_will(lasting(Version::V5, id), delay_s)));
+    restart(&mut node);
+    let mut watcher = resume(&node, "watcher");
+    let mut wills = [(); 3].map(|()| text(&watcher.message()).to_owned());
+    wills.sort();
+    assert_eq!(wills, ["at once", "clean", "delayed"]);
+    publish(&node, "state", &["no more"]);
+    expect(&mut watcher, &["no more"]);
+}
