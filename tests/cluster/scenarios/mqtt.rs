@@ -14,7 +14,9 @@ pub fn cut(lab: &Lab) {
     let mut cluster = lab.cluster_prepared(3);
     for node in 0..3 {
         let path = cluster.nodes[node].config();
-        let tables = format!("[mqtt]\nsession_copies = 2\n[[listener]]\ntransport = \"mqtt\"\naddress = \"0.0.0.0:{PORT}\"\n");
+        let tables = format!(
+            "[mqtt]\nsession_copies = 2\n[[listener]]\ntransport = \"mqtt\"\naddress = \"0.0.0.0:{PORT}\"\n"
+        );
         std::fs::write(&path, std::fs::read_to_string(&path).expect("the file") + &tables).expect("the file");
         cluster.launch(node);
     }
@@ -22,7 +24,8 @@ pub fn cut(lab: &Lab) {
     let address = |node: usize| (cluster.nodes[node].ip, PORT);
     let attach = |node, id, is_known| {
         let (client, connack) = eventually_within(HEAL_MAX, "the session is available", || {
-            Some(Client::connect_with(address(node), lasting(Version::V5, id))).filter(|it| !it.1.reason.is_error())
+            Some(Client::connect_with(address(node), lasting(Version::V5, id)))
+                .filter(|it| !it.1.reason.is_error())
         });
         assert_eq!(connack.session_present, is_known, "{id} on node {node}");
         client

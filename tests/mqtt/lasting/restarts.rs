@@ -53,7 +53,7 @@ fn an_unacknowledged_retained_message_is_repeated() {
     let mut meter = begin(&node, "meter", "a");
     let first = meter.unacknowledged();
     assert!(first.retain && text(&first) == "kept");
-settle(&mut meter);
+    settle(&mut meter);
     restart(&mut node);
     let mut meter = resume(&node, "meter");
     assert_eq!(meter.message(), Message { dup: true, ..first });

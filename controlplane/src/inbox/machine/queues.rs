@@ -118,7 +118,11 @@ impl Inbox {
             _ => self.placement(tray).is_some_and(|placement| self.reaches(placement.owner)),
         };
         let (total, total_max) = (self.store.bytes() + self.store.cost(item.body), settings.total_bytes_max);
-        fill.messages < settings.queue_messages_max
+        // Retained messages that await their acknowledgement take no place from queued ones.
+        let sent = || {
+            if tray == Id::CLIENT { mailbox.contents.packets().range(PACKET_ID_MAX + 1..).count() } else { 0 }
+        };
+        (fill.messages < settings.queue_messages_max || fill.messages < settings.queue_messages_max + sent())
             && fill.bytes + u64::from(item.bytes) <= settings.queue_bytes_max
             && total <= total_max
             && (total <= total_max - total_max / 8 || (is_within_window(fill) && drains()))

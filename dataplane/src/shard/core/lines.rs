@@ -196,6 +196,10 @@ impl Lines {
         self.channel.is_linked() && self.bytes > CROWDED_BYTES
     }
 
+    pub fn has_room_to_spare(&self) -> bool {
+        self.bytes < UNANSWERED_BYTES_MAX / 2
+    }
+
     /// Deposits and new lines are to be refused.
     pub fn is_full(&self) -> bool {
         self.bytes > UNANSWERED_BYTES_MAX

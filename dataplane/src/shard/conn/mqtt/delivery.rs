@@ -4,7 +4,6 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::delivery::RECEIVER_NS;
 use crate::shard::conn::mqtt::flow::{Notice, Step};
 use crate::shard::conn::mqtt::outlet::{Outlet, Parcel, Sending};
-use crate::shard::conn::mqtt::window::LIVE_IDS;
 use crate::shard::core::Core;
 use crate::shard::values::mqtt::{Message, Receiver, Run};
 use common::metrics::Counter;
@@ -131,13 +130,13 @@ impl Conns {
 
     /// Handles PUBACK, PUBREC or PUBCOMP. Those for unknown ids may be of an earlier session.
     pub(crate) fn take_ack(&mut self, core: &mut Core, slot: u32, ack: Ack) -> Result<(), Error> {
-        let Ack { kind, id, reason } = ack;
+        let (Ack { kind, id, reason }, is_lasting) = (ack, self.mqtt(slot).flow.is_lasting);
         let window = &mut self.mqtt(slot).flow.busy().window;
         let goes_on = kind == Kind::Pubrec && !reason.is_error();
         let mut release = Ack::new(Kind::Pubrel, id);
         match window.awaited(id) {
             // A queue sends its own PUBREL, once the first PUBREC is stored.
-            None | Some(Kind::Pubcomp) if goes_on && id < LIVE_IDS && core.lines.of_slot(slot).is_some() => {
+            None | Some(Kind::Pubcomp) if goes_on && is_lasting => {
                 return Ok(());
             }
             None => release.reason = Reason::PACKET_ID_NOT_FOUND,
@@ -146,7 +145,7 @@ impl Conns {
                 if let Some(token) = window.tokens.remove(&id) {
                     self.notify(slot, Notice::Ended { token });
                 }
-                if id < LIVE_IDS {
+                if is_lasting {
                     self.notify(
                         slot,
                         Notice::Stored { id, step: if goes_on { Step::Received } else { Step::Done } },

@@ -22,6 +22,8 @@ pub(crate) struct Flow {
     pub published: Tick,
     /// [`Notice::Room`] is due once there is room.
     pub(super) wants_room: bool,
+    /// The inbox stores its open packets.
+    pub(super) is_lasting: bool,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +85,15 @@ pub(crate) enum Step {
 }
 
 impl Flow {
+    /// Continues a lasting session with the packet ids that are open in each direction.
+    pub fn resume(&mut self, unreleased: Vec<u16>, sent: Vec<u16>) {
+        self.is_lasting = true;
+        if !unreleased.is_empty() || !sent.is_empty() {
+            self.busy().unreleased.extend(unreleased);
+            self.busy().window.inherited = sent.into();
+        }
+    }
+
     #[inline]
     pub fn busy(&mut self) -> &mut Busy {
         self.busy.get_or_insert_default()

@@ -14,11 +14,13 @@ use crate::shard::conn::mqtt::flow::{Notice, Step};
 use crate::shard::conn::mqtt::window::first_ack;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::core::Core;
+use crate::shard::core::lines::Sequel;
 use crate::shard::core::output::ConnId;
 use crate::shard::values::mqtt::{Run, Source};
 use common::config::SlowPolicy;
+use common::inbox::{Body, Delivery, Request};
 use common::metrics::Counter;
-use common::mqtt::{Hop, Publish, Qos};
+use common::mqtt::{Hop, Publish, Qos, Version};
 use std::collections::BTreeSet;
 
 /// Most bytes of a PUBLISH beside topic, payload, passed properties and identifiers.
@@ -134,7 +136,12 @@ impl Outlet<'_> {
         } else if self.client.alias_max > 0 {
             self.use_alias(run.topic, &mut packets);
         }
-        let count = packets.payloads.len();
+        if qos != Qos::Zero && id == 0 && self.client.flow.is_lasting {
+            packets.payloads = &payloads[..1];
+            packets.head.id =
+                self.store(Publish { payload: payloads[0], ..head }, parcel.expiry_s, identifiers);
+        }
+        let (count, id) = (packets.payloads.len(), packets.head.id);
         if qos == Qos::Zero {
             self.report_end(sending);
         } else {
@@ -158,6 +165,23 @@ impl Outlet<'_> {
         self.core.metrics.add(Counter::MessagesSent, count as u64);
         self.core.metrics.add(SENT[qos as usize], count as u64);
         count
+    }
+
+    /// Chooses the id of a message that a lasting session gets beside its queue, such as a retained one, and
+    /// has the inbox keep the packet for a later connection. The id is random, because the client may still
+    /// hold one that was not kept.
+    #[cold]
+    fn store(&mut self, publish: Publish<'_>, message_expiry: Option<u32>, identifiers: &[u32]) -> u16 {
+        let packet = self.client.flow.busy().window.spare_id(self.core.rng.u16(..));
+        if self.core.lines.has_room_to_spare() {
+            let (mut bytes, hop) = (Vec::new(), Hop { message_expiry, ..Hop::default() });
+            Publish { id: packet, ..publish }.write_with(Version::V5, &hop, &mut bytes);
+            let (qos, retain) = (publish.qos as u8, publish.retain);
+            let (identifiers, body) = (identifiers.to_vec(), Body(bytes.into()));
+            let sent = Delivery { sequence: 0, packet, qos, is_duplicate: false, retain, identifiers, body };
+            self.core.lines.request_for(self.id.slot, Request::Sent(sent), Sequel::Nothing);
+        }
+        packet
     }
 
     fn use_alias(&mut self, topic: &str, packets: &mut Packets<'_>) {

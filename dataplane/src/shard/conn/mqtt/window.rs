@@ -1,12 +1,13 @@
 //! The messages that a client has been sent and has not acknowledged.
 //!
 //! Ids from [`LIVE_IDS`] up are given in turn, so a message needs one byte here. Lower ids belong to the
-//! queue of a lasting session, which keeps them across connections.
+//! queue of a lasting session, which keeps them across connections. It keeps its higher ones too, so all its
+//! messages are among the stored.
 
 use common::mqtt::{Kind, Qos};
 use std::collections::{BTreeMap, VecDeque};
 
-pub(crate) const LIVE_IDS: u16 = 0x8000;
+const LIVE_IDS: u16 = common::inbox::PACKET_ID_MAX + 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -16,6 +17,8 @@ pub(super) struct Window {
     /// Entries of `awaited` that were acknowledged ahead of their turn.
     gaps: usize,
     stored: BTreeMap<u16, Kind>,
+    /// Ids from [`LIVE_IDS`] up that earlier connections have left open, ascending.
+    pub inherited: Box<[u16]>,
     /// The tokens of the messages that have one, by id.
     pub tokens: BTreeMap<u16, u64>,
 }
@@ -47,6 +50,12 @@ impl Window {
         id
     }
 
+    /// The first free id from `start` on, for a lasting session's message that comes from no queue.
+    pub fn spare_id(&self, start: u16) -> u16 {
+        let is_free = |id: &u16| !self.stored.contains_key(id) && self.inherited.binary_search(id).is_err();
+        (0..LIVE_IDS.into()).map(|step| id_after(start, step)).find(is_free).unwrap_or(LIVE_IDS)
+    }
+
     pub fn open_stored(&mut self, id: u16, awaited: Kind) {
         self.stored.insert(id, awaited);
     }
@@ -71,12 +80,12 @@ impl Window {
     }
 
     pub fn awaited(&self, id: u16) -> Option<Kind> {
-        if id < LIVE_IDS { self.stored.get(&id).copied() } else { *self.awaited.get(self.place(id))? }
+        if self.is_stored(id) { self.stored.get(&id).copied() } else { *self.awaited.get(self.place(id))? }
     }
 
     /// Sets the next acknowledgement of an id that awaits one.
     pub fn advance(&mut self, id: u16, next: Option<Kind>) {
-        if id >= LIVE_IDS {
+        if !self.is_stored(id) {
             let place = self.place(id);
             self.awaited[place] = next;
             self.gaps += usize::from(next.is_none());
@@ -86,6 +95,10 @@ impl Window {
         } else {
             self.stored.remove(&id);
         }
+    }
+
+    fn is_stored(&self, id: u16) -> bool {
+        id < LIVE_IDS || self.awaited.is_empty()
     }
 
     fn place(&self, id: u16) -> usize {

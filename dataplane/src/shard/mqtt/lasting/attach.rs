@@ -6,7 +6,7 @@ use crate::shard::wamp::Sessions;
 use common::inbox::{Open, Opened, client_key};
 use common::mqtt::Reason;
 
-/// Most queued messages that are on their way to one client.
+/// Most messages that are on their way to one client.
 const WINDOW_MAX: u16 = 1_024;
 
 impl Sessions {
@@ -49,9 +49,8 @@ impl Sessions {
         if let Some(greeting) = mqtt.greeting.as_mut().filter(|_| expiry_s < mqtt.session_expiry_s) {
             (mqtt.session_expiry_s, greeting.answer.session_expiry) = (expiry_s, Some(expiry_s));
         }
-        if !held.is_empty() {
-            mqtt.flow.busy().unreleased.extend(held);
-        }
+        mqtt.receive_max = mqtt.receive_max.min(WINDOW_MAX);
+        mqtt.flow.resume(held, sent);
         let wanted = filters.iter().map(|filter| (filter.text.clone(), wanted_of(filter))).collect();
         self.mqtt.lasting.restoring.insert(slot, Restoring { is_present, filters, early: Vec::new() });
         self.restore_filters(slot, wanted);

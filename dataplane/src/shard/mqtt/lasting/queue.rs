@@ -1,15 +1,16 @@
 //! Sends a client the messages of its queue, and stores its acknowledgements (MQTT 5, 4.3 and 4.4).
 
+use crate::shard::broker::deposits::INBOX;
 use crate::shard::conn::mqtt::flow::Step;
 use crate::shard::conn::mqtt::outlet::Sending;
 use crate::shard::core::lines::Sequel;
 use crate::shard::values::Published;
 use crate::shard::values::extra::Extra;
-use crate::shard::values::mqtt::Message;
+use crate::shard::values::mqtt::{self, Message};
 use crate::shard::wamp::Sessions;
 use common::ids::Match;
-use common::inbox::{Delivery, Down, Request};
-use common::mqtt::{Kind, Qos};
+use common::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
+use common::mqtt::{Frame, Kind, PACKET_BYTES_MAX, Publish, Qos, Reason, Version};
 use common::security::{Coverage, Permission};
 
 impl Sessions {
@@ -40,21 +41,23 @@ impl Sessions {
 
     /// `None`: the client may not get the message, or it has no form in MQTT.
     fn send_queued(&mut self, slot: u32, queued: &Delivery) -> Option<()> {
-        let published = Published::from_body(&queued.body)?;
-        let (cx, uri) = (&mut self.router.cx, published.topic);
+        let (cx, name, mut converted) = (&mut self.router.cx, &mut self.mqtt.lasting.topic, Vec::new());
         let session = cx.clients.session(slot);
         let (realm, who) = (session.realm, &session.identity);
-        if !Extra::parse(published.extra)?.admits(session.id, &who.authid, &who.authrole)
-            || cx.coverage(slot, realm, Permission::Subscribe, (Match::Exact, uri)) != Coverage::Whole
-        {
+        let space = cx.routes.realms[realm as usize].rules.mqtt();
+        let (uri, message) = if queued.packet > PACKET_ID_MAX {
+            let message = sent_before(&queued.body)?;
+            (space.uri(message.topic, name).ok()?, message)
+        } else {
+            let published @ Published { topic: uri, extra, from, payload, .. } =
+                Published::from_body(&queued.body)?;
+            Extra::parse(extra).filter(|extra| extra.admits(session.id, &who.authid, &who.authrole))?;
+            let payload = space.format(uri).bytes(from, payload, &mut converted)?;
+            (uri, Message { topic: space.topic(uri, name)?, delivery: published.delivery(), payload })
+        };
+        if cx.coverage(slot, realm, Permission::Subscribe, (Match::Exact, uri)) != Coverage::Whole {
             return None;
         }
-        let (space, mut converted) = (cx.routes.realms[realm as usize].rules.mqtt(), Vec::new());
-        let message = Message {
-            topic: space.topic(uri, &mut self.mqtt.lasting.topic)?,
-            delivery: published.delivery(),
-            payload: space.format(uri).bytes(published.from, published.payload, &mut converted)?,
-        };
         let Delivery { packet: id, qos, is_duplicate: dup, retain, ref identifiers, .. } = *queued;
         let sending = Sending { qos: Qos::new(qos)?, retain, identifiers, id, dup, ..Sending::default() };
         cx.clients.send_message(&mut cx.core, slot, &message, &sending);
@@ -73,6 +76,21 @@ impl Sessions {
             Step::Received => (Request::Received(id), Sequel::Release(id)),
             Step::Done => (Request::Acknowledged(id), Sequel::Nothing),
         };
-        self.router.cx.core.lines.request_for(slot, request, sequel);
+        let core = &mut self.router.cx.core;
+        core.lines.request_for(slot, request, sequel);
+        // The inbox sets the pace of its own messages, but not of the others.
+        if id > PACKET_ID_MAX && core.lines.is_full() {
+            self.end_mqtt(slot, Reason::SERVER_BUSY, "too much waits to be stored for lasting sessions");
+        } else if id > PACKET_ID_MAX && core.lines.is_crowded() {
+            core.crowded(INBOX);
+        }
     }
+}
+
+/// Reads the packet of a [`Request::Sent`].
+fn sent_before(body: &Body) -> Option<Message<'_>> {
+    let (frame, _) = Frame::read(&body.0, PACKET_BYTES_MAX).ok()??;
+    let Publish { topic, properties, payload, .. } = Publish::read(frame, Version::V5).ok()?;
+    let delivery = mqtt::Delivery { properties, ..mqtt::Delivery::default() };
+    Some(Message { topic: str::from_utf8(topic).ok()?, delivery, payload })
 }
