@@ -17,8 +17,8 @@ mod fixture;
 
 mod codec;
 mod flow;
-mod lasting;
 mod fuzzed;
+mod lasting;
 mod logins;
 mod names;
 mod namespace;
@@ -26,7 +26,5 @@ mod permissions;
 mod requests;
 mod retained;
 mod rigged;
-#[allow(dead_code, unused_imports, reason = "the tests of WAMP use the rest")]
-#[path = "../shard/rig/mod.rs"]
 mod shared;
 mod takeover;

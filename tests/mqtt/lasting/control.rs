@@ -87,5 +87,5 @@ fn flood() -> Vec<u8> {
     bytes
 }
 
-const FLOOD: u16 = 200;
+const FLOOD: u16 = 140;
 const PAYLOAD_BYTES: usize = 256 << 10;

@@ -109,7 +109,7 @@ impl Load {
                 None => continue,
                 Some(Packet::Disconnect(notice)) => {
                     let is_expected =
-                        [Reason::SERVER_UNAVAILABLE, Reason::SESSION_TAKEN_OVER].contains(&notice.reason);
+                        [Reason::SERVER_BUSY, Reason::SESSION_TAKEN_OVER].contains(&notice.reason);
                     assert!(is_expected, "{notice:?}");
                     break;
                 }

@@ -4,7 +4,7 @@ use super::{attach, begin, clean, expect, publish, resume, settle, text};
 use crate::client::{Client, lasting};
 use crate::fixture::{node, tcp};
 use crate::support::{self, Node, Wire};
-use common::mqtt::{Kind, Message, Packet, Qos, Reason, Version};
+use common::mqtt::{Kind, Message, Packet, Qos, Reason, Subscribe, Version};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -78,6 +78,16 @@ fn a_node_bounds_its_bytes_and_the_number_and_life_of_sessions() {
     let node = with_absent_meter("session_expiry_max = \"1s\"");
     node.await_metric("signalbox_mqtt_sessions_expired_total", |expired| expired == 1.0);
     begin(&node, "meter", "a");
+}
+
+#[test]
+fn a_subscription_beyond_the_limit_leaves_the_session_as_it_was() {
+    let node = with_absent_meter("session_filters_max = 1");
+    let (mut meter, filters) = (resume(&node, "meter"), vec![("b".into(), Qos::One.into())]);
+    meter.send(&Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() }));
+    assert_eq!(meter.ended().map(|notice| notice.reason), Some(Reason::QUOTA_EXCEEDED));
+    ["b", "a"].iter().for_each(|topic| publish(&node, topic, &[topic]));
+    expect(&mut resume(&node, "meter"), &["a"]);
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! Stored sessions in a realm with users and grants.
 
-use super::{attach, expect};
+use super::{attach, begin, expect, publish};
 use crate::client::{Client, lasting};
-use crate::fixture::node;
-use crate::support::Node;
-use common::mqtt::{Connect, Qos, Reason, Version};
+use crate::fixture::{node, tcp};
+use crate::permissions::{grant, secured};
+use crate::support::console::operate;
+use crate::support::{self, Node, Wire};
+use common::mqtt::{Connect, Packet, Qos, Reason, Version};
+use serde_json::json;
 
 #[test]
 fn a_session_is_its_users_and_gets_only_what_todays_grants_allow() {
@@ -31,6 +34,33 @@ fn a_session_is_its_users_and_gets_only_what_todays_grants_allow() {
     publish_both();
     expect(&mut ann, &["open", "open"]);
     assert_eq!(ann.unsubscribe("secret"), Reason::NO_SUBSCRIPTION_EXISTED);
+}
+
+#[test]
+fn a_failing_authoriser_refuses_the_connection_and_keeps_the_queue() {
+    let reading = grant("a.", &["wamp.subscribe"], false);
+    let node = secured(&[
+        reading.clone(),
+        grant("a.", &["wamp.publish"], false),
+        grant("decide", &["wamp.register"], false),
+    ]);
+    begin(&node, "meter", "a/+").disconnect();
+    publish(&node, "a/b", &["queued"]);
+    let mut decider = support::Client::join(&node, Wire::PLAIN);
+    decider.register("decide");
+    operate(&node, "PUT /realms/realm1/grants", &reading);
+    let authorizer = json!({ "authorizer": { "procedure": "decide", "roles": ["all"] } });
+    operate(&node, "PUT /realms/realm1/security", &authorizer);
+    let mut connect = |verdict, reason| {
+        let mut meter = Client::open(tcp(&node), Version::V5);
+        meter.send(&Packet::Connect(Box::new(lasting(Version::V5, "meter"))));
+        let call = decider.invocation();
+        decider.send(&json!([70, call[1], {}, [verdict]]));
+        assert!(matches!(meter.receive(), Packet::Connack(connack) if connack.reason == reason));
+        meter
+    };
+    connect(json!("no verdict"), Reason::SERVER_UNAVAILABLE);
+    expect(&mut connect(json!(true), Reason::SUCCESS), &["queued"]);
 }
 
 fn log_in(node: &Node, user: &str) -> (Client, bool) {

@@ -36,8 +36,8 @@ pub(super) enum Deposited {
 
 impl Broker {
     /// Stores a publication on the cached route `at` as far as lasting sessions need it: the message for
-    /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the live
-    /// copy, where they differ from the publisher's.
+    /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the
+    /// live copy, where they differ from the publisher's.
     #[inline]
     pub(super) fn deposit(
         &mut self,

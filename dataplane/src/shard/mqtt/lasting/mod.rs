@@ -13,6 +13,7 @@ mod queue;
 mod wills;
 
 use crate::feed::InboxNews;
+use crate::shard::conn::mqtt::Stage;
 use crate::shard::core::inbox::Change;
 use crate::shard::core::lines::Sequel;
 use crate::shard::wamp::Sessions;
@@ -124,18 +125,24 @@ impl Sessions {
         let lines = &mut self.router.cx.core.lines;
         let (slot, sequels) = (lines.slot(line), lines.remove(line));
         if let Some(slot) = slot {
+            let mqtt = self.router.cx.clients.mqtt(slot);
             let reason = match cause {
                 Cause::TakenOver => Reason::SESSION_TAKEN_OVER,
                 Cause::Removed => Reason::ADMINISTRATIVE_ACTION,
                 Cause::TooMany => Reason::QUOTA_EXCEEDED,
+                // DISCONNECT has no code for an unavailable server.
+                _ if mqtt.stage == Stage::Connected => Reason::SERVER_BUSY,
                 _ => Reason::SERVER_UNAVAILABLE,
             };
             // The inbox publishes the will.
-            self.router.cx.clients.mqtt(slot).will = None;
+            mqtt.will = None;
             self.end_mqtt(slot, reason, &cause.to_string());
         }
         for sequel in sequels {
-            self.take_sequel(None, sequel, Some(&cause.to_string()));
+            match sequel {
+                Sequel::Wills { ticket, .. } => self.report_wills(ticket, 0),
+                _ => self.take_sequel(None, sequel, Some(&cause.to_string())),
+            }
         }
     }
 }
