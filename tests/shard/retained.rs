@@ -347,7 +347,9 @@ fn what_may_match_any_topic_is_looked_for_slice_by_slice() {
     for (place, quiet) in PLACES.iter().flat_map(|place| [(place, true), (place, false)]) {
         let mut world = World::new(place, REALMS[0]);
         for chunk in 0..TOPICS / 100 {
-            (0..100).for_each(|n| world.publish(r#"{"retain":true}"#, &format!("t{chunk}.n{n}"), "[1]"));
+            // Each has a first component of its own, so the search can skip none.
+            let topic = |n| if n == 7 { format!("t{chunk}.n7") } else { format!("t{chunk}_{n}.n{n}") };
+            (0..100).for_each(|n| world.publish(r#"{"retain":true}"#, &topic(n), "[1]"));
             world.rig.run();
         }
         let (at, _) = world.join();

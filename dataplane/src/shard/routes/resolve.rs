@@ -226,7 +226,11 @@ pub(crate) struct Resolved {
 
 impl Resolved {
     pub fn has_receivers(&self) -> bool {
-        !self.topics.is_empty() || !self.shards.is_empty() || !self.nodes.is_empty() || self.has_lasting
+        !self.topics.is_empty()
+            || !self.shards.is_empty()
+            || !self.nodes.is_empty()
+            || self.has_lasting
+            || !self.groups.is_empty()
     }
 }
 
