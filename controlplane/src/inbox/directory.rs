@@ -142,7 +142,10 @@ impl Directory {
         } else {
             self.current.remove(&name);
         }
-        for (at, filter) in entry.filters.iter().enumerate().skip(skipped).filter(|(_, it)| it.qos > 0) {
+        // A filter of QoS 0 queues nothing, but adds its options to a message that another filter queues.
+        let adds_options = |it: &Filter| !it.is_shared && (it.identifier > 0 || it.retain_as_published);
+        let filters = entry.filters.iter().enumerate().skip(skipped);
+        for (at, filter) in filters.filter(|(_, it)| it.qos > 0 || adds_options(it)) {
             if filter.is_shared {
                 count(&mut self.groups, &Group { realm: entry.realm, name: filter.text.clone() }, is_added);
                 continue;

@@ -35,7 +35,7 @@ impl Inbox {
                 }
             });
         }
-        let mut items: Vec<(Id, Item)> = matched.into_iter().collect();
+        let mut items: Vec<(Id, Item)> = matched.into_iter().filter(|(_, item)| item.qos > 0).collect();
         for share in shares {
             let group = Group { realm, name: share.group };
             let member = share.member.and_then(|key| self.directory.session(key)).map(|entry| entry.id);
