@@ -138,7 +138,7 @@ def requests(connection, wamp, level):
         expect(answer.correlation, request.correlation, "the correlation data")
         return answer.payload
 
-    expect(ask("bytes", "echo", BYTES), BYTES, "the result")
+    expect(ask("bytes", "echo", BYTES[1:]), BYTES[1:], "the result")
     expect(json.loads(ask("json", "echo", json.dumps(VALUE).encode())), VALUE, "the result")
     expect(json.loads(ask("json", "fail", b"1")), "on purpose", "the argument of the error")
 

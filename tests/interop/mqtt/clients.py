@@ -107,7 +107,7 @@ class Paho:
 
 
 class Mosquitto:
-    """One mosquitto_sub for the connection, and one mosquitto_pub for each message."""
+    """One mosquitto_sub for the connection, one mosquitto_pub for each message, one mosquitto_rr for each request."""
 
     def __init__(self, terms):
         url = urllib.parse.urlparse(terms.url)
@@ -136,12 +136,15 @@ class Mosquitto:
                 (self.messages if line.startswith("[") else self.remarks).put(line)
 
     def publish(self, message, response_topic=None):
-        own = ["-t", message.topic, "-q", str(message.qos), "-s" if message.payload else "-n"]
+        own = ["-t", message.topic, "-q", str(message.qos)]
         own += ["-r"] if message.retain else []
         if response_topic:
-            own += ["-D", "publish", "response-topic", response_topic]
-            own += ["-D", "publish", "correlation-data", message.correlation]
-        command = ["mosquitto_pub", *self.options, *own]
+            own += ["-e", response_topic, "-D", "publish", "correlation-data", message.correlation]
+            # mosquitto_rr ignores its input, so a request cannot hold a zero byte.
+            own += ["-m", message.payload]
+        else:
+            own += ["-s" if message.payload else "-n"]
+        command = ["mosquitto_rr" if response_topic else "mosquitto_pub", *self.options, *own]
         done = subprocess.run(command, input=message.payload, capture_output=True, timeout=PATIENCE_S)
         if done.returncode or done.stderr:
             raise Wrong(done.stderr.decode())
