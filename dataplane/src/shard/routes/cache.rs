@@ -35,17 +35,25 @@ pub(crate) struct Cache {
     hasher: RandomState,
     /// Counts how often it was emptied, from 1. Until then each index stands for one URI.
     pub filling: u32,
+    /// The cache is emptied when it reaches this size.
+    entries_max: usize,
 }
 
 /// A version that no realm has.
 const NEVER: u64 = 0;
 
-/// The cache is emptied when it reaches this size.
-pub(crate) const ROUTE_CACHE_MAX: usize = 65_536;
+/// Entries beyond one for each route.
+const SPARE_ENTRIES: usize = 65_536;
+const ENTRIES_MAX: usize = 4 * SPARE_ENTRIES;
 
 impl Cache {
     pub fn new(hasher: RandomState) -> Self {
-        Self { index: HashTable::new(), entries: Vec::new(), hasher, filling: 1 }
+        Self { index: HashTable::new(), entries: Vec::new(), hasher, filling: 1, entries_max: SPARE_ENTRIES }
+    }
+
+    /// Allows an entry for each route, so that a fleet with a topic for each device stays cached.
+    pub fn fit(&mut self, routes: usize) {
+        self.entries_max = ENTRIES_MAX.min(routes + SPARE_ENTRIES);
     }
 
     #[inline]
@@ -108,7 +116,7 @@ impl Cache {
     }
 
     pub fn put(&mut self, realm: u32, kind: RouteKind, uri: &str, version: u64, resolved: Resolved) -> usize {
-        if self.entries.len() >= ROUTE_CACHE_MAX {
+        if self.entries.len() >= self.entries_max {
             self.entries = Vec::new();
             self.index = HashTable::new();
             self.filling = self.filling.checked_add(1).unwrap_or(1);
@@ -146,9 +154,13 @@ mod tests {
         cache.forget(0, RouteKind::Topic, "never");
         assert_eq!(cache.find(0, RouteKind::Topic, "a", 1), None);
         assert_eq!(cache.put(0, RouteKind::Topic, "a", 2, resolved()), at, "an outdated entry is replaced");
-        for n in 0..ROUTE_CACHE_MAX + 10 {
+        cache.fit(20);
+        for n in 0..SPARE_ENTRIES + 10 {
             cache.put(0, RouteKind::Topic, &format!("u{n}"), 2, resolved());
         }
-        assert!(cache.entries.len() <= ROUTE_CACHE_MAX);
+        assert_eq!(cache.filling, 1);
+        cache.fit(0);
+        cache.put(0, RouteKind::Topic, "b", 2, resolved());
+        assert_eq!(cache.entries.len(), 1);
     }
 }

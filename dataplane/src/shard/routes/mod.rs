@@ -261,6 +261,7 @@ impl Routes {
         }
         core.metrics.count(Counter::RouteCacheMisses);
         let resolved = resolve(&self.realms[realm as usize], &self.folded, self.me, uri);
+        self.cache.fit(self.folded.len());
         Some(self.cache.put(realm, kind, uri, version, resolved))
     }
 }
