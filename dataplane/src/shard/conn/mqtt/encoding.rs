@@ -18,16 +18,29 @@ pub(super) struct Packets<'a> {
 /// The forms in which the current run has been encoded.
 #[derive(Debug, Default)]
 pub(super) struct Encodings {
-    /// Each with the place of its first entry in `ids_at`.
-    forms: Vec<(Form, Segment, usize)>,
+    forms: Vec<Encoded>,
     /// Where the packets of each form have their ids.
     ids_at: Vec<usize>,
+}
+
+#[derive(Debug)]
+struct Encoded {
+    form: Form,
+    bytes: Segment,
+    /// The id of its first packet.
+    id: u16,
+    /// The place of its first entry in `ids_at`.
+    first: usize,
 }
 
 /// MQTT 5 or not, the QoS, and the retain flag.
 type Form = (bool, Qos, bool);
 
 impl Packets<'_> {
+    fn form(&self) -> Form {
+        (self.version.is_v5(), self.head.qos, self.head.retain)
+    }
+
     /// Appends the packets. `id_at` is told the place of each id in `out`.
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>, mut id_at: impl FnMut(usize)) {
@@ -61,41 +74,46 @@ impl Encodings {
     /// Queues the whole current run, which has neither an alias nor subscription identifiers.
     #[inline]
     pub fn queue(&mut self, pool: &mut Pool, packets: &Packets<'_>, out: &mut Outbound) {
-        let form = (packets.version.is_v5(), packets.head.qos, packets.head.retain);
-        let known = self.forms.iter().position(|(known, ..)| *known == form);
+        let form = packets.form();
+        let known = self.forms.iter().position(|known| known.form == form);
         let place = known.unwrap_or_else(|| self.encode(pool, form, packets));
-        match &self.forms[place] {
-            (_, Segment::Shared(bytes), _) => out.append_shared(pool, bytes.clone()),
-            (_, Segment::Owned(bytes), first) => {
-                out.append(pool, |out| {
-                    let start = out.len();
-                    out.extend_from_slice(bytes);
-                    if packets.head.qos != Qos::Zero {
-                        let (copy, id) = (&mut out[start..], packets.head.id);
-                        for (count, &at) in self.ids_at[*first..][..packets.payloads.len()].iter().enumerate()
-                        {
-                            copy[at..at + 2].copy_from_slice(&id_after(id, count).to_be_bytes());
-                        }
-                    }
-                });
-            }
+        let (encoded, id) = (&self.forms[place], packets.head.id);
+        if let Segment::Shared(bytes) = &encoded.bytes
+            && encoded.id == id
+        {
+            return out.append_shared(pool, bytes.clone());
         }
+        out.append(pool, |out| {
+            let start = out.len();
+            out.extend_from_slice(encoded.bytes.as_slice());
+            if encoded.id != id && packets.head.qos != Qos::Zero {
+                for (count, at) in self.ids_at[encoded.first..][..packets.payloads.len()].iter().enumerate() {
+                    out[start + at..][..2].copy_from_slice(&id_after(id, count).to_be_bytes());
+                }
+            }
+        });
     }
 
     #[inline(never)]
     fn encode(&mut self, pool: &mut Pool, form: Form, packets: &Packets<'_>) -> usize {
         let (mut bytes, first) = (pool.buffer(), self.ids_at.len());
         packets.write(&mut bytes, |at| self.ids_at.push(at));
-        let is_shared = packets.head.qos == Qos::Zero && bytes.len() >= SHARE_BYTES_MIN;
+        let is_shared = bytes.len() >= SHARE_BYTES_MIN;
         let bytes = if is_shared { Segment::Shared(pool.share(bytes)) } else { Segment::Owned(bytes) };
-        self.forms.push((form, bytes, first));
+        self.forms.push(Encoded { form, bytes, id: packets.head.id, first });
         self.forms.len() - 1
+    }
+
+    /// The first id of the current run in this form, if it has been encoded.
+    #[inline]
+    pub fn id_of(&self, packets: &Packets<'_>) -> Option<u16> {
+        self.forms.iter().find(|known| known.form == packets.form()).map(|known| known.id)
     }
 
     /// Ends the current run.
     #[inline]
     pub fn clear(&mut self, pool: &mut Pool) {
-        while let Some((_, bytes, _)) = self.forms.pop() {
+        while let Some(Encoded { bytes, .. }) = self.forms.pop() {
             pool.put_segment_back(bytes);
         }
         self.ids_at.clear();

@@ -147,7 +147,7 @@ impl Outlet<'_> {
         } else {
             let window = &mut self.client.flow.busy().window;
             if id == 0 {
-                packets.head.id = window.open(qos, count)
+                packets.head.id = window.open(qos, count, self.post.encodings.id_of(&packets))
             } else {
                 window.open_stored(id, first_ack(qos))
             }

@@ -42,9 +42,11 @@ impl Window {
         usize::from(receive_max).saturating_sub(open).min(usize::from(LIVE_IDS) - self.awaited.len())
     }
 
-    /// Adds messages and returns the id of the first.
+    /// Adds messages and returns the id of the first. That is `wish` if no id is in use: receivers with equal
+    /// ids share their packets.
     #[inline]
-    pub fn open(&mut self, qos: Qos, count: usize) -> u16 {
+    pub fn open(&mut self, qos: Qos, count: usize, wish: Option<u16>) -> u16 {
+        self.first = wish.filter(|_| self.awaited.is_empty()).unwrap_or(self.first);
         let id = id_after(self.first, self.awaited.len());
         self.awaited.extend(std::iter::repeat_n(Some(first_ack(qos)), count));
         id
