@@ -14,6 +14,7 @@ mod pipes;
 mod connections;
 mod endings;
 mod fixture;
+mod load;
 
 mod codec;
 mod flow;

@@ -18,7 +18,8 @@ pub struct MqttOptions {
     #[arg(long, help_heading = "MQTT")]
     pub wildcard: bool,
     /// Split each topic into this many. Publishers use them in turn; subscribers have a filter for each.
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000), help_heading = "MQTT")]
+    #[arg(long, value_name = "N", help_heading = "MQTT")]
+    #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub subtopics: Option<u32>,
 }
 
