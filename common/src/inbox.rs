@@ -77,8 +77,6 @@ pub enum Request {
     /// is kept until it is acknowledged, and later connections get it again. On this one it takes no place in
     /// the window.
     Sent(Delivery),
-    /// Replaces [`Open::window`].
-    Window(u16),
     /// The connection has ended. Answered by [`Down::Closed`].
     Close {
         expiry_s: Option<u32>,

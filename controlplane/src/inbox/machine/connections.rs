@@ -165,9 +165,6 @@ impl Inbox {
                 mailbox.contents.head.dropped += dropped;
             }
             Request::Sent(delivery) => self.keep_sent(mailbox, delivery),
-            Request::Window(window) => {
-                mailbox.contents.head.holder.iter_mut().for_each(|holder| holder.window = window);
-            }
             Request::Close { expiry_s, with_will } => {
                 if let Some(expiry_s) = expiry_s {
                     mailbox.contents.head.expiry_s = self.capped_expiry_s(expiry_s);
