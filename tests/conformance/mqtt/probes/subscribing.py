@@ -50,7 +50,9 @@ def replacing_loses_nothing(s):
         client.send(s.build.subscribe((s.topic, number % 3), id=number))
         publisher.publish(s.topic, str(number))
         client.expect(p.SUBACK, number)
-        client.gets(str(number))
+        # QoS 1 allows an earlier message to come twice.
+        while (got := int(client.gets().payload)) != number:
+            assert got < number, got
 
 
 @shows("3.3.4-2", lasting_too=True)
