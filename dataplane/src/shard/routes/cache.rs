@@ -62,14 +62,17 @@ impl Cache {
     }
 
     /// The index of a URI's entry, whatever its version.
-    #[inline]
+    #[inline(always)]
     fn place(&self, hash: u64, realm: u32, kind: RouteKind, uri: &str) -> Option<usize> {
-        let at = self.index.find(hash, |at| self.entries[*at as usize].is_for(realm, kind, uri));
-        at.map(|at| *at as usize)
+        // Unlike `HashTable::find`, this has no call for each comparison.
+        self.index
+            .iter_hash(hash)
+            .map(|at| *at as usize)
+            .find(|at| self.entries[*at].is_for(realm, kind, uri))
     }
 
     /// The index of a URI's entry, if there is one for `version`.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, realm: u32, kind: RouteKind, uri: &str, version: u64) -> Option<usize> {
         let at = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri)?;
         (self.entries[at].version == version).then_some(at)

@@ -253,6 +253,16 @@ impl Routes {
             core.metrics.count(Counter::RouteCacheHits);
             return Some(at);
         }
+        self.resolve_anew(core, (realm, kind, uri), resolve)
+    }
+
+    #[inline(never)]
+    fn resolve_anew(
+        &mut self,
+        core: &mut Core,
+        (realm, kind, uri): (u32, RouteKind, &str),
+        resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
+    ) -> Option<usize> {
         // Only the router publishes to its own topics.
         if kind == RouteKind::Topic && (is_reserved(uri) || TOPICS.contains(&uri))
             || !is_valid(uri, self.uri_rule(realm))
@@ -262,6 +272,6 @@ impl Routes {
         core.metrics.count(Counter::RouteCacheMisses);
         let resolved = resolve(&self.realms[realm as usize], &self.folded, self.me, uri);
         self.cache.fit(self.folded.len());
-        Some(self.cache.put(realm, kind, uri, version, resolved))
+        Some(self.cache.put(realm, kind, uri, self.version(realm), resolved))
     }
 }
