@@ -5,7 +5,9 @@ use crate::{Node, Step};
 use common::config::{Listener, Transport};
 use common::ids::BootEpoch;
 use common::metrics::Counter;
-use common::mqtt::{Ack, Connect, Kind, Message, Packet, Properties, Qos, Subscribe, Version};
+use common::mqtt::{
+    Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, RetainHandling, Subscribe, Version,
+};
 use dataplane::shard::{ConnId, Machine};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
@@ -75,7 +77,9 @@ impl Load {
                 Connect { version: Version::V5, clean_start: true, properties, ..Connect::default() };
             node.receive(slot, &mut encode([Packet::Connect(connect.into())]));
         }
-        let filters = vec![(self.filter.into(), self.qos.into())];
+        // Retained messages would need a job, and no turn runs here.
+        let options = Options { retain_handling: RetainHandling::Never, ..self.qos.into() };
+        let filters = vec![(self.filter.into(), options)];
         let mut subscribe = encode([Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() })]);
         (1..=self.subscribers).for_each(|slot| _ = node.receive(slot, &mut subscribe));
         node

@@ -127,7 +127,7 @@ fn retained_messages_do_not_count_against_the_queue() {
         publisher.send(&Packet::Publish(Message {
             id,
             retain: true,
-            ..Message::new(&format!("r/{id}"), "x", Qos::One)
+            ..Message::new(format!("r/{id}"), "x", Qos::One)
         }));
     }
     publisher.wait_for_ack(Kind::Puback, 1_000);
