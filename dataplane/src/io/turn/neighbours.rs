@@ -13,6 +13,7 @@ use common::metrics::Counter;
 use crossbeam_channel::{TryRecvError, TrySendError};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::time::Instant;
 
 /// Maximum number of reports to the uplink thread per turn: encoding a list of claims takes about 50
 /// microseconds.
@@ -91,6 +92,9 @@ impl<M: Machine> Turn<M> {
         if !std::mem::take(&mut self.feed.woken) {
             return Ok(false);
         }
+        // In a flood turns are long and few. With one message each, the request for a report would come so
+        // late that the shard counts as standing still.
+        let until = self.buffers.are_scarce().then(|| self.now + self.now.elapsed() * 5 / 4);
         loop {
             let down = match self.feed.down.try_recv() {
                 Ok(down) => down,
@@ -120,7 +124,7 @@ impl<M: Machine> Turn<M> {
             } else if snapshot && self.accepting == Accepting::NotYet {
                 self.start_accepting()?;
             }
-            if long {
+            if long && until.is_none_or(|until| Instant::now() >= until) {
                 // The next turn handles the rest, so that this one stays short.
                 self.feed.woken = true;
                 return Ok(true);

@@ -17,6 +17,8 @@ const FLOOD_BUFFERS: usize = 64;
 const FLOODERS_MIN: usize = 3;
 /// Fewer buffers are a flood too if their messages take this long.
 const FLOOD_TIME: Duration = Duration::from_millis(2);
+/// Even one connection floods if each of its buffers takes this long, as retained messages do.
+const DEAR_BUFFER_TIME: Duration = Duration::from_micros(500);
 /// A turn reads as many of them as fit into this time, judging by the last turn.
 const TURN_FLOOD_TIME: Duration = Duration::from_micros(700);
 const TURN_FLOODERS_MAX: usize = 16;
@@ -127,11 +129,10 @@ impl<M: Machine> Turn<M> {
     pub(super) fn rearm_reads(&mut self) -> io::Result<()> {
         let mut rearm = std::mem::take(&mut self.rearm);
         let filled = rearm.filled.len();
-        let is_calm = filled < FLOODERS_MIN && rearm.flooding.is_empty();
+        let is_calm = filled == 0 && rearm.flooding.is_empty();
         let took = if is_calm { Duration::ZERO } else { self.now.elapsed() };
         let fitting = TURN_FLOOD_TIME.as_nanos() as usize * filled.max(1) / (took.as_nanos() as usize + 1);
-        let is_flood = (filled > FLOOD_BUFFERS || took > FLOOD_TIME)
-            && rearm.filled.chunk_by(ConnId::eq).count() >= FLOODERS_MIN;
+        let is_flood = is_flood(&rearm.filled, took);
         rearm.filled.clear();
         if is_flood || rearm.flooding.len() >= FLOODERS_MIN {
             self.buffers.ration();
@@ -319,5 +320,27 @@ impl<M: Machine> Turn<M> {
             self.ring.close(fd)?;
         }
         Ok(())
+    }
+}
+
+/// Judges a turn by the connections of its full buffers and by its time.
+fn is_flood(filled: &[ConnId], took: Duration) -> bool {
+    let is_dear = !filled.is_empty() && took > FLOOD_TIME.max(DEAR_BUFFER_TIME * filled.len() as u32);
+    is_dear
+        || (filled.len() > FLOOD_BUFFERS || took > FLOOD_TIME)
+            && filled.chunk_by(ConnId::eq).count() >= FLOODERS_MIN
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stream_floods_only_with_dear_messages() {
+        let (conn, ms) = (|slot| ConnId { slot, generation: 1 }, Duration::from_millis);
+        assert!(!is_flood(&[conn(0); 100], ms(10)));
+        assert!(is_flood(&[conn(0)], ms(10)));
+        assert!(is_flood(&[0, 1, 2].map(conn).repeat(30), ms(1)));
+        assert!(!is_flood(&[], ms(10)));
     }
 }
