@@ -47,6 +47,12 @@ pub trait Machine {
 
     fn dial_failed(&mut self, _now: Instant, _dial: Dial, _error: &io::Error) {}
 
+    /// Whether the input of a connection still counts after its peer has reset it. Its sends are then
+    /// discarded as if they had succeeded, and `closed` follows the last received byte.
+    fn hears_out(&mut self, _conn: ConnId) -> bool {
+        false
+    }
+
     /// Called only after [`Output::Examine`].
     fn examined(&mut self, _now: Instant, _conn: ConnId, _vitals: Vitals) {}
 

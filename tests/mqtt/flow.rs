@@ -2,10 +2,13 @@
 
 use crate::client::{Client, hello};
 use crate::fixture::{cluster, node, setup, tcp};
+use crate::rig::Rig;
+use crate::rigged::{begin, decoded, encoded, pass, reasons};
 use crate::support::{self, Node, Setup, Wire, eventually};
-use common::mqtt::Version::{V5, V311};
+use common::config::{Listener, Transport};
+use common::mqtt::Version::{V5, V31, V311};
 use common::mqtt::{
-    Connect, Kind, Message, Options, Packet, Properties, Qos, Reason, Subscribe, Unsubscribe,
+    Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, Reason, Subscribe, Unsubscribe,
 };
 use serde_json::json;
 
@@ -249,4 +252,54 @@ fn many_receivers_that_never_acknowledge_cannot_keep_the_memory() {
     let mut publisher = client(&node);
     (0..30).for_each(|_| assert_eq!(publisher.publish("a", vec![0; 100_000], Qos::One), Reason::SUCCESS));
     node.await_metric("signalbox_events_dropped_total", |count| count > 0.0);
+}
+
+#[test]
+fn a_trickle_of_acknowledgements_holds_only_a_flood_back_and_not_for_ever() {
+    let mut rig = Rig::new(1, |config| {
+        config.listeners = vec![Listener::of(Transport::Mqtt)];
+        config.memory_max = 64 << 20;
+    });
+    let properties = Properties { receive_maximum: Some(1), ..Properties::default() };
+    let connect = Connect { properties, keep_alive: 600, ..hello(V5, "") };
+    let [slow, camera, sensor] = [(); 3].map(|()| begin(&mut rig, 0, connect.clone()));
+    let filters = vec![("a".into(), Qos::One.into())];
+    rig.receive(slow, &encoded(&[Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() })]));
+    rig.run();
+    let mut seconds = 0;
+    while let Some(last) =
+        decoded(&rig.links[slow].got).pop().filter(|it| !matches!(it, Packet::Disconnect(_)))
+    {
+        if let Packet::Publish(message) = last {
+            rig.receive(
+                slow,
+                &encoded(&[Packet::Ack(Ack::new(Kind::Puback, message.id), Properties::default())]),
+            );
+        }
+        while !rig.links[camera].paused {
+            rig.receive(camera, &encoded(&[numbered("a", Qos::One, 1, 50_000)]));
+        }
+        rig.receive(sensor, &encoded(&[numbered("a", Qos::One, 1, 10)]));
+        assert!(!rig.links[sensor].paused && seconds < 30, "after {seconds} s");
+        pass(&mut rig, 1_000);
+        seconds += 1;
+    }
+    pass(&mut rig, 1_000);
+    assert_eq!(reasons(&rig, slow), [Reason::SUCCESS, Reason::QUOTA_EXCEEDED]);
+    assert!(seconds >= 20 && !rig.links[camera].paused, "after {seconds} s");
+}
+
+#[test]
+fn a_bridge_gets_the_retain_flag_and_not_its_own_messages() {
+    let node = node("");
+    for (version, topic, clean_start) in [(V31, "a", true), (V311, "b", false)] {
+        let connect = Connect { is_bridge: true, clean_start, ..hello(version, topic) };
+        let (mut bridge, _) = Client::connect_with(tcp(&node), connect);
+        assert!(!bridge.subscribe("$share/group/other", Qos::One).is_error());
+        bridge.subscribe(topic, Qos::One);
+        bridge.publish(topic, "own", Qos::One);
+        client(&node).publish_message(Message { retain: true, ..Message::new(topic, "other", Qos::One) });
+        let message = bridge.message();
+        assert!(message.retain && message.payload == b"other", "{message:?}");
+    }
 }

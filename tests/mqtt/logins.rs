@@ -2,7 +2,7 @@
 
 use crate::client::{Client, hello, lasting};
 use crate::endings::{assert_ended, with_will};
-use crate::fixture::{addresses, node, tcp};
+use crate::fixture::{addresses, node, tcp, websocket};
 use crate::support::console::{list, operate};
 use crate::support::tls::{self, Authority, Folder};
 use crate::support::{self, Node, Wire, eventually};
@@ -307,4 +307,18 @@ fn wills_of_strangers_count_against_the_limit_on_pending_logins() {
     });
     assert!((2..=4).contains(&challenged.count()));
     admitted(&node, login("bob", PASSWORD));
+}
+
+#[test]
+fn refusals_name_the_client_and_the_setting_that_is_missing() {
+    let node = secured("", &json!({"authmethods": ["wampcra"]}));
+    for user in ["ann", "eve"] {
+        let (_, connack) = Client::connect_with(tcp(&node), login(user, PASSWORD));
+        assert_eq!(connack.reason, Reason::NOT_AUTHORIZED);
+        assert!(connack.properties.reason_string.unwrap().contains("takes no passwords"));
+    }
+    let names_it = |line: &str| ["refused a client", "ann", "pump"].iter().all(|word| line.contains(word));
+    eventually("the log names the client", || node.log().lines().any(names_it).then_some(()));
+    assert!(Client::try_connect(websocket(&node), hello(V5, "pump")).is_err());
+    assert_listed(&node, "refusals", &["MQTT over TCP"]);
 }

@@ -52,7 +52,7 @@ table! {
         /// Every node keeps the client ids and filters of all of them.
         sessions_max: u32 = 1000000, Integer(1, 100_000_000), Now;
         /// Filters of one lasting session.
-        session_filters_max: u32 = 1000, Integer(1, 10_000), Now;
+        session_filters_max: u32 = 10000, Integer(1, 10_000), Now;
         /// Messages in the queue of one lasting session.
         queue_messages_max: u32 = 100000, Integer(1, 100_000_000), Now;
         /// Bytes in the queue of one lasting session.

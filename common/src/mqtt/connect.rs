@@ -12,6 +12,8 @@ use super::reason::{Error, Reason};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connect {
     pub version: Version,
+    /// The client is another broker, and says so as Mosquitto does before MQTT 5.
+    pub is_bridge: bool,
     pub client_id: String,
     /// Clean Session before MQTT 5.
     pub clean_start: bool,
@@ -30,12 +32,12 @@ impl Connect {
             let name = frame.kind().name();
             return Err(Error::protocol(format!("the first packet must be CONNECT, not {name}")));
         }
-        read_version(&mut Reader(frame.body))
+        read_version(&mut Reader(frame.body)).map(|(version, _)| version)
     }
 
     pub fn read(frame: Frame<'_>) -> Result<Self, Error> {
         let mut reader = frame.open(Self::version(frame)?)?;
-        let version = read_version(&mut reader)?;
+        let (version, is_bridge) = read_version(&mut reader)?;
         let flags = reader.u8("byte of connect flags")?;
         check_flags(flags, version)?;
         let keep_alive = reader.u16("keep alive")?;
@@ -49,7 +51,17 @@ impl Connect {
         let password = if has(PASSWORD, reader) { Some(reader.binary("password")?.into()) } else { None };
         reader.end("CONNECT")?;
         let clean_start = flags & CLEAN_START != 0;
-        Ok(Self { version, client_id, clean_start, keep_alive, user_name, password, will, properties })
+        Ok(Self {
+            version,
+            is_bridge,
+            client_id,
+            clean_start,
+            keep_alive,
+            user_name,
+            password,
+            will,
+            properties,
+        })
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), Error> {
@@ -61,7 +73,7 @@ impl Connect {
             | self.will.as_ref().map_or(0, will_flags);
         let body = &mut Vec::new();
         put_binary(if self.version == Version::V31 { b"MQIsdp" } else { b"MQTT" }, "protocol name", body)?;
-        body.extend([self.version as u8, flags]);
+        body.extend([self.version as u8 | flag(self.is_bridge, BRIDGE), flags]);
         body.extend(self.keep_alive.to_be_bytes());
         self.properties.write(self.version, body);
         put_binary(self.client_id.as_bytes(), "client identifier", body)?;
@@ -80,11 +92,12 @@ impl Connect {
     }
 }
 
-fn read_version(reader: &mut Reader<'_>) -> Result<Version, Error> {
+/// The version, and whether the client is a bridge.
+fn read_version(reader: &mut Reader<'_>) -> Result<(Version, bool), Error> {
     match (reader.binary("protocol name")?, reader.u8("protocol level")?) {
-        (b"MQIsdp", 3) => Ok(Version::V31),
-        (b"MQTT", 4) => Ok(Version::V311),
-        (b"MQTT", 5) => Ok(Version::V5),
+        (b"MQIsdp", level @ (3 | 0x83)) => Ok((Version::V31, level & BRIDGE != 0)),
+        (b"MQTT", level @ (4 | 0x84)) => Ok((Version::V311, level & BRIDGE != 0)),
+        (b"MQTT", 5) => Ok((Version::V5, false)),
         (name, level) => {
             let name = name[..name.len().min(16)].escape_ascii();
             let words = format!("protocol \"{name}\" level {level} is unknown; use MQTT 3.1, 3.1.1 or 5");
@@ -120,6 +133,9 @@ fn read_will(reader: &mut Reader<'_>, flags: u8, version: Version) -> Result<Mes
     }
     Ok(Message { retain: flags & WILL_RETAIN != 0, properties, ..Message::new(topic, payload, qos) })
 }
+
+/// A bit of the protocol level.
+const BRIDGE: u8 = 0x80;
 
 const RESERVED: u8 = 0x01;
 const CLEAN_START: u8 = 0x02;

@@ -39,7 +39,7 @@ impl Default for Settings {
         Self {
             copies: 1,
             sessions_max: 1_000_000,
-            filters_max: 1_000,
+            filters_max: 10_000,
             queue_messages_max: 100_000,
             queue_bytes_max: 64 << 20,
             total_bytes_max: 1 << 30,

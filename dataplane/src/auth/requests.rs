@@ -73,11 +73,22 @@ impl Auth {
     ) -> Reaction {
         let text = &secret.text;
         if hello.authid.is_some() && !is_token(text) && opaque::split(opaque::API_KEY, text).is_none() {
+            if self.lacks_passwords(&hello.realm) {
+                let outcome = Outcome::Refused(self.barred(now, &hello).unwrap_or(Refusal::NoMethod));
+                return Reaction::Answer(shard, Answer { conn, outcome });
+            }
             return self.by_password(now, (shard, conn), hello, secret, Purpose::Request);
         }
         let hello = Hello { authid: None, ..hello };
         let outcome = self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, text));
         Reaction::Answer(shard, Answer { conn, outcome })
+    }
+
+    /// Whether a realm takes nobody's password as text.
+    fn lacks_passwords(&self, realm: &str) -> bool {
+        self.directory.realm(realm).is_some_and(|(_, security)| {
+            ![Method::Password, Method::Ticket].iter().any(|it| security.methods.contains(it))
+        })
     }
 
     /// Checks the password of the user that `hello` names, by a method that takes one as text.

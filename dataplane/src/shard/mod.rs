@@ -290,6 +290,12 @@ impl Machine for Shard {
         self.resume();
     }
 
+    /// MQTT devices may publish, disconnect and close without reading their answers.
+    fn hears_out(&mut self, conn: ConnId) -> bool {
+        let clients = &mut self.cx().clients;
+        clients.is_read(conn) && clients.is_mqtt(conn.slot)
+    }
+
     /// What the kernel knows of a connection, after [`Output::Examine`].
     fn examined(&mut self, now: Instant, conn: ConnId, vitals: Vitals) {
         let cx = &mut self.sessions.router.cx;
@@ -518,6 +524,7 @@ impl Machine for Shard {
         router.broker.end_late_acks(&mut router.cx);
         self.sessions.end_late_orders();
         self.sessions.repeat_titles();
+        self.sessions.end_head_starts();
         self.sessions.check_coordination();
         self.end_input();
     }

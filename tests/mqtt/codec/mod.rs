@@ -83,6 +83,8 @@ fn a_damaged_packet_passes_only_if_the_library_takes_it_too() {
             Some(Packet::Connect(connect)) if connect.user_name.is_none() && connect.password.is_some() => {
                 continue;
             }
+            // It knows no bridges.
+            Some(Packet::Connect(connect)) if connect.is_bridge => continue,
             Some(Packet::Connect(connect)) => connect.version,
             Some(_) => version,
         };

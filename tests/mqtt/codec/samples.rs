@@ -94,6 +94,7 @@ impl Samples {
         let credentials = self.rng.u8(..3);
         Connect {
             version: self.version,
+            is_bridge: false,
             client_id: self.text(),
             clean_start: self.rng.bool(),
             keep_alive: self.rng.u16(..),

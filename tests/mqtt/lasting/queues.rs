@@ -81,13 +81,17 @@ fn a_node_bounds_its_bytes_and_the_number_and_life_of_sessions() {
 }
 
 #[test]
-fn a_subscription_beyond_the_limit_leaves_the_session_as_it_was() {
-    let node = with_absent_meter("session_filters_max = 1");
-    let (mut meter, filters) = (resume(&node, "meter"), vec![("b".into(), Qos::One.into())]);
+fn only_the_filters_beyond_the_limit_are_refused() {
+    let node = with_absent_meter("session_filters_max = 2");
+    let mut meter = resume(&node, "meter");
+    let filters = ["c", "b", "a", "c"].map(|filter| (filter.into(), Qos::One.into())).into();
     meter.send(&Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() }));
-    assert_eq!(meter.ended().map(|notice| notice.reason), Some(Reason::QUOTA_EXCEEDED));
-    ["b", "a"].iter().for_each(|topic| publish(&node, topic, &[topic]));
-    expect(&mut resume(&node, "meter"), &["a"]);
+    let Packet::Suback(answer) = meter.receive() else { panic!("expected SUBACK") };
+    let granted = Reason::granted(Qos::One);
+    assert_eq!(answer.reasons, [granted, Reason::QUOTA_EXCEEDED, granted, granted]);
+    meter.disconnect();
+    ["b", "a", "c"].iter().for_each(|topic| publish(&node, topic, &[topic]));
+    expect(&mut resume(&node, "meter"), &["a", "c"]);
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use super::{attach, begin, expect, publish, restart, resume, text};
 use crate::client::{hello, lasting};
 use crate::fixture::{cluster, node};
-use common::mqtt::{Connect, Message, Qos, Version};
+use crate::flow::pipeline;
+use common::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
+use std::time::{Duration, Instant};
 
 /// The will's payload is the client id.
 fn with_will(connect: Connect, delay_s: u32) -> Connect {
@@ -61,4 +63,44 @@ fn wills_are_queued_and_survive_a_killed_node() {
     assert_eq!(wills, ["at once", "clean", "delayed"]);
     publish(&node, "state", &["no more"]);
     expect(&mut watcher, &["no more"]);
+}
+
+#[test]
+fn a_stored_will_precedes_the_next_connections_message_with_qos_0() {
+    let node = node("");
+    let mut watcher = begin(&node, "watcher", "state");
+    let connect = with_will(hello(Version::V311, "gone"), 0);
+    let mut devices = vec![attach(&node, &connect).0];
+    for round in 0..8 {
+        let began = Instant::now();
+        if round % 2 == 0 {
+            devices.clear();
+        }
+        let (mut device, _) = attach(&node, &connect);
+        let is_disk_late = began.elapsed() >= Duration::from_millis(400);
+        device.publish("state", "back", Qos::Zero);
+        let got = [(); 2].map(|()| text(&watcher.message()).to_owned());
+        assert!(got == ["gone", "back"] || is_disk_late, "{got:?}");
+        devices.push(device);
+    }
+}
+
+#[test]
+fn a_client_that_leaves_without_reading_is_heard_to_its_end() {
+    let node = node("");
+    let mut watcher = begin(&node, "watcher", "state");
+    for id in ["a", "b", "c"] {
+        let (mut device, _) = attach(&node, &with_will(lasting(Version::V311, id), 0));
+        let subscribe = |id| {
+            let filters = vec![(format!("orders/{id}"), Qos::One.into())];
+            Packet::Subscribe(Subscribe { id, filters, ..Subscribe::default() })
+        };
+        let last = [
+            Packet::Publish(Message::new("state", "asleep", Qos::Zero)),
+            Packet::Disconnect(Notice::default()),
+        ];
+        pipeline(&mut device, (1..=4).map(subscribe).chain(last));
+        drop(device);
+        expect(&mut watcher, &["asleep"]);
+    }
 }

@@ -6,7 +6,7 @@ use crate::inbox::mailbox::{Effect, Line, Mailbox};
 use crate::inbox::record::{Change, Id, Item};
 use common::ids::ShardId;
 use common::inbox::{Down, Filter, REQUESTS_MAX, Reason, Request, Resumed};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 impl Inbox {
@@ -140,8 +140,9 @@ impl Inbox {
     fn carry_out(&mut self, mailbox: &mut Mailbox, request: Request) -> bool {
         match request {
             Request::Deposit(deposit) => return self.deposit(mailbox, deposit),
-            Request::Subscribe(filters) => return self.subscribe(mailbox, filters),
+            Request::Subscribe(filters) => return self.subscribe(mailbox, &filters),
             Request::Unsubscribe(texts) => {
+                let texts = BTreeSet::from_iter(texts);
                 let mut filters = self.entry(mailbox).filters.clone();
                 filters.retain(|filter| !texts.contains(&filter.text));
                 self.set_filters(mailbox, filters);
@@ -178,13 +179,22 @@ impl Inbox {
         true
     }
 
-    fn subscribe(&mut self, mailbox: &mut Mailbox, added: Vec<Filter>) -> bool {
+    fn subscribe(&mut self, mailbox: &mut Mailbox, added: &[Filter]) -> bool {
         let mut filters = self.entry(mailbox).filters.clone();
         let known = filters.len();
+        let mut places: BTreeMap<_, _> = added.iter().map(|filter| (filter.text.as_str(), None)).collect();
+        for (at, filter) in filters.iter().enumerate() {
+            if let Some(place) = places.get_mut(filter.text.as_str()) {
+                *place = Some(at);
+            }
+        }
         for filter in added {
-            match filters.iter().position(|known| known.text == filter.text) {
-                Some(at) => filters[at] = filter,
-                None if filters.len() < self.settings.filters_max => filters.push(filter),
+            match places.entry(&filter.text).or_default() {
+                Some(at) => filters[*at] = filter.clone(),
+                place if filters.len() < self.settings.filters_max => {
+                    *place = Some(filters.len());
+                    filters.push(filter.clone());
+                }
                 None => return false,
             }
         }

@@ -180,6 +180,8 @@ impl<M: Machine> Turn<M> {
             // room.
             return self.stage_send(id, sending, SendMode::Always);
         }
+        let ok =
+            ok || matches!(-completion.result, libc::EPIPE | libc::ECONNRESET) && self.machine.hears_out(id);
         self.machine.sent(self.now, id, sending.buf, ok);
         if !ok {
             // The connection ends even if reading is paused.

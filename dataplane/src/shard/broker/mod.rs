@@ -240,6 +240,10 @@ impl Broker {
     pub fn is_subscribed(&self, slot: u32, subscription: u64) -> bool {
         self.subscribers.get(slot).is_some_and(|session| session.subscriptions.contains_key(&subscription))
     }
+
+    pub fn subscriptions_held(&self, slot: u32) -> usize {
+        self.subscribers.get(slot).map_or(0, |session| session.subscriptions.len())
+    }
 }
 
 impl Topic {

@@ -42,6 +42,16 @@ impl Conns {
         if self.refuses_hello(core, slot, bytes) {
             return Opened::Nothing;
         }
+        let takes_mqtt = transport == Transport::Mqtt || transport == Transport::Auto && mqtt;
+        if !takes_mqtt && is_mqtt_connect(bytes) && self.at(slot).handshake.is_empty() {
+            self.refused(
+                core,
+                slot,
+                &"it speaks MQTT over TCP, which needs a listener with the transport mqtt",
+            );
+            self.close(core, slot, 1002);
+            return Opened::Nothing;
+        }
         match transport {
             Transport::RawSocket => self.open_rawsocket(core, slot, bytes),
             Transport::WebSocket => self.open_websocket(core, slot, bytes),
@@ -221,4 +231,9 @@ impl Conns {
         conn.framer = Some(Framer::new(framing, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX));
         conn.phase = Phase::Login;
     }
+}
+
+/// Whether these bytes begin with a CONNECT. Its protocol name follows a length of up to four bytes.
+fn is_mqtt_connect(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&CONNECT) && bytes.windows(2).take(8).any(|pair| pair == b"MQ")
 }

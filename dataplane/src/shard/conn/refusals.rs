@@ -39,11 +39,20 @@ impl Refusals {
         self.recent.iter()
     }
 
-    fn add(&mut self, core: &Core, client: Origin, claimed: Claimed, reason: &dyn fmt::Display) {
+    /// `mqtt_id` is only logged: many clients choose a new one for each attempt.
+    fn add(
+        &mut self,
+        core: &Core,
+        client: Origin,
+        claimed: Claimed,
+        mqtt_id: Option<String>,
+        reason: &dyn fmt::Display,
+    ) {
         let reason = shown(&reason.to_string());
         if let Some(untold) = self.log_limiter.admit(core.now, 0) {
             let untold = Some(untold).filter(|untold| *untold > 0);
-            tracing::info!(%client, %reason, untold, "refused a client");
+            let user = mqtt_id.as_ref().map(|_| shown(&claimed.authid)).filter(|user| !user.is_empty());
+            tracing::info!(%client, user, client_id = mqtt_id, %reason, untold, "refused a client");
         }
         let number = self.recent.front().map_or(0, |last| last.number + 1);
         let is_same =
@@ -63,9 +72,16 @@ impl Conns {
         let claimed = conn.login.take().map(|login| login.claimed).unwrap_or_default();
         if conn.phase.is_login() {
             conn.served = false;
-            let client = conn.origin;
-            self.refusals.add(core, client, claimed, reason);
+            self.refused_as(core, slot, claimed, reason);
         }
+    }
+
+    /// Logs the refusal of a connection with the names that it gave.
+    #[cold]
+    pub(crate) fn refused_as(&mut self, core: &Core, slot: u32, claimed: Claimed, reason: &dyn fmt::Display) {
+        let conn = self.at(slot);
+        let (client, mqtt_id) = (conn.origin, conn.mqtt.as_ref().map(|mqtt| shown(&mqtt.client_id)));
+        self.refusals.add(core, client, claimed, mqtt_id, reason);
     }
 
     /// Logs an HTTP request that was answered with an error, unless its client had been admitted: its
@@ -80,6 +96,6 @@ impl Conns {
 
     #[cold]
     pub(crate) fn log_refusal(&mut self, core: &Core, client: Origin, reason: &dyn fmt::Display) {
-        self.refusals.add(core, client, Claimed::default(), reason);
+        self.refusals.add(core, client, Claimed::default(), None, reason);
     }
 }

@@ -51,6 +51,8 @@ pub(crate) enum Sequel {
     Filters,
     /// Acknowledges the route with this token: the group of its member lasts.
     Route(u64),
+    /// Lets in the next connection of a client whose will this is; holds the hash of its name.
+    Successor([u8; 16]),
     /// Tells the inbox that the wills of a ticket are published.
     Wills {
         ticket: u64,
@@ -115,6 +117,15 @@ impl Lines {
     pub fn follow_common(&mut self, sequel: Sequel) -> bool {
         let last = self.common.and_then(|line| self.lines.get_mut(&line)?.unanswered.back_mut());
         last.filter(|(_, own)| *own == Sequel::Nothing).map(|(_, own)| *own = sequel).is_some()
+    }
+
+    /// The free sequel of the deposit that the client in `slot` has just caused, if any.
+    pub fn sequel_of_deposit(&mut self, slot: u32) -> Option<&mut Sequel> {
+        let line = self.of_slot(slot).or(self.common).filter(|_| self.channel.is_linked())?;
+        match self.lines.get_mut(&line)?.unanswered.back_mut()? {
+            (Up::Request { request: Request::Deposit(_), .. }, sequel @ Sequel::Nothing) => Some(sequel),
+            _ => None,
+        }
     }
 
     /// Parts a line from its client. Its earlier requests are still carried out.

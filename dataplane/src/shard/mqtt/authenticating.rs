@@ -213,6 +213,9 @@ impl Sessions {
             _ if mqtt.stage == Stage::Connected => (Reason::NOT_AUTHORIZED, words),
             Refusal::Failed | Refusal::Disallowed(_) => (Reason::BAD_USER_NAME_OR_PASSWORD, words),
             Refusal::NoMethod if mqtt.auth_method.is_some() => (Reason::BAD_AUTHENTICATION_METHOD, words),
+            Refusal::NoMethod if mqtt.greeting.as_ref().is_some_and(|greeting| greeting.has_password) => {
+                (Reason::NOT_AUTHORIZED, "the realm takes no passwords: its authmethods lack password")
+            }
             Refusal::NoMethod => {
                 (Reason::NOT_AUTHORIZED, "the realm needs a password, a token or a certificate")
             }

@@ -12,7 +12,7 @@ pub(crate) struct ClientIds(BTreeMap<Name, Holder>);
 
 /// A hash of realm, user and client id, for which nobody can find another source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Name([u8; 16]);
+pub(super) struct Name(pub [u8; 16]);
 
 /// Of two connections with one name, that with the higher rank stays.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -55,6 +55,7 @@ impl Sessions {
         };
         let mqtt = cx.clients.mqtt(slot);
         mqtt.client_id = assigned.as_deref().unwrap_or(&connect.client_id).into();
+        mqtt.is_bridge = connect.is_bridge;
         mqtt.clean_start = connect.clean_start;
         mqtt.session_expiry_s = expiry_s.min(expiry_max_s);
         mqtt.keep_alive_s = answer.server_keep_alive.unwrap_or(connect.keep_alive);
@@ -62,7 +63,8 @@ impl Sessions {
         mqtt.alias_max = asked.topic_alias_maximum.unwrap_or(0);
         mqtt.wants_problems = is_v5 && asked.request_problem_information != Some(false);
         mqtt.will = connect.will.take().map(|will| Box::new(will.into()));
-        mqtt.greeting = Some(Box::new(Greeting { answer, ..Greeting::default() }));
+        let has_password = connect.password.as_ref().is_some_and(|password| !password.is_empty());
+        mqtt.greeting = Some(Box::new(Greeting { answer, has_password, ..Greeting::default() }));
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! The end of a connection, by the client or by the router.
 
 use crate::shard::conn::mqtt::Stage;
+use crate::shard::session::joining::Claimed;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::login::SHUTTING_DOWN;
 use common::mqtt::{Connack, Error, Notice, Packet, Reason};
@@ -34,12 +35,14 @@ impl Sessions {
     /// Ends the session, if any, and queues the last packet.
     pub(crate) fn queue_farewell(&mut self, slot: u32, notice: Notice, cause: &str) {
         let cx = &mut self.router.cx;
-        let origin = cx.clients.at(slot).origin;
         let mqtt = cx.clients.mqtt(slot);
         let (stage, version) = (mqtt.stage, mqtt.version);
         match stage {
             Stage::Connect | Stage::Login => cx.clients.refused(&cx.core, slot, &cause),
-            Stage::Claim | Stage::Attach => cx.clients.log_refusal(&cx.core, origin, &cause),
+            Stage::Claim | Stage::Attach => {
+                let claimed = self.claimed_by_session(slot).unwrap_or_default();
+                self.router.cx.clients.refused_as(&self.router.cx.core, slot, claimed, &cause);
+            }
             Stage::Connected | Stage::Ended => {}
         }
         self.end_session(slot);
@@ -52,6 +55,12 @@ impl Sessions {
             Stage::Connect | Stage::Connected | Stage::Ended => return,
         };
         self.router.cx.clients.send_packet(&mut self.router.cx.core, slot, &packet);
+    }
+
+    fn claimed_by_session(&mut self, slot: u32) -> Option<Claimed> {
+        let cx = &mut self.router.cx;
+        let realm = &cx.routes.realms[cx.clients.at(slot).session.as_ref()?.realm as usize];
+        Some(Claimed { realm: realm.settings.as_ref()?.name.to_string(), authid: self.mqtt_user(slot) })
     }
 
     /// Handles the client's DISCONNECT (MQTT 5, 3.14).

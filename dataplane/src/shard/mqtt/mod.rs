@@ -11,6 +11,7 @@ mod authenticating;
 mod client_ids;
 mod connect;
 pub(crate) mod ending;
+mod head_starts;
 mod input;
 mod keep_alive;
 mod lasting;

@@ -27,8 +27,11 @@ impl Sessions {
     pub(super) fn handle_filters(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
         let client = self.router.cx.clients.mqtt(slot);
         let is_lasting = self.router.cx.core.lines.of_slot(slot).is_some();
-        let ask = |filter, options, identifier| {
+        let ask = |filter: String, options, identifier| {
             let Options { qos, no_local, retain_as_published, retain_handling } = options;
+            let no_local =
+                no_local || client.is_bridge && Filter::parse(&filter).is_ok_and(|it| it.group.is_none());
+            let retain_as_published = retain_as_published || client.is_bridge;
             let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
             AskedFilter { filter, wanted, retain_handling }
         };
@@ -113,9 +116,13 @@ impl Sessions {
             .pattern(filter.filter, &mut uri)
             .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
         let shared = filter.group.map(|_| self.joining(slot, asked));
+        let subscription = shared.map_or_else(|| self.subscription_of(slot, pattern), |it| it.member.id);
         if unsubscribes {
-            self.unsubscribe_filter(slot, pattern, shared);
+            self.router.broker.unsubscribe(&mut self.router.cx, slot, 0, subscription);
             return Ok(Passage::ByGrants);
+        }
+        if asked.wanted.is_lasting {
+            self.check_room_to_store(slot, subscription)?;
         }
         let request =
             Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
@@ -150,11 +157,6 @@ impl Sessions {
         }
         let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt, shared };
         self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
-    }
-
-    fn unsubscribe_filter(&mut self, slot: u32, pattern: (Match, &str), shared: Option<Joining<'_>>) {
-        let subscription = shared.map_or_else(|| self.subscription_of(slot, pattern), |it| it.member.id);
-        self.router.broker.unsubscribe(&mut self.router.cx, slot, 0, subscription);
     }
 
     fn joining<'a>(

@@ -2,6 +2,7 @@
 //!
 //! A new connection announces its [`Title`] in a *round*. Every shard ends a holder of lower rank, or answers
 //! with the title of a higher one. CONNACK waits for the answers, so the old will is published before it.
+//! A shard whose will goes through the disk answers after a [head start](super::head_starts).
 //! ```text
 //! shard ─▶ other shards ─ rivals ─▶ shard
 //!       ═▶ a shard of each node ─▶ its others ─ rivals ─▶ it ═ rivals ═▶ shard
@@ -13,8 +14,10 @@
 
 use crate::mesh::Item;
 use crate::shard::core::Core;
+use crate::shard::core::lines::Sequel;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::mqtt::client_ids::{Name, Rank, TITLE_BYTES, Title};
+use crate::shard::mqtt::head_starts::HeadStarts;
 use crate::shard::relay::circuit::Role;
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::relay::lanes::Queued;
@@ -33,6 +36,7 @@ pub(super) struct Takeovers {
     /// Nodes that are being told all titles, each with the last name that it has got.
     repeats: VecDeque<(u16, Option<Name>)>,
     next_page_at: Option<Instant>,
+    head_starts: HeadStarts,
 }
 
 #[derive(Debug)]
@@ -41,11 +45,14 @@ struct Round {
     /// Their answers are missing.
     shards: ShardSet,
     nodes: NodeSet,
+    awaits_will: bool,
 }
 
 #[derive(Debug)]
 enum Asker {
     Slot(u32),
+    /// Another shard with its token. It has no rival here.
+    Shard(ShardId, u64),
     /// The slot and the id of a circuit with the token of its node, and the answer so far.
     Node {
         guest: (u32, u64, u64),
@@ -100,7 +107,8 @@ impl Sessions {
         let core = &mut self.router.cx.core;
         let shards = core.others();
         shards.iter().for_each(|shard| send(core, shard, token, false, packed));
-        self.mqtt.takeovers.rounds.insert(token, Round { asker, shards, nodes });
+        let awaits_will = self.await_will(token, packed);
+        self.mqtt.takeovers.rounds.insert(token, Round { asker, shards, nodes, awaits_will });
         self.take_answer(token, &[], |_| {});
     }
 
@@ -108,8 +116,50 @@ impl Sessions {
         if is_answer {
             return self.take_answer(token, packed, |round| round.shards = round.shards.without(from));
         }
-        let rivals = self.compare(packed);
-        send(&mut self.router.cx.core, from, token, true, &rivals);
+        let (rivals, own) = (self.compare(packed), self.router.cx.core.token());
+        if rivals.is_empty() && self.await_will(own, packed) {
+            let (asker, shards, nodes) = (Asker::Shard(from, token), ShardSet::EMPTY, NodeSet::EMPTY);
+            self.mqtt.takeovers.rounds.insert(own, Round { asker, shards, nodes, awaits_will: true });
+        } else {
+            send(&mut self.router.cx.core, from, token, true, &rivals);
+        }
+    }
+
+    /// Whether the round of a new connection waits for a will of this shard. A page of titles never does.
+    fn await_will(&mut self, token: u64, packed: &[u8]) -> bool {
+        packed.len() == TITLE_BYTES
+            && Title::unpack(packed).any(|title| self.mqtt.takeovers.head_starts.delay(title.name, token))
+    }
+
+    /// Follows the will that a connection has just published, if it goes to the inbox.
+    pub(super) fn give_head_start(&mut self, slot: u32) {
+        let name = self.name_of(slot);
+        if let Some(sequel) = self.router.cx.core.lines.sequel_of_deposit(slot) {
+            *sequel = Sequel::Successor(name.0);
+            self.mqtt.takeovers.head_starts.begin(name, self.router.cx.core.now);
+            self.schedule_head_starts();
+        }
+    }
+
+    pub(super) fn will_stored(&mut self, name: Name) {
+        self.mqtt.takeovers.head_starts.stored(name, self.router.cx.core.now);
+        self.schedule_head_starts();
+    }
+
+    /// Goes on with the rounds whose wills have had their time. The relay's timer drives it.
+    pub(crate) fn end_head_starts(&mut self) {
+        while let Some(rounds) = self.mqtt.takeovers.head_starts.take_due(self.router.cx.core.now) {
+            for token in rounds {
+                self.take_answer(token, &[], |round| round.awaits_will = false);
+            }
+        }
+        self.schedule_head_starts();
+    }
+
+    fn schedule_head_starts(&mut self) {
+        if let Some(at) = self.mqtt.takeovers.head_starts.deadline() {
+            self.router.cx.relay.schedule(at);
+        }
     }
 
     #[cold]
@@ -155,7 +205,7 @@ impl Sessions {
         }
         let Some(round) = self.mqtt.takeovers.rounds.get_mut(&token) else { return };
         tick_off(round);
-        if round.shards.is_empty() && round.nodes.is_empty() {
+        if round.shards.is_empty() && round.nodes.is_empty() && !round.awaits_will {
             self.end_round(token);
         }
     }
@@ -177,6 +227,7 @@ impl Sessions {
         let cx = &mut self.router.cx;
         match self.mqtt.takeovers.rounds.remove(&token).map(|round| round.asker) {
             Some(Asker::Slot(slot)) => self.claimed(slot),
+            Some(Asker::Shard(shard, token)) => send(&mut cx.core, shard, token, true, &[]),
             Some(Asker::Node { guest, rivals }) => cx.relay.answer_client_ids(&mut cx.core, guest, &rivals),
             None => {}
         }

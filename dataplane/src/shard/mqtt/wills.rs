@@ -67,6 +67,7 @@ impl Sessions {
         if self.may_publish_will(slot, will) {
             let realm = self.router.cx.clients.session(slot).realm;
             self.execute(slot, realm, will);
+            self.give_head_start(slot);
         }
     }
 

@@ -20,6 +20,7 @@
 //! [`HOLD_TIME`] at the latest.
 
 pub(crate) mod memory;
+mod mqtt;
 
 use crate::mesh::{Feeder, Item};
 use crate::shard::broker::deposits::INBOX;
@@ -29,7 +30,6 @@ use crate::shard::conn::vitals::{STALL_TIME_MIN, Vitals};
 use crate::shard::context::Context;
 use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::{Tick, ticks};
-use crate::shard::values::mqtt::Source;
 use common::metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -63,6 +63,8 @@ struct Crowd {
     feeders: Vec<Feeder>,
     /// When one of them was last paused.
     last_hold: Instant,
+    /// How long MQTT publishers have been paused since it last had room.
+    held_for: Duration,
 }
 
 /// A connection that is to be paused.
@@ -83,6 +85,8 @@ pub(crate) struct Pushback {
     holds: BTreeMap<u32, Hold>,
     /// Publishers that are paused until the inbox has caught up.
     depositors: Vec<Feeder>,
+    /// Bytes that MQTT publishers have added to crowded slots since the last check.
+    added: BTreeMap<(u32, u64, u64), usize>,
     /// When pauses end at the latest, in order.
     ends: VecDeque<(Instant, ConnId)>,
     /// Only part of a crowded connection's output went to the driver, so the shard must run again at once.
@@ -142,12 +146,7 @@ impl Pushback {
                 self.crowded(cx, slot, feeder);
             }
         }
-        while let Some((slot, source)) = cx.clients.post.crowded.pop() {
-            match source.map(|source| feeder_of(cx, source)) {
-                Some(feeder) => self.crowded(cx, slot, feeder.unwrap_or_default()),
-                None => self.schedule_check(cx),
-            }
-        }
+        self.pause_publishers(cx);
     }
 
     pub(crate) fn resume_depositors(&mut self, cx: &mut Context<Conns>) {
@@ -167,6 +166,7 @@ impl Pushback {
             moved: tick,
             feeders: Vec::new(),
             last_hold: now,
+            held_for: Duration::ZERO,
         });
         if feeder == Feeder::Nobody || crowd.is_extended && bytes <= extended_max {
             return self.schedule_check(cx);
@@ -296,6 +296,7 @@ impl Pushback {
 
     fn resume_feeders(&mut self, cx: &mut Context<Conns>, slot: u32) {
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
+        crowd.held_for = Duration::ZERO;
         for feeder in std::mem::take(&mut crowd.feeders) {
             self.hold_feeder(cx, feeder, false);
         }
@@ -331,6 +332,7 @@ impl Pushback {
         }
         if self.next.is_some_and(|next| next <= cx.core.now) {
             self.next = None;
+            self.added.clear();
             let slots: Vec<u32> = self.crowds.keys().copied().collect();
             slots.into_iter().for_each(|slot| self.check_crowd(cx, slot));
             cx.check_backlogs();
@@ -358,7 +360,7 @@ impl Pushback {
             // The pings of the relay detect dead nodes.
         } else if cx.clients.at(slot).away.is_some() {
             // The shard of the connection that carries it watches that connection.
-        } else if is_stalled {
+        } else if is_stalled || self.holds_too_long(cx, slot) {
             cx.clients.overflowed.push(id);
         } else if cx.clients.at(slot).has_vitals() {
             cx.core.outputs.push_back(Output::Examine(id));
@@ -403,16 +405,4 @@ impl Pushback {
         }
         Flow::Pause
     }
-}
-
-/// The address under which the publisher of an MQTT message can be paused.
-fn feeder_of(cx: &Context<Conns>, Source { epoch, name }: Source) -> Option<Feeder> {
-    let (core, feeder) = (&cx.core, Feeder::named(name)?);
-    if epoch == core.config.epoch.0 {
-        return matches!(feeder, Feeder::Here { shard, .. } if shard.index() < core.config.shards)
-            .then_some(feeder);
-    }
-    let is_source = |node: &u16| core.nodes.get(*node).is_some_and(|node| node.epoch.0 == epoch);
-    let lane = cx.relay.lane_of(core.nodes.live().iter().find(is_source)?, 0) as u32;
-    Some(Feeder::There { shard: core.me, lane, name })
 }

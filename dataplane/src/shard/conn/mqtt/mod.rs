@@ -41,6 +41,8 @@ pub(crate) struct MqttConn {
     pub input: Option<Box<Input>>,
     pub client_id: Box<str>,
     pub clean_start: bool,
+    /// Its filters have No Local and Retain As Published, for which its version cannot ask.
+    pub is_bridge: bool,
     /// How long the session outlives the connection, as granted.
     pub session_expiry_s: u32,
     /// 0: the client may stay silent.
@@ -100,6 +102,7 @@ pub(crate) struct Greeting {
     pub round: u64,
     /// It has outbid a connection whose clock was ahead.
     pub has_outbid: bool,
+    pub has_password: bool,
 }
 
 impl AuthMethod {

@@ -44,8 +44,8 @@ pub(crate) struct Sending<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Post {
     pub notices: Vec<(ConnId, Notice)>,
-    /// Slots with a new backlog, or with too long a one and a publisher that has added to it.
-    pub crowded: Vec<(u32, Option<Source>)>,
+    /// Slots with a new backlog, or with too long a one and a publisher that has added so many bytes.
+    pub crowded: Vec<(u32, Option<(Source, usize)>)>,
     /// Slots that have had a backlog since they were last checked.
     pub lagging: BTreeSet<u32>,
     pub(super) encodings: Encodings,
@@ -202,6 +202,7 @@ impl Outlet<'_> {
                 self.post.crowded.push((self.id.slot, None));
             }
         }
+        let before = self.bytes();
         for payload in payloads {
             if self.make_room(sending, payload.len()) {
                 self.client.flow.busy().backlog.push(&mut self.core.pool, run, payload, sending);
@@ -214,8 +215,12 @@ impl Outlet<'_> {
                 Feeder::Nobody => run.delivery.source,
                 feeder => Source::new(self.core.config.epoch.0, feeder),
             };
-            if self.post.crowded.last() != Some(&(self.id.slot, Some(source))) {
-                self.post.crowded.push((self.id.slot, Some(source)));
+            let added = self.bytes().saturating_sub(before);
+            match self.post.crowded.last_mut() {
+                Some((slot, Some((last, bytes)))) if (*slot, *last) == (self.id.slot, source) => {
+                    *bytes += added
+                }
+                _ => self.post.crowded.push((self.id.slot, Some((source, added)))),
             }
         }
     }

@@ -6,10 +6,26 @@ use crate::shard::mqtt::lasting::Restoring;
 use crate::shard::values::mqtt::Wanted;
 use crate::shard::wamp::Sessions;
 use common::inbox::{Filter, Request};
-use common::mqtt::{self, Qos, Reason};
+use common::metrics::Counter;
+use common::mqtt::{self, Error, Qos, Reason};
 use common::topics::Space;
 
 impl Sessions {
+    /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
+    pub(crate) fn check_room_to_store(&mut self, slot: u32, subscription: u64) -> Result<(), Error> {
+        let (broker, core) = (&self.router.broker, &mut self.router.cx.core);
+        let filters_max = core.config.mqtt.session_filters_max as usize;
+        if broker.subscriptions_held(slot) < filters_max
+            || broker.is_subscribed(slot, subscription)
+            || self.mqtt.lasting.restoring.contains_key(&slot)
+        {
+            return Ok(());
+        }
+        core.metrics.count(Counter::LimitReached);
+        let words = format!("a lasting session may have {filters_max} filters (mqtt.session_filters_max)");
+        Err(Error::new(Reason::QUOTA_EXCEEDED, words))
+    }
+
     /// Goes on when all filters of a lasting session's packet, or all restored ones, have their outcomes.
     pub(crate) fn store_filters(&mut self, slot: u32) {
         let cx = &mut self.router.cx;

@@ -16,6 +16,7 @@ use crate::feed::InboxNews;
 use crate::shard::conn::mqtt::Stage;
 use crate::shard::core::inbox::Change;
 use crate::shard::core::lines::Sequel;
+use crate::shard::mqtt::client_ids::Name;
 use crate::shard::wamp::Sessions;
 use common::inbox::{Down, Filter, Reason as Cause, Up};
 use common::mqtt::Reason;
@@ -111,6 +112,7 @@ impl Sessions {
             (Sequel::Publication(id), _) => self.router.broker.report_deposited(cx, id, refusal),
             (Sequel::Wills { ticket, count }, _) => self.report_wills(ticket, count),
             (Sequel::Route(token), _) => _ = self.router.broker.acknowledged(cx, token, cx.core.me),
+            (Sequel::Successor(name), _) => self.will_stored(Name(name)),
             (Sequel::Nothing, _) | (_, None) => {}
             (Sequel::Owed(request), Some(slot)) => {
                 cx.clients.answer_owed(&mut cx.core, slot, request, Ok(()))
