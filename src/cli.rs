@@ -259,7 +259,7 @@ pub enum ClusterCommand {
         #[arg(value_name = "HOST:PORT", value_parser = target)]
         target: String,
     },
-    /// Leave the cluster; the running node goes on alone
+    /// Hand MQTT sessions over and leave the cluster; the running node goes on alone
     Leave,
     /// Remove a node that is down or has left from the running node's list
     Forget {

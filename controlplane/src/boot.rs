@@ -319,7 +319,8 @@ async fn serve(
         let mut stop = stop;
         let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
         coordination.hand_over().await;
-        settle(&handle, &inbox, false, stop).await;
+        settle(&handle, false, stop.clone()).await;
+        unless_hurried(inbox.settle(), stop).await;
         return ended();
     };
     let bridge = BridgeSupervisor::new(&launch.program, launch.arguments.get(1..).unwrap_or_default());
@@ -330,11 +331,17 @@ async fn serve(
         lock: data_dir.join(DATA_LOCK),
         drain_max,
     };
+    tokio::spawn(announce_departure(inbox.clone(), stop.clone()));
     let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
     match bridge.beside(data_plane, &data_dir, needs_bridge).await {
         SupervisorEnd::Stopped => {
             coordination.hand_over().await;
-            settle(&handle, &inbox, true, stop).await;
+            settle(&handle, true, stop.clone()).await;
+            if membership.is_some() {
+                unless_hurried(inbox.depart(DEPARTURE_MAX), stop).await;
+            } else {
+                unless_hurried(inbox.settle(), stop).await;
+            }
             // The routes ended with the sessions while the data plane drained.
             if let Some(membership) = membership {
                 let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
@@ -345,8 +352,14 @@ async fn serve(
     }
 }
 
-/// Waits until pending retained events and MQTT messages are stored. `is_alone`: the data plane has ended.
-async fn settle(handle: &Handle, inbox: &InboxHandle, is_alone: bool, mut stop: watch::Receiver<Stop>) {
+async fn announce_departure(inbox: InboxHandle, mut stop: watch::Receiver<Stop>) {
+    if stop.wait_for(|stop| *stop >= Stop::Drain).await.is_ok() {
+        inbox.announce_departure();
+    }
+}
+
+/// Waits until pending retained events are stored. `is_alone`: the data plane has ended.
+async fn settle(handle: &Handle, is_alone: bool, mut stop: watch::Receiver<Stop>) {
     let ended = tokio::select! {
         ended = tokio::time::timeout(SETTLE_MAX, handle.settle(is_alone)) => ended.is_ok(),
         _ = stop.wait_for(|stop| *stop >= Stop::Now) => false,
@@ -355,8 +368,12 @@ async fn settle(handle: &Handle, inbox: &InboxHandle, is_alone: bool, mut stop: 
         let unstored = handle.view(|view| view.control_plane.retained().unstored()).await;
         warn!(topics = unstored, "ended before all retained events were stored");
     }
+}
+
+/// Waits for `work` or a second signal.
+async fn unless_hurried(work: impl Future, mut stop: watch::Receiver<Stop>) {
     tokio::select! {
-        () = inbox.settle() => {}
+        _ = work => {}
         _ = stop.wait_for(|stop| *stop >= Stop::Now) => {}
     }
 }
@@ -440,6 +457,8 @@ fn note_admin(data_dir: &Path, address: SocketAddr) {
 
 /// How long storing the last retained events may take.
 const SETTLE_MAX: Duration = Duration::from_secs(10);
+/// How long handing MQTT sessions to other nodes may take.
+const DEPARTURE_MAX: Duration = Duration::from_secs(10);
 /// How long a good-bye to the cluster may take.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// How long work under way may take to end.

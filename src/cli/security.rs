@@ -184,6 +184,7 @@ pub enum SessionCommand {
     Kill {
         /// The id of a session
         #[arg(required_unless_present_any = ["user", "address"], conflicts_with_all = ["user", "address"])]
+        #[arg(value_parser = session_id)]
         id: Option<u64>,
         #[command(flatten)]
         filter: SessionFilter,
@@ -426,9 +427,15 @@ impl GrantArgs {
     }
 }
 
+fn session_id(text: &str) -> Result<u64, &'static str> {
+    text.parse()
+        .or(Err("a session id is a number, which `signalbox session list` shows beside the client id; \
+        `signalbox session remove` takes the client id of a lasting session"))
+}
+
 impl StoredSession {
     pub fn show(self) -> Wanted {
-        self.order("mqtt_session.get", Show::Fields)
+        self.order("mqtt_session.get", Show::StoredSession)
     }
 
     pub fn remove(self) -> Wanted {

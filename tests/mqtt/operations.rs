@@ -34,7 +34,8 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
     assert!(live.contains("mqtt-5 meter") && live.contains("wamp -"), "{live}");
     let stored = run(other, &["session", "list", "--stored"]);
     assert!(stored.contains("hall/7 realm1 - offline 1 2") && stored.contains("online"), "{stored}");
-    assert!(run(other, &["session", "show", "hall/7"]).contains("news/#"));
+    let fields = run(other, &["session", "show", "hall/7"]);
+    assert!(fields.contains("news/# (QoS 1)") && fields.contains("expires 2"), "{fields}");
     let found = support::console::list(other, "sessions?realm=realm1&search=meter");
     assert_eq!(found["rows"][0]["transport"]["client_id"], "meter");
 
@@ -57,6 +58,24 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
         "{audit}"
     );
     resume(owner, "hall/7", false);
+}
+
+#[test]
+fn commands_explain_mqtt_spellings_that_they_do_not_take() {
+    let node = node("");
+    for (command, succeeds, advice) in [
+        ("grant add all subscribe re/v1.2/secret --deny", true, "`re.v1%2E2.secret`"),
+        ("grant add all subscribe re.+.secret --match wildcard", true, "`re..secret --match wildcard`"),
+        ("grant add all subscribe +/b", true, "`.b --match wildcard`"),
+        ("grant add all subscribe a/ --match prefix", true, "`a. --match prefix`"),
+        ("grant add all subscribe a.#", false, "`a. --match prefix`"),
+        ("session kill meter", false, "`signalbox session list`"),
+    ] {
+        let output = node.command(&command.split(' ').collect::<Vec<_>>()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() == succeeds && text.contains(advice), "{command}: {text}");
+    }
+    assert!(!run(&node, &["grant", "add", "all", "subscribe", "a.b"]).contains("warning"));
 }
 
 #[test]
@@ -178,11 +197,11 @@ fn a_node_sets_damage_aside_and_starts() {
 }
 
 #[test]
-fn a_session_waits_for_its_node_during_an_upgrade() {
+fn a_session_waits_for_its_control_plane_during_an_upgrade() {
     let mut cluster = cluster(3, "");
     let [owner, other, _] = &mut cluster.nodes[..] else { unreachable!() };
     leave_queue(owner, "meter", &["before"]);
-    stop(owner);
+    owner.kill_control();
     assert_eq!(operate(other, &format!("GET {SESSIONS}/meter"), &Value::Null)["state"], "unreachable");
     assert_eq!(ask(other, &other.operator_token(), &format!("DELETE {SESSIONS}/meter"), &Value::Null).0, 503);
     publish(other, &["meanwhile"]);
@@ -197,7 +216,7 @@ fn the_second_copy_replaces_a_damaged_file() {
     let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2");
     let owner = &mut cluster.nodes[0];
     leave_queue(owner, "meter", &["kept"]);
-    stop(owner);
+    owner.kill_control();
     std::fs::write(file(owner), "ruined").unwrap();
     start(owner);
     eventually("the node knows the session", || {

@@ -106,7 +106,8 @@ fn who_is_told_late_has_no_more_time_than_the_others() {
     // Nobody says who it is, and that takes a turn too.
     let strangers: Vec<usize> = (0..MANY).map(|_| connect(&mut rig, 0, &[])).collect();
     rig.run();
-    rig.feed(&FeedDown::Drain);
+    rig.drain_node(0);
+    rig.run();
     rig.pass(Duration::from_secs(4));
     rig.run();
     let told = |rig: &mut Rig| links.iter().filter(|at| is_told(rig, **at)).count();

@@ -22,7 +22,7 @@ use common::security::order::Asker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -39,7 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
             .answers("{asked: [string]}"),
         Route::handled("POST /cluster/leave", leave, "Leave the cluster")
             .needs(Need::Change)
-            .answers("{left: boolean}"),
+            .answers("{left: boolean, kept_sessions: integer, kept_messages: integer}"),
         Route::handled("POST /cluster/forget/{node}", forget, "Forget a node")
             .needs(Need::Change)
             .answers("{forgotten: string}"),
@@ -121,8 +121,14 @@ pub async fn join(From(admin): From<Admin>, body: Body) -> Answer {
 }
 
 pub async fn leave(From(admin): From<Admin>) -> Answer {
-    admin.membership.as_ref().ok_or_else(not_configured)?.leave().await.ok_or_else(stopping)?;
-    Ok(Json(json!({ "left": true })))
+    let (membership, inbox) = (admin.membership.ok_or_else(not_configured)?, admin.orders.inbox);
+    // A caller that hangs up must not leave the node half gone.
+    let leaving = tokio::spawn(async move {
+        let kept = inbox.depart(DEPARTURE_MAX).await?;
+        membership.leave().await.map(|()| kept)
+    });
+    let kept = leaving.await.ok().flatten().ok_or_else(stopping)?;
+    Ok(Json(json!({ "left": true, "kept_sessions": kept.sessions, "kept_messages": kept.messages })))
 }
 
 pub async fn forget(From(admin): From<Admin>, Path(node): Path<String>) -> Answer {
@@ -137,6 +143,7 @@ pub async fn forget(From(admin): From<Admin>, Path(node): Path<String>) -> Answe
         answer.map_err(|error| fail(StatusCode::CONFLICT, error))?;
     }
     admin.store.forget(id).await.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
+    admin.orders.inbox.forget(id).await;
     Ok(Json(json!({ "forgotten": node.to_string() })))
 }
 
@@ -292,6 +299,8 @@ fn hex(number: u64) -> String {
     format!("{number:016x}")
 }
 
+/// How long handing MQTT sessions to other nodes may take; commands wait a little longer.
+const DEPARTURE_MAX: Duration = Duration::from_secs(50);
 const NOT_CONFIGURED: &str = "this node is in no cluster: cluster.discovery is none";
 
 #[cfg(test)]

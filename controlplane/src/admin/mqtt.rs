@@ -48,13 +48,16 @@ pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
         "mqtt_session.get" => {
             let session = find(orders, &Given::read(order, 1)?).await?;
             let mut shown = show(&session);
-            shown["filters"] = session.filters.into();
+            let (filters, qos): (Vec<_>, Vec<_>) = session.filters.into_iter().unzip();
+            (shown["filters"], shown["filter_qos"]) = (filters.into(), qos.into());
             Ok(shown)
         }
         "mqtt_session.delete" => {
             let Listed { realm, client, owner, .. } = find(orders, &Given::read(order, 1)?).await?;
-            let silent =
-                || Refusal::unavailable(format!("node {owner} has not confirmed the deletion")).into();
+            let silent = || {
+                let remedy = "if it is gone for good, use `signalbox cluster forget`";
+                Refusal::unavailable(format!("node {owner} has not confirmed the deletion; {remedy}")).into()
+            };
             orders.inbox.delete(realm, client).await.then_some(Value::Null).ok_or_else(silent)
         }
         other => Err(unknown(other)),

@@ -171,7 +171,7 @@ pub const SHAPES: &[(&str, &str)] = &[
         "{id: string, client_id: string, user: string|null, node: string, copy: string|null,
           state: 'online'|'offline'|'unreachable', subscriptions: integer, queued: integer|null,
           queued_bytes: integer|null, unacknowledged: integer|null, dropped: integer|null,
-          expires_ms: integer|null, filters?: [string]}",
+          expires_ms: integer|null, filters?: [string], filter_qos?: [integer]}",
     ),
     ("Registration", "{id: integer, uri: string, match: Match, callees: [integer]}"),
     ("Subscription", "{id: integer, uri: string, match: Match, subscribers: [integer]}"),

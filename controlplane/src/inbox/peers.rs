@@ -3,6 +3,7 @@
 //! The voters are this node, the members, and all nodes that the directory names. So a node that starts while
 //! it is cut off does not take itself for the whole cluster.
 
+use crate::inbox::record::BodyId;
 use crate::inbox::wire::Wire;
 use common::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,22 @@ pub struct Link {
     /// The node has pulled our directory, so announcements keep it up to date.
     pub has_pulled: bool,
     pub receipts: Receipts,
+    pub is_leaving: bool,
+    /// While this node leaves: the bytes that the other still takes, and the bodies that are paid for.
+    pub room: Option<u64>,
+    reserved: BTreeSet<BodyId>,
+}
+
+impl Link {
+    /// Takes room for items and their bodies, given with their sizes. False: there is too little.
+    pub fn reserve(&mut self, item_bytes: u64, bodies: &BTreeMap<BodyId, u64>) -> bool {
+        let new = bodies.iter().filter(|(id, _)| !self.reserved.contains(id));
+        let bytes = item_bytes + new.map(|(_, bytes)| bytes).sum::<u64>();
+        let Some(rest) = self.room.and_then(|room| room.checked_sub(bytes)) else { return false };
+        self.room = Some(rest);
+        self.reserved.extend(bodies.keys());
+        true
+    }
 }
 
 /// Tracks how far a node or shard has confirmed numbered updates.
@@ -96,6 +113,19 @@ impl Peers {
         self.links.values_mut()
     }
 
+    pub fn linked(&self) -> impl Iterator<Item = NodeId> {
+        self.links.keys().copied()
+    }
+
+    /// Whether the node is linked and has not said that it leaves.
+    pub fn stays(&self, node: NodeId) -> bool {
+        self.links.get(&node).is_some_and(|link| !link.is_leaving)
+    }
+
+    pub fn staying(&self) -> impl Iterator<Item = NodeId> {
+        self.linked().filter(|&node| self.stays(node))
+    }
+
     pub fn serial(&self, node: NodeId) -> Option<u64> {
         self.links.get(&node).map(|link| link.serial)
     }
@@ -141,7 +171,7 @@ impl Peers {
     /// The linked node after `own`. With one node for most copies, they share their bodies.
     pub fn successor(&self, now: u64, own: NodeId) -> Option<NodeId> {
         let ring = self.links.range(own..).chain(self.links.range(..own));
-        ring.min_by_key(|(_, link)| link.receipts.is_late(now)).map(|(&node, _)| node)
+        ring.min_by_key(|(_, link)| (link.receipts.is_late(now), link.is_leaving)).map(|(&node, _)| node)
     }
 
     pub fn have_reported(&self, now: u64) -> bool {

@@ -62,7 +62,8 @@ pub struct Listed {
     pub user: String,
     pub owner: NodeId,
     pub copy: Option<NodeId>,
-    pub filters: Vec<String>,
+    /// Each with its QoS.
+    pub filters: Vec<(String, u8)>,
     /// Known on the owner only.
     pub queue: Option<Queue>,
 }

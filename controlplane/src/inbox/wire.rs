@@ -75,6 +75,10 @@ pub enum Note {
         placement: Placement,
         revision: Revision,
     },
+    /// The sender is about to leave, and wants no further mailboxes or copies.
+    Leaving,
+    /// Answers `Leaving` with the bytes of messages that the sender can take.
+    Room(u64),
 }
 
 impl Note {

@@ -15,7 +15,7 @@ mod nodes;
 mod shards;
 
 pub use door::Door;
-pub use handle::{InboxHandle, Report};
+pub use handle::{InboxHandle, Kept, Report};
 
 use crate::inbox::{Inbox, Settings, Write};
 use crate::io::cluster_events::ClusterEvents;

@@ -432,7 +432,8 @@ impl Manager {
 }
 
 fn living(view: &View) -> Vec<Live> {
-    let live = view.living().map(|member| &member.identity);
+    // An emptied node would call itself, while its former id still counts as alive.
+    let live = view.living().map(|member| &member.identity).filter(|it| Some(it.address) != view.address);
     live.map(|identity| Live { node: identity.id(), epoch: identity.epoch, address: identity.address })
         .collect()
 }

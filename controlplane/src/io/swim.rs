@@ -272,7 +272,8 @@ impl Task {
         if std::mem::take(&mut self.news) || count != self.swim.members().count() {
             let members = self.swim.members().cloned().collect();
             let (left, epoch) = (self.swim.has_left(), self.swim.identity().epoch);
-            self.ports.members.send_replace(Arc::new(View { members, left, epoch }));
+            let address = Some(self.swim.identity().address);
+            self.ports.members.send_replace(Arc::new(View { members, left, epoch, address }));
         }
     }
 }

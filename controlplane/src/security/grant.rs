@@ -16,6 +16,7 @@ use crate::security::user::{pack_meta, show_meta};
 use common::ids::Match;
 use common::limits::URI_BYTES_MAX;
 use common::security::{Permission, PermissionSet, Resource};
+use common::topics::Space;
 use common::uri::{UriRule, is_valid_pattern};
 use serde_json::{Value, json};
 
@@ -147,9 +148,34 @@ fn take_resource(data: &mut Data) -> Result<Resource, Refusal> {
             .ok_or_else(|| Refusal::invalid_value("match is \"exact\", \"prefix\" or \"wildcard\""))?,
     };
     if !is_valid_pattern(&uri, policy, UriRule::Loose) {
-        return Err(Refusal::invalid_value("uri of a grant is no URI, or does not go with its match"));
+        let advice = mqtt_advice(&uri).map_or_else(String::new, |advice| format!("; {advice}"));
+        let text = format!("uri of a grant is no URI, or does not go with its match{advice}");
+        return Err(Refusal::invalid_value(text));
     }
     Ok(Resource { policy, uri })
+}
+
+/// The right spelling of a resource that looks like an MQTT topic or filter.
+pub fn mqtt_advice(uri: &str) -> Option<String> {
+    let filter = match uri.contains('/') {
+        true => uri.to_owned(),
+        false if uri.split('.').any(|part| part == "+" || part == "#") => uri.replace('.', "/"),
+        false => return None,
+    };
+    // A slash at the end is meant as a prefix.
+    let filter = if filter.ends_with('/') { filter + "#" } else { filter };
+    let mut buffer = String::new();
+    let (policy, pattern) = Space::default().pattern(&filter, &mut buffer).ok()?;
+    let spelling = match pattern.strip_suffix('#') {
+        Some("") => "`any`".to_owned(),
+        Some(_) if filter.contains('+') => "a prefix, or one wildcard pattern for each depth".to_owned(),
+        Some(prefix) => format!("`{prefix} --match prefix`"),
+        None if policy == Match::Exact => format!("`{pattern}`"),
+        None => format!("`{} --match wildcard`", pattern.split(".#").next()?),
+    };
+    Some(format!(
+        "grants name URIs: for MQTT's {filter} write {spelling}, after the realm's mqtt_prefix if any"
+    ))
 }
 
 fn match_named(name: &str) -> Option<Match> {

@@ -5,6 +5,7 @@ use crate::client::{Client, SHARED};
 use crate::cluster::{Cluster, Disk, STEP_MS};
 use crate::script::{GROUP, REALM, filter, settings};
 use common::inbox::{Filter, Request, client_key};
+use controlplane::inbox::Inbox;
 use std::collections::BTreeSet;
 
 #[test]
@@ -90,7 +91,7 @@ impl World {
     fn fault(&mut self) {
         let cluster = &mut self.cluster;
         let [at, other] = [(); 2].map(|()| cluster.rng.usize(..cluster.nodes.len()));
-        match cluster.rng.u8(..12) {
+        match cluster.rng.u8(..14) {
             0 => cluster.kill(at),
             1 => cluster.kill_control_plane(at),
             2 => cluster.restart_data_plane(at),
@@ -100,8 +101,20 @@ impl World {
             6 => cluster.isolate(at),
             7 => self.backups[at] = cluster.nodes[at].disk.clone(),
             8 => cluster.start(at),
+            9 => self.stop(&[at]),
+            10 => self.stop(&[at, other]),
             _ => cluster.heal(),
         }
+    }
+
+    /// Nodes begin to leave, and end at any step of it.
+    fn stop(&mut self, nodes: &[usize]) {
+        for &at in nodes {
+            self.cluster.tell(at, Inbox::depart);
+            let span = self.cluster.rng.u64(..500);
+            self.run(span, true);
+        }
+        nodes.iter().for_each(|&at| self.cluster.kill(at));
     }
 
     /// Two copies cover the loss of one disk at a time, so they are restored before and after.

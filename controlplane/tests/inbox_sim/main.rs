@@ -4,6 +4,7 @@
 
 mod client;
 mod cluster;
+mod departures;
 mod faults;
 mod format;
 mod rules;

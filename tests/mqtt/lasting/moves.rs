@@ -1,9 +1,11 @@
 //! Sessions in a cluster that loses nodes and disks.
 
-use super::{begin, expect, kill, publish, resume};
+use super::{begin, clean, expect, kill, publish, resume};
 use crate::client::{Client, lasting};
 use crate::fixture::{cluster, tcp};
-use common::mqtt::{Message, Reason, Version};
+use crate::support::cluster::get;
+use crate::support::{Node, eventually};
+use common::mqtt::{Message, Qos, Reason, Version};
 
 #[test]
 fn a_session_follows_its_client_and_waits_for_its_dead_node() {
@@ -54,4 +56,55 @@ fn two_copies_survive_the_loss_of_a_disk() {
     expect(&mut meter, &["1", "2", "3"]);
     publish(&cluster.nodes[1], "a", &["4"]);
     expect(&mut meter, &["4"]);
+}
+
+#[test]
+fn an_emptied_node_counts_once_towards_the_majority() {
+    let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2\nstand_in_after = \"1s\"");
+    kill(&mut cluster.nodes[0]);
+    std::fs::remove_dir_all(cluster.nodes[0].data_dir()).unwrap();
+    cluster.nodes[0].start_control();
+    cluster.await_members();
+    begin(&cluster.nodes[1], "meter", "a").disconnect();
+    kill(&mut cluster.nodes[1]);
+    resume(&cluster.nodes[2], "meter");
+    assert!(!cluster.nodes[0].log().contains("our own node id"));
+}
+
+#[test]
+fn a_node_that_leaves_or_stops_hands_over_sessions_and_jobs() {
+    let mut cluster = cluster(3, "");
+    let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let _connected = begin(first, "meter", "a");
+    begin(first, "worker", "$share/g/a").disconnect();
+    publish(first, "a", &["1"]);
+    assert!(!run(first, &["cluster", "leave"]).unwrap().contains("not handed over"));
+    kill(first);
+
+    let mut busy = ["meter", "worker"].map(|id| resume(second, id));
+    busy.iter_mut().for_each(|client| assert_eq!(client.unacknowledged().payload, b"1"));
+    let mut spare = clean(third);
+    spare.subscribe("$share/g/a", Qos::One);
+    second.terminate();
+    busy.into_iter().for_each(|mut client| _ = client.ended());
+    assert!(second.wait().success());
+    expect(&mut spare, &["1"]);
+    expect(&mut resume(third, "meter"), &["1"]);
+    assert!(run(third, &["cluster", "leave"]).unwrap().contains("not handed over: MQTT sessions 2"));
+}
+
+#[test]
+fn the_clients_of_a_forgotten_node_get_new_sessions_at_once() {
+    let mut cluster = cluster(3, "");
+    begin(&cluster.nodes[0], "meter", "a").disconnect();
+    let id = get(&cluster.nodes[0], "/cluster")["local"].take();
+    kill(&mut cluster.nodes[0]);
+    eventually("it is down", || run(&cluster.nodes[1], &["cluster", "forget", id.as_str().unwrap()]));
+    begin(&cluster.nodes[2], "meter", "a");
+}
+
+/// The output of a command, if it succeeds.
+fn run(node: &Node, arguments: &[&str]) -> Option<String> {
+    let output = node.command(arguments).output().unwrap();
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }

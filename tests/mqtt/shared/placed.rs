@@ -190,3 +190,19 @@ fn a_member_that_falls_behind_is_skipped_until_it_catches_up() {
     assert_eq!([quick, slow].map(|member| cluster.acknowledge(member)), [5, 5]);
     cluster.end();
 }
+
+#[test]
+fn a_draining_node_hands_messages_to_none_of_its_own_members() {
+    for filter in ["$share/g/#", "$oshare/g/#"] {
+        let mut cluster = Cluster::new();
+        let leaving = [0, 0, 0, 0].map(|shard| cluster.member(shard, filter));
+        let (staying, publisher) = (cluster.member(2, filter), cluster.connect(4));
+        (1..21).for_each(|n| cluster.publish(publisher, &format!("a/{n}"), Qos::One, n..n + 1));
+        assert!(!cluster.numbers(&leaving).is_empty());
+        cluster.0.drain_node(0);
+        for link in leaving {
+            assert!(matches!(cluster.packets(link)[..], [Packet::Disconnect(_)]));
+        }
+        assert_eq!(cluster.numbers(&[staying]), Vec::from_iter(1..21));
+    }
+}

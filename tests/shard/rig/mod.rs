@@ -238,6 +238,11 @@ impl Rig {
         self.run();
     }
 
+    pub fn drain_node(&mut self, node: usize) {
+        self.nodes[node].tell(&FeedDown::Drain);
+        (0..self.places.len()).for_each(|shard| self.fed(shard));
+    }
+
     /// The next thing a control plane said reaches a shard.
     fn fed(&mut self, shard: usize) {
         let (node, shard) = self.places[shard];

@@ -37,9 +37,16 @@ pub fn join(config: &Config, target: &str) -> ExitCode {
 /// `signalbox cluster leave`
 pub fn leave(config: &Config) -> ExitCode {
     let answer = call(config, "POST", "/cluster/leave", None);
-    report(
-        answer.map(|_| "left the cluster; the node serves by itself until it is started again\n".to_owned()),
-    )
+    report(answer.map(|answer| {
+        let left = "left the cluster; the node serves by itself until it is started again\n";
+        match ["kept_sessions", "kept_messages"].map(|key| answer[key].as_u64().unwrap_or(0)) {
+            [0, 0] => left.to_owned(),
+            [sessions, messages] => format!(
+                "{left}not handed over: MQTT sessions {sessions}, messages {messages}. To save them, restart \
+                 this node and leave again while another node is up and has room\n"
+            ),
+        }
+    }))
 }
 
 /// `signalbox cluster forget`

@@ -1,8 +1,10 @@
 //! Commands that call a procedure of the node, and what they print.
 
 use crate::admin::commands::{OperatorError, call, report, table};
+use crate::security::grant::mqtt_advice;
 use crate::security::page::PAGE_MAX;
 use common::config::Config;
+use common::time::iso_8601;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -28,6 +30,8 @@ pub enum Show {
     Page(&'static str, &'static [(&'static str, &'static str)]),
     /// An object, a line for each field.
     Fields,
+    /// The same for a stored MQTT session.
+    StoredSession,
     /// One field of it.
     Field(&'static str),
     /// A page with `items` and `next`.
@@ -41,7 +45,7 @@ pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
-        _ => Ok(wanted.text(&result) + &without_effect(config, wanted)),
+        _ => Ok(wanted.text(&result) + &misspelt(wanted) + &without_effect(config, wanted)),
     }))
 }
 
@@ -59,6 +63,14 @@ pub(super) fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, Ope
         }
     }
     Ok(all)
+}
+
+/// A warning after a grant whose URI is written as an MQTT topic.
+fn misspelt(wanted: &Wanted) -> String {
+    let uri = wanted.args[1]["uri"].as_str().filter(|_| wanted.procedure == "grant.create" && !wanted.json);
+    let advice = uri.and_then(mqtt_advice);
+    advice
+        .map_or_else(String::new, |advice| format!("warning: / and + are plain characters here; {advice}\n"))
 }
 
 /// What to say after a grant for a realm in which everything is allowed.
@@ -109,12 +121,26 @@ impl Wanted {
                 Value::String(text) => format!("{text}\n"),
                 value => format!("{value}\n"),
             },
-            Show::Fields => {
-                let fields = result.as_object().into_iter().flatten();
-                fields.map(|(key, value)| format!("{key:<20} {}\n", cell(value))).collect()
-            }
+            Show::Fields => fields(result),
+            Show::StoredSession => fields(&readable_session(result)),
         }
     }
+}
+
+fn fields(object: &Value) -> String {
+    let fields = object.as_object().into_iter().flatten();
+    fields.map(|(key, value)| format!("{key:<20} {}\n", cell(value))).collect()
+}
+
+/// A stored session with its end as a date, and each filter with its QoS.
+fn readable_session(session: &Value) -> Value {
+    let mut shown = session.as_object().cloned().unwrap_or_default();
+    shown.retain(|key, _| key != "expires_ms" && key != "filter_qos");
+    shown.insert("expires".to_owned(), session["expires_ms"].as_u64().map(iso_8601).into());
+    let filters = session["filters"].as_array().into_iter().flatten().enumerate();
+    let filters = filters.map(|(at, text)| format!("{} (QoS {})", cell(text), session["filter_qos"][at]));
+    shown.insert("filters".to_owned(), filters.collect());
+    shown.into()
 }
 
 /// An application's value for a table: JSON, unless it is harmless text.

@@ -2,6 +2,7 @@
 
 use crate::cluster::swim::identity::Identity;
 use crate::labels::labels;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 labels! {
@@ -46,6 +47,8 @@ pub struct View {
     /// The epoch under which the others know this node; 0: none yet. It differs from the epoch at start if
     /// they knew a later one.
     pub epoch: u64,
+    /// The address under which they know it.
+    pub address: Option<SocketAddr>,
 }
 
 impl View {
@@ -53,6 +56,14 @@ impl View {
     pub fn living(&self) -> impl Iterator<Item = &Member> {
         let lives = |member: &&Member| matches!(member.state, State::Alive | State::Suspect);
         self.members.iter().filter(lives).filter(|_| !self.left)
+    }
+
+    /// Whether a member is down and a later node has its address, as after the loss of a disk.
+    pub fn is_replaced(&self, Member { identity, state, since }: &Member) -> bool {
+        let follows = |it: &Member| {
+            it.identity.address == identity.address && (it.state != State::Down || it.since > *since)
+        };
+        *state == State::Down && (Some(identity.address) == self.address || self.members.iter().any(follows))
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::inbox::directory::Sums;
 use crate::inbox::machine::Inbox;
 use crate::inbox::mailbox::Mailbox;
-use crate::inbox::record::{Entry, Id, Key, Kind, Record, Stage};
+use crate::inbox::record::{Entry, Id, Key, Kind, Placement, Record, Stage};
 use crate::inbox::values::ms;
 use crate::inbox::wire::{Letter, Note};
 use common::ids::NodeId;
@@ -52,6 +52,11 @@ impl Gossip {
     pub fn announce(&mut self, id: Id) -> u64 {
         self.changed.insert(id);
         self.last + 1
+    }
+
+    /// Whether all changes have spread.
+    pub fn is_quiet(&self) -> bool {
+        self.changed.is_empty() && self.spread >= self.last
     }
 
     /// If it has not, `waiter` is touched when it has.
@@ -208,8 +213,23 @@ impl Inbox {
         if self.peers.is_minority(false) || !self.directory.nodes().any(is_lost) {
             return;
         }
+        let lost: Vec<NodeId> = self.directory.nodes().filter(|&node| is_lost(node)).collect();
+        self.bury(|placement| lost.contains(&placement.owner));
+    }
+
+    /// Ends the mailboxes of a node that is gone for good, unless a copy can stand in. A minority ends none:
+    /// the node may be serving them on the other side.
+    pub fn forget(&mut self, now: u64, node: NodeId) {
+        self.now = now;
+        let wants_copies = self.wants_copies();
+        if self.is_ready && !self.reaches(node) && !self.peers.is_minority(true) {
+            self.bury(|placement| placement.owner == node && !(wants_copies && placement.copy.is_some()));
+        }
+    }
+
+    fn bury(&mut self, is_lost: impl Fn(Placement) -> bool) {
         let abandoned: Vec<Entry> = (self.directory.entries())
-            .filter(|entry| !matches!(entry.stage, Stage::Gone(_)) && is_lost(entry.placement.owner))
+            .filter(|entry| !matches!(entry.stage, Stage::Gone(_)) && is_lost(entry.placement))
             .map(|entry| Entry::clone(entry))
             .collect();
         for entry in abandoned {

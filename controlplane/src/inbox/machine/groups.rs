@@ -81,7 +81,7 @@ impl Inbox {
         }
         let pause = mailbox.work.hand_again_ms.filter(|&again| again > self.now);
         self.wake(mailbox, pause.unwrap_or(self.now + RETRY_MS));
-        let is_free = mailbox.work.hand.is_none() && pause.is_none();
+        let is_free = mailbox.work.hand.is_none() && pause.is_none() && !self.is_departing();
         let Some(address) = self.shards.pick(mailbox.id.0).filter(|_| is_free) else { return };
         let (sequences, messages) = batch(mailbox, Id::SHARD, mailbox.work.hand_again_ms.is_some())
             .map(|(sequence, item)| (sequence, (item.qos, self.store.body(item.body))))

@@ -6,6 +6,7 @@
 
 mod connections;
 mod copies;
+mod departure;
 mod forwarding;
 mod gossip;
 mod groups;
@@ -41,6 +42,7 @@ pub struct Inbox {
     number_last: u64,
     has_joined: bool,
     is_ready: bool,
+    departure: departure::Departure,
     store: Store,
     directory: Directory,
     peers: Peers,
@@ -102,6 +104,9 @@ impl Inbox {
     pub fn linked(&mut self, now: u64, node: NodeId) {
         self.now = now;
         self.meet(node);
+        if self.departure != departure::Departure::None {
+            self.send(node, Note::Leaving);
+        }
         self.offer_again_to(node);
         self.touch_shared_with(node);
     }
@@ -144,6 +149,8 @@ impl Inbox {
                 self.on_offer(from, source, target, ticket, items)
             }
             Note::Taken { source, target, ticket, through } => self.on_taken(source, target, ticket, through),
+            Note::Leaving => self.on_leaving(from),
+            Note::Room(bytes) => self.on_room(from, bytes),
             Note::Want(id) => _ = self.with(id, |inbox, mailbox| inbox.on_want(mailbox, from)),
             Note::Remove(id) => _ = self.with(id, |_, mailbox| mailbox.work.is_removed = true),
             Note::Compare { entry, revision } => self.on_compare(from, *entry, revision),

@@ -43,7 +43,7 @@ impl Inbox {
         id
     }
 
-    fn choose_copy(&self) -> Option<NodeId> {
+    pub(super) fn choose_copy(&self) -> Option<NodeId> {
         self.peers.successor(self.now, self.node).filter(|_| self.wants_copies())
     }
 
@@ -100,6 +100,7 @@ impl Inbox {
             (None, true) if self.choose_copy().is_some() => self.place_here(mailbox, false),
             (None, true) => {}
             (Some(_), true) if !self.wants_copies() => self.place_here(mailbox, false),
+            (Some(copy), true) if self.should_move_copy(mailbox, copy) => self.place_here(mailbox, false),
             (Some(copy), _) if self.reaches(copy) => self.compare(mailbox, copy),
             (Some(copy), true) if self.peers.may_replace_copy(now, copy, wait_ms) => {
                 self.place_here(mailbox, true);
@@ -142,7 +143,9 @@ impl Inbox {
 
     /// Stops the connection and begins a hand-over. If that cannot be now, the other node asks again.
     pub(super) fn on_want(&mut self, mailbox: &mut Mailbox, to: NodeId) {
-        let Some(link) = self.peers.serial(to).filter(|_| self.is_active(mailbox)) else { return };
+        if self.peers.serial(to).is_none() || !self.is_active(mailbox) {
+            return;
+        }
         self.carry_out_requests(mailbox);
         if !self.is_heard_out(mailbox) {
             return;
@@ -150,6 +153,12 @@ impl Inbox {
         self.detach(mailbox, Reason::TakenOver);
         // A will that a shard is publishing would be published again by the next owner.
         if self.directory.receives(mailbox.id) && mailbox.work.hand.is_none() && !mailbox.work.is_removed {
+            self.begin_hand_over(mailbox, to);
+        }
+    }
+
+    pub(super) fn begin_hand_over(&mut self, mailbox: &mut Mailbox, to: NodeId) {
+        if let Some(link) = self.peers.serial(to) {
             let until_ms = self.now + HAND_OVER_MS;
             mailbox.work.leaving = Some(Leaving { to, link, until_ms, is_sent: false, is_stored: false });
         }
@@ -173,7 +182,7 @@ impl Inbox {
             return;
         }
         if leaving.is_stored || copy == Some(leaving.to) {
-            self.counters.handed_over += 1;
+            self.counters.handed_over += u64::from(self.entry(mailbox).kind == Kind::Session);
             let placement = Placement { owner: leaving.to, copy: Some(self.node), since: mailbox.revision() };
             self.amend(mailbox, |entry| entry.placement = placement);
         } else if !leaving.is_sent {

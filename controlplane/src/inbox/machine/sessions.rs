@@ -39,6 +39,9 @@ impl Inbox {
     pub(super) fn try_opening(&mut self, key: u64) {
         let opening = self.openings.remove(&key).filter(|opening| self.shards.reaches(opening.address));
         let Some(opening) = opening else { return };
+        if self.is_departing() {
+            return self.refuse(&opening, Reason::Interrupted);
+        }
         let kind = if opening.open.client.is_empty() { Kind::Outbox } else { Kind::Session };
         let is_cut_off =
             self.peers.is_minority(self.wants_copies()) && (kind == Kind::Session || self.wants_copies());

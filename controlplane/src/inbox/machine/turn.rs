@@ -123,6 +123,9 @@ impl Inbox {
             let end = contents.expires_ms().filter(|_| self.directory.receives(mailbox.id));
             let times = [end, contents.will_ms(), contents.next_expiry().map(|(due, ..)| due)];
             times.into_iter().flatten().for_each(|due| self.wake(mailbox, due));
+            if self.is_departing() {
+                self.bequeath(mailbox);
+            }
         }
         self.commit(mailbox);
         self.release(mailbox);

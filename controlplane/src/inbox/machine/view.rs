@@ -35,7 +35,7 @@ impl Inbox {
             user: entry.user.clone(),
             owner: entry.placement.owner,
             copy: entry.placement.copy,
-            filters: entry.filters.iter().map(|filter| filter.text.clone()).collect(),
+            filters: entry.filters.iter().map(|filter| (filter.text.clone(), filter.qos)).collect(),
             queue: (self.mailboxes.get(&entry.id))
                 .filter(|_| entry.placement.owner == self.node)
                 .map(|mailbox| queue(mailbox)),

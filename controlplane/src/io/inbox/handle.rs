@@ -4,12 +4,13 @@ use crate::inbox::{Listed, Status};
 use crate::io::disk::DiskStats;
 use crate::io::inbox::{Input, Task};
 use crate::objects::store::StoreError;
-use common::ids::RealmId;
+use common::ids::{NodeId, RealmId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
+use tracing::warn;
 
 /// Calls return none once the task has ended.
 #[derive(Clone)]
@@ -21,6 +22,12 @@ pub struct InboxHandle {
 pub struct Report {
     pub status: Status,
     pub disk: DiskStats,
+}
+
+/// The sessions and messages that a leaving node could not hand over.
+pub struct Kept {
+    pub sessions: u64,
+    pub messages: u64,
 }
 
 impl InboxHandle {
@@ -75,6 +82,44 @@ impl InboxHandle {
         is_begun
             && self.until(move |task| task.machine.session(realm, &client).is_none()).await
             && self.flush().await
+    }
+
+    /// Tells the other nodes that this one is about to leave.
+    pub fn announce_departure(&self) {
+        self.tell(|task, now| task.machine.announce_departure(now));
+    }
+
+    /// Hands all mailboxes to the nodes that stay. Gives up after `time_max`, or when nothing moves any more.
+    pub async fn depart(&self, time_max: Duration) -> Option<Kept> {
+        self.tell(|task, now| task.machine.depart(now));
+        let start = Instant::now();
+        let (mut steps_last, mut moved) = (0, start);
+        while let steps @ 1.. = self.run(|task, _| task.machine.departure_steps()).await? {
+            if std::mem::replace(&mut steps_last, steps) != steps {
+                moved = Instant::now();
+            }
+            if start.elapsed() >= time_max || moved.elapsed() >= STANDSTILL_MAX {
+                break;
+            }
+            // Counting takes time in proportion to the mailboxes.
+            sleep(POLL_INTERVAL + Duration::from_micros(steps as u64)).await;
+        }
+        self.flush().await;
+        let status = self.report().await?.status;
+        let (sessions, messages) = (status.owned, status.queued + status.forwarding);
+        if sessions + messages > 0 {
+            warn!(
+                sessions,
+                messages, "no other node took these MQTT sessions and messages; they wait for this one"
+            );
+        }
+        Some(Kept { sessions, messages })
+    }
+
+    /// Gives up the sessions of a node that is gone for good.
+    pub async fn forget(&self, node: NodeId) {
+        self.run(move |task, now| task.machine.forget(now, node)).await;
+        self.flush().await;
     }
 
     /// Before the process ends: waits a moment until messages have gone on to other nodes and all is stored.
@@ -145,4 +190,6 @@ impl InboxHandle {
 const SLICE_SESSIONS: usize = 256;
 /// Longest wait for another node or the disk.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Long enough to replace a missing copy, with the default of `mqtt.stand_in_after`.
+const STANDSTILL_MAX: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -54,8 +54,11 @@ impl Nodes {
     pub fn take(&mut self, machine: &mut Inbox, now: u64, event: ClusterEvent) {
         match event {
             ClusterEvent::Members(view) => {
+                // A node that has left or was replaced is a voter only while it has a mailbox or a copy.
                 let members = view.members.iter().filter(|member| {
-                    member.state != State::Left && member.identity.about.protocol.1 >= PROTOCOL_MIN
+                    member.state != State::Left
+                        && member.identity.about.protocol.1 >= PROTOCOL_MIN
+                        && !view.is_replaced(member)
                 });
                 machine.members(now, &members.map(|member| member.identity.id()).collect::<Vec<_>>());
             }

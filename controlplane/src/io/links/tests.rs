@@ -45,7 +45,7 @@ impl Host {
             Member { identity, state: crate::cluster::swim::State::Alive, since: Instant::now() }
         };
         let members = others.iter().map(member).collect();
-        let view = View { members, left: false, epoch: self.epoch };
+        let view = View { members, left: false, epoch: self.epoch, address: None };
         self.members.send_replace(Arc::new(view));
     }
 

@@ -149,4 +149,4 @@ impl Sessions {
     }
 }
 
-const OVER_QUOTA: &str = "a queue is full, or the node's room for queues";
+const OVER_QUOTA: &str = "a subscriber's queue is full, or the node has no room for more messages";
