@@ -64,11 +64,13 @@ impl Cache {
     /// The index of a URI's entry, whatever its version.
     #[inline(always)]
     fn place(&self, hash: u64, realm: u32, kind: RouteKind, uri: &str) -> Option<usize> {
-        // Unlike `HashTable::find`, this has no call for each comparison.
-        self.index
-            .iter_hash(hash)
-            .map(|at| *at as usize)
-            .find(|at| self.entries[*at].is_for(realm, kind, uri))
+        for &at in self.index.iter_hash(hash) {
+            // In a closure this comparison would be a call.
+            if self.entries[at as usize].is_for(realm, kind, uri) {
+                return Some(at as usize);
+            }
+        }
+        None
     }
 
     /// The index of a URI's entry, if there is one for `version`.
