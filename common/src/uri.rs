@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn uris_of_the_router_are_valid() {
         let uris = include_str!("uri.rs").lines().filter_map(|line| {
-            let (_, value) = line.trim().strip_prefix("pub const ")?.split_once(": &str = \"")?;
+            let (_, value) = line.strip_prefix("    pub const ")?.split_once(": &str = \"")?;
             value.strip_suffix("\";")
         });
         let uris: Vec<&str> = uris.collect();
