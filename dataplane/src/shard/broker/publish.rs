@@ -32,7 +32,7 @@ pub(crate) struct Publish<'a> {
 
 impl Broker {
     /// Handles a PUBLISH. `guess` is the likely place of the topic in the route cache.
-    #[inline]
+    #[inline(always)]
     pub fn publish(
         &mut self,
         cx: &mut Context<impl Clients>,

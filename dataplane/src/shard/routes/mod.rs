@@ -141,7 +141,7 @@ impl Routes {
     }
 
     /// Like [`Routes::topic`], but checks the index `guess` first.
-    #[inline]
+    #[inline(always)]
     pub fn topic_near(&mut self, core: &mut Core, realm: u32, topic: &str, guess: &mut u32) -> Option<usize> {
         if self.cache.is_at(*guess, realm, RouteKind::Topic, topic, self.version(realm)) {
             core.metrics.count(Counter::RouteCacheHits);

@@ -27,7 +27,7 @@ fn unannounced(message: &str, feature: &str) -> Violation {
 }
 
 impl Sessions {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn handle_publish(
         &mut self,
         slot: u32,
@@ -40,7 +40,7 @@ impl Sessions {
         self.publish(slot, request, options, topic, payload)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn publish(
         &mut self,
         slot: u32,
