@@ -1,7 +1,7 @@
 //! Counts the instructions and allocations of a message in a shard. Neither depends on how busy the machine
 //! is, so both are gates.
 //!
-//! `cargo bench -p dataplane --bench steps --profile release` runs each case under callgrind and fails if one
+//! `cargo bench -p dataplane --bench steps --profile dist` runs each case under callgrind and fails if one
 //! exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs one
 //! case, for a profiler.
 
@@ -28,33 +28,33 @@ use std::time::Instant;
 type Step = Box<dyn FnMut()>;
 
 /// Name, messages of a step, most instructions of a message on x86-64, and what makes the step from the
-/// number of its messages. The limits are a tenth above what was counted.
+/// number of its messages. The limits are at most a tenth above what was counted.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
 const CASES: [Case; 23] = [
-    ("parse", 1, 400, |_| parse()),
-    ("encode", 1, 210, |_| encode()),
+    ("parse", 1, 398, |_| parse()),
+    ("encode", 1, 198, |_| encode()),
     ("route", 100, 1_010, route),
     ("publish", 1, 3_070, |count| publish(Node::new(1), count, 16)),
     ("publish-granted", 1, 3_190, |count| publish(Node::new(1).secured(), count, 16)),
-    ("publish-burst", 256, 390, |count| publish(Node::new(1), count, 16)),
+    ("publish-burst", 256, 382, |count| publish(Node::new(1), count, 16)),
     ("publish-burst-1KiB", 64, 690, |count| publish(Node::new(1), count, 1 << 10)),
     ("publish-5KiB", 16, 1_870, |count| publish(Node::new(1), count, 5 << 10)),
     ("publish-64KiB", 3, 258_000, |count| publish(Node::new(1), count, 64 << 10)),
     ("fan-out", 1, 74_200, |count| publish(Node::new(100), count, 4 << 10)),
     ("fan-out-burst", 64, 1_480, |count| publish(Node::new(100), count, 16)),
     ("call", 1, 5_690, call),
-    ("call-burst", 256, 960, call),
-    ("mqtt", 1, 4_340, |count| QOS_0.step(count)),
+    ("call-burst", 256, 950, call),
+    ("mqtt", 1, 4_130, |count| QOS_0.step(count)),
     ("mqtt-burst", 256, 180, |count| QOS_0.step(count)),
-    ("mqtt-burst-1KiB", 64, 580, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
+    ("mqtt-burst-1KiB", 64, 578, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
     ("mqtt-wildcard", 256, 180, |count| WILD.step(count)),
-    ("mqtt-topics", 100, 2_880, |count| Load { topics: count, ..WILD }.step(count)),
+    ("mqtt-topics", 100, 2_700, |count| Load { topics: count, ..WILD }.step(count)),
     ("mqtt-fan-out", 64, 1_620, |count| Load { subscribers: 100, ..QOS_0 }.step(count)),
-    ("mqtt-qos1", 1, 6_720, |count| QOS_1.step(count)),
+    ("mqtt-qos1", 1, 6_430, |count| QOS_1.step(count)),
     ("mqtt-qos1-burst", 256, 260, |count| QOS_1.step(count)),
     ("mqtt-qos1-window", 256, 1_430, |count| Load { window: 16, ..QOS_1 }.step(count)),
-    ("mqtt-qos1-fan-out", 64, 5_330, |count| Load { subscribers: 100, ..QOS_1 }.step(count)),
+    ("mqtt-qos1-fan-out", 64, 5_190, |count| Load { subscribers: 100, ..QOS_1 }.step(count)),
 ];
 
 fn main() -> ExitCode {
