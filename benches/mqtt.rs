@@ -1,6 +1,7 @@
 //! The goals for MQTT, in one interleaved run with mosquitto and rumqttd if they are on the `PATH`.
 //!
-//! docs/loadgen.md has the options. Without `--bench`, a few messages of each kind go through Signalbox.
+//! docs/operating/loadgen.md has the options. Without `--bench`, a few messages of each kind go through
+//! Signalbox.
 
 #[allow(dead_code, reason = "this bench has its own loads")]
 #[path = "support/loads.rs"]

@@ -169,7 +169,7 @@ fn a_check_finds_what_a_start_on_this_machine_would_find() {
     assert!(!data_dir.exists(), "a check makes nothing");
 }
 
-/// The exit statuses of docs/operations.md, of `run` and of each plane.
+/// The exit statuses of docs/operating/operations.md, of `run` and of each plane.
 #[test]
 fn the_exit_status_tells_why_a_node_does_not_start() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");

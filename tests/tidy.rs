@@ -333,8 +333,12 @@ fn documents() -> Vec<(String, String)> {
     let mut documents = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "tuning.md", "deploy/README.md"]
         .map(str::to_owned)
         .to_vec();
-    for entry in fs::read_dir(root().join("docs")).expect("the folder of documents").flatten() {
-        documents.push(format!("docs/{}", entry.file_name().to_string_lossy()));
+    let mut folders = vec!["docs".to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {
+            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            if entry.path().is_dir() { folders.push(path) } else { documents.push(path) }
+        }
     }
     documents.retain(|document| document.ends_with(".md"));
     documents.into_iter().map(|document| (document.clone(), read(&document))).collect()

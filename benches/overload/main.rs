@@ -2,8 +2,8 @@
 //!
 //! The peak is the best goodput of publishers that keep to a window. In the flood they write whatever their
 //! sockets take. TCP holds them back, so the bench prints both what they can write without a router and what
-//! the sockets took. docs/loadgen.md has the options. Without `--bench` it only checks that events and calls
-//! get through a small flood.
+//! the sockets took. docs/operating/loadgen.md has the options. Without `--bench` it only checks that events
+//! and calls get through a small flood.
 
 mod flood;
 #[allow(dead_code, reason = "this bench has its own loads")]

@@ -1,8 +1,8 @@
 //! Signalbox, two relays and the other brokers on the `PATH`, in one interleaved run with one generator.
 //!
 //! The relay `topic` routes each message by its topic; the goals are ratios to it. The relay `bare` forwards
-//! bytes without looking at them. docs/loadgen.md has the options. Without `--bench`, a few messages of each
-//! load go through each server.
+//! bytes without looking at them. docs/operating/loadgen.md has the options. Without `--bench`, a few
+//! messages of each load go through each server.
 
 #[path = "../relay_limit/bare.rs"]
 mod bare;

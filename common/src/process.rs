@@ -81,7 +81,7 @@ pub fn chain(error: &dyn Error) -> String {
     text
 }
 
-/// Exit statuses of a node besides 0, a finished drain. docs/operations.md tells operators of them.
+/// Exit statuses of a node besides 0, a finished drain. docs/operating/operations.md tells operators of them.
 pub mod status {
     /// Any other failure; the message on standard error names it.
     pub const FAILED: u8 = 1;

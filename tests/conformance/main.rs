@@ -1,5 +1,5 @@
-//! Compares features.toml with WELCOME, with the tests it names and with docs/features.md; and
-//! docs/mqtt-features.md with the MQTT probes.
+//! Compares features.toml with WELCOME, with the tests it names and with docs/reference/wamp-features.md; and
+//! docs/reference/mqtt-features.md with the MQTT probes.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 
 struct Feature {
     name: String,
-    /// The table of docs/features.md that has it.
+    /// The table of docs/reference/wamp-features.md that has it.
     group: Option<String>,
     usage: Option<String>,
     /// The section of docs/ that explains it.
@@ -95,13 +95,13 @@ fn every_feature_that_is_there_has_a_test_that_exists() {
 
 #[test]
 fn the_page_of_features_is_up_to_date() {
-    let path = root().join("docs/features.md");
+    let path = root().join("docs/reference/wamp-features.md");
     let wanted = render(&features());
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &wanted).expect("written");
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(found == wanted, "UPDATE=1 cargo test --test conformance writes docs/features.md");
+    assert!(found == wanted, "UPDATE=1 cargo test --test conformance writes docs/reference/wamp-features.md");
 }
 
 #[test]

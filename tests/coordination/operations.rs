@@ -201,7 +201,7 @@ fn a_disk_that_takes_nothing_acknowledges_nothing_and_heals() {
 
 #[test]
 fn the_documented_command_recovers_from_a_lost_majority() {
-    let manual = include_str!("../../docs/consensus.md");
+    let manual = include_str!("../../docs/operating/consensus.md");
     let mut commands = manual.lines().filter_map(|line| line.trim().strip_prefix("signalbox "));
     let recover = commands.find(|command| command.starts_with("consensus recover")).unwrap();
     let mut cluster = three_with("reconcile_debounce = \"1s\"\n");

@@ -1,4 +1,4 @@
-//! Admin routes, commands, and the examples of docs/coordination.md.
+//! Admin routes, commands, and the examples of docs/guides/coordination.md.
 
 use crate::endpoint::{Endpoint, column, run};
 use crate::fixture::single;
@@ -9,7 +9,7 @@ use serde_json::json;
 use std::process::Command;
 
 fn examples(node: &Node, language: &str) -> String {
-    let blocks = include_str!("../../docs/coordination.md").split("```");
+    let blocks = include_str!("../../docs/guides/coordination.md").split("```");
     let code: String = blocks.filter_map(|block| block.strip_prefix(language)).collect();
     code.replace("127.0.0.1:18080", &node.address(Wire::web(Serializer::Json)).to_string())
 }

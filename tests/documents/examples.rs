@@ -35,13 +35,13 @@ fn the_readme() {
 
 #[test]
 fn the_admin_endpoint() {
-    run(&Page { path: "docs/admin.md", prints: &[r#""in_force":true"#], ..Page::default() });
+    run(&Page { path: "docs/reference/admin.md", prints: &[r#""in_force":true"#], ..Page::default() });
 }
 
 #[test]
 fn realms() {
     run(&Page {
-        path: "docs/realms.md",
+        path: "docs/reference/realms.md",
         before: "echo 'subscriptions_max = 10' > rules.toml",
         prints: &["realm com.example.app added; in force on all shards"],
         ..Page::default()
@@ -51,13 +51,13 @@ fn realms() {
 #[test]
 fn the_gateway() {
     let prints = &[r#"{"args":[5],"kwargs":{}}"#, "publication_id"];
-    run(&Page { path: "docs/gateway.md", has_service: true, prints, ..Page::default() });
+    run(&Page { path: "docs/guides/gateway.md", has_service: true, prints, ..Page::default() });
 }
 
 #[test]
 fn mqtt() {
     run(&Page {
-        path: "docs/mqtt.md",
+        path: "docs/guides/mqtt.md",
         // The node runs already, and the subscriber would wait for ever. The user `edge` is the reader's bridge.
         fill_in: &[("signalbox run\n", ""), ("'sensors/#' -v", "'sensors/#' -v -E")],
         before: "echo 'correct horse' | signalbox user add edge --password-stdin",
@@ -68,13 +68,13 @@ fn mqtt() {
 #[test]
 fn persistent_sessions() {
     let fill_in = &[("# later, on any node", "-C 1")];
-    run(&Page { path: "docs/mqtt-sessions.md", fill_in, prints: &["paid"], ..Page::default() });
+    run(&Page { path: "docs/guides/mqtt-sessions.md", fill_in, prints: &["paid"], ..Page::default() });
 }
 
 #[test]
 fn coordination() {
     run(&Page {
-        path: "docs/coordination.md",
+        path: "docs/guides/coordination.md",
         config: "[consensus]\nbootstrap_expect = 1",
         before: "until signalbox kv put colour red; do sleep 0.1; done",
         prints: &["green"],
@@ -85,7 +85,7 @@ fn coordination() {
 #[test]
 fn loadgen() {
     run(&Page {
-        path: "docs/loadgen.md",
+        path: "docs/operating/loadgen.md",
         // Short runs, on whatever CPUs the machine has. loadgen's own tests cover reports.
         before: "loadgen() { command loadgen \"$@\" --duration 200ms --warmup 100ms; }",
         fill_in: &[(" --pin 1", ""), ("connect ", "connect --sessions 100 ")],

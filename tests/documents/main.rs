@@ -50,7 +50,7 @@ fn a_node_is_secured_as_the_readme_says() {
 
 #[test]
 fn three_nodes_on_one_machine_start_as_the_manual_says() {
-    let page = read("docs/getting-started.md");
+    let page = read("docs/start/getting-started.md");
     let section = section(&page, "## Three nodes on one machine in a minute");
     let (shell, python) = (blocks(section, "bash"), blocks(section, "python"));
     let [start, stop] = &shell[..] else { panic!("{} blocks of bash instead of two", shell.len()) };
@@ -127,10 +127,10 @@ fn every_metric_that_the_documents_name_exists() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// The tables of docs/configuration.md are made from the declarations of the keys.
+/// The tables of docs/reference/configuration.md are made from the declarations of the keys.
 #[test]
 fn the_page_of_the_configuration_is_up_to_date() {
-    let path = "docs/configuration.md";
+    let path = "docs/reference/configuration.md";
     let found = read(path);
     let (head, rest) = found.split_once(" -->\n").expect("a mark before the tables");
     let (_, tail) = rest.split_once("<!-- end").expect("a mark after the tables");
@@ -288,8 +288,12 @@ fn documents() -> Vec<(String, String)> {
     let mut documents = ["README.md", "deploy/README.md", "tuning.md", "ARCHITECTURE.md", "CHANGELOG.md"]
         .map(str::to_owned)
         .to_vec();
-    for entry in fs::read_dir(root().join("docs")).expect("the folder of documents").flatten() {
-        documents.push(format!("docs/{}", entry.file_name().to_string_lossy()));
+    let mut folders = vec!["docs".to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {
+            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            if entry.path().is_dir() { folders.push(path) } else { documents.push(path) }
+        }
     }
     documents.retain(|document| document.ends_with(".md"));
     documents.into_iter().map(|document| (document.clone(), read(&document))).collect()

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::Command;
 
-const SHOP: &str = include_str!("../../docs/shop.json");
+const SHOP: &str = include_str!("../../docs/reference/shop.json");
 
 fn serving(spec: &str) -> (Node, SocketAddr) {
     let node = Node::start();
@@ -29,7 +29,7 @@ fn check_accepts_the_examples_and_names_mistakes() {
             command.args(["api", "check", "shop.json", "second.json"]).current_dir(&folder).output().unwrap();
         (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
     };
-    let manual = include_str!("../../docs/api-specs.md");
+    let manual = include_str!("../../docs/reference/api-specs.md");
     let example = manual.split("```").find_map(|block| block.strip_prefix("json")).unwrap();
     assert_eq!(check(example), None);
     for (spec, expected) in [

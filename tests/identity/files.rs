@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The file that the manual shows.
 fn example() -> &'static str {
-    let (_, rest) = include_str!("../../docs/security.md").split_once("## Security files").unwrap();
+    let (_, rest) = include_str!("../../docs/guides/security.md").split_once("## Security files").unwrap();
     rest.split("```").nth(1).unwrap().trim_start_matches("toml")
 }
 

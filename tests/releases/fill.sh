@@ -9,7 +9,7 @@ set -euo pipefail
 [ -n "${IS_INSIDE:-}" ] || IS_INSIDE=1 exec unshare --map-root-user --net "$0" "$@"
 executable=$(realpath "$1")
 archive=$(realpath -m "$2")
-specification=$(realpath "$(dirname "$0")/../../docs/shop.json")
+specification=$(realpath "$(dirname "$0")/../../docs/reference/shop.json")
 folder=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -r "$folder"' EXIT
 cd "$folder"

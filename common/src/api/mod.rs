@@ -1,4 +1,4 @@
-//! API specifications of the HTTP gateway, in Bondy's format (docs/api-specs.md).
+//! API specifications of the HTTP gateway, in Bondy's format (docs/reference/api-specs.md).
 //!
 //! ```text
 //! JSON ─▶ Spec ─▶ Table ─find─▶ Route ─▶ Operation ─▶ Action ─▶ (result or error) ─▶ Reply

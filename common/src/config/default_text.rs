@@ -58,8 +58,8 @@ const HEAD: &str = "\
 # The configuration of a Signalbox node. Every key is optional and has its default here.
 #
 # Times are strings with a unit: us, ms, s, m, h, d, w. Sizes are bytes, or strings with a unit: B, KiB, MiB,
-# GiB, TiB. Check a file with `signalbox config check FILE`. docs/configuration.md explains each default and
-# when a change applies.
+# GiB, TiB. Check a file with `signalbox config check FILE`. docs/reference/configuration.md explains each
+# default and when a change applies.
 ";
 
 const OTHER_LISTENERS: &str = r#"

@@ -1,9 +1,9 @@
 //! How a key of the configuration is declared: once, with everything that depends on it.
 //!
 //! ```text
-//! /// What it does, for `signalbox config default` and docs/configuration.md.
+//! /// What it does, for `signalbox config default` and docs/reference/configuration.md.
 //! ///
-//! /// Why its default is what it is, for docs/configuration.md alone.
+//! /// Why its default is what it is, for docs/reference/configuration.md alone.
 //! name: type = default, what is allowed, when a change applies;
 //! ```
 //! The parser, the checks of single values, the settings that `signalbox reload` compares, the default file

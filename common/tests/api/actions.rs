@@ -45,7 +45,7 @@ fn the_nearest_level_wins() {
 
 #[test]
 fn the_manual_has_the_table_of_statuses() {
-    let manual = include_str!("../../../docs/api-specs.md");
+    let manual = include_str!("../../../docs/reference/api-specs.md");
     let rows = manual.lines().filter_map(|line| Some((line.get(2..5)?.parse::<u16>().ok()?, line)));
     let listed: Vec<_> = rows
         .flat_map(|(status, line)| line.split('`').skip(1).step_by(2).map(move |uri| (uri, status)))

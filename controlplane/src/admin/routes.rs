@@ -174,7 +174,7 @@ pub fn refusal(reply: Reply) -> Response {
     (status_of(&uri), Json(body)).into_response()
 }
 
-/// docs/admin.md has this table too.
+/// docs/reference/admin.md has this table too.
 fn status_of(uri: &str) -> StatusCode {
     match uri.rsplit('.').next().unwrap_or_default() {
         "not_authorized" => StatusCode::FORBIDDEN,

@@ -1,4 +1,4 @@
-"""Compares docs/mqtt-features.md with the standard's list of statements and with the probes.
+"""Compares docs/reference/mqtt-features.md with the standard's list of statements and with the probes.
 
 With UPDATE set, it writes the columns of probes and versions, and the table of differences.
 """
@@ -10,7 +10,7 @@ import sys
 
 from scene import VERSIONS, all_probes
 
-PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/mqtt-features.md"
+PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/mqtt-features.md"
 # The last statement of each section, from appendix B of the standard. It has no 2.2.1-1.
 LAST = """
     1.5.4-3 1.5.5-1 1.5.7-1 2.1.3-1 2.2.1-6 2.2.2-1 3.1.0-2 3.1.2-30 3.1.3-12 3.1.4-6 3.2.0-2 3.2.2-22 3.3.1-13
@@ -54,7 +54,7 @@ def main():
     if "UPDATE" in os.environ:
         PAGE.write_text(render(page, probes))
     elif page != render(page, probes):
-        sys.exit("UPDATE=1 cargo test --test conformance writes docs/mqtt-features.md")
+        sys.exit("UPDATE=1 cargo test --test conformance writes docs/reference/mqtt-features.md")
 
 
 main()

@@ -98,4 +98,5 @@ const ADVICE_LATER: &str =
 /// What to do about a store that cannot be used.
 pub const ADVICE_DAMAGED: &str = "`signalbox store reset`, with the --config of this node, sets the \
     store aside: after it a node of a cluster gets everything \
-    anew from the others, and a node by itself begins with nothing or with a backup (see docs/failures.md).";
+    anew from the others, and a node by itself begins with nothing or with a backup (see \
+    docs/operating/failures.md).";
