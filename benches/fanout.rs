@@ -7,11 +7,11 @@
 
 mod support;
 
-use common::ids::BootEpoch;
-use common::transport::Framing;
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{Payload, Serializer};
+use base::ids::BootEpoch;
+use codec::transport::Framing;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{Payload, Serializer};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dataplane::shard::{ConnId, Shard};
 use std::time::{Duration, Instant};

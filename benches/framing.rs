@@ -5,11 +5,11 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use common::transport::{
+use base::uri::{UriRule, is_valid};
+use codec::transport::{
     Frame, FrameKind, Framer, Framing, HEADER_BYTES_MAX, Role, write_client_frame, write_header,
 };
-use common::uri::{UriRule, is_valid};
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 
 const FRAMES: usize = 64;

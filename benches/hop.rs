@@ -8,15 +8,15 @@
 
 mod support;
 
-use common::config::Config;
-use common::ids::{BootEpoch, NodeId};
-use common::keys::ClusterKeys;
-use common::noise::{Entropy, Purpose, Terms};
-use common::uplink::{Claim, Peer, RouteChange};
-use common::wamp::message::code;
-use common::wamp::{Payload, encode};
+use base::ids::{BootEpoch, NodeId};
+use codec::wamp::message::code;
+use codec::wamp::{Payload, encode};
 use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::shard::{ConnId, Machine, Output, RelayConfig, Shard};
+use model::config::Config;
+use model::keys::ClusterKeys;
+use model::noise::{Entropy, Purpose, Terms};
+use model::uplink::{Claim, Peer, RouteChange};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 use support::cpu_time::cpu_time;

@@ -7,13 +7,13 @@
 
 mod support;
 
-use common::config::Config;
-use common::ids::{BootEpoch, ShardId};
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Payload};
+use base::ids::{BootEpoch, ShardId};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Payload};
 use dataplane::feed::FeedDown;
 use dataplane::shard::{ConnId, Machine, Output, Shard};
+use model::config::Config;
 use std::time::{Duration, Instant};
 use support::cpu_time::cpu_time;
 use support::{SERIALIZER, config, connect, frame, is_measured};

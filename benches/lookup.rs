@@ -6,11 +6,11 @@
 
 mod support;
 
-use common::api::{Spec, Table, normalize};
-use common::ids::{Match, RealmId, RouteKind};
-use common::pattern::PatternMap;
-use common::snapshot::{Route, Snapshot, Source, build};
+use apispec::{Spec, Table, normalize};
+use base::ids::{Match, RealmId, RouteKind};
+use base::pattern::PatternMap;
 use criterion::{BenchmarkId, Criterion, Throughput};
+use model::snapshot::{Route, Snapshot, Source, build};
 use serde_json::{Value, json};
 use std::hint::black_box;
 use std::time::Duration;

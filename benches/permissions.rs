@@ -6,13 +6,13 @@
 
 mod support;
 
-use common::ids::{BootEpoch, Match, RealmId};
-use common::security::{Grant, Group, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
-use common::wamp::Payload;
-use common::wamp::encode;
-use common::wamp::message::code;
+use base::ids::{BootEpoch, Match, RealmId};
+use codec::wamp::Payload;
+use codec::wamp::encode;
+use codec::wamp::message::code;
 use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{ConnId, Machine, Shard};
+use model::security::{Grant, Group, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use support::cpu_time::cpu_time;

@@ -7,18 +7,18 @@
 
 mod support;
 
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
 use bytes::Bytes;
-use common::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
-use common::snapshot::Snapshot;
-use common::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RouteChange, Up};
+use cluster::routes::publisher::Policy;
+use cluster::routes::snapshot::SnapshotInput;
 use controlplane::node::{LocalNode, Output, UplinkId};
-use controlplane::objects::catalog::Catalog;
-use controlplane::routes::publisher::Policy;
-use controlplane::routes::snapshot::SnapshotInput;
 use dataplane::feed::{FeedDown, FeedUp, SharedSnapshot};
 use dataplane::shard::{Machine, Shard};
+use model::snapshot::Snapshot;
+use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RouteChange, Up};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::catalog::Catalog;
 use support::cpu_time::cpu_time;
 use support::{config, is_measured};
 
@@ -31,7 +31,7 @@ const LINK: UplinkId = UplinkId(1);
 const EPOCH: BootEpoch = BootEpoch(7);
 const SNAPSHOTS: usize = 10;
 /// Number of changes that a shard keeps beside its snapshot before it takes the next one.
-const OVERLAY: usize = controlplane::routes::remote::UNFOLDED_MAX as usize;
+const OVERLAY: usize = cluster::routes::remote::UNFOLDED_MAX as usize;
 
 fn main() {
     support::start_background_thread();

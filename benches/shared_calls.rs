@@ -10,12 +10,12 @@
 
 mod support;
 
-use common::ids::BootEpoch;
-use common::share::Invoke;
-use common::wamp::Payload;
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
+use base::ids::BootEpoch;
+use codec::wamp::Payload;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
 use dataplane::shard::{ConnId, Shard};
+use model::share::Invoke;
 use std::time::Instant;
 use support::cpu_time::cpu_time;
 use support::{

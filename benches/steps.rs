@@ -10,12 +10,12 @@ mod mqtt;
 #[path = "support/shards.rs"]
 mod shards;
 
-use common::ids::{BootEpoch, RealmId};
-use common::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Payload, decode, encode};
+use base::ids::{BootEpoch, RealmId};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Payload, decode, encode};
 use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{ConnId, Machine, Shard};
+use model::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use mqtt::{Load, QOS_0, QOS_1, WILD};
 use shards::{ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
 use std::alloc::{GlobalAlloc, Layout, System};

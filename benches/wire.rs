@@ -4,7 +4,7 @@
 //! kinds of payload of each size: `text`, one string, which costs little besides the UTF-8 check, and `tree`,
 //! records of small values.
 
-use common::wamp::{Message, OwnedValue, Payload, Serializer, decode, encode, transcode};
+use codec::wamp::{Message, OwnedValue, Payload, Serializer, decode, encode, transcode};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use std::hint::black_box;
 use std::time::Duration;

@@ -3,19 +3,19 @@
 //! A configuration file is often edited on another machine, by another user, or while a node runs. Each
 //! finding therefore says where the problem lies.
 
-use common::config::{Config, Discovery};
-use common::process::chain;
-use controlplane::cluster::discovery::kubernetes::Api;
-use controlplane::lock::{CONTROL_LOCK, DATA_LOCK, is_held};
+use cluster::discovery::kubernetes::Api;
 use controlplane::tls::{AdminTls, Validity};
 use dataplane::cpus::{self, Placement};
 use dataplane::io::Features;
 use dataplane::secrets::{ListenerTls, SecretError, Secrets};
+use model::config::{Config, Discovery};
+use model::process::chain;
 use rustix::fs::{Access, access};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::time::SystemTime;
+use store::lock::{CONTROL_LOCK, DATA_LOCK, is_held};
 
 /// A problem that would keep a node from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -14,13 +14,13 @@ pub use security::{
     UserCommand, realm_secure, realm_show,
 };
 
+use base::ids::{Match, SHARDS_MAX};
+use base::text;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use common::config::{Config, ConfigErrors, Cores, RealmConfig, Remark};
-use common::history::History;
-use common::ids::{Match, SHARDS_MAX};
-use common::rules::Rules;
-use common::snapshot::Anonymous;
-use common::text;
+use model::config::{Config, ConfigErrors, Cores, RealmConfig, Remark};
+use model::history::History;
+use model::rules::Rules;
+use model::snapshot::Anonymous;
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fs::File;
@@ -476,7 +476,7 @@ SIGHUP reads the configuration again.";
 mod tests {
     use super::*;
     use clap::CommandFactory;
-    use common::rules::Bound;
+    use model::rules::Bound;
 
     #[test]
     fn the_command_line_is_consistent() {

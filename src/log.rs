@@ -1,7 +1,7 @@
 //! The log of both processes: one line per event on standard error, as text or JSON. The level and format can
 //! change at run time.
 
-use common::config::{self, Config};
+use model::config::{self, Config};
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -14,14 +14,14 @@ use cli::{
     BackupCommand, Cli, ClusterCommand, Command, ConfigCommand, Options, RealmCommand, RestartCommand,
     SessionCommand, StoreCommand, TlsCommand,
 };
-use common::config::{Config, Cores};
-use common::process::{Failure, Process, Starter, chain, status};
 use controlplane::admin::commands;
 use controlplane::boot::DataLaunch;
 use controlplane::io::object_files::ObjectFiles;
 use controlplane::io::security_files::FileError;
 use dataplane::cpus;
 use log::{Log, print_message};
+use model::config::{Config, Cores};
+use model::process::{Failure, Process, Starter, chain, status};
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Cli {
                 check_file(&Options { config: file.or(options.config), ..options }, elsewhere)
             }
             Command::Config { command: ConfigCommand::Default } => {
-                Ok(commands::print(common::config::default_text()))
+                Ok(commands::print(model::config::default_text()))
             }
             Command::Status => Ok(commands::status(&options.load()?)),
             Command::Top { interval, count } => {

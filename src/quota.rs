@@ -3,7 +3,7 @@
 //! More shards would block each other: once the quota of a period is used up, the kernel stops all threads of
 //! the group.
 
-use common::ids::SHARDS_MAX;
+use base::ids::SHARDS_MAX;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::sync::OnceLock;

@@ -5,7 +5,7 @@ mod support;
 use serde_json::{Value, json};
 use support::{Client, Node, Wire};
 
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 
 /// What applications send: every kind of value, at the edges.
 fn payload() -> (Value, Value) {
@@ -119,7 +119,7 @@ fn serializers_and_transports_mix() {
 
 #[test]
 fn a_byte_string_reaches_every_serializer() {
-    use common::wamp::OwnedValue;
+    use codec::wamp::OwnedValue;
     let node = Node::start();
     let mut json_client = Client::join(&node, Wire::web(Serializer::Json));
     json_client.subscribe("com.example.bytes");
@@ -586,7 +586,7 @@ fn a_connection_may_carry_another_session_after_goodbye() {
 
 #[test]
 fn pings_are_answered() {
-    use common::transport::FrameKind;
+    use codec::transport::FrameKind;
     let node = Node::start();
     for wire in Wire::all() {
         let mut client = Client::join(&node, wire);

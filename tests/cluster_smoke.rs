@@ -3,8 +3,8 @@
 
 mod support;
 
-use common::ids::{Match, RealmId, RouteKind, route_id};
-use common::wamp::Serializer;
+use base::ids::{Match, RealmId, RouteKind, route_id};
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use support::cluster::{Cluster, get};

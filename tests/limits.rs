@@ -2,7 +2,7 @@
 
 mod support;
 
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::Read;
 use std::net::TcpStream;
@@ -91,7 +91,7 @@ fn refused(node: &Node) {
 
 #[test]
 fn a_message_is_refused_when_its_receiver_takes_less() {
-    use common::transport::rawsocket::{self, Handshake};
+    use codec::transport::rawsocket::{self, Handshake};
     use std::io::Write;
     let node = Node::start();
     // A callee that takes at most 512 bytes.

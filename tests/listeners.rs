@@ -2,8 +2,8 @@
 
 mod support;
 
-use common::transport::Framing;
-use common::wamp::Serializer;
+use codec::transport::Framing;
+use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

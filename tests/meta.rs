@@ -2,7 +2,7 @@
 
 mod support;
 
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use support::{Client, Node, Wire};

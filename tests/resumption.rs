@@ -3,8 +3,8 @@
 
 mod support;
 
-use common::transport::{FrameKind, Framing};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framing};
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use support::cluster::Cluster;
 use support::{Client, Node, Setup, Wire, eventually};

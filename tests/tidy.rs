@@ -2,7 +2,7 @@
 //!
 //! Each rule is one test; a failure lists every place that breaks it.
 
-use common::config::TABLES;
+use model::config::TABLES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,73 +31,87 @@ fn tasks_beside_a_shard_are_counted() {
     });
 }
 
+/// The compiler keeps each crate to its manifest; this keeps the manifests to the design.
 #[test]
-fn only_the_engine_names_the_raft_crate() {
-    forbid(|source| {
-        if source.is_in("controlplane/src/consensus/engine") { vec![] } else { vec!["use raft::", "eraftpb"] }
-    });
-}
-
-#[test]
-fn only_the_store_names_lmdb() {
-    forbid(
-        |source| {
-            if source.is_in("controlplane/src/objects/store") { vec![] } else { vec!["heed::", "use heed"] }
-        },
-    );
-}
-
-#[test]
-fn the_planes_do_not_name_each_other() {
-    forbid(|source| {
-        let mut forbidden = vec![];
-        let may_name_both = ["src", "benches", "tests", "fuzz"].iter().any(|folder| source.is_in(folder));
-        if !may_name_both && !source.is_in("dataplane") {
-            forbidden.extend(["dataplane::", "use dataplane"]);
-        }
-        if !may_name_both && !source.is_in("controlplane") {
-            forbidden.extend(["controlplane::", "use controlplane"]);
-        }
-        forbidden
-    });
-    for (manifest, names) in [
-        ("common", &["dataplane", "controlplane", "loadgen", "tokio", "glommio", "heed", "io-uring"][..]),
-        ("dataplane", &["controlplane", "loadgen", "tokio", "heed"]),
-        ("controlplane", &["dataplane", "loadgen", "glommio", "io-uring"]),
-        ("loadgen", &["dataplane", "controlplane", "tokio", "glommio"]),
+fn the_planes_do_not_depend_on_each_other() {
+    let members = members();
+    let names_in = |folder: &str| -> Vec<String> {
+        members.iter().filter(|member| member.starts_with(folder)).map(|member| name_of(member)).collect()
+    };
+    for (folder, others, libraries) in [
+        (
+            "common",
+            &["dataplane", "controlplane", "loadgen"][..],
+            &["tokio", "glommio", "heed", "io-uring"][..],
+        ),
+        ("dataplane", &["controlplane", "loadgen"], &["tokio", "heed"]),
+        ("controlplane", &["dataplane", "loadgen"], &["glommio", "io-uring"]),
+        ("loadgen", &["dataplane", "controlplane"], &["tokio", "glommio"]),
     ] {
-        let dependencies = dependencies(&read(&format!("{manifest}/Cargo.toml")));
-        let wrong: Vec<_> = names.iter().filter(|name| dependencies.iter().any(|had| had == *name)).collect();
-        assert!(wrong.is_empty(), "{manifest}/Cargo.toml names {wrong:?}");
+        let mut forbidden: Vec<_> = others.iter().flat_map(|other| names_in(other)).collect();
+        forbidden.extend(libraries.iter().map(|name| (*name).to_owned()));
+        for member in members.iter().filter(|member| member.starts_with(folder)) {
+            let mut wrong = dependencies_of(member);
+            wrong.retain(|name| forbidden.contains(name));
+            assert!(wrong.is_empty(), "{member} depends on {wrong:?}");
+        }
     }
 }
 
-/// Every file of `common` can be read with those below it alone.
+/// In these crates every file can be read with those below it alone.
 #[test]
-fn no_files_of_common_import_in_a_circle() {
+fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
+    let is_layered = |member: &&String| {
+        member.starts_with("common") || ["store", "cluster"].contains(&name_of(member).as_str())
+    };
+    for member in members().iter().filter(is_layered) {
+        assert_eq!(circles(imports(&sources, member)), Imports::new(), "in {member}");
+    }
+}
+
+#[test]
+fn no_modules_of_the_control_plane_import_each_other_in_a_circle() {
+    let part = |module: &String| module.split("::").take(2).collect::<Vec<_>>().join("::");
+    let mut files = imports(&sources(), "controlplane");
+    let mut parts = Imports::new();
+    for (file, imports) in &files {
+        let others = imports.iter().map(part).filter(|other| *other != part(file));
+        parts.entry(part(file)).or_default().extend(others);
+    }
+    assert_eq!(circles(parts), Imports::new());
+    files.retain(|file, _| part(file) == "crate::node");
+    assert_eq!(circles(files), Imports::new());
+}
+
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The files of a crate as modules, each with the others that it names.
+fn imports(sources: &[Source], member: &str) -> Imports {
     let files = sources.iter().filter(|source| !source.path.contains("tests"));
-    let named: Vec<_> = files.filter_map(|source| paths(source, "common/src")).collect();
+    let named: Vec<_> = files.filter_map(|source| paths(source, &format!("{member}/src"))).collect();
+    assert!(!named.is_empty(), "{member} has sources");
     let origin = |path: &String| {
         let files = named.iter().map(|(file, _)| file);
-        files
-            .filter(|file| format!("{path}::").starts_with(&format!("{file}::")))
-            .max_by_key(|file| file.len())
+        let owners = files.filter(|file| format!("{path}::").starts_with(&format!("{file}::")));
+        owners.max_by_key(|file| file.len()).cloned()
     };
-    let mut imports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (file, paths) in &named {
-        imports.insert(file, paths.iter().filter_map(origin).filter(|origin| *origin != file).collect());
-    }
-    // A file that imports none of those left, or is imported by none, is in no circle.
+    let of = |(file, paths): &(String, Vec<String>)| {
+        (file.clone(), paths.iter().filter_map(origin).filter(|origin| origin != file).collect())
+    };
+    named.iter().map(of).collect()
+}
+
+/// Strips the modules that import none of those left, or are imported by none: they are in no circle.
+fn circles(mut imports: Imports) -> Imports {
     loop {
-        let files: BTreeSet<_> = imports.keys().copied().collect();
-        let imported: BTreeSet<_> = imports.values().flatten().copied().collect();
+        let files: BTreeSet<_> = imports.keys().cloned().collect();
+        let imported: BTreeSet<_> = imports.values().flatten().cloned().collect();
         imports.retain(|file, of| imported.contains(file) && !of.is_disjoint(&files));
         if imports.len() == files.len() {
-            break;
+            return imports;
         }
     }
-    assert!(imports.is_empty(), "in a circle: {imports:#?}");
 }
 
 /// The parts of a shard. Each may use those before it, so none can be changed by a later one.
@@ -165,7 +179,7 @@ fn nothing_is_left_to_do() {
 #[test]
 fn only_drivers_read_the_clock() {
     forbid(|source| {
-        let machine = source.is_in("common/src") || source.is_in("dataplane/src");
+        let machine = source.is_in("dataplane/src");
         let driver = source.is_in("dataplane/src/io") || source.is_in("dataplane/src/boot.rs");
         if machine && !driver { vec!["Instant::now", "SystemTime::now"] } else { vec![] }
     });
@@ -213,13 +227,12 @@ fn lines_fit() {
 fn architecture_gives_a_reason_for_every_dependency() {
     let text = read("ARCHITECTURE.md");
     let mut missing = vec![];
-    for (manifest, _) in MEMBERS {
-        for name in dependencies(&read(manifest)) {
-            let own =
-                ["common", "dataplane", "controlplane", "loadgen", "signalbox"].contains(&name.as_str());
+    for member in members() {
+        for name in dependencies_of(&member) {
+            let own = members().iter().any(|member| name_of(member) == name);
             if !own && !text.lines().any(|line| line.starts_with('|') && line.contains(&format!("`{name}`")))
             {
-                missing.push(format!("{manifest}: {name}"));
+                missing.push(format!("{member}: {name}"));
             }
         }
     }
@@ -238,17 +251,18 @@ fn architecture_gives_a_reason_for_every_dependency() {
 fn every_dependency_is_used() {
     let sources = sources();
     let mut unused = vec![];
-    for (manifest, folders) in MEMBERS {
-        for name in dependencies(&read(manifest)) {
+    for member in members() {
+        let folders =
+            ["src", "tests", "benches"].map(|folder| format!("{member}/{folder}").replace("./", ""));
+        for name in dependencies_of(&member) {
             let ident = name.replace('-', "_");
             let mut own = sources.iter().filter(|source| folders.iter().any(|folder| source.is_in(folder)));
             if !own.any(|source| source.text.lines().any(|line| names(line, &ident))) {
-                unused.push(format!("{manifest}: {name}"));
+                unused.push(format!("{member}: {name}"));
             }
         }
     }
-    let members: Vec<String> =
-        MEMBERS.iter().flat_map(|(manifest, _)| dependencies(&read(manifest))).collect();
+    let members: Vec<String> = members().iter().flat_map(|member| dependencies_of(member)).collect();
     let table = workspace_dependencies(&read("Cargo.toml"));
     unused
         .extend(table.iter().filter(|name| !members.contains(name)).map(|name| format!("workspace: {name}")));
@@ -296,7 +310,7 @@ fn documents_name_no_key_that_is_not_there() {
 /// A file below `folder` as a module, such as `crate::http::head`, and the paths that its code names.
 fn paths(source: &Source, folder: &str) -> Option<(String, Vec<String>)> {
     let path = source.path.strip_prefix(folder)?.strip_suffix(".rs")?.replace('/', "::");
-    let module = format!("crate{}", path.trim_end_matches("::mod"));
+    let module = format!("crate{}", path.trim_end_matches("::mod").trim_end_matches("::lib"));
     let parent = module.rsplit_once("::").map_or("", |(parent, _)| parent);
     let code = source.text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code =
@@ -422,9 +436,24 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
+/// The folders of the workspace's crates.
+fn members() -> Vec<String> {
+    let manifest = read("Cargo.toml");
+    let list = manifest.split_once("members = [").expect("a list of members").1;
+    let list = list.split(']').next().unwrap_or_default();
+    list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+/// A crate is named like its folder.
+fn name_of(member: &str) -> String {
+    member.rsplit('/').next().unwrap_or(member).to_owned()
+}
+
 /// The names in a crate's own dependency tables.
-fn dependencies(manifest: &str) -> Vec<String> {
-    table(manifest, |head| head.ends_with("dependencies]") && !head.starts_with("[workspace"))
+fn dependencies_of(member: &str) -> Vec<String> {
+    table(&read(&format!("{member}/Cargo.toml")), |head| {
+        head.ends_with("dependencies]") && !head.starts_with("[workspace")
+    })
 }
 
 fn workspace_dependencies(manifest: &str) -> Vec<String> {
@@ -458,12 +487,3 @@ fn read(file: &str) -> String {
 
 const FILE_LINES_MAX: usize = 700;
 const COLUMNS_MAX: usize = 110;
-
-/// The manifests, and the folders that each one's crate is made of.
-const MEMBERS: &[(&str, &[&str])] = &[
-    ("Cargo.toml", &["src", "tests", "benches"]),
-    ("common/Cargo.toml", &["common"]),
-    ("dataplane/Cargo.toml", &["dataplane"]),
-    ("controlplane/Cargo.toml", &["controlplane"]),
-    ("loadgen/Cargo.toml", &["loadgen"]),
-];

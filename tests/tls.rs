@@ -3,7 +3,7 @@
 
 mod support;
 
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use rcgen::date_time_ymd;
 use rustls::crypto::ring::cipher_suite;
 use rustls::{ClientConnection, StreamOwned, version};

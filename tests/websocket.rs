@@ -3,11 +3,11 @@
 
 mod support;
 
-use common::limits::LOGIN_MESSAGE_BYTES_MAX;
-use common::transport::{
+use base::limits::LOGIN_MESSAGE_BYTES_MAX;
+use codec::transport::{
     Frame, FrameKind, Framer, Framing, Role, Subprotocol, batch, upgrade, write_client_frame,
 };
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -214,7 +214,7 @@ fn the_bound_of_a_message_is_that_of_a_batch() {
 /// permessage-deflate (RFC 7692).
 mod compression {
     use super::*;
-    use common::transport::deflate::{Deflater, Inflater, write_client_frame};
+    use codec::transport::deflate::{Deflater, Inflater, write_client_frame};
     use support::Setup;
 
     /// A client that offers compression in its own words.

@@ -21,7 +21,7 @@ mod hub;
 mod support;
 
 use cluster::Cluster;
-use common::config::Cores;
+use model::config::Cores;
 use serde_json::Value;
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read};

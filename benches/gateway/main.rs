@@ -15,8 +15,8 @@ mod servers;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-use common::transport::{Frame, Framer, Framing, Role, write_message};
-use common::wamp::{Message, Serializer, decode, encode};
+use codec::transport::{Frame, Framer, Framing, Role, write_message};
+use codec::wamp::{Message, Serializer, decode, encode};
 use loads::{Figure, Loadgen, Options, median};
 use servers::{Cpus, Result, Server, pin};
 use std::io::{Read, Write};

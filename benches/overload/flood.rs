@@ -4,8 +4,8 @@
 //! count its bytes. So one CPU outruns the router even if this code is not optimised.
 
 use crate::servers::{Result, START_TIME};
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Payload, Serializer, encode};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Payload, Serializer, encode};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send, sockopt};

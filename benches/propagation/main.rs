@@ -14,7 +14,7 @@
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};

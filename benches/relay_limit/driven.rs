@@ -1,13 +1,13 @@
 //! The relay in place of a shard: it uses the data plane's loop, threads and rings, but not its protocols.
 
 use super::hub::Hub;
-use common::config::{Config, Listener, Transport};
-use common::ids::{BootEpoch, ShardId, ShardSet};
-use common::metrics::Metrics;
+use base::ids::{BootEpoch, ShardId, ShardSet};
 use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::io::{Accepting, Features, Plan, Waker, spawn_machines};
 use dataplane::secrets::ListenerTls;
 use dataplane::shard::{ConnId, Flow, Machine, Origin, Output, Segment, SendBuf};
+use model::config::{Config, Listener, Transport};
+use model::metrics::Metrics;
 use std::collections::VecDeque;
 use std::error::Error;
 use std::net::SocketAddr;

@@ -2,13 +2,13 @@
 
 use crate::shards::{self, config};
 use crate::{Node, Step};
-use common::config::{Listener, Transport};
-use common::ids::BootEpoch;
-use common::metrics::Counter;
-use common::mqtt::{
+use base::ids::BootEpoch;
+use codec::mqtt::{
     Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, RetainHandling, Subscribe, Version,
 };
 use dataplane::shard::{ConnId, Machine};
+use model::config::{Listener, Transport};
+use model::metrics::Counter;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 

@@ -1,15 +1,15 @@
 //! Shards without a kernel, and the messages of their clients.
 #![allow(dead_code, reason = "each bench uses its own part")]
 
-use common::config::{Config, Listener, Transport};
-use common::ids::{BootEpoch, ShardId, SnapshotVersion};
-use common::snapshot::{Anonymous, Realm, Snapshot, Source, build};
-use common::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Serializer};
+use base::ids::{BootEpoch, ShardId, SnapshotVersion};
+use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Serializer};
 use dataplane::feed::{FeedDown, SharedSnapshot};
 use dataplane::shard::{ConnId, Machine, Output, Shard, ShardConfig};
+use model::config::{Config, Listener, Transport};
+use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Instant;

@@ -3,9 +3,9 @@
 use crate::control_plane::RELAY;
 use crate::io::placement::show;
 use crate::node::{DataPlane, LocalNode};
-use common::config::{Config, Discovery};
-use common::security::order::ADMIN_REALM;
-use common::snapshot::Anonymous;
+use model::config::{Config, Discovery};
+use model::security::order::ADMIN_REALM;
+use model::snapshot::Anonymous;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -126,12 +126,12 @@ const SHARDS_SHOWN_MAX: usize = 8;
 mod tests {
     use super::*;
     use crate::node::UplinkId;
-    use crate::objects::catalog::Catalog;
-    use crate::routes::publisher::Policy;
-    use common::config::{RealmConfig, Transport};
-    use common::ids::{BootEpoch, SnapshotVersion};
-    use common::uplink::{LINK_PROTOCOL, Up};
+    use base::ids::{BootEpoch, SnapshotVersion};
+    use cluster::routes::publisher::Policy;
+    use model::config::{RealmConfig, Transport};
+    use model::uplink::{LINK_PROTOCOL, Up};
     use std::time::{Duration, Instant};
+    use store::catalog::Catalog;
 
     #[test]
     fn a_stranger_learns_where_to_connect_and_what_is_open() {

@@ -10,8 +10,6 @@ use crate::admin::first::{FirstAdmin, GivenTokenError};
 use crate::admin::orders::Orders;
 use crate::admin::{Admin, files, operator_token};
 use crate::bridge::{self, supervisor::BridgeSupervisor};
-use crate::cluster::links::Channel;
-use crate::cluster::{self, Coordinator};
 use crate::control_plane::{ControlPlane, RelayAddress};
 use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
 use crate::io::driver::{Driver, Handle, wall_us};
@@ -23,25 +21,27 @@ use crate::io::packet::Listener;
 use crate::io::placement::{self, control_cpus, shard_cpus};
 use crate::io::security_files::FileError;
 use crate::io::{coordination, inbox, issuers, ports, uplink};
-use crate::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::node::LocalNode;
-use crate::objects::catalog::{Catalog, NotTaken, RealmError};
-use crate::objects::record::Object;
-use crate::objects::store::{self, Loaded, OpenError, Opened, Store};
-use crate::objects::value::Kind;
 use crate::reload::{Facts, Reload};
-use crate::routes::publisher::Policy;
 use crate::tls::AdminTls;
-use common::config::Config;
-use common::ids::{NodeId, SnapshotVersion};
-use common::process::{Failure, Process, status};
-use common::tls::TlsFileError;
+use base::ids::{NodeId, SnapshotVersion};
+use cluster::Coordinator;
+use cluster::links::Channel;
+use cluster::routes::publisher::Policy;
+use model::config::Config;
+use model::process::{Failure, Process, status};
+use model::tls::TlsFileError;
 use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::catalog::{Catalog, NotTaken, RealmError};
+use store::db::{self, Loaded, OpenError, Opened, Store};
+use store::lock::{self, CONTROL_LOCK, DATA_LOCK, Lock};
+use store::record::Object;
+use store::value::Kind;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tracing::{error, info, warn};
@@ -125,7 +125,7 @@ impl BootError {
     /// Advice for operators, if the error's text has none.
     pub fn advice(&self) -> Option<&'static str> {
         match self {
-            Self::Folder { source, .. } => Some(store::advice(source)),
+            Self::Folder { source, .. } => Some(db::advice(source)),
             Self::Store(error) => error.advice(),
             _ => None,
         }
@@ -167,7 +167,7 @@ pub fn run(boot: Boot) -> Result<(), BootError> {
     let started = Instant::now();
     let data_dir = &boot.config.data_dir;
     let folder = |source| BootError::Folder { path: data_dir.clone(), source };
-    store::reset::make_data_dir(data_dir).map_err(folder)?;
+    db::reset::make_data_dir(data_dir).map_err(folder)?;
     let _lock = match Lock::take(&data_dir.join(CONTROL_LOCK)) {
         Ok(lock) => lock,
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(BootError::Taken(error)),
@@ -178,9 +178,8 @@ pub fn run(boot: Boot) -> Result<(), BootError> {
     let own = control_cpus(&boot.config.control.cpus, &shards, &allowed);
     placement::bind_all(&own).map_err(|source| BootError::Cpus { cpus: placement::show(&own), source })?;
 
-    let settings = store::Settings::of(&boot.config);
-    let Opened { store, thread, loaded } =
-        Store::open(&data_dir.join(store::FOLDER), store::MAP_BYTES, &settings)?;
+    let settings = db::Settings::of(&boot.config);
+    let Opened { store, thread, loaded } = Store::open(&data_dir.join(db::FOLDER), db::MAP_BYTES, &settings)?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(BootError::Runtime)?;
     let result = runtime.block_on(serve(boot, started, allowed, store, loaded));
@@ -209,9 +208,9 @@ async fn serve(
     let hang_ups = take_hang_ups().map_err(BootError::Runtime)?;
     let sessions = inbox::load(&config, NodeId(store.actor().node))?;
     let data_dir = config.data_dir.clone();
-    let path = data_dir.join(uplink::SOCKET);
-    let listener =
-        Listener::bind(&data_dir, uplink::SOCKET).map_err(|source| BootError::Uplink { path, source })?;
+    let path = data_dir.join(lock::UPLINK_SOCKET);
+    let listener = Listener::bind(&data_dir, lock::UPLINK_SOCKET)
+        .map_err(|source| BootError::Uplink { path, source })?;
     let address = config.admin.address;
     let admin_error = |source| BootError::Admin { address, source };
     let admin_listener = ports::tcp(address, config.serves_both(address)).map_err(admin_error)?;

@@ -11,29 +11,29 @@ mod output;
 
 pub use output::{NotReady, Output};
 
-use crate::cluster::{Coordinator, Notice, Output as FromCluster};
 use crate::node::{self, LocalNode, Output as FromNode, UplinkId};
-use crate::objects::catalog::{Origin, RealmError};
-use crate::objects::entries::{Entries, EntryNews};
-use crate::objects::realm;
-use crate::objects::record::Object;
-use crate::objects::retained::{Put, Retained};
-use crate::objects::store::StoreError;
-use crate::objects::store::task::Token;
-use crate::objects::value::Kind;
-use crate::routes::claims::About;
-use crate::routes::marks::{MarkChange, Marks};
-use crate::routes::registry::LocalChange;
-use crate::security::password::Outcome;
-use crate::security::plan::Write;
-use crate::security::{OrderId, Security};
-use common::config::RealmConfig;
-use common::ids::{BootEpoch, RealmId, ShardSet};
-use common::security::order::{ADMIN_REALM, Order};
-use common::uplink::{Down, Up};
+use base::ids::{BootEpoch, RealmId, ShardSet};
+use cluster::routes::claims::About;
+use cluster::routes::marks::{MarkChange, Marks};
+use cluster::routes::registry::LocalChange;
+use cluster::{Coordinator, Notice, Output as FromCluster};
+use model::config::RealmConfig;
+use model::security::order::{ADMIN_REALM, Order};
+use model::uplink::{Down, Up};
+use security::password::Outcome;
+use security::plan::Write;
+use security::{OrderId, Security};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
+use store::catalog::{Origin, RealmError};
+use store::db::StoreError;
+use store::db::task::Token;
+use store::entries::{Entries, EntryNews};
+use store::realm;
+use store::record::Object;
+use store::retained::{Put, Retained};
+use store::value::Kind;
 
 /// How other nodes reach this node's relay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,36 +6,25 @@
 //! operators ◀─── HTTP ──▶ admin ────────▲           └ Coordinator: membership, claims, objects ─▶ store
 //! other nodes ◀─ UDP, links ────────────┘
 //! ```
-//! `control_plane`, `node`, `cluster`, `objects` and `routes` are sans-IO: events and `now` go in, outputs
-//! come out. Their machines are driven alike: `timeout` handles expired timers and is called at `deadline`,
-//! and `poll` gives the next output until there is none. Exceptions are `cluster::discovery`, which looks up
-//! addresses, and `objects::store`, which owns a thread and LMDB. The planes never name each other's crate:
-//! they meet in [`common::uplink`].
+//! `control_plane` and `node` are sans-IO, like the crates that they put together: events and `now` go in,
+//! outputs come out. All machines are driven alike: `timeout` handles expired timers and is called at
+//! `deadline`, and `poll` gives the next output until there is none. The planes never name each other's
+//! crates: they meet in [`model::uplink`].
 
 pub mod admin;
 pub mod banner;
 pub mod boot;
 pub mod bridge;
-pub mod cluster;
-pub mod codec;
-pub mod consensus;
 pub mod control_plane;
-pub mod coordination;
-pub mod inbox;
 pub mod io;
-mod labels;
-pub mod lock;
 pub mod node;
-pub mod objects;
 pub mod reload;
-pub mod routes;
-pub mod security;
 pub mod tls;
 
 use crate::boot::{Boot, DataLaunch};
 use crate::io::child::Stop;
-use common::config::Config;
-use common::process::{Failure, Process};
+use model::config::Config;
+use model::process::{Failure, Process};
 use tokio::sync::watch;
 
 /// Runs the control plane of a node until SIGTERM or SIGINT. With `data` it starts the data plane, keeps it

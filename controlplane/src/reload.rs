@@ -14,16 +14,13 @@ use crate::io::object_files::{Leftovers, ObjectFiles};
 use crate::io::placement::{self, control_cpus, shard_cpus};
 use crate::io::{child, proc};
 use crate::node::DataPlane;
-use crate::objects::catalog::Origin;
-use crate::objects::store::Store;
-use crate::objects::value::Kind;
 use crate::tls::{self, AdminTls, Validity};
-use common::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, changes, read_settings};
-use common::ids::BootEpoch;
-use common::process::{Process, Starter, chain};
-use common::realm::RealmConfig;
-use common::security::order::Reply;
-use common::tls::{FileWatch, TlsFileError};
+use base::ids::BootEpoch;
+use model::config::{Applies, Change, Config, SETTINGS_FILE, Setting, Warning, changes, read_settings};
+use model::process::{Process, Starter, chain};
+use model::realm::RealmConfig;
+use model::security::order::Reply;
+use model::tls::{FileWatch, TlsFileError};
 use rustix::process::{Pid, Signal};
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -31,6 +28,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+use store::catalog::Origin;
+use store::db::Store;
+use store::value::Kind;
 use tokio::signal::unix::Signal as HangUps;
 use tokio::sync::{Mutex, watch};
 use tokio_rustls::rustls::ServerConfig;
@@ -398,7 +398,7 @@ impl Reload {
     }
 
     /// Stored realms that may come back, because the configuration names one less.
-    async fn hidden(&self, config: &Config) -> Vec<crate::objects::record::Object> {
+    async fn hidden(&self, config: &Config) -> Vec<store::record::Object> {
         let names: Vec<_> = config.realms.iter().map(|realm| realm.name.clone()).collect();
         let gone = self.handle.view(move |view| {
             let own = view.node.catalog().iter().filter(|entry| entry.origin == Origin::Config);

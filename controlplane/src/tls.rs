@@ -1,12 +1,11 @@
 //! TLS of the admin endpoint, and checks of the files for TLS that the configuration names.
 
-use crate::lock::ADMIN_FINGERPRINTS;
+use base::text;
+use base::time::iso_8601;
 use blake3::Hash;
-use common::config::{Config, Listener, Warning};
-use common::security::certificate::validity;
-use common::text;
-use common::time::iso_8601;
-use common::tls::{FILE_BYTES_MAX, TlsFileError, certificates, server_config};
+use model::config::{Config, Listener, Warning};
+use model::security::certificate::validity;
+use model::tls::{FILE_BYTES_MAX, TlsFileError, certificates, server_config};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use store::lock::ADMIN_FINGERPRINTS;
 use tokio_rustls::rustls::ServerConfig;
 use tracing::warn;
 

@@ -2,14 +2,14 @@
 
 mod support;
 
-use common::features::Feature;
-use common::ids::{Match, RealmId, RouteKind, ShardId};
-use common::metrics::{COUNTERS, Counter, GAUGES};
-use common::process::Process;
-use common::rules::{Bound, Rules};
-use common::uplink::{Claim, Down, LINK_PROTOCOL_MIN, RetainedTopic, Up};
+use base::ids::{Match, RealmId, RouteKind, ShardId};
 use controlplane::boot::{Boot, BootError, run};
 use controlplane::io::child::Stop;
+use model::features::Feature;
+use model::metrics::{COUNTERS, Counter, GAUGES};
+use model::process::Process;
+use model::rules::{Bound, Rules};
+use model::uplink::{Claim, Down, LINK_PROTOCOL_MIN, RetainedTopic, Up};
 use serde_json::json;
 use support::{Checked, Control, DataPlane, config, eventually, http};
 use tokio::sync::watch;
@@ -140,7 +140,7 @@ fn nonsense_on_the_link_ends_it_and_harms_nobody() {
     let control = Control::start(config(dir.path()), None);
     let other = Up::Hello {
         protocol: LINK_PROTOCOL_MIN - 1,
-        epoch: common::ids::BootEpoch(1),
+        epoch: base::ids::BootEpoch(1),
         pid: 1,
         shards: 1,
         version: String::new(),

@@ -2,12 +2,12 @@
 
 mod support;
 
-use common::process::Process;
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
 use controlplane::io::child::Stop;
-use controlplane::lock::{DATA_LOCK, Lock};
+use model::process::Process;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::path::{Path, PathBuf};
+use store::lock::{DATA_LOCK, Lock};
 use support::{Control, DataPlane, config, eventually};
 use tokio::sync::watch;
 
@@ -79,7 +79,7 @@ fn an_adopted_data_plane_is_drained_over_the_link() {
     let (data, _) = DataPlane::serve(dir.path(), 5);
     std::thread::scope(|scope| {
         let stopping = scope.spawn(|| control.stop());
-        assert_eq!(data.recv(), Some(common::uplink::Down::Drain));
+        assert_eq!(data.recv(), Some(model::uplink::Down::Drain));
         assert!(!stopping.is_finished(), "the data plane is waited for");
         drop((data, lock));
         stopping.join().unwrap().unwrap();

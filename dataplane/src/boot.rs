@@ -17,11 +17,11 @@ use crate::reload::{self, Files, InUse};
 use crate::secrets::{ListenerTls, SecretError, Secrets, read_file};
 use crate::shard::{HttpConfig, RelayConfig, Renewal};
 use crate::uplink::Identity;
-use common::config::{Config, Listener, Outbound};
-use common::ids::BootEpoch;
-use common::noise::{Entropy, Purpose, Terms};
-use common::process::{Failure, Process, chain};
-use common::tls::FileWatch;
+use base::ids::BootEpoch;
+use model::config::{Config, Listener, Outbound};
+use model::noise::{Entropy, Purpose, Terms};
+use model::process::{Failure, Process, chain};
+use model::tls::FileWatch;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-pub use common::process::status;
+pub use model::process::status;
 
 /// Name of the lock file in the data folder. It holds the pid of the data plane that holds the lock.
 pub const LOCK_NAME: &str = "data.lock";

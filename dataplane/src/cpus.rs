@@ -3,8 +3,8 @@
 //! A CPU is *allowed* if the kernel would run this process on it. `sched_getaffinity` also covers cgroup
 //! cpusets.
 
-use common::config::Cores;
-use common::ids::SHARDS_MAX;
+use base::ids::SHARDS_MAX;
+use model::config::Cores;
 use rustix::io::Errno;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use std::io;

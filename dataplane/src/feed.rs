@@ -2,16 +2,16 @@
 
 use crate::auth::values::{Answer, UserChanges};
 use crate::shard::Renewal;
+use apispec::Table;
+use base::ids::{BootEpoch, Match, NodeId, RealmId, ShardId, SnapshotVersion};
 use bytes::Bytes;
-use common::api::Table;
-use common::coordination::{Request, Response};
-use common::ids::{BootEpoch, Match, NodeId, RealmId, ShardId, SnapshotVersion};
-use common::metrics::Metrics;
-use common::security::order::{Order, Reply};
-use common::security::token::KeyName;
-use common::security::{Policy, RealmLimits, RealmSecurity};
-use common::snapshot::{Delta, Snapshot};
-use common::uplink::{Claim, Peer, RetainedTopic, RouteChange};
+use model::coordination::{Request, Response};
+use model::metrics::Metrics;
+use model::security::order::{Order, Reply};
+use model::security::token::KeyName;
+use model::security::{Policy, RealmLimits, RealmSecurity};
+use model::snapshot::{Delta, Snapshot};
+use model::uplink::{Claim, Peer, RetainedTopic, RouteChange};
 use std::sync::Arc;
 
 /// A checked snapshot shared by all shards.

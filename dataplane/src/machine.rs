@@ -3,8 +3,8 @@
 use crate::auth::values::Request;
 use crate::feed::{FeedDown, FeedUp};
 use crate::shard::{ConnId, Dial, Flow, Origin, Output, SendBuf, SendKey, Vitals};
-use common::ids::{ShardId, ShardSet};
-use common::metrics::Metrics;
+use base::ids::{ShardId, ShardSet};
+use model::metrics::Metrics;
 use std::io;
 use std::time::{Duration, Instant};
 

@@ -6,11 +6,11 @@
 
 mod kinds;
 
-use common::http::Kind;
-use common::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
-use common::share::Invoke;
-use common::wamp::{Payload, Serializer, utf8};
+use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
+use codec::http::Kind;
+use codec::wamp::{Payload, Serializer, utf8};
 pub(crate) use kinds::{CancelMode, ToPort, ToSeat, TransportAnswer, TransportRequest};
+use model::share::Invoke;
 
 /// A session somewhere in the node. It is stale if the connection in that slot now carries another session,
 /// even on the same connection.
@@ -128,7 +128,7 @@ pub(crate) enum Lost {
 }
 
 impl Lost {
-    /// The text for people; programs use the reason [`common::uri::wamp::UNREGISTERED`].
+    /// The text for people; programs use the reason [`base::uri::wamp::UNREGISTERED`].
     pub const fn message(self) -> &'static str {
         match self {
             Self::OtherNode => "another node holds the registration",

@@ -2,10 +2,10 @@
 //! answer for every call, also when the control plane goes away.
 
 use crate::feed::FeedDown;
-use common::ids::{SHARDS_MAX, ShardId};
-use common::security::order::{Order, Reply};
-use common::uplink::{Collector, Up, parts};
-use common::uri::wamp;
+use base::ids::{SHARDS_MAX, ShardId};
+use base::uri::wamp;
+use model::security::order::{Order, Reply};
+use model::uplink::{Collector, Up, parts};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Orders {
         parts(&order.encode()).map(|(bytes, more)| Up::Order { shard, number, bytes, more }).collect()
     }
 
-    /// Takes a part of [`common::uplink::Down::Answer`]. Returns the answer once it is complete.
+    /// Takes a part of [`model::uplink::Down::Answer`]. Returns the answer once it is complete.
     ///
     /// # Errors
     /// The control plane breaks the protocol.
@@ -52,7 +52,7 @@ impl Orders {
         Ok(is_open.then(|| FeedDown::Answer { number, reply: Arc::new(reply) }))
     }
 
-    /// Takes a part of [`common::uplink::Down::Ask`]. Returns the question once it is complete.
+    /// Takes a part of [`model::uplink::Down::Ask`]. Returns the question once it is complete.
     ///
     /// # Errors
     /// The control plane breaks the protocol.
@@ -94,7 +94,7 @@ const ASKED_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::order::Asker;
+    use model::security::order::Asker;
 
     #[test]
     fn every_call_gets_one_answer() {

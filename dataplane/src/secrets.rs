@@ -4,10 +4,10 @@
 //! Used at start, on reload and by `signalbox config check`.
 
 use crate::shard::{TlsConfig, TlsError};
-use common::config::{Config, Discovery, Listener, Transport};
-use common::keys::{ClusterKeys, KeyError};
-use common::text;
-use common::tls::{FILE_BYTES_MAX, TlsFileError, server_parts};
+use base::text;
+use model::config::{Config, Discovery, Listener, Transport};
+use model::keys::{ClusterKeys, KeyError};
+use model::tls::{FILE_BYTES_MAX, TlsFileError, server_parts};
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use std::cell::RefCell;

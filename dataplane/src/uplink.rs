@@ -23,13 +23,13 @@ use crate::uplink::confirms::Confirms;
 use crate::uplink::coordination::Batches;
 use crate::uplink::inbox::InboxPackets;
 use crate::uplink::policies::Policies;
-use common::config::Logins;
-use common::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
-use common::limits::LINK_FRAME_BYTES_MAX;
-use common::metrics::{Counter, Gauge};
-use common::security::SecurityChange;
-use common::snapshot::Delta;
-use common::uplink::{Claim, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Up};
+use base::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
+use base::limits::LINK_FRAME_BYTES_MAX;
+use model::config::Logins;
+use model::metrics::{Counter, Gauge};
+use model::security::SecurityChange;
+use model::snapshot::Delta;
+use model::uplink::{Claim, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Up};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -564,7 +564,7 @@ const _: () = assert!(
     (Counter::ALL.len() + Gauge::ALL.len()) * 8 < LINK_FRAME_BYTES_MAX / 2,
     "the metrics of a shard fit in one frame"
 );
-const _: () = assert!(common::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
+const _: () = assert!(base::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
 
 mod apis;
 mod confirms;

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a counter lives as long as a [`Place`] holds it, and until its requests have been paid for.
 
-use common::ids::RealmId;
+use base::ids::RealmId;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use std::hash::BuildHasher;

@@ -1,8 +1,8 @@
 //! Arbitrary bytes as a specification, and as the lines pattern, expression, path and body of a request.
 #![no_main]
 
-use common::api::{Input, Media, Method, Spec, Table, Values, normalize, parse_form};
-use common::wamp::{OwnedValue, Serializer};
+use apispec::{Input, Media, Method, Spec, Table, Values, normalize, parse_form};
+use codec::wamp::{OwnedValue, Serializer};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -3,8 +3,8 @@
 
 #![no_main]
 
-use common::ids::NodeId;
-use controlplane::cluster::broadcast::{Broadcast, IdKey, MISSING_MAX, Message, Settings};
+use base::ids::NodeId;
+use cluster::broadcast::{Broadcast, IdKey, MISSING_MAX, Message, Settings};
 use libfuzzer_sys::fuzz_target;
 use std::time::{Duration, Instant};
 

@@ -3,9 +3,9 @@
 
 #![no_main]
 
-use common::ids::{BootEpoch, NodeId};
-use controlplane::routes::claims::message::Message;
-use controlplane::routes::claims::{About, Claims, Settings};
+use base::ids::{BootEpoch, NodeId};
+use cluster::routes::claims::message::Message;
+use cluster::routes::claims::{About, Claims, Settings};
 use libfuzzer_sys::fuzz_target;
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 #![no_main]
 
 use arbitrary::Arbitrary;
-use common::transport::deflate::{Accepts, Inflater, Params};
+use codec::transport::deflate::{Accepts, Inflater, Params};
 use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]

@@ -4,9 +4,9 @@
 mod receive;
 
 use arbitrary::Arbitrary;
-use common::limits::{CONTROL_FRAME_BYTES_MAX, MESSAGE_BYTES_MAX};
-use common::transport::{FrameKind, Framer, Framing, Role, walk_own_frame, write_client_frame, write_header};
-use common::wamp::Serializer;
+use base::limits::{CONTROL_FRAME_BYTES_MAX, MESSAGE_BYTES_MAX};
+use codec::transport::{FrameKind, Framer, Framing, Role, walk_own_frame, write_client_frame, write_header};
+use codec::wamp::Serializer;
 use libfuzzer_sys::fuzz_target;
 
 use receive::Owned;

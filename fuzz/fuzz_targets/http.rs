@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use common::http::{self, Head, Kind, Method, Problem, Reader, answer};
+use codec::http::{self, Head, Kind, Method, Problem, Reader, answer};
 use libfuzzer_sys::fuzz_target;
 
 const BODY_BYTES_MAX: usize = 1_000;

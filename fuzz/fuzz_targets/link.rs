@@ -2,8 +2,8 @@
 
 #![no_main]
 
-use common::uplink::{Down, Up};
 use libfuzzer_sys::fuzz_target;
+use model::uplink::{Down, Up};
 
 fuzz_target!(|packet: &[u8]| {
     if let Ok(frame) = Up::decode(packet) {

@@ -5,7 +5,7 @@
 mod laws;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    for version in common::mqtt::Version::ALL {
+    for version in codec::mqtt::Version::ALL {
         laws::check(bytes, version);
     }
 });

@@ -4,14 +4,12 @@
 #![no_main]
 
 use arbitrary::Arbitrary;
-use common::ids::NodeId;
-use common::keys::ClusterKeys;
-use common::noise::{Handshake, Progress, Purpose, Terms, Transport};
-use controlplane::cluster::links::{
-    Event, FRAME_BYTES_MAX, Hello, Link, LinkConfig, READ_BYTES, READ_EARLY_BYTES,
-};
-use controlplane::cluster::swim::PROTOCOL;
+use base::ids::NodeId;
+use cluster::links::{Event, FRAME_BYTES_MAX, Hello, Link, LinkConfig, READ_BYTES, READ_EARLY_BYTES};
+use cluster::swim::PROTOCOL;
 use libfuzzer_sys::fuzz_target;
+use model::keys::ClusterKeys;
+use model::noise::{Handshake, Progress, Purpose, Terms, Transport};
 use std::time::{Duration, Instant};
 
 #[derive(Arbitrary, Debug)]

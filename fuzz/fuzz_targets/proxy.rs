@@ -1,8 +1,8 @@
 //! Arbitrary bytes as a PROXY header.
 #![no_main]
 
-use common::limits::PROXY_BYTES_MAX;
-use common::transport::proxy;
+use base::limits::PROXY_BYTES_MAX;
+use codec::transport::proxy;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

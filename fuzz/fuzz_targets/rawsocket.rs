@@ -3,9 +3,9 @@
 
 mod receive;
 
-use common::limits::RAW_PING_BYTES_MAX;
-use common::transport::rawsocket::{self, HANDSHAKE_BYTES};
-use common::transport::{Framer, Framing, Role};
+use base::limits::RAW_PING_BYTES_MAX;
+use codec::transport::rawsocket::{self, HANDSHAKE_BYTES};
+use codec::transport::{Framer, Framing, Role};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

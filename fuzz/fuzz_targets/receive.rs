@@ -1,7 +1,7 @@
 //! Feeds a stream in pieces and checks rules that hold for every stream. Shared by the framing targets.
 #![allow(dead_code, reason = "no target uses all of it")]
 
-use common::transport::{Frame, FrameError, Framer};
+use codec::transport::{Frame, FrameError, Framer};
 
 /// A frame that owns its payload.
 #[derive(Clone, PartialEq, Eq, Debug)]

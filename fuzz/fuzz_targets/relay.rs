@@ -3,8 +3,8 @@
 
 #![no_main]
 
-use common::relay::{Content, Frame, Hello, Kind, LENGTH_BYTES, frame_bytes};
 use libfuzzer_sys::fuzz_target;
+use model::relay::{Content, Frame, Hello, Kind, LENGTH_BYTES, frame_bytes};
 
 fuzz_target!(|bytes: &[u8]| {
     let _ = frame_bytes(bytes);

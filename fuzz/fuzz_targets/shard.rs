@@ -9,13 +9,13 @@
 mod rig;
 
 use arbitrary::{Arbitrary, Unstructured};
-use common::config::SlowPolicy;
-use common::metrics::Gauge;
-use common::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
-use common::wamp::{OwnedValue, Serializer};
+use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
+use codec::wamp::{OwnedValue, Serializer};
 use dataplane::feed::FeedDown;
 use dataplane::shard::ShardConfig;
 use libfuzzer_sys::fuzz_target;
+use model::config::SlowPolicy;
+use model::metrics::Gauge;
 use rig::Rig;
 use std::time::Duration;
 
@@ -146,8 +146,8 @@ fn payload(size: u16) -> OwnedValue {
 }
 
 /// The id of a subscription or registration, which is a hash that any client can compute.
-fn route(kind: common::ids::RouteKind, index: u8) -> OwnedValue {
-    use common::ids::{Match, RealmId, route_id};
+fn route(kind: base::ids::RouteKind, index: u8) -> OwnedValue {
+    use base::ids::{Match, RealmId, route_id};
     OwnedValue::UInt(route_id(RealmId::of("realm1"), kind, Match::Exact, uri(index)))
 }
 
@@ -177,7 +177,7 @@ impl Request {
     }
 
     fn encode(&self, serializer: Serializer) -> Vec<u8> {
-        use common::ids::RouteKind;
+        use base::ids::RouteKind;
         let none = || dict(&[]);
         let elements = match *self {
             Self::Hello { strict, resumable } => {
@@ -414,7 +414,7 @@ impl World {
             Action::BreakLinks => self.rig.cut(),
             Action::Kill { shard } => self.rig.kill(usize::from(*shard) % shards),
             Action::Revoke { uri: at } => {
-                use common::ids::{Match, RealmId};
+                use base::ids::{Match, RealmId};
                 let (realm, policy) = (RealmId::of("realm1"), Match::Exact);
                 self.rig.feed(&FeedDown::Revoke { realm, policy, uri: uri(*at).into() });
             }

@@ -4,11 +4,11 @@
 #![no_main]
 
 use arbitrary::Arbitrary;
-use common::ids::{Match, NodeId, RealmId, RouteKind};
-use common::limits::URI_BYTES_MAX;
-use common::pattern::PatternMap;
-use common::snapshot::{Route, Snapshot, Source, build};
+use base::ids::{Match, NodeId, RealmId, RouteKind};
+use base::limits::URI_BYTES_MAX;
+use base::pattern::PatternMap;
 use libfuzzer_sys::fuzz_target;
+use model::snapshot::{Route, Snapshot, Source, build};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 

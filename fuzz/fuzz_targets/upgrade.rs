@@ -1,9 +1,9 @@
 //! Arbitrary bytes as an HTTP upgrade, in both roles.
 #![no_main]
 
-use common::limits::UPGRADE_BYTES_MAX;
-use common::transport::upgrade;
-use common::wamp::Serializer;
+use base::limits::UPGRADE_BYTES_MAX;
+use codec::transport::upgrade;
+use codec::wamp::Serializer;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|head: &[u8]| {

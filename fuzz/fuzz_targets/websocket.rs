@@ -3,8 +3,8 @@
 
 mod receive;
 
-use common::transport::{Framer, Framing, Role};
-use common::wamp::Serializer;
+use codec::transport::{Framer, Framing, Role};
+use codec::wamp::Serializer;
 use libfuzzer_sys::fuzz_target;
 
 use receive::Owned;

@@ -2,7 +2,7 @@
 //! unchanged after conversion to every other serializer and back.
 #![no_main]
 
-use common::wamp::{Serializer, decode, transcode};
+use codec::wamp::{Serializer, decode, transcode};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -3,7 +3,7 @@
 #![no_main]
 
 use arbitrary::Arbitrary;
-use common::wamp::{OwnedValue, Serializer, transcode};
+use codec::wamp::{OwnedValue, Serializer, transcode};
 use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]
@@ -52,7 +52,7 @@ impl Tree {
 fuzz_target!(|input: (Tree, u8, Vec<u8>)| {
     let (tree, first, journey) = input;
     let choose = |choice: u8| Serializer::ALL[usize::from(choice) % Serializer::ALL.len()];
-    let mut value = tree.value(common::limits::DEPTH_MAX, &mut 100_000);
+    let mut value = tree.value(base::limits::DEPTH_MAX, &mut 100_000);
     let mut at = choose(first);
     let mut bytes = value.to_bytes(at);
     for choice in std::iter::once(first).chain(journey.into_iter().take(4)) {

@@ -5,7 +5,7 @@
 //! the values are compared only if both decoders accept the input.
 #![no_main]
 
-use common::wamp::{OwnedValue, Serializer, transcode};
+use codec::wamp::{OwnedValue, Serializer, transcode};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -39,7 +39,7 @@ fn json(bytes: &[u8], ours: &Option<OwnedValue>) {
             assert!(has_half || is_out_of_range || has_mark, "{error} {ours:?}");
         }
         (Ok(theirs), None) => {
-            assert!(depth(&theirs) > common::limits::DEPTH_MAX || bytes.len() > 4_000, "{theirs:?}")
+            assert!(depth(&theirs) > base::limits::DEPTH_MAX || bytes.len() > 4_000, "{theirs:?}")
         }
     }
 }
@@ -78,7 +78,7 @@ fn is_json(theirs: &serde_json::Value, ours: &OwnedValue) -> bool {
 
 fn msgpack(bytes: &[u8], ours: &Option<OwnedValue>) {
     let mut rest = bytes;
-    let theirs = rmpv::decode::read_value_with_max_depth(&mut rest, 2 * common::limits::DEPTH_MAX);
+    let theirs = rmpv::decode::read_value_with_max_depth(&mut rest, 2 * base::limits::DEPTH_MAX);
     match (theirs, ours) {
         (Ok(theirs), Some(ours)) => {
             assert!(rest.is_empty());

@@ -8,7 +8,7 @@
 //! text    time 8 digits · source 3 digits · sequence 5 digits, six bits each, least significant first
 //! ```
 
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
 
 /// Size of a stamp, and the minimum size of a payload.
 pub const STAMP_BYTES: usize = 16;

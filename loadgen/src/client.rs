@@ -10,14 +10,14 @@
 use crate::mqtt::publisher::Publisher;
 use crate::mqtt::{MqttPlan, MqttSession};
 use crate::peer::{PeerPlan, PeerSession};
-use common::limits::MESSAGE_BYTES_MAX;
-use common::transport::{
+use base::limits::MESSAGE_BYTES_MAX;
+use codec::transport::{
     Frame, FrameError, FrameKind, Framer, Framing, Role, SubprotocolName, rawsocket, upgrade,
     write_client_frame,
 };
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{Message, OwnedValue, Serializer, WireError, decode};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{Message, OwnedValue, Serializer, WireError, decode};
 use std::net::SocketAddr;
 
 /// What a session requests before it counts as ready.
@@ -438,7 +438,7 @@ const AGENT: &str = concat!("signalbox-loadgen-", env!("CARGO_PKG_VERSION"));
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::transport::write_header;
+    use codec::transport::write_header;
 
     fn plan(framing: Framing, serializer: Serializer, setup: Setup) -> ClientPlan {
         let opening = Opening::Session {

@@ -5,8 +5,8 @@ use crate::mqtt::MqttPlan;
 use crate::mqtt::options::MqttOptions;
 use crate::options::{Common, Endpoint, Load, OptionsError, PeerName, REALM, SerializerName};
 use crate::peer::{Envelope, PeerPlan, Protocol};
-use common::mqtt::check_topic;
-use common::wamp::Serializer;
+use codec::mqtt::check_topic;
+use codec::wamp::Serializer;
 use std::net::SocketAddr;
 
 #[derive(Clone, Copy)]

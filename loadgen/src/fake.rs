@@ -1,11 +1,11 @@
 //! A router for tests, with one blocking thread per connection and optional faults.
 
-use common::limits::MESSAGE_BYTES_MAX;
-use common::transport::{
+use base::limits::MESSAGE_BYTES_MAX;
+use codec::transport::{
     Frame, FrameKind, Framer, Framing, HEADER_BYTES_MAX, Role, rawsocket, upgrade, write_header,
 };
-use common::wamp::message::code;
-use common::wamp::{Message, OwnedValue, Payload, Serializer, decode, encode};
+use codec::wamp::message::code;
+use codec::wamp::{Message, OwnedValue, Payload, Serializer, decode, encode};
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -5,7 +5,7 @@ use crate::outbox::Outbox;
 use crate::schedule::Schedule;
 use crate::tally::Tally;
 use crate::workload::{Phases, Turn, Workload};
-use common::wamp::{Serializer, decode};
+use codec::wamp::{Serializer, decode};
 
 #[derive(Debug)]
 pub struct Idle {

@@ -38,7 +38,7 @@ mod window;
 mod workload;
 
 use clap::Parser;
-use common::transport::Framing;
+use codec::transport::Framing;
 use options::{
     Cli, Command, Common, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RouterPid, Scenario,
 };

@@ -2,8 +2,8 @@
 
 use crate::mqtt::publisher::Publisher;
 use crate::peer::Envelope;
-use common::transport::{FrameKind, Framing, write_client_frame};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framing, write_client_frame};
+use codec::wamp::Serializer;
 
 /// Workloads stop writing to a connection with more than this many bytes queued.
 pub const QUEUE_BYTES_MAX: usize = 256 * 1_024;

@@ -11,8 +11,8 @@ use crate::tally::Tally;
 use crate::template::{Shape, Template, read_head};
 use crate::window::Window;
 use crate::workload::{Phases, Turn, Workload};
-use common::wamp::message::code;
-use common::wamp::{Message, OwnedValue, Payload, Serializer, decode};
+use codec::wamp::message::code;
+use codec::wamp::{Message, OwnedValue, Payload, Serializer, decode};
 
 /// The part of the run on one thread. Connections of subscribers come first.
 #[derive(Clone, Debug)]
@@ -411,8 +411,8 @@ impl Workload for PubSub {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::transport::{Frame, Framer, Framing, Role};
-    use common::wamp::encode;
+    use codec::transport::{Frame, Framer, Framing, Role};
+    use codec::wamp::encode;
 
     fn plan(pace: Pace) -> Plan {
         Plan {

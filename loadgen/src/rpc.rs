@@ -14,8 +14,8 @@ use crate::tally::Tally;
 use crate::template::{Shape, Template, read_head};
 use crate::window::Window;
 use crate::workload::{Phases, Turn, Workload};
-use common::wamp::message::code;
-use common::wamp::{Message, Serializer, decode};
+use codec::wamp::message::code;
+use codec::wamp::{Message, Serializer, decode};
 
 /// The part of the run on one thread. Connections of callees come first.
 #[derive(Clone, Debug)]
@@ -391,8 +391,8 @@ impl Workload for Rpc {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::transport::{Frame, Framer, Framing, Role};
-    use common::wamp::{OwnedValue, Payload, encode};
+    use codec::transport::{Frame, Framer, Framing, Role};
+    use codec::wamp::{OwnedValue, Payload, encode};
 
     fn plan(pace: Pace) -> Plan {
         Plan {

@@ -509,7 +509,7 @@ mod tests {
     use crate::options::{Cli, Endpoint, Scenario};
     use crate::scenario;
     use clap::Parser;
-    use common::transport::Framing;
+    use codec::transport::Framing;
     use std::net::SocketAddr;
 
     /// Longer than any pause of the machine.

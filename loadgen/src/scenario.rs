@@ -11,8 +11,8 @@ use crate::options::{
 use crate::pubsub::{self, Pace, PubSub};
 use crate::rpc::{self, Rpc};
 use crate::run::Part;
-use common::transport::Framing;
-use common::wamp::Serializer;
+use codec::transport::Framing;
+use codec::wamp::Serializer;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Creates the parts of a `pubsub` run.

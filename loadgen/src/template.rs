@@ -5,8 +5,8 @@
 //! ```
 
 use crate::blob::{Coding, Stamp};
-use common::wamp::encode::{self, Field};
-use common::wamp::{Payload, Serializer};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::{Payload, Serializer};
 
 /// The encoding of a payload as the only positional argument, at the end of a message.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ impl Shape {
     pub fn new(serializer: Serializer, coding: Coding, payload_bytes: usize) -> Self {
         let filler = coding.filler(payload_bytes);
         let mut args = Vec::new();
-        common::wamp::OwnedValue::List(vec![coding.value(&filler)]).encode(serializer, &mut args);
+        codec::wamp::OwnedValue::List(vec![coding.value(&filler)]).encode(serializer, &mut args);
         let payload_start = args.len() - payload_bytes - tail(serializer).len();
         assert_eq!(args[payload_start..][..payload_bytes], filler, "the payload is not escaped or copied");
         Self { serializer, coding, args, payload_start, payload_bytes }
@@ -240,7 +240,7 @@ fn read_decimal(bytes: &[u8]) -> Option<(u64, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::wamp::{Message, OwnedValue, decode};
+    use codec::wamp::{Message, OwnedValue, decode};
 
     const IDS: [u64; 12] =
         [1, 23, 24, 127, 128, 255, 256, 65_535, 65_536, u32::MAX as u64, u32::MAX as u64 + 1, 1 << 53];
@@ -284,7 +284,7 @@ mod tests {
                     panic!("not a PUBLISH: {out:?}")
                 };
                 assert_eq!((request, &*topic), (id, "a.topic"));
-                assert_eq!(options.get("acknowledge"), Some(common::wamp::Value::Bool(true)));
+                assert_eq!(options.get("acknowledge"), Some(codec::wamp::Value::Bool(true)));
                 assert_eq!(shape.coding.read(&argument(shape.serializer, payload)), Some(stamp));
                 assert_eq!(read_head(shape.serializer, &out), Some((16, id)));
 

@@ -1,7 +1,7 @@
 //! TLS of a connection, by rustls. It does no IO.
 
 use crate::options::OptionsError;
-use common::tls::certificates;
+use model::tls::certificates;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConnection, Resumption};
 use rustls::crypto::CryptoProvider;

@@ -2,8 +2,8 @@
 
 use crate::cli::node_id;
 use clap::Subcommand;
-use common::config::Config;
 use controlplane::admin::commands::{self, Show, Wanted};
+use model::config::Config;
 use serde_json::json;
 use std::process::ExitCode;
 use uuid::Uuid;

@@ -68,7 +68,7 @@ fn wrong_types_and_repeated_keys_are_refused_by_name() {
     let grant =
         json!({ "roles": "all", "permissions": ["wamp.call"], "uri": "signalbox.", "match": "prefix" });
     operate(&node, "PUT /realms/realm1/security", &json!({ "grants": [grant] }));
-    let mut client = Client::join(&node, Wire::raw(common::wamp::Serializer::Json));
+    let mut client = Client::join(&node, Wire::raw(codec::wamp::Serializer::Json));
     client.send_bytes(br#"[48,1,{},"signalbox.user.update",["ann",{"enabled":false,"enabled":true}]]"#);
     assert!(client.recv().to_string().contains("appears twice"));
 }

@@ -1,7 +1,7 @@
 //! Web pages in a browser on the node's machine.
 
 use crate::support::{Node, PATIENCE, Setup, Wire};
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 

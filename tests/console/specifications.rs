@@ -3,7 +3,7 @@
 use crate::endpoint::{Endpoint, column, run};
 use crate::support::cluster::Cluster;
 use crate::support::{Client, Node, Setup, Wire, eventually, http};
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 
 /// Answers `GET /{base}{path}` with its id.

@@ -2,7 +2,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::support::{Node, PATIENCE, Setup};
-use common::mqtt::{Connect, Packet, Version};
+use codec::mqtt::{Connect, Packet, Version};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;

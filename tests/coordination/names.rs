@@ -4,8 +4,8 @@ use crate::endpoint::{Endpoint, run};
 use crate::fixture::{kill, three};
 use crate::support::cluster::Cluster;
 use crate::support::{Client, Node, Wire, eventually};
-use common::names::REVOKED;
-use common::uri::wamp;
+use base::uri::wamp;
+use model::names::REVOKED;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

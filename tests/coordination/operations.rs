@@ -3,7 +3,7 @@
 use crate::fixture::{await_voters, kill, leader, single, status, three, three_with};
 use crate::support::cluster::{Cluster, get};
 use crate::support::{Client, Node, Wire, eventually, http};
-use common::config::Config;
+use model::config::Config;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@ use crate::endpoint::{Endpoint, column, run};
 use crate::fixture::single;
 use crate::support::openapi::{self, installed};
 use crate::support::{Client, Node, Wire, eventually};
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::json;
 use std::process::Command;
 

@@ -4,7 +4,7 @@
 
 mod examples;
 
-use common::config::{Applies, Config, Key, TABLES, Table};
+use model::config::{Applies, Config, Key, TABLES, Table};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
@@ -102,7 +102,7 @@ fn three_nodes_on_one_machine_start_as_the_manual_says() {
 
 #[test]
 fn every_metric_that_the_documents_name_exists() {
-    let mut sources = read("common/src/metrics.rs");
+    let mut sources = read("common/model/src/metrics.rs");
     for folder in ["controlplane/src/admin", "controlplane/src/admin/metrics"] {
         for entry in fs::read_dir(root().join(folder)).into_iter().flatten().flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rs") {

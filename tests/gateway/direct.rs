@@ -5,8 +5,8 @@ use crate::support::cluster::Cluster;
 use crate::support::tls::{Authority, Folder, plain_client, tunnel};
 use crate::support::{Client, Node, Setup, Wire, eventually};
 use crate::web::*;
-use common::http::media_type;
-use common::wamp::Serializer;
+use codec::http::media_type;
+use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::Write;
 
@@ -57,7 +57,7 @@ fn each_format_goes_in_and_out_of_a_strict_realm() {
 fn errors_have_one_shape_and_the_status_of_the_table() {
     let node = echoing(Setup::default());
     let mut web = Web::to(&node);
-    for (uri, status) in common::api::STATUSES.iter().chain(&[("com.example.other", 500)]) {
+    for (uri, status) in apispec::STATUSES.iter().chain(&[("com.example.other", 500)]) {
         // With this one a callee asks the dealer to try another.
         if *uri != "wamp.error.unavailable" {
             assert_eq!(

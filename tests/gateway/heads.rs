@@ -2,7 +2,7 @@
 
 use crate::support::{Node, eventually};
 use crate::web::*;
-use common::http::Date;
+use codec::http::Date;
 use std::time::UNIX_EPOCH;
 
 const UPGRADE: [&str; 5] = [

@@ -3,7 +3,7 @@
 use crate::support::client::{decode, encode};
 use crate::support::{Client, Node, Setup, Wire};
 use crate::web::*;
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 
 fn call(procedure: &str, argument: &str) -> Value {
@@ -61,7 +61,7 @@ fn actions_call_and_publish() {
         ("x-www-form-urlencoded", b"id=7".to_vec()),
     ] {
         for to in Serializer::ALL {
-            let accept = format!("Accept: {}", common::http::media_type(to));
+            let accept = format!("Accept: {}", codec::http::media_type(to));
             let response =
                 web.ask("POST /v1/things", &[&format!("Content-Type: application/{media}"), &accept], &body);
             assert_eq!((response.status, response.header("location")), (201, "/v1/things/7"));

@@ -1,8 +1,8 @@
 //! Specifications with the tools around them: `api check`, OpenAPI validators, a generated client, a browser.
 
 use crate::support::{Client, Node, Wire, http, openapi};
-use common::api::Spec;
-use common::wamp::Serializer;
+use apispec::Spec;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::Command;

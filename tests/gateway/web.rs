@@ -2,7 +2,7 @@
 
 use crate::support::tls::Folder;
 use crate::support::{Client, Node, PATIENCE, Setup, Wire, http};
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

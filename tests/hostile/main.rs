@@ -10,8 +10,8 @@ mod site;
 #[path = "../support/mod.rs"]
 mod support;
 
-use common::transport::{FrameKind, Framing};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framing};
+use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -315,7 +315,7 @@ fn nesting_up_to_the_bound_is_carried() {
         let text = format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         serde_json::from_str::<serde_json::Value>(&text).expect("JSON")
     };
-    let args = deep(common::limits::REQUEST_DEPTH_MAX - 1);
+    let args = deep(base::limits::REQUEST_DEPTH_MAX - 1);
     let mut subscriber = Client::join(&node, Wire::raw(Serializer::Cbor));
     subscriber.subscribe("com.example.deep");
     let mut publisher = Client::join(&node, Wire::raw(Serializer::MsgPack));
@@ -333,7 +333,7 @@ fn oversized_messages_end_the_connection_before_they_are_held() {
         client.send_bytes(&vec![b' '; 64 * 1_024 + 1]);
         assert_eq!(client.aborted().0, "wamp.error.protocol_violation", "{wire:?}");
         let mut client = Client::connect(&node, wire);
-        client.send_bytes(&vec![b' '; common::limits::LOGIN_MESSAGE_BYTES_MAX + 1]);
+        client.send_bytes(&vec![b' '; base::limits::LOGIN_MESSAGE_BYTES_MAX + 1]);
         let ended = client.end();
         if wire.framing == Framing::WebSocket {
             assert_eq!(ended.close, Some(1009), "{wire:?}");
@@ -455,7 +455,7 @@ fn a_truncated_frame_ends_with_its_connection() {
         let message =
             support::client::encode(wire.serializer, &json!([16, 1, {}, "com.example.witness", ["cut"]]));
         let Wire { framing, serializer } = wire;
-        common::transport::write_client_frame(
+        codec::transport::write_client_frame(
             framing,
             serializer,
             FrameKind::Message,

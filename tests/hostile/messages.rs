@@ -4,8 +4,8 @@ use crate::bytes::{UPGRADE, request};
 use crate::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site, contains};
 use crate::support::client::encode;
 use Outcome::{Aborted, Refused, Served, TooLong, Unwelcome};
-use common::transport::{Framing, write_client_message};
-use common::wamp::Serializer::{self, Cbor, Json, MsgPack};
+use codec::transport::{Framing, write_client_message};
+use codec::wamp::Serializer::{self, Cbor, Json, MsgPack};
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy)]

@@ -5,9 +5,9 @@ use crate::bytes::{Row, UPGRADE};
 use crate::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site};
 use crate::support::{Node, Setup, eventually};
 use Outcome::{Answered, Ended};
-use common::limits::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_PLACE_BYTES};
-use common::transport::{Framing, write_client_message};
-use common::wamp::Serializer;
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_PLACE_BYTES};
+use codec::transport::{Framing, write_client_message};
+use codec::wamp::Serializer;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 

@@ -6,7 +6,7 @@ use crate::support::{Node, PATIENCE, eventually};
 use crate::{call, login, run};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use common::security::{jwks, token};
+use model::security::{jwks, token};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

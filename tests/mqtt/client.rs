@@ -1,6 +1,6 @@
 //! A blocking MQTT client that sends exactly what a test says. Methods without `try_` panic on a surprise.
 
-use common::mqtt::{
+use codec::mqtt::{
     Ack, Connack, Connect, Frame, Kind, Message, Notice, Options, PACKET_BYTES_MAX, Packet, Properties, Qos,
     Reason, Subscribe, Unsubscribe, Version,
 };

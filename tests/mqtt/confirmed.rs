@@ -5,9 +5,9 @@ use crate::fixture::{cluster, tcp};
 use crate::flow::numbered;
 use crate::rig::Rig;
 use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
-use common::config::{Listener, Transport};
-use common::mqtt::Version::V5;
-use common::mqtt::{Connect, Packet, Properties, Qos, Reason, Subscribe};
+use codec::mqtt::Version::V5;
+use codec::mqtt::{Connect, Packet, Properties, Qos, Reason, Subscribe};
+use model::config::{Listener, Transport};
 
 fn subscribe(id: u16, filters: &[&str]) -> Packet {
     let filters = filters.iter().map(|filter| ((*filter).to_owned(), Qos::One.into())).collect();

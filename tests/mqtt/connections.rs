@@ -5,12 +5,12 @@ use crate::endings::with_will;
 use crate::fixture::{node, tcp};
 use crate::rig::Rig;
 use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
-use common::metrics::Counter;
-use common::mqtt::Version::{V5, V311};
-use common::mqtt::{Connect, Message, Notice, Packet, Properties, Qos, Reason, Subscribe};
-use common::transport::{Frame, FrameKind, Framer, Framing, Role, write_client_frame};
-use common::wamp::Serializer::{self, MsgPack};
+use codec::mqtt::Version::{V5, V311};
+use codec::mqtt::{Connect, Message, Notice, Packet, Properties, Qos, Reason, Subscribe};
+use codec::transport::{Frame, FrameKind, Framer, Framing, Role, write_client_frame};
+use codec::wamp::Serializer::{self, MsgPack};
 use dataplane::shard::Vitals;
+use model::metrics::Counter;
 use std::net::Shutdown;
 
 fn subscribe() -> Packet {
@@ -237,7 +237,7 @@ fn connack_names_the_limits_of_the_node_and_the_realm() {
 
 #[test]
 fn a_file_serves_mqtt_only_where_it_says_so() {
-    let parse = |text: &str| common::config::Config::parse(text, "test.toml".as_ref());
+    let parse = |text: &str| model::config::Config::parse(text, "test.toml".as_ref());
     assert!(parse("").is_ok_and(|config| config.listeners.iter().all(|it| !it.mqtt)));
     for (transport, key, value) in [
         ("rawsocket", "mqtt", "true"),
@@ -255,8 +255,8 @@ fn a_file_serves_mqtt_only_where_it_says_so() {
 #[test]
 fn a_client_that_reads_nothing_is_told_that_it_is_too_slow() {
     let mut rig = Rig::new(1, |config| {
-        config.listeners[0] = common::config::Listener::of(common::config::Transport::Mqtt);
-        config.slow_receiver.policy = common::config::SlowPolicy::Close;
+        config.listeners[0] = model::config::Listener::of(model::config::Transport::Mqtt);
+        config.slow_receiver.policy = model::config::SlowPolicy::Close;
         config.slow_receiver.queue_max = 64 << 10;
     });
     let [slow, sender] = ["slow", "sender"].map(|id| begin(&mut rig, 0, hello(V5, id)));

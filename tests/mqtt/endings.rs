@@ -5,8 +5,8 @@ use crate::fixture::{node, tcp};
 use crate::logins::{PASSWORD, admitted, call, login, refusal, secured};
 use crate::support::console::operate;
 use crate::support::{self, Wire, eventually};
-use common::mqtt::Version::{V5, V311};
-use common::mqtt::{Connect, Message, Packet, Qos, Reason};
+use codec::mqtt::Version::{V5, V311};
+use codec::mqtt::{Connect, Message, Packet, Qos, Reason};
 use serde_json::{Value, json};
 
 /// Adds a will whose payload is the client id.
@@ -73,10 +73,10 @@ fn a_will_needs_a_permission_at_both_ends_of_its_connection() {
 #[test]
 fn wamp_clients_see_the_session_and_get_its_will() {
     let node = node("");
-    let mut observer = support::Client::join(&node, Wire::raw(common::wamp::Serializer::Json));
+    let mut observer = support::Client::join(&node, Wire::raw(codec::wamp::Serializer::Json));
     observer.subscribe("wamp.session.on_join");
     let gone = observer.subscribe("pumps.gone");
-    let client = admitted(&node, with_will(hello(common::mqtt::Version::V31, "pump"), "pumps/gone"));
+    let client = admitted(&node, with_will(hello(codec::mqtt::Version::V31, "pump"), "pumps/gone"));
     let transport = &observer.event()[4][0]["transport"];
     assert_eq!([&transport["type"], &transport["version"], &transport["client_id"]], ["mqtt", "3.1", "pump"]);
     drop(client);

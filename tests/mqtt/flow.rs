@@ -5,11 +5,11 @@ use crate::fixture::{cluster, node, setup, tcp};
 use crate::rig::Rig;
 use crate::rigged::{begin, decoded, encoded, pass, reasons};
 use crate::support::{self, Node, Setup, Wire, eventually};
-use common::config::{Listener, Transport};
-use common::mqtt::Version::{V5, V31, V311};
-use common::mqtt::{
+use codec::mqtt::Version::{V5, V31, V311};
+use codec::mqtt::{
     Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, Reason, Subscribe, Unsubscribe,
 };
+use model::config::{Listener, Transport};
 use serde_json::json;
 
 /// Small queues: publishers are held back from 96 KiB on.

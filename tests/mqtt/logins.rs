@@ -7,8 +7,8 @@ use crate::support::console::{list, operate};
 use crate::support::tls::{self, Authority, Folder};
 use crate::support::{self, Node, Wire, eventually};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use common::mqtt::Version::{V5, V311};
-use common::mqtt::{Connect, Notice, Packet, Properties, Qos, Reason};
+use codec::mqtt::Version::{V5, V311};
+use codec::mqtt::{Connect, Notice, Packet, Properties, Qos, Reason};
 use ring::{digest, hmac, pbkdf2};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -293,7 +293,7 @@ fn procedures_decide_over_login_and_will() {
 #[test]
 fn wills_of_strangers_count_against_the_limit_on_pending_logins() {
     let node = secured("[limits]\nlogins_pending_max = 128\n[timeouts]\nlogin = \"1h\"", &json!({}));
-    let will = Some(common::mqtt::Message::new("open/gone", vec![0; 60_000], Qos::Zero));
+    let will = Some(codec::mqtt::Message::new("open/gone", vec![0; 60_000], Qos::Zero));
     let user = Connect { will: will.clone(), client_id: String::new(), ..login("ann", PASSWORD) };
     let mut clients: Vec<_> = (0..8).map(|_| admitted(&node, user.clone())).collect();
     let stranger = Connect { will, properties: enhanced(SCRAM, "n,,n=eve,r=a"), ..hello(V5, "") };

@@ -1,13 +1,13 @@
 //! Topics as URIs, filters as patterns and bytes as arguments, with random input and no node.
 
-use common::ids::{Match, RealmId, RouteKind};
-use common::pattern::{PatternMap, literal_head, overlap};
-use common::security::{Coverage, Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
-use common::snapshot::{Route, Snapshot, Source, build};
-use common::topics::{Format, Space, TopicError};
-use common::uri::{UriRule, is_reserved, is_valid, is_valid_filter, matches};
-use common::wamp::{Payload, Serializer, transcode};
+use base::ids::{Match, RealmId, RouteKind};
+use base::pattern::{PatternMap, literal_head, overlap};
+use base::uri::{UriRule, is_reserved, is_valid, is_valid_filter, matches};
+use codec::topics::{Format, Space, TopicError};
+use codec::wamp::{Payload, Serializer, transcode};
 use fastrand::Rng;
+use model::security::{Coverage, Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
+use model::snapshot::{Route, Snapshot, Source, build};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -118,7 +118,7 @@ fn tables_and_snapshots_find_what_filters_match() {
             let uri = uri(space, &topic).unwrap();
             let found = found(&uri);
             for (policy, pattern, filter) in map.iter() {
-                let fits = common::mqtt::matches(filter, &topic);
+                let fits = codec::mqtt::matches(filter, &topic);
                 let count = found.iter().filter(|it| **it == (policy, pattern)).count();
                 assert_eq!((count, matches(pattern, policy, &uri)), (fits.into(), fits), "{filter} {topic}");
                 assert!(!fits || uri.starts_with(literal_head(policy, pattern)));
@@ -128,7 +128,7 @@ fn tables_and_snapshots_find_what_filters_match() {
     }
 }
 
-fn access(rules: &[(Match, &str, bool)]) -> common::security::Access {
+fn access(rules: &[(Match, &str, bool)]) -> model::security::Access {
     let grant = |&(policy, uri, denies): &(Match, &str, bool)| Grant {
         roles: Roles::All,
         permissions: PermissionSet::of([Permission::Subscribe]),

@@ -5,7 +5,7 @@ use crate::fixture::{node, tcp};
 use crate::retained::connect;
 use crate::support::console::operate;
 use crate::support::{self, Wire, cluster::get};
-use common::mqtt::{Qos, Reason, Version};
+use codec::mqtt::{Qos, Reason, Version};
 use serde_json::json;
 
 #[test]

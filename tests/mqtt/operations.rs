@@ -4,7 +4,7 @@ use crate::client::{Client, lasting};
 use crate::fixture::{cluster, node, tcp};
 use crate::support::console::{ask, new_token, operate};
 use crate::support::{self, Node, Wire, eventually};
-use common::mqtt::{Connect, Kind, Message, Packet, Qos, Reason, Version};
+use codec::mqtt::{Connect, Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

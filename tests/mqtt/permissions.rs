@@ -5,8 +5,8 @@ use crate::fixture::{node, tcp};
 use crate::flow::{next_ack, number, numbered, pipeline};
 use crate::support::console::operate;
 use crate::support::{self, Node, Wire};
-use common::mqtt::Version::{V5, V311};
-use common::mqtt::{Message, Notice, Packet, Qos, Reason, Subscribe};
+use codec::mqtt::Version::{V5, V311};
+use codec::mqtt::{Message, Notice, Packet, Qos, Reason, Subscribe};
 use serde_json::{Value, json};
 
 pub fn grant(prefix: &str, permissions: &[&str], deny: bool) -> Value {

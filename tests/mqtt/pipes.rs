@@ -1,6 +1,6 @@
 //! The pipes that carry the messages of lasting sessions between shards and control planes.
 
-use common::pipe::{PACKET_BYTES_MAX, Pipe, WINDOW_PACKETS};
+use base::pipe::{PACKET_BYTES_MAX, Pipe, WINDOW_PACKETS};
 use std::collections::VecDeque;
 
 #[test]

@@ -6,7 +6,7 @@ use crate::permissions::{grant, secured};
 use crate::retained::connect;
 use crate::support::console::operate;
 use crate::support::{self, Wire, eventually};
-use common::mqtt::{Message, Qos, Reason};
+use codec::mqtt::{Message, Qos, Reason};
 use serde_json::{Value, json};
 
 fn request(topic: &str, payload: &str, qos: Qos) -> Message {

@@ -4,7 +4,7 @@ use crate::client::{Client, hello, lasting};
 use crate::fixture::{cluster, node, tcp};
 use crate::names::{random_filter, random_topic};
 use crate::support::{self, Node, Wire, eventually};
-use common::mqtt::{Connect, Message, Packet, Qos, Reason, Version, matches};
+use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Version, matches};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 

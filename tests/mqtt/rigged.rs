@@ -1,8 +1,8 @@
 //! MQTT 5 clients of shards without IO, for tests that control time and the order of events.
 
 use crate::rig::Rig;
-use common::config::{Listener, Transport};
-use common::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Reason, Version};
+use codec::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Reason, Version};
+use model::config::{Listener, Transport};
 use std::time::Duration;
 
 /// Nodes with so many shards each. Listener 0 is for MQTT; listener 1 also takes WebSocket and WAMP.

@@ -5,8 +5,8 @@ use crate::endings::with_will;
 use crate::fixture::{cluster, node, tcp};
 use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
 use crate::support::eventually;
-use common::mqtt::Version::V5;
-use common::mqtt::{Connect, Message, Notice, Packet, Qos, Reason, Subscribe};
+use codec::mqtt::Version::V5;
+use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Reason, Subscribe};
 use dataplane::shard::Vitals;
 use std::time::Duration;
 

@@ -2,17 +2,17 @@
 //! want.
 #![allow(dead_code, reason = "each user needs its own part")]
 
-use common::config::{Config, Cores, Listener, Transport};
-use common::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use common::keys::ClusterKeys;
-use common::metrics::{Counter, Gauge, Metrics};
-use common::noise::{Entropy, Purpose, Terms};
-use common::snapshot::{Anonymous, Realm, Snapshot, Source, build};
-use common::uplink::{Claim, Peer, RouteChange};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
 use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::io::{Features, Plan, ShardHandle, Waker, spawn_shards};
 use dataplane::secrets::ListenerTls;
 use dataplane::shard::{RelayConfig, TlsConfig};
+use model::config::{Config, Cores, Listener, Transport};
+use model::keys::ClusterKeys;
+use model::metrics::{Counter, Gauge, Metrics};
+use model::noise::{Entropy, Purpose, Terms};
+use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
+use model::uplink::{Claim, Peer, RouteChange};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,8 +2,8 @@
 
 use super::cluster::Cluster;
 use super::{Wire, join, publish_until_known};
-use common::metrics::Counter;
-use common::wamp::Serializer;
+use codec::wamp::Serializer;
+use model::metrics::Counter;
 use serde_json::{Value, json};
 
 const TOPIC: &str = "com.example.special";

@@ -6,12 +6,12 @@ mod events;
 mod support;
 
 use cluster::{Cluster, Node, terms};
-use common::config::Config;
-use common::metrics::{Counter, Gauge};
-use common::noise::{Handshake, Progress};
-use common::relay::{Hello, Kind, VERSIONS, put_bare};
-use common::transport::Framing;
-use common::wamp::Serializer;
+use codec::transport::Framing;
+use codec::wamp::Serializer;
+use model::config::Config;
+use model::metrics::{Counter, Gauge};
+use model::noise::{Handshake, Progress};
+use model::relay::{Hello, Kind, VERSIONS, put_bare};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -197,7 +197,7 @@ fn impostor(cluster: &Cluster, at: usize, from: &Hello) -> TcpStream {
 fn hello(cluster: &Cluster, at: usize) -> Hello {
     Hello {
         versions: VERSIONS,
-        from: common::ids::BootEpoch(77),
+        from: base::ids::BootEpoch(77),
         to: cluster.nodes[at].epoch,
         shard: 0,
         lane: 0,
@@ -237,14 +237,14 @@ fn strangers_and_broken_nodes_disturb_nobody() {
     let mut stream = connect();
     stream.write_all(&first).expect("written");
     assert!(is_closed(&mut stream));
-    let wrong = Hello { to: common::ids::BootEpoch(5), ..hello(&cluster, 1) };
+    let wrong = Hello { to: base::ids::BootEpoch(5), ..hello(&cluster, 1) };
     first.clear();
     Handshake::initiator(terms(7), [8; 32], &wrong.bytes(), &mut first);
     let mut stream = connect();
     stream.write_all(&first).expect("written");
     let mut refusal = Vec::new();
     stream.read_to_end(&mut refusal).expect("a refusal");
-    assert_eq!(refusal, common::noise::Refusal::Identity.bytes());
+    assert_eq!(refusal, model::noise::Refusal::Identity.bytes());
 
     // A node that is one, but sends nonsense.
     let mut stream = impostor(&cluster, 1, &hello(&cluster, 1));
@@ -301,7 +301,7 @@ fn a_node_that_takes_nothing_costs_bounded_memory_and_no_local_traffic() {
 }
 
 /// Answers the handshake of a lane.
-fn answer_as(stream: &mut TcpStream, epoch: common::ids::BootEpoch) {
+fn answer_as(stream: &mut TcpStream, epoch: base::ids::BootEpoch) {
     let mut handshake = Handshake::responder(terms(7), [3; 32]);
     loop {
         let mut buffer = [0; 1];

@@ -3,7 +3,7 @@
 
 use super::rig::Rig;
 use super::{HELLO, connect, frames, messages};
-use common::metrics::{Counter, Gauge};
+use model::metrics::{Counter, Gauge};
 
 /// A shard's memory.
 const MEMORY: u64 = 1 << 20;

@@ -2,10 +2,10 @@
 
 use super::rig::Rig;
 use super::{frames, join, messages};
-use common::metrics::Counter;
-use common::transport::{Framing, rawsocket, upgrade, write_client_message};
-use common::wamp::{OwnedValue, Serializer};
+use codec::transport::{Framing, rawsocket, upgrade, write_client_message};
+use codec::wamp::{OwnedValue, Serializer};
 use fastrand::Rng;
+use model::metrics::Counter;
 use serde_json::{Value, json};
 
 const SERIALIZERS: [Serializer; 3] = [Serializer::Json, Serializer::MsgPack, Serializer::Cbor];

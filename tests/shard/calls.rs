@@ -4,7 +4,7 @@
 use super::places::{self, PLACES, Place, REALMS};
 use super::rig::Rig;
 use super::{connect, frames, hello, messages};
-use common::ids::{Match, RealmId, RouteKind, route_id};
+use base::ids::{Match, RealmId, RouteKind, route_id};
 use dataplane::feed::FeedDown;
 use serde_json::{Value, json};
 use std::time::Duration;

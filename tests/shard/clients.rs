@@ -3,8 +3,8 @@
 use super::places::Place;
 use super::rig::Rig;
 use super::{connect, frames, messages};
-use common::metrics::Gauge;
 use dataplane::shard::ShardConfig;
+use model::metrics::Gauge;
 use serde_json::{Value, json};
 
 /// Clients that ask and answer, by name.

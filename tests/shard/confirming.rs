@@ -3,7 +3,7 @@
 use super::clients::World;
 use super::frames;
 use super::places::{PLACES, Place, named};
-use common::metrics::Counter;
+use model::metrics::Counter;
 use serde_json::{Value, json};
 use std::time::Duration;
 

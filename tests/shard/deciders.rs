@@ -3,9 +3,9 @@
 use super::logins::{asks, hears, hello, joe, log_in_at, put};
 use super::rig::Rig;
 use super::{connect, frames};
-use common::ids::Match;
-use common::metrics::Counter;
-use common::security::{
+use base::ids::Match;
+use model::metrics::Counter;
+use model::security::{
     Authenticator, Authorizer, Decider, Grant, Method, Permission, PermissionSet, RealmSecurity, Resource,
     Roles, SecurityChange,
 };

@@ -4,7 +4,7 @@
 use super::places::{PLACES, Place, REALMS};
 use super::rig::Rig;
 use super::{connect, event, frames, hello, messages, session};
-use common::ids::{Match, RealmId, RouteKind, route_id};
+use base::ids::{Match, RealmId, RouteKind, route_id};
 
 /// Announces everything.
 const ABLE: &str = r#"{"publisher":{"features":{"payload_passthru_mode":true}},

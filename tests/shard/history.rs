@@ -5,11 +5,11 @@ use super::places::{PLACES, Place, REALMS, everywhere};
 use super::rig::node::snapshot;
 use super::rig::{Rig, realm, source};
 use super::{frames, join, messages};
-use common::history::History;
-use common::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
-use common::metrics::{Counter, Gauge};
-use common::snapshot::Delta;
+use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
 use dataplane::feed::FeedDown;
+use model::history::History;
+use model::metrics::{Counter, Gauge};
+use model::snapshot::Delta;
 use serde_json::{Value, json};
 use std::time::Duration;
 

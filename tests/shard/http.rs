@@ -6,11 +6,11 @@ mod storm;
 use crate::places::everywhere;
 use crate::rig::Rig;
 use crate::{HELLO, connect, frames, messages};
-use common::config::Config;
-use common::metrics::Gauge;
-use common::noise::Entropy;
 use dataplane::feed::FeedDown;
 use dataplane::shard::{HttpConfig, ShardConfig};
+use model::config::Config;
+use model::metrics::Gauge;
+use model::noise::Entropy;
 use std::time::Duration;
 
 /// The rig's WebSocket listener, which serves HTTP too.

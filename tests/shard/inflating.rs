@@ -1,10 +1,10 @@
 //! What compressed messages unfold to, whoever sends them, is bounded in a turn (RFC 7692).
 
 use super::rig::Rig;
-use common::config::Compression;
-use common::transport::deflate::{Deflater, write_client_frame};
-use common::transport::upgrade;
-use common::wamp::Serializer;
+use codec::transport::deflate::{Deflater, write_client_frame};
+use codec::transport::upgrade;
+use codec::wamp::Serializer;
+use model::config::Compression;
 use std::time::Duration;
 
 const WEBSOCKET: usize = 1;

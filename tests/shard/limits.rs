@@ -3,8 +3,8 @@
 use super::logins::{asks, hears, hello, joe, log_in_at, put};
 use super::rig::Rig;
 use super::{RAWSOCKET, frames, join};
-use common::metrics::Counter;
-use common::security::{Method, RealmLimits, RealmSecurity, SecurityChange, User};
+use model::metrics::Counter;
+use model::security::{Method, RealmLimits, RealmSecurity, SecurityChange, User};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -3,13 +3,13 @@
 use super::rig::Rig;
 use super::rig::node::LOGINS_MS;
 use super::{connect, frames, messages};
+use base::ids::Match;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use common::ids::Match;
-use common::metrics::Counter;
-use common::security::credential::{Credential, Kdf};
-use common::security::token::{self, Claims};
-use common::security::{
+use model::metrics::Counter;
+use model::security::credential::{Credential, Kdf};
+use model::security::token::{self, Claims};
+use model::security::{
     Grant, Method, Permission, PermissionSet, RealmSecurity, Resource, Roles, SecurityChange, User,
     VerifyingKey,
 };

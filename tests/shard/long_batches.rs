@@ -2,8 +2,8 @@
 
 use super::HELLO;
 use super::rig::Rig;
-use common::transport::{FrameKind, Framing, upgrade, write_client_frame};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
+use codec::wamp::Serializer;
 use serde_json::json;
 
 const WEBSOCKET: usize = 1;

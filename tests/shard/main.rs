@@ -32,9 +32,9 @@ mod sharded;
 mod slow;
 mod switches;
 
-use common::metrics::Gauge;
-use common::transport::rawsocket::{self, Handshake};
-use common::wamp::Serializer;
+use codec::transport::rawsocket::{self, Handshake};
+use codec::wamp::Serializer;
+use model::metrics::Gauge;
 use rig::Rig;
 
 const RAWSOCKET: usize = 0;

@@ -4,9 +4,9 @@
 use super::clients::World;
 use super::frames;
 use super::places::everywhere;
-use common::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
-use common::snapshot::Delta;
+use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
 use dataplane::feed::FeedDown;
+use model::snapshot::Delta;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -539,7 +539,7 @@ fn sessions_that_are_killed_together_end_slice_by_slice() {
             let late = world.join(true);
             world.hears(one);
             let turns = slices(&mut world, |world| {
-                let count = world.rig.gauge(world.place.second, common::metrics::Gauge::Sessions);
+                let count = world.rig.gauge(world.place.second, model::metrics::Gauge::Sessions);
                 count == 1 + u64::from(world.place.first == world.place.second)
             });
             assert!(turns >= 2, "{turns} turns");

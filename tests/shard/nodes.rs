@@ -6,11 +6,11 @@
 use crate::rig::node::snapshot;
 use crate::rig::{Rig, realm, source};
 use crate::{HELLO, connect, frames, messages};
-use common::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use common::metrics::Counter;
-use common::snapshot::{Route, Source};
-use common::uplink::{Peer, RouteChange};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
 use dataplane::feed::FeedDown;
+use model::metrics::Counter;
+use model::snapshot::{Route, Source};
+use model::uplink::{Peer, RouteChange};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 use super::places::everywhere;
 use super::rig::Rig;
 use super::{HELLO, RAWSOCKET, connect, connect_with, frames, hello, messages, session};
-use common::limits::{DEPTH_MAX, LOGIN_MESSAGE_BYTES_MAX, REQUEST_DEPTH_MAX};
-use common::transport::rawsocket::{self, Handshake};
-use common::wamp::{Serializer, transcode};
+use base::limits::{DEPTH_MAX, LOGIN_MESSAGE_BYTES_MAX, REQUEST_DEPTH_MAX};
+use codec::transport::rawsocket::{self, Handshake};
+use codec::wamp::{Serializer, transcode};
 
 const ROLES: &str = r#"{"publisher":{"features":{"payload_transparency":true}},"subscriber":{},
     "caller":{"features":{"payload_transparency":true}},"callee":{"features":{"payload_transparency":true}}}"#;

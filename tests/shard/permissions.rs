@@ -3,15 +3,15 @@
 use super::places::{PLACES, Place, REALMS, everywhere, named};
 use super::rig::{Rig, realm};
 use super::{connect, frames, messages};
-use common::history::History;
-use common::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
-use common::metrics::Counter;
-use common::security::{
+use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
+use base::uri::matches;
+use dataplane::feed::{FeedDown, RealmPolicy};
+use model::history::History;
+use model::metrics::Counter;
+use model::security::{
     Access, Coverage, Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles,
 };
-use common::snapshot::Delta;
-use common::uri::matches;
-use dataplane::feed::{FeedDown, RealmPolicy};
+use model::snapshot::Delta;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::clients::World;
 use super::frames;
 use super::hall::{ABLE, Hall, PLAIN, Seats, apart, everywhere};
 use super::places::{PLACES, REALMS};
-use common::ids::{Match, RealmId};
+use base::ids::{Match, RealmId};
 use dataplane::feed::FeedDown;
 use serde_json::Value;
 use std::collections::BTreeSet;

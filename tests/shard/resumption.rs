@@ -9,11 +9,11 @@ use super::places::{PLACES, Place, everywhere};
 use super::rig::Rig;
 use super::switches::{both, off, put_on};
 use super::{connect, connect_with, frames, messages};
-use common::features::{Feature, FeatureSet};
-use common::metrics::Gauge;
-use common::rules::Bounds;
 use dataplane::feed::FeedDown;
 use dataplane::shard::ShardConfig;
+use model::features::{Feature, FeatureSet};
+use model::metrics::Gauge;
+use model::rules::Bounds;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 use super::places::{PLACES, Place, REALMS, everywhere};
 use super::rig::{Rig, Store};
 use super::{event, frames, join, messages};
-use common::metrics::Gauge;
 use dataplane::feed::FeedDown;
+use model::metrics::Gauge;
 use std::time::Duration;
 
 const ROLES: &str = r#"{"publisher":{},"subscriber":{}}"#;

@@ -3,7 +3,7 @@
 use super::clients::World;
 use super::connect;
 use super::places::{PLACES, everywhere};
-use common::ids::{Match, RealmId, RouteKind, route_id};
+use base::ids::{Match, RealmId, RouteKind, route_id};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -5,10 +5,10 @@ use super::clients::World;
 use super::places::{PLACES, everywhere};
 use super::rig::Rig;
 use super::{HELLO, connect, frames, messages};
-use common::metrics::Counter;
-use common::transport::{FrameKind, Framing, upgrade, write_client_frame};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
+use codec::wamp::Serializer;
 use dataplane::shard::{Acknowledged, ShardConfig, Vitals};
+use model::metrics::Counter;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ mod chaos;
 use super::clients::World;
 use super::places::{PLACES, Place, REALMS, everywhere};
 use super::rig::{self, Rig};
-use common::features::{FEATURES, Feature, FeatureSet};
-use common::ids::SnapshotVersion;
-use common::rules::{ANONYMOUS, BOUNDS, Bound, Bounds, RoleRules, Rules};
-use common::snapshot::Delta;
+use base::ids::SnapshotVersion;
 use dataplane::feed::FeedDown;
+use model::features::{FEATURES, Feature, FeatureSet};
+use model::rules::{ANONYMOUS, BOUNDS, Bound, Bounds, RoleRules, Rules};
+use model::snapshot::Delta;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn put(world: &mut World, change: u64, rules: &Rules) {
 }
 
 pub fn put_on(rig: &mut Rig, realm: &str, change: u64, rules: &Rules) {
-    let realm = common::snapshot::Realm { rules: rules.pack(), ..rig::realm(realm) };
+    let realm = model::snapshot::Realm { rules: rules.pack(), ..rig::realm(realm) };
     rig.feed(&FeedDown::Delta(std::sync::Arc::new(Delta {
         version: SnapshotVersion(change + 1),
         follows: SnapshotVersion(change),
@@ -559,10 +559,10 @@ fn too_long_a_part_ends_the_call_it_belongs_to() {
 #[test]
 fn nothing_is_wider_than_the_node() {
     for (bound, name) in BOUNDS {
-        let node = Bounds::of(&common::config::Config::default().limits);
+        let node = Bounds::of(&model::config::Config::default().limits);
         let wide =
             rules(FeatureSet::EMPTY, Bounds::NONE, FeatureSet::EMPTY, Bounds::NONE.with(bound, u32::MAX - 1));
-        let held = wide.of_role(ANONYMOUS, common::snapshot::Anonymous::Loopback, &node).bounds;
+        let held = wide.of_role(ANONYMOUS, model::snapshot::Anonymous::Loopback, &node).bounds;
         assert_eq!(held.get(bound), node.get(bound), "{name}");
     }
 }

@@ -1,11 +1,11 @@
 //! A client that talks WAMP over one framing and serializer and remembers enough to judge every answer.
 
-use common::transport::{
+use codec::transport::{
     Frame, Framer, Framing, Role, Subprotocol, batch, rawsocket, upgrade, write_client_message,
 };
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{Message, OwnedValue, Payload, Serializer, decode};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{Message, OwnedValue, Payload, Serializer, decode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What one payload says: who made it, for which URI, its number there.

@@ -1,11 +1,11 @@
 //! A blocking WAMP client. Messages are JSON values whatever the serializer: `json!([32, 1, {}, "a.b"])`.
 
 use super::{Node, PATIENCE};
-use common::transport::{
+use codec::transport::{
     Frame, FrameKind, Framer, Framing, Role, Subprotocol, batch, rawsocket, upgrade, write_client_frame,
     write_client_message,
 };
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -118,7 +118,7 @@ impl Client {
             Framing::RawSocket => rawsocket_handshake(&mut stream, wire.serializer)?,
             _ => websocket_handshake(&mut stream, wire.subprotocol())?,
         };
-        let bytes_max = common::limits::MESSAGE_BYTES_MAX;
+        let bytes_max = base::limits::MESSAGE_BYTES_MAX;
         let mut client = Self {
             wire,
             session: 0,
@@ -427,7 +427,7 @@ pub fn decode(serializer: Serializer, bytes: &[u8]) -> Value {
 }
 
 fn rawsocket_handshake(stream: &mut TcpStream, serializer: Serializer) -> io::Result<Vec<u8>> {
-    let message_bytes_max = common::limits::MESSAGE_BYTES_MAX;
+    let message_bytes_max = base::limits::MESSAGE_BYTES_MAX;
     stream.write_all(&rawsocket::write(rawsocket::Handshake { serializer, message_bytes_max }))?;
     let mut octets = [0; 4];
     stream.read_exact(&mut octets)?;

@@ -2,7 +2,7 @@
 
 use super::client::Wire;
 use super::{eventually, http};
-use common::transport::Framing;
+use codec::transport::Framing;
 use serde_json::Value;
 use std::fs::File;
 use std::net::SocketAddr;

@@ -5,16 +5,16 @@ use crate::admin::pages::Answer;
 use crate::admin::route::{Passed, Route};
 use crate::admin::routes::{perform, refusal};
 use crate::admin::{Admin, read_bounded};
-use crate::objects::api::Api;
+use apispec::SPEC_BYTES_MAX;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use common::api::SPEC_BYTES_MAX;
-use common::config::RealmConfig;
-use common::security::order::{Asker, Order, Reply};
-use common::text;
+use base::text;
+use model::config::RealmConfig;
+use model::security::order::{Asker, Order, Reply};
 use serde_json::{Map, json};
 use std::path::PathBuf;
+use store::api::Api;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

@@ -6,13 +6,13 @@ use crate::admin::orders::invalid;
 use crate::admin::read_body;
 use crate::admin::route::{Action, PAGE, Parameter, Passed, Route};
 use crate::admin::routes::refusal;
-use crate::security::page::Page;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
-use common::security::json;
+use model::security::json;
+use security::page::Page;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -112,12 +112,15 @@ impl Passed {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Page {
+/// The page of a list that the query asks for.
+pub struct Paged(pub Page);
+
+impl<S: Sync> FromRequestParts<S> for Paged {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
         let query = parse_query(parts.uri.query().unwrap_or_default(), &PAGE);
-        Self::or_all(&query).map_err(|refused| refusal(refused.into()))
+        Page::or_all(&query).map(Self).map_err(|refused| refusal(refused.into()))
     }
 }
 

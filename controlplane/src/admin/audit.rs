@@ -4,11 +4,11 @@
 //! answered after its line was written; a full disk stops the log and not the administration.
 
 use crate::admin::keywords::is_procedure;
-use crate::security::procedures;
-use common::config::{Audit, Config};
-use common::coordination::Procedure;
-use common::security::order::{Order, Reply};
-use common::time::iso_8601;
+use base::time::iso_8601;
+use model::config::{Audit, Config};
+use model::coordination::Procedure;
+use model::security::order::{Order, Reply};
+use security::procedures;
 use serde_json::{Map, Value, json};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -307,7 +307,7 @@ const LIST_MAX: usize = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::order::Asker;
+    use model::security::order::Asker;
 
     fn order(procedure: &str, args: Value) -> Order {
         let asker = Asker { realm: "r".into(), authid: "ann".into(), ..Asker::default() };

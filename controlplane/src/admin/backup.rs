@@ -3,13 +3,13 @@
 
 use crate::admin::orders::{Given, Orders, unknown};
 use crate::admin::route::{Passed, Route};
-use crate::objects::store::reset;
-use crate::security::page::Page;
-use common::security::order::{Order, Reply};
-use common::uri::wamp;
+use base::uri::wamp;
+use model::security::order::{Order, Reply};
+use security::page::Page;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use store::db::reset;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

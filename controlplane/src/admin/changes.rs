@@ -8,8 +8,8 @@ use crate::reload::{Pending, Reloaded, RestartError};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use common::config::Change;
-use common::security::order::Asker;
+use model::config::Change;
+use model::security::order::Asker;
 use serde_json::{Value, json};
 
 pub(super) fn routes() -> Vec<Route> {

@@ -1,28 +1,28 @@
 //! `/cluster`: the nodes as this one sees them, and how far they agree; join, leave and forget.
 
 use crate::admin::access::{Need, is_named};
+use crate::admin::arguments::Paged;
 use crate::admin::pages::{Answer, fail, stopping};
 use crate::admin::route::Route;
 use crate::admin::{Admin, consensus, read_body};
-use crate::cluster::swim::identity::Identity;
-use crate::cluster::swim::{ForgetError, State};
-use crate::cluster::{BroadcastStatus, ClaimsStatus, ClusterStatus, ExchangeStatus, MemberStatus};
 use crate::io::driver::View;
 use crate::io::swim::{JoinError, MembershipView};
-use crate::objects::conflict::{Conflict, Sibling};
-use crate::security::page::Page;
 use axum::body::Body;
 use axum::extract::{Path, State as From};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use common::ids::NodeId;
-use common::metrics::Gauge;
-use common::security::order::Asker;
+use base::ids::NodeId;
+use cluster::swim::identity::Identity;
+use cluster::swim::{ForgetError, State};
+use cluster::{BroadcastStatus, ClaimsStatus, ClusterStatus, ExchangeStatus, MemberStatus};
+use model::metrics::Gauge;
+use model::security::order::Asker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::conflict::{Conflict, Sibling};
 use uuid::Uuid;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -63,7 +63,11 @@ async fn members(admin: &Admin) -> Answer {
 }
 
 /// The last conflicts of stored objects, the newest first.
-pub async fn conflicts(From(admin): From<Admin>, Extension(asker): Extension<Asker>, page: Page) -> Answer {
+pub async fn conflicts(
+    From(admin): From<Admin>,
+    Extension(asker): Extension<Asker>,
+    Paged(page): Paged,
+) -> Answer {
     let listed = admin.store.conflicts().await;
     let listed = listed.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
     let stats = admin.store.stats();
@@ -319,7 +323,7 @@ const NOT_CONFIGURED: &str = "this node is in no cluster: cluster.discovery is n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::objects::value::{Kind, Rule};
+    use store::value::{Kind, Rule};
 
     #[test]
     fn names_of_users_are_for_those_who_may_see_users() {

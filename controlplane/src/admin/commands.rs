@@ -20,11 +20,9 @@ pub use top::top;
 use crate::admin::access::OPERATOR_FILE;
 use crate::admin::orders::LONG_ORDER_MAX;
 use crate::io::security_files;
-use crate::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
-use crate::objects::store;
 use blake3::Hash;
-use common::config::{Config, RealmConfig};
-use common::process::chain;
+use model::config::{Config, RealmConfig};
+use model::process::chain;
 use serde_json::Value;
 use std::fmt::Write as _;
 use std::io::{self, Read, Write};
@@ -32,6 +30,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
+use store::db;
+use store::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ pub fn realm_remove(config: &Config, name: &str) -> ExitCode {
 
 /// `signalbox store reset`: for a node that is stopped.
 pub fn store_reset(config: &Config) -> ExitCode {
-    let reset = store::reset::reset(&config.data_dir, SystemTime::now());
+    let reset = db::reset::reset(&config.data_dir, SystemTime::now());
     let told =
         |aside: PathBuf| format!("the store is now {}; the next start makes a new one\n", aside.display());
     report(reset.map(told).map_err(|error| OperatorError::Refused(chain(&error))))

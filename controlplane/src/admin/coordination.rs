@@ -3,10 +3,10 @@
 
 use crate::admin::orders::{Given, Orders, invalid};
 use crate::admin::route::{Passed, Route};
-use crate::coordination::Call;
-use common::coordination::Procedure;
-use common::security::order::{Order, Reply};
-use common::uri::wamp;
+use base::uri::wamp;
+use coordination::Call;
+use model::coordination::Procedure;
+use model::security::order::{Order, Reply};
 
 pub(super) async fn perform(orders: &Orders, procedure: &Procedure, order: Order) -> Result<Reply, Reply> {
     let has_subject = matches!(procedure.subjects, ["name" | "key" | "group"]);

@@ -8,7 +8,7 @@ use crate::io::driver::View;
 use crate::node::Stats;
 use axum::Json;
 use axum::extract::State;
-use common::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
+use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

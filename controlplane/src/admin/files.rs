@@ -11,13 +11,13 @@ use crate::admin::{Admin, apis, read_bounded};
 use crate::io::object_files::Leftovers;
 use crate::io::security_files::BYTES_MAX;
 use crate::reload::LoadFiles;
-use crate::security::files::{self, Declared};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use common::config::RealmConfig;
-use common::security::order::{Asker, Order, Reply};
+use model::config::RealmConfig;
+use model::security::order::{Asker, Order, Reply};
+use security::files::{self, Declared};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tracing::info;
@@ -108,7 +108,7 @@ pub(super) async fn post(
         let _turn = turn;
         let checked = tokio::task::spawn_blocking(move || {
             let realms =
-                common::security::file::from_json(&bytes).map_err(|error| format!("the file: {error}"))?;
+                model::security::file::from_json(&bytes).map_err(|error| format!("the file: {error}"))?;
             files::check(Declared::all("the file", realms), &[], u32::MAX)
         });
         let declared = checked.await.map_err(|error| invalid(error.to_string()))?.map_err(invalid)?;

@@ -7,9 +7,9 @@
 use crate::admin::access::write_secret;
 use crate::io::driver::Handle;
 use crate::io::security_files::{BYTES_MAX, read_bounded};
-use crate::security::files::Declared;
 use blake3::{Hash, Hasher};
-use common::security::{Credential, folded};
+use model::security::{Credential, folded};
+use security::files::Declared;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@
 use crate::admin::{Client, Facts};
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
-use common::transport::origins::is_foreign;
+use codec::transport::origins::is_foreign;
 use std::net::{IpAddr, SocketAddr};
 
 /// Why a request is refused.

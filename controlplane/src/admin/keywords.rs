@@ -4,9 +4,9 @@
 
 use crate::admin::route::{Action, Passed};
 use crate::admin::{routes, shape, shapes::SHAPES};
-use crate::security::procedures::Procedure;
-use common::security::json;
-use common::security::order::Order;
+use model::security::json;
+use model::security::order::Order;
+use security::procedures::Procedure;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -7,9 +7,9 @@
 use crate::admin::access::write_secret;
 use crate::admin::orders::{Orders, own_order, value};
 use crate::io::object_files::Leftovers;
-use crate::security::items::Item;
-use crate::security::refusal::Refusal;
-use common::security::order::{Order, Reply};
+use model::security::order::{Order, Reply};
+use security::items::Item;
+use security::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::mem::discriminant;

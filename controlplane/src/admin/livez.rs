@@ -2,10 +2,10 @@
 
 use crate::admin::Admin;
 use crate::admin::pages::stopping;
-use crate::consensus::{Role, Status};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use consensus::{Role, Status};
 use std::time::Duration;
 
 /// The reason of a failure.

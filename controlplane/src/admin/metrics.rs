@@ -6,22 +6,22 @@ mod mqtt;
 mod replication;
 
 use crate::admin::Facts;
-use crate::cluster::swim::{DropReason, State};
 use crate::io::coordination::Report;
 use crate::io::disk::DiskStats;
 use crate::io::driver::View;
 use crate::io::swim::MembershipView;
 use crate::io::{inbox, proc};
 use crate::node::Stats;
-use crate::objects::store::{COMMIT_MS, Store};
-use crate::objects::value::Rule;
-use common::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
+use cluster::swim::{DropReason, State};
+use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
 use num_traits::AsPrimitive;
 use prometheus::TextEncoder;
 use prometheus::proto::{self, Bucket, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use store::db::{COMMIT_MS, Store};
+use store::value::Rule;
 
 pub fn render(
     view: &View<'_>,

@@ -5,13 +5,13 @@
 use crate::admin::orders::{Given, Orders, invalid, unknown};
 use crate::admin::route::{Passed, Route};
 use crate::admin::sessions::UserFilter;
-use crate::inbox::Listed;
-use crate::security::page::Page;
-use crate::security::refusal::Refusal;
+use base::ids::RealmId;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use common::ids::RealmId;
-use common::security::order::{Order, Reply};
+use model::security::order::{Order, Reply};
+use mqtt_store::Listed;
+use security::page::Page;
+use security::refusal::Refusal;
 use serde_json::{Value, json};
 
 pub(super) fn routes() -> Vec<Route> {

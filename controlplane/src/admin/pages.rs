@@ -6,15 +6,15 @@ use crate::admin::{Admin, Facts, changes, console, livez, metrics, realms};
 use crate::io::driver::View;
 use crate::io::{placement, proc};
 use crate::node::DataPlane;
-use crate::objects::store::Store;
 use axum::Json;
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use common::metrics::Gauge;
+use model::metrics::Gauge;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
+use store::db::Store;
 
 /// What most pages answer with.
 pub type Answer = Result<Json<Value>, Response>;

@@ -5,11 +5,11 @@
 //! out who are elsewhere. Unknown users take as long as others.
 
 use crate::admin::Admin;
-use crate::security::password::PasswordOptions;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::security::order::{ADMIN_REALM, Asker};
-use common::security::{Credential, folded};
+use model::security::order::{ADMIN_REALM, Asker};
+use model::security::{Credential, folded};
+use security::password::PasswordOptions;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::Mutex;

@@ -4,29 +4,28 @@
 //! uses it, so a client can use the realm as soon as the command returns.
 
 use crate::admin::access::{Need, is_named, needs_token};
-use crate::admin::arguments::parse_query;
+use crate::admin::arguments::{Paged, parse_query};
 use crate::admin::pages::{Answer, fail, stopping};
 use crate::admin::route::Route;
 use crate::admin::{Admin, read_body, rules};
 use crate::io::driver::{Change, ChangeError, View};
-use crate::objects::catalog::{Entry, RealmError};
-use crate::objects::store::StoreError;
-use crate::security::page::Page;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use common::config::RealmConfig;
-use common::history::{History, HistoryError};
-use common::ids::{Match, RealmId};
-use common::rules::Rules;
-use common::security::json;
-use common::security::order::{ADMIN_REALM, Asker};
-use common::snapshot::Anonymous;
+use base::ids::{Match, RealmId};
+use model::config::RealmConfig;
+use model::history::{History, HistoryError};
+use model::rules::Rules;
+use model::security::json;
+use model::security::order::{ADMIN_REALM, Asker};
+use model::snapshot::Anonymous;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
+use store::catalog::{Entry, RealmError};
+use store::db::StoreError;
 use tokio::time::timeout;
 
 /// The body of PUT for a realm, without its [`rules`]. Omitted fields get their defaults.
@@ -112,7 +111,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>, page: Page) -> Answer {
+async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>, Paged(page): Paged) -> Answer {
     let realms = admin.handle.view(move |view| {
         let named = listed(view).map(|entry| (&entry.config.name, entry));
         rows(view, page.select(named.filter(|(name, _)| asker.is_operator || **name == asker.realm)))

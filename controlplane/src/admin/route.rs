@@ -82,7 +82,7 @@ impl Route {
         self
     }
 
-    /// A list that is sorted by name: see [`Page`](crate::security::page::Page).
+    /// A list that is sorted by name: see [`Page`](security::page::Page).
     pub fn paged(mut self) -> Self {
         self.query.extend(PAGE);
         self

@@ -14,10 +14,10 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, on};
 use axum::{Extension, Json, Router};
-use common::coordination::split_details;
-use common::security::json;
-use common::security::order::{Asker, Order, Reply};
-use common::uri::{order_name, wamp};
+use base::uri::{order_name, wamp};
+use model::coordination::split_details;
+use model::security::json;
+use model::security::order::{Asker, Order, Reply};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, LazyLock};
@@ -183,8 +183,8 @@ fn status_of(uri: &str) -> StatusCode {
         "payload_size_exceeded" => StatusCode::PAYLOAD_TOO_LARGE,
         "too_many_requests" => StatusCode::TOO_MANY_REQUESTS,
         _ if uri == wamp::UNAVAILABLE => StatusCode::SERVICE_UNAVAILABLE,
-        _ if uri.starts_with("signalbox.") && common::api::status_of(uri) != 500 => {
-            StatusCode::from_u16(common::api::status_of(uri)).unwrap_or(StatusCode::BAD_REQUEST)
+        _ if uri.starts_with("signalbox.") && apispec::status_of(uri) != 500 => {
+            StatusCode::from_u16(apispec::status_of(uri)).unwrap_or(StatusCode::BAD_REQUEST)
         }
         _ => StatusCode::BAD_REQUEST,
     }

@@ -1,9 +1,9 @@
 //! The rules of a realm as JSON: the keys of `[[realm]]` and `[[realm.role]]` in the configuration file,
 //! sizes in bytes.
 
-use common::features::{FEATURES, Feature, FeatureSet};
-use common::rules::{BOUNDS, Bounds, RoleRules, Rules};
-use common::topics::Space;
+use codec::topics::Space;
+use model::features::{FEATURES, Feature, FeatureSet};
+use model::rules::{BOUNDS, Bounds, RoleRules, Rules};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 

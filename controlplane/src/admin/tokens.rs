@@ -9,13 +9,13 @@
 use crate::admin::orders::{Given, invalid, own_order, unknown, value};
 use crate::admin::route::{Passed, Route};
 use crate::io::driver::{Handle, wall_us};
-use crate::labels::labels;
-use crate::security::administrators::{self, TOKEN_PREFIX};
 use axum::{Extension, Json};
+use base::labels;
+use base::time::iso_8601;
+use base::uri::wamp;
 use blake3::Hash;
-use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
-use common::time::iso_8601;
-use common::uri::wamp;
+use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
+use security::administrators::{self, TOKEN_PREFIX};
 use serde_json::{Value, json};
 
 labels! {

@@ -3,9 +3,9 @@
 use crate::admin::orders::{Given, invalid, unknown, value};
 use crate::admin::route::{Passed, Route};
 use crate::bridge::control::{self, Filter, Question};
-use crate::security::refusal::Refusal;
-use common::security::order::{Order, Reply};
-use common::time::rfc_3339;
+use base::time::rfc_3339;
+use model::security::order::{Order, Reply};
+use security::refusal::Refusal;
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::path::Path;

@@ -2,9 +2,9 @@
 
 use crate::bridge::client::HttpError;
 use crate::bridge::session::{EMPTY, Session};
-use common::uri::wamp;
-use common::wamp::OwnedValue;
-use common::wamp::message::code;
+use base::uri::wamp;
+use codec::wamp::OwnedValue;
+use codec::wamp::message::code;
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::io;

@@ -1,7 +1,7 @@
 //! The socket on which the control plane asks the bridge: one JSON question and one reply per connection.
 
 pub use crate::bridge::failed::Filter;
-use common::security::order::Reply;
+use model::security::order::Reply;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
 use std::io;

@@ -4,8 +4,8 @@ use crate::bridge::callee::{BAD_GATEWAY, Call, CallError, Outcome};
 use crate::bridge::client::{Client, Request, parse_method, parse_url};
 use crate::bridge::session::EMPTY;
 use crate::bridge::{headers, reach};
-use common::http::header_text;
-use common::wamp::OwnedValue;
+use codec::http::header_text;
+use codec::wamp::OwnedValue;
 use std::time::Duration;
 use url::Url;
 

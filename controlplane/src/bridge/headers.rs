@@ -1,8 +1,8 @@
 //! HTTP headers from the configuration and from calls.
 
 use crate::bridge::secrets;
-use common::api::HOP_BY_HOP;
-use common::wamp::OwnedValue;
+use apispec::HOP_BY_HOP;
+use codec::wamp::OwnedValue;
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -2,8 +2,8 @@
 //!
 //! A name is resolved once for each connection, and the checked address is the one that is dialled.
 
-use common::config::Bridge;
-use common::security::network::Network;
+use model::config::Bridge;
+use model::security::network::Network;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Replaces `${env:NAME}` and `${file:PATH}` in values of the configuration.
 
 use crate::io::security_files::read_bounded;
-use common::text;
+use base::text;
 use std::path::Path;
 
 /// Errors name the variable or file, never its content.

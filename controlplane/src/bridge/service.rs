@@ -4,11 +4,11 @@ use crate::bridge::callee::{BAD_GATEWAY, Call, CallError, Outcome, TOO_MANY_REQU
 use crate::bridge::client::{Client, Request, Response, parse_method, parse_url};
 use crate::bridge::token::Tokens;
 use crate::bridge::{headers, reach};
-use common::config::{self, Procedure};
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Serializer};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Serializer};
 use hyper::Method;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap};
+use model::config::{self, Procedure};
 use std::time::Duration;
 use url::Url;
 

@@ -1,12 +1,12 @@
 //! A WAMP session of the bridge: RawSocket and MessagePack on the data plane's private socket.
 
 use crate::bridge::control::SocketPath;
+use base::uri::wamp;
 use bytes::BytesMut;
-use common::config::Outbound;
-use common::transport::rawsocket::{self, Handshake, PREFIX_BYTES};
-use common::uri::wamp;
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Serializer};
+use codec::transport::rawsocket::{self, Handshake, PREFIX_BYTES};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Serializer};
+use model::config::Outbound;
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
@@ -144,11 +144,11 @@ impl Received {
     const UNREADABLE: OwnedValue = OwnedValue::Bool(false);
 
     fn decode(bytes: &[u8]) -> Self {
-        use common::wamp::Message::{Event, Invocation};
+        use codec::wamp::Message::{Event, Invocation};
         if let Ok(OwnedValue::List(elements)) = OwnedValue::decode(SERIALIZER, bytes) {
             return Self(elements);
         }
-        let head = match common::wamp::decode(SERIALIZER, bytes) {
+        let head = match codec::wamp::decode(SERIALIZER, bytes) {
             Ok(Invocation { request, registration, .. }) => [code::INVOCATION, request, registration],
             Ok(Event { subscription, publication, .. }) => [code::EVENT, subscription, publication],
             _ => return Self(Vec::new()),

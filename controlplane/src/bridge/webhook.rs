@@ -10,8 +10,8 @@
 use crate::bridge::failed::{Delivery, Failed, Filter};
 use crate::bridge::receiver::Receiver;
 use crate::io::driver::wall_us;
-use common::log_limiter::{LOG_INTERVAL, LogLimiter};
-use common::time::iso_8601;
+use base::log_limiter::{LOG_INTERVAL, LogLimiter};
+use base::time::iso_8601;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};

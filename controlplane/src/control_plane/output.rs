@@ -1,13 +1,12 @@
 //! Outputs of the control plane, and the reasons why a node is not ready.
 
-use crate::cluster::links::Channel;
-use crate::cluster::{Notice, Waiting};
 use crate::node::{Output as FromNode, Unready};
-use crate::objects::store::StoreError;
-use crate::objects::store::task::{StoreTask, Token};
-use crate::security;
+use base::ids::NodeId;
 use bytes::Bytes;
-use common::ids::NodeId;
+use cluster::links::Channel;
+use cluster::{Notice, Waiting};
+use store::db::StoreError;
+use store::db::task::{StoreTask, Token};
 
 #[derive(Debug)]
 pub enum Output {

@@ -1,7 +1,7 @@
 //! Building of snapshots, on a thread that gives way to others.
 
 use crate::io::memfd;
-use crate::routes::snapshot::SnapshotInput;
+use cluster::routes::snapshot::SnapshotInput;
 use rustix::process::{Pid, setpriority_process};
 use std::io;
 use std::os::fd::OwnedFd;

@@ -8,10 +8,10 @@
 
 use crate::io::driver::{Driver, Handle};
 use crate::node::UplinkId;
-use common::ids::{SHARDS_MAX, ShardId};
-use common::security::order::{Order, Reply};
-use common::uplink::{Collector, Down, Up, parts};
-use common::uri::wamp;
+use base::ids::{SHARDS_MAX, ShardId};
+use base::uri::wamp;
+use model::security::order::{Order, Reply};
+use model::uplink::{Collector, Down, Up, parts};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -163,7 +163,7 @@ const ASKED_MAX: usize = 256;
 /// Questions to the data plane at a time.
 const WAITING_MAX: usize = 256;
 /// The arguments have half of this at most: see the shards' bound.
-const ORDER_BYTES_MAX: usize = common::api::SPEC_BYTES_MAX + (64 << 10);
+const ORDER_BYTES_MAX: usize = apispec::SPEC_BYTES_MAX + (64 << 10);
 const REPLY_BYTES_MAX: usize = 4 << 20;
 /// Longer than shards wait for each other when many sessions end.
 const ANSWER_MAX: Duration = Duration::from_secs(35);
@@ -172,7 +172,7 @@ const ROOM_RETRY: Duration = Duration::from_millis(2);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::order::Asker;
+    use model::security::order::Asker;
 
     #[test]
     fn an_order_arrives_in_parts_and_nonsense_is_refused() {

@@ -5,7 +5,6 @@
 
 use crate::io::driver::{Handle, UplinkState};
 use crate::io::placement;
-use crate::lock;
 use crate::node::restart_policy::{End, RestartPolicy, Verdict};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
@@ -14,6 +13,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
+use store::lock;
 use tokio::process::{Child, Command};
 use tokio::signal::unix;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! Events from other nodes for the driver: members, links and their round-trip times.
 
-use crate::cluster::links::Channel;
 use crate::io::links::{LinkEvent, LinkStats, Links, Members};
+use cluster::links::Channel;
 use std::future::pending;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

@@ -12,19 +12,19 @@ mod handle;
 
 pub use handle::{CoordinationHandle, Report};
 
-use crate::cluster::links::{Channel, FRAME_BYTES_MAX};
-use crate::consensus::{self, Consensus, Role};
-use crate::coordination::{Coordination, Output, State};
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::disk::Disk;
 use crate::io::driver::{next_event, sleep_until, spawn_vital};
 use crate::io::links::LinkEvent;
-use crate::objects::store::{self, OpenError, consensus_log};
-use common::config::{Config, Discovery};
-use common::ids::NodeId;
-use common::security::order::Reply;
+use base::ids::NodeId;
+use cluster::links::{Channel, FRAME_BYTES_MAX};
+use consensus::{Consensus, Role};
+use coordination::{Coordination, Output, State};
+use model::config::{Config, Discovery};
+use model::security::order::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use store::db::{self, OpenError, consensus_log};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
 
@@ -34,7 +34,7 @@ pub fn start(
     node: NodeId,
     cluster: Option<ClusterEvents>,
 ) -> Result<(CoordinationHandle, mpsc::Receiver<Output>), OpenError> {
-    let (mut log, stored) = consensus_log::open(&config.data_dir.join(store::FOLDER))?;
+    let (mut log, stored) = consensus_log::open(&config.data_dir.join(db::FOLDER))?;
     let (now, (boot, seed)) = (Instant::now(), uuid::Uuid::new_v4().as_u64_pair());
     let is_expected = config.consensus.bootstrap_expect > 0;
     let core = (is_expected || cluster.is_some() || !stored.is_empty())
@@ -84,7 +84,7 @@ type Input = Box<dyn FnOnce(&mut Task, Instant) + Send>;
 struct Task {
     machine: Coordination,
     node: NodeId,
-    config: common::config::Consensus,
+    config: model::config::Consensus,
     inputs: mpsc::Receiver<Input>,
     /// None: the node is in no cluster.
     cluster: Option<ClusterEvents>,

@@ -1,12 +1,12 @@
 //! Commits writes to a [`TableFile`] on another thread, one at a time.
 
-use crate::objects::store::engine::EngineError;
-use crate::objects::store::table_file::{self, TableFile};
-use crate::objects::store::{COMMIT_MS, StoreError};
-use common::process::chain;
+use model::process::chain;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::db::engine::EngineError;
+use store::db::table_file::{self, TableFile};
+use store::db::{COMMIT_MS, StoreError};
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{error, info};

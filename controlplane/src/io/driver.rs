@@ -1,7 +1,6 @@
 //! The task that owns the [`ControlPlane`]: it passes events in one at a time and carries out the outputs.
 //! Other tasks use a [`Handle`].
 
-use crate::cluster::{ClusterStatus, ObjectsStatus};
 use crate::control_plane::{ControlPlane, Output};
 use crate::io::calls::Calls;
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
@@ -12,26 +11,27 @@ use crate::io::store_tasks::{self, Work};
 use crate::io::uplink::{Connection, Packet};
 use crate::io::{builder, log};
 use crate::node::{self, LocalNode, UplinkId};
-use crate::objects::catalog::RealmError;
-use crate::objects::record::Object;
-use crate::objects::store::task::{StoreDone, Token};
-use crate::objects::store::{Store, StoreError};
-use crate::routes::snapshot::SnapshotInput;
-use crate::security::password::Job;
-use crate::security::refusal::Refusal;
-use crate::security::{self, OrderId};
-use common::config::{Config, RealmConfig};
-use common::ids::{BootEpoch, SnapshotVersion};
-use common::process::status;
-use common::security::order::{Order, Reply};
-use common::uplink::{Down, Up};
+use base::ids::{BootEpoch, SnapshotVersion};
+use cluster::routes::snapshot::SnapshotInput;
+use cluster::{ClusterStatus, ObjectsStatus};
+use model::config::{Config, RealmConfig};
+use model::process::status;
+use model::security::order::{Order, Reply};
+use model::uplink::{Down, Up};
 use ring::rand::{SecureRandom, SystemRandom};
+use security::OrderId;
+use security::password::Job;
+use security::refusal::Refusal;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use store::catalog::RealmError;
+use store::db::task::{StoreDone, Token};
+use store::db::{Store, StoreError};
+use store::record::Object;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{debug, error};

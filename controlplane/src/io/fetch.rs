@@ -1,11 +1,11 @@
 //! One HTTP request with a bounded answer. It follows no redirect; the caller bounds the time.
 
 use crate::io::security_files::read_bounded;
-use crate::security::issuer::Target;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, Uri, header};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use security::issuer::Target;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -95,7 +95,7 @@ pub fn authorities(ca_file: String) -> Result<RootCertStore, FetchError> {
         read_bounded(&path, BUNDLE_BYTES_MAX).map_err(|error| format!("{}: {error}", path.display()))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(
-        CertificateDer::pem_slice_iter(&common::text::pem(&pem)).map_while(Result::ok),
+        CertificateDer::pem_slice_iter(&base::text::pem(&pem)).map_while(Result::ok),
     );
     if roots.is_empty() {
         return Err(format!("{} has no certificate", path.display()).into());

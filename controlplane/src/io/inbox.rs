@@ -18,19 +18,19 @@ mod shards;
 pub use door::Door;
 pub use handle::{InboxHandle, Kept, Report};
 
-use crate::inbox::{Inbox, Settings, Write};
 use crate::io::cluster_events::ClusterEvents;
 use crate::io::disk::Disk;
 use crate::io::driver::{Driver, Handle, next_event, sleep_until, spawn_vital, wall_us};
 use crate::io::inbox::clock::Clock;
 use crate::io::inbox::nodes::Nodes;
 use crate::io::inbox::shards::Shards;
-use crate::objects::store::table_file::TableFile;
-use crate::objects::store::{self, OpenError, inbox_file};
-use common::config::{Config, Discovery};
-use common::ids::NodeId;
+use base::ids::NodeId;
+use model::config::{Config, Discovery};
+use mqtt_store::{Inbox, Settings, Write};
 use std::sync::Arc;
 use std::time::Instant;
+use store::db::table_file::TableFile;
+use store::db::{self, OpenError, inbox_file};
 use tokio::sync::mpsc;
 
 /// The stored sessions before their task runs.
@@ -43,7 +43,7 @@ pub struct Loaded {
 
 /// Blocks for as long as it takes to read all queues, so call it before the timers of membership start.
 pub fn load(config: &Config, node: NodeId) -> Result<Loaded, OpenError> {
-    let (file, records, records_damaged) = inbox_file::open(&config.data_dir.join(store::FOLDER))?;
+    let (file, records, records_damaged) = inbox_file::open(&config.data_dir.join(db::FOLDER))?;
     let clock = Clock::new(Instant::now(), wall_us() / 1_000);
     let seed = uuid::Uuid::new_v4().as_u64_pair().0;
     let machine = Inbox::new(clock.now(), node, seed, settings(config), records);
@@ -181,4 +181,4 @@ const TURN_INPUTS_MAX: usize = 64;
 const WRITE_RETRY_MS: u64 = 500;
 /// A pipe in which this much waits takes no further output. It is more than a window, so such a pipe always
 /// gets a confirmation, which wakes the task.
-const WAITING_BYTES_MAX: usize = 2 * common::pipe::WINDOW_PACKETS as usize * common::pipe::PACKET_BYTES_MAX;
+const WAITING_BYTES_MAX: usize = 2 * base::pipe::WINDOW_PACKETS as usize * base::pipe::PACKET_BYTES_MAX;

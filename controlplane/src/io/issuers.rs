@@ -6,8 +6,8 @@
 use crate::io::driver::{Driver, Handle};
 use crate::io::fetch::{self, Content, FetchError};
 use crate::io::security_files::read_bounded;
-use crate::security::issuer::{KeySource, Keys, Target};
-use common::security::{VerifyingKey, jwks};
+use model::security::{VerifyingKey, jwks};
+use security::issuer::{KeySource, Keys, Target};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -11,16 +11,16 @@
 
 mod connection;
 
-use crate::cluster::links::link::{End, LinkConfig};
-use crate::cluster::links::table::{ConnectionId, Live, Output, Table};
-use crate::cluster::links::{Channel, DownReason, Hello, Link, Refusal};
-use crate::cluster::swim::View;
 use crate::io::driver::{sleep_until, wall_us};
 use crate::io::links::connection::{Cell, Connection, Order};
 use crate::io::ports;
+use base::ids::NodeId;
+use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
-use common::ids::NodeId;
-use common::log_limiter::{LOG_INTERVAL, LogLimiter};
+use cluster::links::link::{End, LinkConfig};
+use cluster::links::table::{ConnectionId, Live, Output, Table};
+use cluster::links::{Channel, DownReason, Hello, Link, Refusal};
+use cluster::swim::View;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -122,7 +122,7 @@ impl Links {
     /// Queues a frame for `node`. False: it is not linked or its queue is full, and the frame is not sent.
     ///
     /// # Panics
-    /// When `body` is longer than [`crate::cluster::links::FRAME_BYTES_MAX`].
+    /// When `body` is longer than [`cluster::links::FRAME_BYTES_MAX`].
     pub fn send(&self, node: NodeId, channel: Channel, body: Bytes) -> bool {
         self.send_on(node, None, channel, body)
     }
@@ -152,7 +152,7 @@ impl Links {
         let _ = self.0.close.try_send(node);
     }
 
-    /// The links that are up, by node; at most [`common::ids::NODES_MAX`].
+    /// The links that are up, by node; at most [`base::ids::NODES_MAX`].
     pub fn links(&self) -> Vec<LinkStats> {
         let (up, now, wall_ms) = (lock(&self.0.up), Instant::now(), wall_us() / 1_000);
         up.iter()
@@ -456,7 +456,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Queued events, each with a frame of at most [`crate::cluster::links::FRAME_BYTES_MAX`].
+/// Queued events, each with a frame of at most [`cluster::links::FRAME_BYTES_MAX`].
 const EVENTS_MAX: usize = 64;
 const CLOSES_MAX: usize = 64;
 const INCOMING_MAX: usize = 16;

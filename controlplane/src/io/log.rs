@@ -1,8 +1,8 @@
 //! Log lines for notices.
 
-use crate::cluster::Notice as Cluster;
 use crate::node::Notice;
-use crate::objects::replica::exchange::Tally;
+use cluster::Notice as Cluster;
+use store::replica::exchange::Tally;
 use tracing::{debug, error, info, warn};
 
 /// Logs an event of the node and its data plane.

@@ -3,12 +3,12 @@
 //! News share the queue of calls, so a session that has joined a group finds itself among the members.
 
 use crate::control_plane::ControlPlane;
-use crate::coordination::Coordination;
-use crate::coordination::crdt::WallTime;
 use crate::io::driver::wall_us;
-use crate::objects::entries::EntryNews;
-use crate::routes::marks::MarkChange;
+use cluster::routes::marks::MarkChange;
+use coordination::Coordination;
+use coordination::crdt::WallTime;
 use std::time::{Duration, Instant};
+use store::entries::EntryNews;
 
 pub struct News {
     marks: Vec<MarkChange>,

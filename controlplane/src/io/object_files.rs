@@ -1,12 +1,12 @@
 //! Reads and checks the files with objects that a configuration names. Blocks.
 
 use crate::io::security_files::{self, FileError, read_bounded};
-use crate::objects::api::Api;
-use crate::security::files::Declared;
-use common::api::SPEC_BYTES_MAX;
-use common::config::Config;
-use common::text;
+use apispec::SPEC_BYTES_MAX;
+use base::text;
+use model::config::Config;
+use security::files::Declared;
 use std::path::PathBuf;
+use store::api::Api;
 
 pub struct ObjectFiles {
     pub realms: Vec<Declared>,

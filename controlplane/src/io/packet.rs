@@ -1,7 +1,7 @@
 //! Unix `SOCK_SEQPACKET` sockets under tokio: packets keep their bounds, and a packet may carry one
 //! descriptor.
 
-use common::limits::LINK_FRAME_BYTES_MAX;
+use base::limits::LINK_FRAME_BYTES_MAX;
 use rustix::cmsg_space;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};

@@ -1,6 +1,6 @@
 //! CPU placement of the control plane.
 
-use common::config::Cores;
+use model::config::Cores;
 use rustix::io::Errno;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use std::io;

@@ -1,8 +1,8 @@
 //! Reads and checks security files. Blocks.
 
-use crate::security::files::{self, Declared};
-use common::config::Config;
-use common::security::file::{from_json, from_toml};
+use model::config::Config;
+use model::security::file::{from_json, from_toml};
+use security::files::{self, Declared};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

@@ -3,16 +3,15 @@
 //! Tasks are submitted without waiting for earlier ones, so changes share a commit. Results keep their order
 //! because the catalog applies them one after the other.
 
-use crate::cluster::STORE_TASKS_MAX;
 use crate::io::driver::Event;
-use crate::objects::store::Store;
-use crate::objects::store::task::{StoreDone, StoreTask, Token};
-use crate::objects::{entries, retained};
-use crate::security;
+use cluster::STORE_TASKS_MAX;
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn, ready};
 use std::pin::{Pin, pin};
 use std::task::Poll;
+use store::db::Store;
+use store::db::task::{StoreDone, StoreTask, Token};
+use store::{entries, retained};
 use tokio::sync::mpsc;
 
 /// A task and its token.

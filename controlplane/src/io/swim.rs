@@ -1,15 +1,15 @@
 //! The task that owns the [`Swim`] machine and its UDP socket. Other tasks use a [`MembershipHandle`].
 
-use crate::cluster::discovery::DiscoveryCounts;
-use crate::cluster::links::Channel;
-use crate::cluster::swim::identity::{Identity, is_reachable};
-use crate::cluster::swim::{Change, Counts, DropReason, ForgetError, Member, Output, State, Swim, View};
 use crate::io::driver::sleep_until;
 use crate::io::links::{Links, Members, SwimPacket};
 use crate::io::ports;
+use base::ids::NodeId;
+use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
-use common::ids::NodeId;
-use common::log_limiter::{LOG_INTERVAL, LogLimiter};
+use cluster::discovery::DiscoveryCounts;
+use cluster::links::Channel;
+use cluster::swim::identity::{Identity, is_reachable};
+use cluster::swim::{Change, Counts, DropReason, ForgetError, Member, Output, State, Swim, View};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

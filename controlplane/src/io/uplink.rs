@@ -7,8 +7,8 @@
 use crate::io::driver::Event;
 use crate::io::packet::{Listener, Packets};
 use crate::node::UplinkId;
-use common::limits::LINK_FRAME_BYTES_MAX;
-use common::uplink::Up;
+use base::limits::LINK_FRAME_BYTES_MAX;
+use model::uplink::Up;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -143,8 +143,6 @@ fn is_passing(error: &io::Error) -> bool {
     )
 }
 
-/// Name of the socket in the data folder.
-pub const SOCKET: &str = "link.sock";
 /// Frames queued to one data plane; there are few, see `publish`.
 const QUEUE_FRAMES_MAX: usize = 64;
 /// Connections at one time, refused ones included.

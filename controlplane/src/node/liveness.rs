@@ -8,7 +8,7 @@
 //!                                              └─ yes: SPARED_TIME more, once ─┘
 //! ```
 
-use common::ids::{ShardId, ShardSet};
+use base::ids::{ShardId, ShardSet};
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Default, Debug)]

@@ -14,19 +14,19 @@ pub mod restart_policy;
 
 use crate::node::liveness::Liveness;
 use crate::node::remote_updates::RemoteUpdates;
-use crate::objects::catalog::{Catalog, RealmError, Taken};
-use crate::objects::record::Object;
-use crate::objects::retained::Retain;
-use crate::routes::publisher::{Policy, Publish, Publisher};
-use crate::routes::registry::{ClaimError, LocalChange, Registry};
-use crate::routes::remote::Remote;
-use crate::routes::snapshot::SnapshotInput;
-use common::config::{Config, RealmConfig};
-use common::ids::{BootEpoch, Match, NodeId, RealmId, SHARDS_MAX, ShardId, ShardSet, SnapshotVersion};
-use common::snapshot::Source;
-use common::uplink::{Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RouteChange, Up, agreed_protocol};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, SHARDS_MAX, ShardId, ShardSet, SnapshotVersion};
+use cluster::routes::publisher::{Policy, Publish, Publisher};
+use cluster::routes::registry::{ClaimError, LocalChange, Registry};
+use cluster::routes::remote::Remote;
+use cluster::routes::snapshot::SnapshotInput;
+use model::config::{Config, RealmConfig};
+use model::snapshot::Source;
+use model::uplink::{Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RouteChange, Up, agreed_protocol};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+use store::catalog::{Catalog, RealmError, Taken};
+use store::record::Object;
+use store::retained::Retain;
 
 /// The id of an uplink connection, never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -77,7 +77,7 @@ pub struct DataPlane {
     announced: bool,
 }
 
-/// Counters and gauges of a shard in the order of [`common::metrics`].
+/// Counters and gauges of a shard in the order of [`model::metrics`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stats {
     pub cpu: u32,

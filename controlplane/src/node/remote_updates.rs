@@ -1,8 +1,8 @@
 //! Frames about other nodes for the data plane: their relays, their routes, and revoked registrations.
 
-use crate::routes::remote::Remote;
-use common::ids::{Match, NODES_MAX, RealmId};
-use common::uplink::{Down, Peer};
+use base::ids::{Match, NODES_MAX, RealmId};
+use cluster::routes::remote::Remote;
+use model::uplink::{Down, Peer};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,10 @@
 use super::*;
 use crate::node::liveness::SILENCE_MAX;
 use crate::node::remote_updates::{ROOM_KEPT, ROOM_RETRY};
-use crate::routes::claims::RouteKey;
-use common::ids::{Match, RealmId, RouteKind};
-use common::snapshot::Anonymous;
-use common::uplink::{Claim, RouteChange};
+use base::ids::{Match, RealmId, RouteKind};
+use cluster::routes::claims::RouteKey;
+use model::snapshot::Anonymous;
+use model::uplink::{Claim, RouteChange};
 
 const A: UplinkId = UplinkId(1);
 const B: UplinkId = UplinkId(2);

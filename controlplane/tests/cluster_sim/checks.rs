@@ -4,11 +4,11 @@ use crate::data::{Routes, Rules};
 use crate::site::{Process, Site};
 use crate::world::World;
 use crate::{oracle, removals};
-use common::ids::RouteKind;
-use common::share::Share;
-use controlplane::cluster::swim::identity::Identity;
-use controlplane::objects::replica::objects::Objects;
+use base::ids::RouteKind;
+use cluster::swim::identity::Identity;
+use model::share::Share;
 use std::collections::BTreeMap;
+use store::replica::objects::Objects;
 
 impl World {
     pub fn check_always(&mut self) -> Result<(), String> {

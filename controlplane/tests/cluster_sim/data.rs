@@ -1,12 +1,12 @@
 //! A data plane by script: what its shards claim, and what it believes of other nodes by what it was sent.
 
-use common::ids::{BootEpoch, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
-use common::security::{RealmSecurity, SecurityChange, User};
-use common::share::{Invoke, Share};
-use common::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, Up};
+use base::ids::{BootEpoch, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
+use cluster::routes::claims::RouteKey;
+use cluster::routes::snapshot::SnapshotInput;
 use controlplane::node::UplinkId;
-use controlplane::routes::claims::RouteKey;
-use controlplane::routes::snapshot::SnapshotInput;
+use model::security::{RealmSecurity, SecurityChange, User};
+use model::share::{Invoke, Share};
+use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, Up};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What nodes want; of a procedure that callees share, how.
@@ -270,7 +270,7 @@ impl Data {
             SecurityChange::Realm(realm) => _ = self.told_rules().realms.insert(realm.realm.clone(), *realm),
             SecurityChange::Patch { realm, settings, rules } => {
                 let told = self.told_rules().realms.entry(realm).or_default();
-                let grants = common::security::rule::replaced(&told.grants, &rules);
+                let grants = model::security::rule::replaced(&told.grants, &rules);
                 *told =
                     RealmSecurity { grants, ..settings.map_or_else(|| told.clone(), |settings| *settings) };
             }

@@ -3,16 +3,16 @@
 use crate::data::Data;
 use crate::oracle;
 use crate::world::{World, ms};
-use common::config::RealmConfig;
-use common::history::History;
-use common::ids::{Match, RealmId, RouteKind};
-use common::security::order::{Asker, Order};
-use common::share::Invoke;
-use common::snapshot::Anonymous;
+use base::ids::{Match, RealmId, RouteKind};
+use cluster::routes::claims::RouteKey;
 use controlplane::node::UplinkId;
-use controlplane::objects::store::memory::Memory;
-use controlplane::routes::claims::RouteKey;
+use model::config::RealmConfig;
+use model::history::History;
+use model::security::order::{Asker, Order};
+use model::share::Invoke;
+use model::snapshot::Anonymous;
 use serde_json::json;
+use store::db::memory::Memory;
 
 impl World {
     fn any(&mut self) -> usize {

@@ -1,9 +1,9 @@
 //! What lies between the sites: datagrams that are lost, late, doubled and out of order; connections that
 //! keep order, stand still and break.
 
+use base::ids::NodeId;
 use bytes::Bytes;
-use common::ids::NodeId;
-use controlplane::cluster::links::Channel;
+use cluster::links::Channel;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 

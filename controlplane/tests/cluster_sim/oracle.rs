@@ -1,11 +1,11 @@
 //! What was written, and what must be left of it.
 
-use controlplane::objects::dvvset::Actor;
-use controlplane::objects::record::{Object, place};
-use controlplane::objects::retained::RetainedObject;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::value::Kind;
 use std::collections::{BTreeMap, BTreeSet};
+use store::db::memory::Memory;
+use store::dvvset::Actor;
+use store::record::{Object, place};
+use store::retained::RetainedObject;
+use store::value::Kind;
 
 pub type History = BTreeMap<Actor, u64>;
 

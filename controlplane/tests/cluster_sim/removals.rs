@@ -1,11 +1,11 @@
 //! What was taken away from users and groups must stay so, unless somebody gave it back who knew.
 
-use controlplane::objects::document::{Document, REMOVALS_MAX};
-use controlplane::objects::hlc::Hlc;
-use controlplane::objects::record::Object;
-use controlplane::objects::store::memory::Memory;
-use controlplane::security::directory::Directory;
+use security::directory::Directory;
 use std::collections::BTreeSet;
+use store::db::memory::Memory;
+use store::document::{Document, REMOVALS_MAX};
+use store::hlc::Hlc;
+use store::record::Object;
 
 #[derive(Default)]
 pub struct Removals {

@@ -2,31 +2,31 @@
 
 use crate::data::Data;
 use crate::oracle;
-use common::config::Config;
-use common::ids::{NodeId, SnapshotVersion};
+use base::ids::{NodeId, SnapshotVersion};
+use cluster::Coordinator;
+use cluster::routes::publisher::Policy;
+use cluster::swim::identity::{About, Identity};
+use cluster::swim::seal::Keyring;
+use cluster::swim::{self, PROTOCOL, State, Swim};
 use controlplane::boot::{self, VERSIONS_AHEAD_US};
-use controlplane::cluster::swim::identity::{About, Identity};
-use controlplane::cluster::swim::seal::Keyring;
-use controlplane::cluster::swim::{self, PROTOCOL, State, Swim};
-use controlplane::cluster::{self, Coordinator};
 use controlplane::control_plane::{ControlPlane, RelayAddress};
 use controlplane::node::LocalNode;
-use controlplane::objects::catalog::Catalog;
-use controlplane::objects::store::Sources;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::stage::Change;
-use controlplane::objects::store::task::{StoreTask, Token};
-use controlplane::objects::store::thread::Request;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::value::Kind;
-use controlplane::objects::{realm, store};
-use controlplane::routes::publisher::Policy;
+use model::config::Config;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::catalog::Catalog;
+use store::db::Sources;
+use store::db::memory::Memory;
+use store::db::stage::Change;
+use store::db::task::{StoreTask, Token};
+use store::db::thread::Request;
+use store::db::worker::Worker;
+use store::value::Kind;
+use store::{db, realm};
 use uuid::Uuid;
 
 pub struct Site {
@@ -140,13 +140,13 @@ impl Site {
         Ok(())
     }
 
-    fn open(&self, config: &Config, seed: u64) -> Result<(Worker, store::Loaded), String> {
+    fn open(&self, config: &Config, seed: u64) -> Result<(Worker, db::Loaded), String> {
         let (wall_ms, mut rng) = (Arc::clone(&self.wall_ms), fastrand::Rng::with_seed(seed));
         let sources = Sources {
             wall_ms: Box::new(move || wall_ms.load(Relaxed)),
             random: Box::new(move || rng.u64(..)),
         };
-        let settings = store::Settings::of(config);
+        let settings = db::Settings::of(config);
         Worker::open(Box::new(self.disk.clone()), self.disk.inode(), &settings, sources, Arc::default())
             .map_err(|error| error.to_string())
     }

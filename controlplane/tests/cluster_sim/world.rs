@@ -5,19 +5,18 @@ use crate::network::{Datagram, Link, Network};
 use crate::oracle::{self, Oracle, Write};
 use crate::removals::Removals;
 use crate::site::{Site, address};
+use base::ids::{BootEpoch, NodeId};
 use bytes::Bytes;
-use common::ids::{BootEpoch, NodeId};
-use common::security::order::Reply;
-use common::uplink::{Peer, Up};
-use controlplane::cluster::links::Channel;
-use controlplane::cluster::{JOIN_MAX, swim};
+use cluster::links::Channel;
+use cluster::routes::claims::RouteKey;
+use cluster::{JOIN_MAX, swim};
 use controlplane::control_plane::Output;
 use controlplane::node::Output as FromNode;
-use controlplane::objects::store::task::{StoreDone, StoreTask, Token};
-use controlplane::routes::claims::RouteKey;
-use controlplane::security;
+use model::security::order::Reply;
+use model::uplink::{Peer, Up};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use store::db::task::{StoreDone, StoreTask, Token};
 
 /// What happened in a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -491,7 +490,7 @@ impl World {
         let now = self.now;
         let (revokes, peers) = (self.bug != Some(Bug::NoRevoke), self.bug != Some(Bug::StalePeers));
         let retained = self.bug != Some(Bug::NoRetained);
-        if let FromNode::Send { uplink: link, frame: common::uplink::Down::Peers { peers } } = &output
+        if let FromNode::Send { uplink: link, frame: model::uplink::Down::Peers { peers } } = &output
             && self.sites[at].data.link == Some(*link)
         {
             self.check_kept(at, peers)?;
@@ -500,11 +499,11 @@ impl World {
         let Some(process) = &mut site.process else { return Ok(()) };
         let answers = match output {
             FromNode::Send { uplink: link, frame } if site.data.link == Some(link) => match frame {
-                common::uplink::Down::Revoke { .. } if !revokes => vec![],
-                common::uplink::Down::Retained { .. } if !retained => vec![],
-                common::uplink::Down::Peers { .. } if !peers && !site.data.peers.is_empty() => vec![],
+                model::uplink::Down::Revoke { .. } if !revokes => vec![],
+                model::uplink::Down::Retained { .. } if !retained => vec![],
+                model::uplink::Down::Peers { .. } if !peers && !site.data.peers.is_empty() => vec![],
                 frame => {
-                    let frame = common::uplink::Down::decode(&frame.encode());
+                    let frame = model::uplink::Down::decode(&frame.encode());
                     let frame = frame.map_err(|error| format!("control plane {at}: {error}"))?;
                     site.data.take(frame).map_err(|error| format!("data plane {at}: {error}"))?
                 }
@@ -638,7 +637,7 @@ pub fn ms(ms: u64) -> Duration {
 /// Frames the data plane's link takes.
 const LINK_ROOM: usize = 64;
 /// Work that may wait for a store.
-const WORK_MAX: usize = controlplane::cluster::STORE_TASKS_MAX + 256;
+const WORK_MAX: usize = cluster::STORE_TASKS_MAX + 256;
 /// A connection that carries nothing for this long breaks.
 const LINK_SILENCE_MAX: Duration = Duration::from_secs(5);
 const MAINTAIN_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,20 +1,20 @@
 //! The `crdt` store over real stores in memory, whose records are delayed, repeated and reordered.
 
-use common::ids::NodeId;
-use common::security::order::Reply;
-use controlplane::coordination::crdt::WallTime;
-use controlplane::coordination::{Call, Coordination, Output};
-use controlplane::objects::entries::{Entries, EntryNews};
-use controlplane::objects::entry::Entry;
-use controlplane::objects::record::Object;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::store::{Settings, Sources, StoreError};
-use controlplane::objects::value::Kind;
+use base::ids::NodeId;
+use coordination::crdt::WallTime;
+use coordination::{Call, Coordination, Output};
+use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::db::memory::Memory;
+use store::db::worker::Worker;
+use store::db::{Settings, Sources, StoreError};
+use store::entries::{Entries, EntryNews};
+use store::entry::Entry;
+use store::record::Object;
+use store::value::Kind;
 
 #[test]
 fn all_nodes_and_watches_end_with_the_latest_write_of_each_key() {

@@ -1,10 +1,10 @@
 //! Lists and monitors of groups against a model, while routes repeat and nodes come and go.
 
-use common::ids::{NodeId, RealmId};
-use common::mark;
-use common::security::order::Reply;
-use controlplane::coordination::{Call, Coordination, Output};
-use controlplane::routes::marks::Marks;
+use base::ids::{NodeId, RealmId};
+use cluster::routes::marks::Marks;
+use coordination::{Call, Coordination, Output};
+use model::mark;
+use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

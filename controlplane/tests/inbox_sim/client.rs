@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Connection, arrivals};
 use crate::script::{CLOSE, GROUP, deposit, open, text};
 use crate::shard::Event;
-use common::inbox::{Delivery, Deposit, Down, Open, Request, Share};
+use model::inbox::{Delivery, Deposit, Down, Open, Request, Share};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The publisher and its count. Even counts have QoS 2.

@@ -1,11 +1,11 @@
 //! Nodes, links and disks. Everything in transit is delayed at random, and lost with its process or link.
 
 use crate::shard::Shard;
-use common::ids::{NodeId, ShardId};
-use common::inbox::{Open, Request};
-use common::pipe::Pipe;
-use controlplane::inbox::{Inbox, Settings, Status, Write};
+use base::ids::{NodeId, ShardId};
+use base::pipe::Pipe;
 use fastrand::Rng;
+use model::inbox::{Open, Request};
+use mqtt_store::{Inbox, Settings, Status, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

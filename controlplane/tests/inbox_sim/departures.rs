@@ -2,8 +2,8 @@
 
 use crate::cluster::Cluster;
 use crate::script::{open, settings};
-use common::inbox::Reason;
-use controlplane::inbox::{Inbox, Settings};
+use model::inbox::Reason;
+use mqtt_store::{Inbox, Settings};
 
 fn steps(cluster: &Cluster, at: usize) -> usize {
     cluster.nodes[at].inbox.as_ref().unwrap().departure_steps()

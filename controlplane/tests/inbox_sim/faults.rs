@@ -4,8 +4,8 @@
 use crate::client::{Client, SHARED};
 use crate::cluster::{Cluster, Disk, STEP_MS};
 use crate::script::{GROUP, REALM, filter, settings};
-use common::inbox::{Filter, Request, client_key};
-use controlplane::inbox::Inbox;
+use model::inbox::{Filter, Request, client_key};
+use mqtt_store::Inbox;
 use std::collections::BTreeSet;
 
 #[test]

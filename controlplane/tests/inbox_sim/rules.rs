@@ -2,8 +2,8 @@
 
 use crate::cluster::Cluster;
 use crate::script::{GROUP, REALM, body, deposit, filter, open, settings};
-use common::inbox::{Delivery, Deposit, Filter, Open, Reason, Request, Share, Will, client_key};
-use controlplane::inbox::{Settings, WhenFull};
+use model::inbox::{Delivery, Deposit, Filter, Open, Reason, Request, Share, Will, client_key};
+use mqtt_store::{Settings, WhenFull};
 use std::time::Duration;
 
 fn three(copies: u8) -> Cluster {
@@ -398,7 +398,7 @@ fn a_burst_that_takes_several_turns_survives_a_kill_between_them() {
     let texts: Vec<String> = (0..180).map(|count| count.to_string()).collect();
     texts.iter().for_each(|text| cluster.request(outbox, Request::Deposit(deposit("t", text))));
     for up in std::mem::take(&mut cluster.nodes[0].shard.ups) {
-        cluster.tell(0, |inbox, now| inbox.up(now, common::ids::ShardId(0), up));
+        cluster.tell(0, |inbox, now| inbox.up(now, base::ids::ShardId(0), up));
     }
     cluster.step();
     assert!(cluster.sum(|it| it.counters.deposited) < 180);

@@ -2,9 +2,9 @@
 
 use crate::cluster::{Cluster, Connection};
 use crate::shard::Event;
-use common::ids::{Match, RealmId};
-use common::inbox::{Body, Delivery, Deposit, Down, Filter, Open, Opened, Reason, Request};
-use controlplane::inbox::Settings;
+use base::ids::{Match, RealmId};
+use model::inbox::{Body, Delivery, Deposit, Down, Filter, Open, Opened, Reason, Request};
+use mqtt_store::Settings;
 use std::time::Duration;
 
 pub const REALM: RealmId = RealmId(7);

@@ -1,6 +1,6 @@
 //! A shard as the inbox sees it.
 
-use common::inbox::{Body, Down, Handed, Interest, Open, Request, Resumed, Up};
+use model::inbox::{Body, Down, Handed, Interest, Open, Request, Resumed, Up};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl Line {
                 self.finish(number - 1);
                 self.unanswered.pop_front();
             }
-            Down::Deliver { delivery: common::inbox::Delivery { sequence, .. }, .. }
+            Down::Deliver { delivery: model::inbox::Delivery { sequence, .. }, .. }
             | Down::Release { sequence, .. } => {
                 assert!(*sequence > self.delivered, "nothing is repeated on one connection");
                 self.delivered = *sequence;

@@ -2,17 +2,17 @@
 //! are against the default bound.
 
 use crate::world::{open_bounded, sent};
-use common::ids::NodeId;
-use controlplane::objects::record::{Object, place};
-use controlplane::objects::replica::exchange::Next;
-use controlplane::objects::store::StoreError;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::value::Kind;
+use base::ids::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::db::StoreError;
+use store::db::memory::Memory;
+use store::db::worker::Worker;
+use store::record::{Object, place};
+use store::replica::exchange::Next;
+use store::value::Kind;
 
 #[test]
 fn a_healthy_cluster_forgets_as_fast_as_it_deletes_and_stays_below_the_alert() {

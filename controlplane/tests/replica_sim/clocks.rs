@@ -2,18 +2,18 @@
 //! right, and nothing written later loses against it.
 
 use crate::world::{open_with, sent};
-use common::ids::NodeId;
-use controlplane::objects::record::{Object, place};
-use controlplane::objects::replica::exchange::{Exchange, Next};
-use controlplane::objects::replica::objects::Objects;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::value::Kind;
+use base::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::db::memory::Memory;
+use store::db::worker::Worker;
+use store::record::{Object, place};
+use store::replica::exchange::{Exchange, Next};
+use store::replica::objects::Objects;
+use store::value::Kind;
 
 struct Node {
     disk: Memory,

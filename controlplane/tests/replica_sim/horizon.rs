@@ -6,15 +6,7 @@
 //! it, horizons never fall, and in the end no deletion is left.
 
 use crate::world::{open_bounded, sent};
-use common::ids::NodeId;
-use controlplane::objects::record::{Object, place};
-use controlplane::objects::replica::exchange::{Exchange, ExchangeError, Next};
-use controlplane::objects::replica::horizon::Stamps;
-use controlplane::objects::replica::message::Refusal;
-use controlplane::objects::replica::objects::Objects;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::value::Kind;
+use base::ids::NodeId;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::collections::BTreeSet;
@@ -22,6 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::db::memory::Memory;
+use store::db::worker::Worker;
+use store::record::{Object, place};
+use store::replica::exchange::{Exchange, ExchangeError, Next};
+use store::replica::horizon::Stamps;
+use store::replica::message::Refusal;
+use store::replica::objects::Objects;
+use store::value::Kind;
 
 #[derive(Clone, Debug)]
 enum Step {

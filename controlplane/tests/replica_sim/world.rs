@@ -1,22 +1,22 @@
 //! The replicas, the network between them, and what must hold.
 
-use common::ids::NodeId;
-use controlplane::objects::dvvset::Actor;
-use controlplane::objects::record::{Object, place};
-use controlplane::objects::replica::exchange::{Exchange, Next};
-use controlplane::objects::replica::message::Message;
-use controlplane::objects::replica::objects::Objects;
-use controlplane::objects::store::Settings;
-use controlplane::objects::store::Sources;
-use controlplane::objects::store::engine::Row;
-use controlplane::objects::store::memory::Memory;
-use controlplane::objects::store::worker::Worker;
-use controlplane::objects::value::Kind;
+use base::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use store::db::Settings;
+use store::db::Sources;
+use store::db::engine::Row;
+use store::db::memory::Memory;
+use store::db::worker::Worker;
+use store::dvvset::Actor;
+use store::record::{Object, place};
+use store::replica::exchange::{Exchange, Next};
+use store::replica::message::Message;
+use store::replica::objects::Objects;
+use store::value::Kind;
 
 /// What a run may get wrong on purpose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,13 +1,13 @@
 //! A control plane in a thread, a scripted data plane over a real socket, and a small HTTP client.
 
-use common::config::Config;
-use common::ids::{BootEpoch, SnapshotVersion};
-use common::process::Process;
-use common::snapshot::Snapshot;
-use common::uplink::{Down, LINK_PROTOCOL, Up};
+use base::ids::{BootEpoch, SnapshotVersion};
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
 use controlplane::io::child::Stop;
 use memmap2::Mmap;
+use model::config::Config;
+use model::process::Process;
+use model::snapshot::Snapshot;
+use model::uplink::{Down, LINK_PROTOCOL, Up};
 use rustix::fs::{SealFlags, fcntl_get_seals};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
@@ -205,7 +205,7 @@ impl DataPlane {
     }
 
     fn recv_any(&self) -> (Option<Down>, Option<OwnedFd>) {
-        let mut packet = vec![0; common::limits::LINK_FRAME_BYTES_MAX];
+        let mut packet = vec![0; base::limits::LINK_FRAME_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut slices = [IoSliceMut::new(&mut packet)];

@@ -12,8 +12,8 @@
 
 use super::expiring::Expiring;
 use crate::usage::network;
-use common::config::Logins;
 use foldhash::fast::RandomState;
+use model::config::Logins;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::time::Instant;

@@ -6,8 +6,8 @@ use super::{PROVIDER, USER};
 use crate::shard::core::clock::iso_8601;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::security::Method;
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::Method;
 use ring::hmac;
 use subtle::ConstantTimeEq;
 

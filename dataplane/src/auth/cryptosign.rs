@@ -2,7 +2,7 @@
 
 use super::scram::TLS_EXPORTER;
 use super::values::Hello;
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
 /// Returns the bytes to sign and `CHALLENGE.Extra`. A client that asks for a channel binding which its

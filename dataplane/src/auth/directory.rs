@@ -6,11 +6,11 @@
 use super::record::Record;
 use super::standing::login_rules;
 use super::values::{LoginRules, UserChanges};
-use common::security::credential::Kdf;
-use common::security::object::folded;
-use common::security::{RealmSecurity, SecurityChange, User};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use model::security::credential::Kdf;
+use model::security::object::folded;
+use model::security::{RealmSecurity, SecurityChange, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -230,7 +230,7 @@ fn head(key: &[u8; 32]) -> [u8; KEY_HEAD_BYTES] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::Credential;
+    use model::security::Credential;
 
     fn user(name: &str, groups: &[&str]) -> User {
         User {

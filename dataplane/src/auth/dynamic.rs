@@ -16,9 +16,9 @@ use super::values::{
     Admitted, AdmittedUser, Challenge, Decision, GroupSource, Hello, Outcome, Proof, Question, Refusal, Task,
 };
 use super::{Auth, LIMITED, Now, cra, is_name, made_up, sources};
-use common::security::token::{TOKEN_BYTES_MAX, is_token};
-use common::security::{Decider, Method, RealmSecurity, certificate};
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::token::{TOKEN_BYTES_MAX, is_token};
+use model::security::{Decider, Method, RealmSecurity, certificate};
 use ring::{digest, hmac};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! A user as the directory keeps it: `generation u8 │ length u16 │ name │ the rest in MessagePack`.
 
-use common::security::User;
+use model::security::User;
 
 /// How many bytes come before the name.
 const HEAD_BYTES: usize = 3;

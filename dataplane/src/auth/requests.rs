@@ -6,13 +6,13 @@ use super::tokens::expiring;
 use super::values::{Answer, Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
 use super::{Auth, Now, PASSWORD_BYTES_MAX, Reaction, admit, is_name, sources};
 use crate::shard::ConnId;
+use base::ids::ShardId;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::ids::ShardId;
-use common::security::token::{TOKEN_BYTES_MAX, is_token};
-use common::security::{Method, opaque};
-use common::transport::Credentials;
-use common::wamp::{OwnedValue, Serializer};
+use codec::transport::Credentials;
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::token::{TOKEN_BYTES_MAX, is_token};
+use model::security::{Method, opaque};
 
 impl Presented {
     /// Reads the value of `Authorization`. `None`: it is malformed, or of another scheme.

@@ -5,9 +5,9 @@ use super::sasl::{self, ClientFirst};
 use super::values::{Hello, Proof};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::security::Method;
-use common::security::credential::{Credential, Kdf, ScramKeys, prepared_name};
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
+use model::security::Method;
+use model::security::credential::{Credential, Kdf, ScramKeys, prepared_name};
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq;
 

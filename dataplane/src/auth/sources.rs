@@ -1,7 +1,7 @@
 //! From where a user may use a method.
 
 use super::values::{Ban, Refusal};
-use common::security::{Method, RealmSecurity, Roles, Source};
+use model::security::{Method, RealmSecurity, Roles, Source};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -65,7 +65,7 @@ fn all_groups<'a>(security: &'a RealmSecurity, groups: &'a [String]) -> BTreeSet
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::Group;
+    use model::security::Group;
 
     fn source(users: Roles, network: &str, method: Method) -> Source {
         Source { users, network: network.parse().unwrap(), method }

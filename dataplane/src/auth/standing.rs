@@ -4,9 +4,9 @@ use super::sources;
 use super::values::Hello;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use common::security::token::Claims;
-use common::security::{Credential, Method, RealmSecurity, User};
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::token::Claims;
+use model::security::{Credential, Method, RealmSecurity, User};
 use ring::digest;
 use std::net::IpAddr;
 

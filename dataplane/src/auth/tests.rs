@@ -3,13 +3,13 @@ use super::*;
 use crate::shard::ConnId;
 use crate::shard::rights::RealmRights;
 use crate::shard::values::identity::Identity;
+use base::ids::Match;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::config::Logins;
-use common::ids::Match;
-use common::security::credential::Secret;
-use common::security::token::{self, Claims};
-use common::security::{
+use model::config::Logins;
+use model::security::credential::Secret;
+use model::security::token::{self, Claims};
+use model::security::{
     Grant, Group, Network, Permission, PermissionSet, Policy, Resource, Roles, Source, VerifyingKey,
 };
 use ring::signature::{Ed25519KeyPair, KeyPair};

@@ -3,8 +3,8 @@
 use super::standing::Evidence;
 use super::values::{GroupSource, Hello, Outcome, Presented, Refusal, Step};
 use super::{Auth, Now, admit, is_name, sources};
-use common::security::token::{self, Claims};
-use common::security::{Method, RealmSecurity, User, VerifyingKey, folded};
+use model::security::token::{self, Claims};
+use model::security::{Method, RealmSecurity, User, VerifyingKey, folded};
 
 impl Step {
     /// The realm, and the secret of this step that may be a token.

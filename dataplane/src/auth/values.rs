@@ -2,10 +2,10 @@
 
 use super::standing::Evidence;
 use crate::shard::ConnId;
-use common::ids::{RealmId, ShardId};
-use common::security::{Decider, Method, RealmSecurity, User};
-use common::transport::Credentials;
-use common::wamp::OwnedValue;
+use base::ids::{RealmId, ShardId};
+use codec::transport::Credentials;
+use codec::wamp::OwnedValue;
+use model::security::{Decider, Method, RealmSecurity, User};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
@@ -55,7 +55,7 @@ pub struct Password {
     pub unescaped: Option<String>,
 }
 
-/// Key of [`common::security::User::tickets_since_ms`] as it was when the password was right.
+/// Key of [`model::security::User::tickets_since_ms`] as it was when the password was right.
 pub const TICKETS_SINCE: &str = "tickets_since_ms";
 
 /// The credentials of an HTTP request.

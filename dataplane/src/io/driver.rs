@@ -13,7 +13,7 @@
 use crate::io::tasks::TaskSchedule;
 use crate::io::turn::Turn;
 use crate::machine::Machine;
-use common::metrics::Counter;
+use model::metrics::Counter;
 use std::io;
 use std::time::{Duration, Instant};
 

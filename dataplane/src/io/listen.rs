@@ -4,7 +4,7 @@
 //! All are bound before the shards start, so a port chosen by the kernel is the same for all. A shard listens
 //! only once it has routes. Accepted sockets inherit `TCP_NODELAY` and `SO_SNDBUF`.
 
-use common::config::{Listener, Transport, UnixSocket};
+use model::config::{Listener, Transport, UnixSocket};
 use rustix::fs::{FileType, Mode};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, ipproto, sockopt};

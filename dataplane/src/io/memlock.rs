@@ -4,7 +4,7 @@
 //! a user share it. The node asks the kernel by trial instead of by version, because distributions backport.
 
 use crate::io::ring::{COMPLETIONS_PER_ENTRY, Ring};
-use common::config::Io;
+use model::config::Io;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::{Duration, Instant};
 
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn every_number_of_shards_fits_the_default_limit() {
-        for shards in 1..=common::ids::SHARDS_MAX {
+        for shards in 1..=base::ids::SHARDS_MAX {
             let entries = needs(shards).entries_within(DEFAULT_LIMIT, 4_096).expect("they fit");
             assert!(entries >= ENTRIES_MIN && needs(shards).bytes(entries) <= DEFAULT_LIMIT);
         }

@@ -9,7 +9,7 @@
 //! receiver takes batches, then checks that flag.
 
 use crate::io::wake::Waker;
-use common::ids::{SHARDS_MAX, ShardId, ShardSet};
+use base::ids::{SHARDS_MAX, ShardId, ShardSet};
 use rtrb::{Consumer, Producer, RingBuffer};
 use std::os::fd::RawFd;
 use std::sync::Arc;

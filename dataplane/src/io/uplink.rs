@@ -12,13 +12,13 @@ use crate::io::Waker;
 use crate::io::logins::LoginsEnd;
 use crate::reload::Reload;
 use crate::uplink::{Identity, Output, Uplink};
+use base::limits::LINK_FRAME_BYTES_MAX;
 use bytes::Bytes;
 use checker::{CHECKED_HERE_BYTES, Check, Checker};
-use common::limits::LINK_FRAME_BYTES_MAX;
-use common::snapshot::Snapshot;
-use common::uplink::Down;
 use crossbeam_channel::{Receiver, Sender};
 use mailbox::Mailbox;
+use model::snapshot::Snapshot;
+use model::uplink::Down;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, SealFlags, fcntl_get_seals, fstat};
 use rustix::net::{

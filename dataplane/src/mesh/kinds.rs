@@ -1,7 +1,7 @@
 //! The kinds of requests and answers between shards.
 
-use common::http::{Content, Problem};
-use common::wamp::Serializer;
+use codec::http::{Content, Problem};
+use codec::wamp::Serializer;
 
 /// How to cancel a call (WAMP advanced profile, "Call Canceling").
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

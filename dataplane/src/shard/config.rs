@@ -3,9 +3,9 @@
 use crate::secrets::{ListenerTls, Secrets};
 use crate::shard::tls::TlsConfig;
 use crate::usage::Usage;
-use common::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
-use common::ids::{BootEpoch, ShardId};
-use common::noise::{Entropy, Terms};
+use base::ids::{BootEpoch, ShardId};
+use model::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
+use model::noise::{Entropy, Terms};
 use std::ops::Range;
 use std::time::Duration;
 

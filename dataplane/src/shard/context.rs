@@ -11,9 +11,9 @@ use crate::shard::values::details::Details;
 use crate::shard::values::mqtt::{Message, Receiver, Run};
 use crate::shard::values::options::BadOption;
 use crate::shard::values::{Answering, Event};
-use common::ids::{Match, RouteKind};
-use common::security::{Coverage, Permission};
-use common::wamp::{Payload, Plain, Serializer};
+use base::ids::{Match, RouteKind};
+use codec::wamp::{Payload, Plain, Serializer};
+use model::security::{Coverage, Permission};
 use std::collections::VecDeque;
 
 #[derive(Debug)]

@@ -17,13 +17,13 @@ use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::resume::port::Far;
 use crate::shard::wamp::Sessions;
 use arrayvec::ArrayVec;
-use common::ids::{ShardId, ShardSet};
-use common::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
-use common::metrics::Counter;
-use common::relay::{self, Kind};
-use common::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch};
-use common::uri::wamp;
-use common::wamp::BURST_MAX;
+use base::ids::{ShardId, ShardSet};
+use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
+use base::uri::wamp;
+use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch};
+use codec::wamp::BURST_MAX;
+use model::metrics::Counter;
+use model::relay::{self, Kind};
 
 /// What it takes to look at a connection whose time has come.
 const LOOK_NS: usize = 300;

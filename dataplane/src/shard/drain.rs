@@ -8,7 +8,7 @@ use crate::shard::gateway::Gateway;
 use crate::shard::http::Transports;
 use crate::shard::resume::Resumption;
 use crate::shard::wamp::Sessions;
-use common::uri::wamp;
+use base::uri::wamp;
 
 /// Estimated cost of checking a slot, and of ending the connection in it.
 const LOOK_NS: usize = 300;

@@ -61,8 +61,8 @@ pub use crate::shard::tls::offload::SendKey;
 pub use crate::shard::tls::{TlsConfig, TlsError};
 use crate::shard::upkeep::Upkeep;
 use crate::shard::wamp::Sessions;
-use common::ids::{ShardId, ShardSet};
-use common::metrics::{Counter, Gauge, Metrics};
+use base::ids::{ShardId, ShardSet};
+use model::metrics::{Counter, Gauge, Metrics};
 use std::io;
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,7 @@
 pub(crate) mod client;
 pub(crate) mod offload;
 
-use common::tls::{TlsFault, explain, private_key};
+use model::tls::{TlsFault, explain, private_key};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConnection, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::CryptoProvider;

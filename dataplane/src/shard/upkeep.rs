@@ -6,11 +6,11 @@ use crate::shard::meta::endings::{Ending, SessionFilter};
 use crate::shard::routes::overlay::Sweep;
 use crate::shard::routes::realm::Settings;
 use crate::shard::wamp::Sessions;
-use common::history::History;
-use common::ids::SnapshotVersion;
-use common::metrics::Counter;
-use common::snapshot::{Delta, RealmView};
-use common::uri::{UriRule, wamp};
+use base::ids::SnapshotVersion;
+use base::uri::{UriRule, wamp};
+use model::history::History;
+use model::metrics::Counter;
+use model::snapshot::{Delta, RealmView};
 use std::collections::VecDeque;
 use std::sync::Arc;
 

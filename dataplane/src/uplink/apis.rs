@@ -1,7 +1,7 @@
 //! Compiles API specifications into the table that all shards share.
 
-use common::api::{Spec, Table};
-use common::security::SecurityChange;
+use apispec::{Spec, Table};
+use model::security::SecurityChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

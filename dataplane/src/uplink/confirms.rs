@@ -1,6 +1,6 @@
 //! What the control plane wants confirmed by all shards.
 
-use common::ids::ShardId;
+use base::ids::ShardId;
 use std::collections::VecDeque;
 
 /// The shards get numbers of our own: those of the next control plane may begin anew.

@@ -5,9 +5,9 @@
 
 use crate::feed::{Coordinated, FeedDown};
 use crate::uplink::Output;
-use common::coordination::{BATCH_BYTES_MAX, Request, decode, encode};
-use common::ids::{SHARDS_MAX, ShardId, ShardSet};
-use common::uplink::{Collector, Up, parts};
+use base::ids::{SHARDS_MAX, ShardId, ShardSet};
+use model::coordination::{BATCH_BYTES_MAX, Request, decode, encode};
+use model::uplink::{Collector, Up, parts};
 
 #[derive(Debug)]
 pub(super) struct Batches {

@@ -5,7 +5,7 @@
 
 use crate::feed::{FeedDown, InboxNews};
 use crate::uplink::Output;
-use common::ids::{ShardId, ShardSet};
+use base::ids::{ShardId, ShardSet};
 
 #[derive(Debug, Default)]
 pub(super) struct InboxPackets {

@@ -1,9 +1,9 @@
 //! The rules of realms for the shards.
 
 use crate::feed::RealmPolicy;
-use common::ids::RealmId;
-use common::security::{Policy, RealmSecurity, Rule, SecurityChange, rule};
-use common::uplink::Collector;
+use base::ids::RealmId;
+use model::security::{Policy, RealmSecurity, Rule, SecurityChange, rule};
+use model::uplink::Collector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 use super::*;
-use common::ids::{Match, RealmId, RouteKind};
-use common::security::{RealmSecurity, SecurityChange};
-use common::uplink::{RetainedTopic, parts};
+use base::ids::{Match, RealmId, RouteKind};
+use model::security::{RealmSecurity, SecurityChange};
+use model::uplink::{RetainedTopic, parts};
 
 const DRAIN: Duration = Duration::from_secs(10);
 

@@ -7,10 +7,10 @@ pub mod publisher;
 mod stream;
 
 use crate::client::{ClientError, Step};
-use common::mqtt::{
+use codec::mqtt::{
     Ack, Connect, Frame, Kind, Notice, Packet, Properties, Publish, Qos, Reason, Subscribe, Version,
 };
-use common::transport::Framing;
+use codec::transport::Framing;
 use publisher::Publisher;
 use stream::{Input, Output};
 
@@ -159,8 +159,8 @@ impl State {
     }
 }
 
-impl From<common::mqtt::Error> for ClientError {
-    fn from(error: common::mqtt::Error) -> Self {
+impl From<codec::mqtt::Error> for ClientError {
+    fn from(error: codec::mqtt::Error) -> Self {
         Self::Peer(format!("a bad packet: {}", error.words))
     }
 }

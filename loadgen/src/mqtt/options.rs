@@ -1,7 +1,7 @@
 //! The options of MQTT loads, and the topics and filters that follow from them.
 
 use clap::{Args, ValueEnum, value_parser};
-use common::mqtt::{Qos, Version};
+use codec::mqtt::{Qos, Version};
 
 #[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
 pub struct MqttOptions {

@@ -2,8 +2,8 @@
 
 use crate::mqtt::MqttPlan;
 use crate::mqtt::stream::Output;
-use common::mqtt::{Publish, Qos, Version};
-use common::transport::Framing;
+use codec::mqtt::{Publish, Qos, Version};
+use codec::transport::Framing;
 use std::collections::VecDeque;
 
 #[derive(Debug)]

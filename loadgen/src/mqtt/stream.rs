@@ -1,10 +1,10 @@
 //! MQTT packets in a byte stream, which may itself be cut into WebSocket messages.
 
 use crate::client::{ClientError, take};
-use common::limits::MESSAGE_BYTES_MAX;
-use common::mqtt::{Frame, Header};
-use common::transport::{self, FrameKind, Framer, Framing, Role, write_client_frame};
-use common::wamp::Serializer;
+use base::limits::MESSAGE_BYTES_MAX;
+use codec::mqtt::{Frame, Header};
+use codec::transport::{self, FrameKind, Framer, Framing, Role, write_client_frame};
+use codec::wamp::Serializer;
 
 #[derive(Debug)]
 pub struct Input {

@@ -6,7 +6,7 @@ use crate::cluster::START_MAX;
 use crate::lab::Lab;
 use crate::mqtt_client::{Client, lasting};
 use crate::support::eventually_within;
-use common::mqtt::{Qos, Reason, Version};
+use codec::mqtt::{Qos, Reason, Version};
 
 /// The node with the session and its connection is cut off. The majority goes on with the copy, the minority
 /// refuses lasting sessions, and after the healing only the newer connection is left.

@@ -130,7 +130,7 @@ fn refused_targets_and_failures_have_their_statuses() {
 
 #[test]
 fn no_client_can_call_or_serve_the_procedure_behind_it() {
-    const FORWARD: &str = common::config::Outbound::FORWARD;
+    const FORWARD: &str = model::config::Outbound::FORWARD;
     let server = Server::start(by_path);
     let (node, mut client) = start("");
     load(&node, &json!({ "/to/:how": forwarding(&server, json!({})) }));

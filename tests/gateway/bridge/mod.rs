@@ -61,7 +61,7 @@ fn reload(node: &Node, change: impl FnOnce(String) -> String) {
 }
 
 fn bridge_pid(node: &Node) -> Option<i32> {
-    let lock = node.data_dir().join(controlplane::lock::BRIDGE_LOCK);
+    let lock = node.data_dir().join(store::lock::BRIDGE_LOCK);
     let pid = std::fs::read_to_string(lock).ok()?.trim().parse().ok()?;
     std::fs::exists(format!("/proc/{pid}")).unwrap().then_some(pid)
 }

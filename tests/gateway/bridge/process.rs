@@ -4,7 +4,7 @@ use super::server::{Server, by_path};
 use super::{bridge_pid, edit, fetch, reload, service, signal_bridge, start};
 use crate::support::tls::Folder;
 use crate::support::{Client, Node, Setup, Wire, eventually};
-use common::config::Config;
+use model::config::Config;
 use rustix::process::Signal;
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;

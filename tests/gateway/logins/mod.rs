@@ -7,7 +7,7 @@ mod real_provider;
 
 use crate::support::cluster::Cluster;
 use crate::support::{Node, Wire, eventually, http};
-use common::transport::Framing;
+use codec::transport::Framing;
 use serde_json::{Value, json};
 use std::process::Command;
 

@@ -1,6 +1,6 @@
 //! Laws of the codec that hold for any bytes. The fuzz target `mqtt_packet` checks them too.
 
-use common::mqtt::*;
+use codec::mqtt::*;
 
 /// Reads the first packet of `bytes`, if it is whole and valid.
 pub fn check(bytes: &[u8], version: Version) -> Option<Packet> {

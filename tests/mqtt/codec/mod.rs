@@ -3,8 +3,8 @@
 mod laws;
 pub mod samples;
 
-use common::mqtt::Version::{V5, V31, V311};
-use common::mqtt::*;
+use codec::mqtt::Version::{V5, V31, V311};
+use codec::mqtt::*;
 use laws::{check, read};
 use mqtt_protocol_core::mqtt::packet::{self as library, v3_1_1, v5_0};
 use samples::Samples;

@@ -1,6 +1,6 @@
 //! Random valid packets.
 
-use common::mqtt::*;
+use codec::mqtt::*;
 
 pub struct Samples {
     pub rng: fastrand::Rng,

@@ -4,7 +4,7 @@ pub mod script;
 
 use crate::client::hello;
 use crate::codec::samples::Samples;
-use common::mqtt::*;
+use codec::mqtt::*;
 use script::{CLIENTS, OPEN, PACKET, RUN};
 
 const TOPICS: [&str; 4] = ["a", "a/b", "b", "$c"];

@@ -6,9 +6,9 @@
 //! ```
 
 use crate::rig::Rig;
-use common::config::{Listener, Transport};
-use common::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Version};
+use codec::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Version};
 use dataplane::shard::ShardConfig;
+use model::config::{Listener, Transport};
 use std::time::Duration;
 
 pub const CLIENTS: u8 = 6;

@@ -5,7 +5,7 @@ use crate::client::{Client, lasting};
 use crate::fixture::{node, tcp};
 use crate::support::node::signal;
 use crate::support::{self, Wire};
-use common::mqtt::{Kind, Message, Packet, Qos, Reason, Version};
+use codec::mqtt::{Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::json;
 use std::io::Write;
 use std::time::Duration;

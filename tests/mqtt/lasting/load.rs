@@ -4,7 +4,7 @@
 //! message as it comes: none is missing or out of order, and none with QoS 2 comes twice.
 
 use crate::client::{Client, lasting};
-use common::mqtt::{Ack, Kind, Message, Packet, Properties, Qos, Reason, Version};
+use codec::mqtt::{Ack, Kind, Message, Packet, Properties, Qos, Reason, Version};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;

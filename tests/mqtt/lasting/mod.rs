@@ -13,7 +13,7 @@ use crate::client::{Client, lasting};
 use crate::fixture::tcp;
 use crate::support::node::{await_end, signal};
 use crate::support::{Node, eventually};
-use common::mqtt::{Connect, Message, Qos, Reason, Version};
+use codec::mqtt::{Connect, Message, Qos, Reason, Version};
 
 /// Connects, again while the node says that it is unavailable. Returns whether the session was present.
 #[track_caller]

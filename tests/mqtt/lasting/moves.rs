@@ -5,7 +5,7 @@ use crate::client::{Client, lasting};
 use crate::fixture::{cluster, tcp};
 use crate::support::cluster::get;
 use crate::support::{Node, eventually};
-use common::mqtt::{Message, Qos, Reason, Version};
+use codec::mqtt::{Message, Qos, Reason, Version};
 
 #[test]
 fn a_session_follows_its_client_and_waits_for_its_dead_node() {

@@ -4,7 +4,7 @@ use super::{attach, begin, clean, expect, publish, resume, settle, text};
 use crate::client::{Client, lasting};
 use crate::fixture::{node, tcp};
 use crate::support::{self, Node, Wire};
-use common::mqtt::{Kind, Message, Packet, Qos, Reason, Subscribe, Version};
+use codec::mqtt::{Kind, Message, Packet, Qos, Reason, Subscribe, Version};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;

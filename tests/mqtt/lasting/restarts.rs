@@ -4,7 +4,7 @@ use super::{attach, begin, clean, expect, kill, publish, restart, resume, settle
 use crate::client::{Client, hello, lasting};
 use crate::fixture::{node, websocket};
 use crate::support::{self, Wire, http};
-use common::mqtt::{Connect, Kind, Message, Notice, Packet, Properties, Qos, Reason, Version};
+use codec::mqtt::{Connect, Kind, Message, Notice, Packet, Properties, Qos, Reason, Version};
 use serde_json::json;
 
 #[test]

@@ -7,7 +7,7 @@ use crate::logins::call;
 use crate::permissions::{grant, secured};
 use crate::support::console::operate;
 use crate::support::{self, Node, Wire, eventually};
-use common::mqtt::{Connect, Packet, Qos, Reason, Version};
+use codec::mqtt::{Connect, Packet, Qos, Reason, Version};
 use serde_json::json;
 
 #[test]

@@ -4,7 +4,7 @@ use super::{attach, begin, expect, publish, restart, resume, text};
 use crate::client::{hello, lasting};
 use crate::fixture::{cluster, node};
 use crate::flow::pipeline;
-use common::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
+use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
 use std::time::{Duration, Instant};
 
 /// The will's payload is the client id.

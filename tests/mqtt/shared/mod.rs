@@ -8,8 +8,8 @@ use crate::flow::{next_ack, number, numbered, pipeline};
 use crate::permissions::{grant, secured};
 use crate::support::console::operate;
 use crate::support::{self, Node, Wire, eventually};
-use common::mqtt::Version::{V5, V311};
-use common::mqtt::{Connect, Qos, Reason, Version};
+use codec::mqtt::Version::{V5, V311};
+use codec::mqtt::{Connect, Qos, Reason, Version};
 use serde_json::json;
 
 const GROUP: &str = "$share/g/a/+";

@@ -4,10 +4,10 @@ use crate::client::hello;
 use crate::flow::{number, numbered};
 use crate::fuzzed::script::settle;
 use crate::rig::Rig;
-use common::config::{Listener, Transport};
-use common::metrics::Counter;
-use common::mqtt::Version::V5;
-use common::mqtt::*;
+use codec::mqtt::Version::V5;
+use codec::mqtt::*;
+use model::config::{Listener, Transport};
+use model::metrics::Counter;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -4,7 +4,7 @@
 use super::{HTTP, Transport, answers, request, serving};
 use crate::rig::Rig;
 use crate::{HELLO, connect, frames};
-use common::metrics::Gauge;
+use model::metrics::Gauge;
 use std::time::Duration;
 
 const STEPS: usize = 400;

@@ -3,8 +3,8 @@
 use super::super::places::{PLACES, everywhere};
 use super::{AFTER, Client, PROCEDURE, TOPIC, World, numbers};
 use crate::frames;
-use common::metrics::{Counter, Gauge};
 use dataplane::shard::ShardConfig;
+use model::metrics::{Counter, Gauge};
 use serde_json::json;
 use std::time::Duration;
 

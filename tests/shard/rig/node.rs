@@ -2,17 +2,17 @@
 //! want.
 
 use super::shards::{self, Mesh};
-use common::config::Config;
-use common::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use common::keys::ClusterKeys;
-use common::metrics::{Gauge, Metrics};
-use common::noise::{Entropy, Purpose, Terms};
-use common::share::Share;
-use common::snapshot::{Snapshot, Source, build};
-use common::uplink::{Claim, Peer, RetainedTopic, RouteChange};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
 use dataplane::auth::{Auth, Now, Reaction};
 use dataplane::feed::{FeedDown, FeedUp, SharedSnapshot};
 use dataplane::shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig};
+use model::config::Config;
+use model::keys::ClusterKeys;
+use model::metrics::{Gauge, Metrics};
+use model::noise::{Entropy, Purpose, Terms};
+use model::share::Share;
+use model::snapshot::{Snapshot, Source, build};
+use model::uplink::{Claim, Peer, RetainedTopic, RouteChange};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::{able, put, rules, uses};
 use crate::clients::World;
 use crate::places::PLACES;
-use common::features::{FEATURES, FeatureSet};
-use common::rules::{BOUNDS, Bounds, Rules};
+use model::features::{FEATURES, FeatureSet};
+use model::rules::{BOUNDS, Bounds, Rules};
 use serde_json::{Value, json};
 
 /// Rules drawn at random, most of them of features that messages ask for often.

@@ -2,11 +2,11 @@
 
 use crate::admin::commands::{OperatorError, report, send, write_out};
 use crate::io::object_files::read_apis;
-use crate::objects::api::Api;
-use common::config::Config;
-use common::process::chain;
+use model::config::Config;
+use model::process::chain;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use store::api::Api;
 
 /// `signalbox api check`
 pub fn check(files: &[PathBuf]) -> ExitCode {

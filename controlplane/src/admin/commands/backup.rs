@@ -2,17 +2,13 @@
 
 use crate::admin::commands::orders::{Show, Wanted, perform};
 use crate::admin::commands::{OperatorError, report, show_bytes};
-use crate::consensus::{Consensus, Settings};
-use crate::coordination::State;
-use crate::inbox::{self, Inbox};
 use crate::io::driver::wall_us;
-use crate::objects::store::backup::{self, BackupError, Summary};
-use crate::objects::store::consensus_log::{self, Rows, read_backup};
-use crate::objects::store::inbox_file;
-use crate::objects::store::table_file::{self, Records};
-use common::config::Config;
-use common::ids::NodeId;
-use common::process::chain;
+use base::ids::NodeId;
+use consensus::{Consensus, Settings};
+use coordination::State;
+use model::config::Config;
+use model::process::chain;
+use mqtt_store::Inbox;
 use serde_json::json;
 use std::fs::File;
 use std::io;
@@ -20,6 +16,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime};
+use store::db::backup::{self, BackupError, Summary};
+use store::db::consensus_log::{self, Rows, read_backup};
+use store::db::inbox_file;
+use store::db::table_file::{self, Records};
 
 /// `file`: where to put it; none: it stays in the node's folder for backups.
 pub fn create(config: &Config, file: Option<&Path>) -> ExitCode {
@@ -103,7 +103,7 @@ fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
 fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> {
     let (node, records) =
         (NodeId(summary.node.into_bytes()), inbox_file::without_checksums(read_sessions(file)?));
-    Ok(Inbox::new(wall_us() / 1_000, node, 0, inbox::Settings::default(), records).status().owned)
+    Ok(Inbox::new(wall_us() / 1_000, node, 0, mqtt_store::Settings::default(), records).status().owned)
 }
 
 fn describe(file: &Path) -> Result<String, OperatorError> {

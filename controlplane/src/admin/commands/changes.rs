@@ -1,7 +1,7 @@
 //! `signalbox reload` and `restart data`: changes of the configuration come into force.
 
 use crate::admin::commands::{OperatorError, call, report};
-use common::config::Config;
+use model::config::Config;
 use serde_json::Value;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! `signalbox cluster ...`
 
 use crate::admin::commands::{call, columns, report, show_bytes, show_seconds};
-use common::config::Config;
+use model::config::Config;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::process::ExitCode;

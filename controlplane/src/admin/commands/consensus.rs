@@ -2,7 +2,7 @@
 
 use crate::admin::commands::orders::cell;
 use crate::admin::commands::{call, lines, report, table};
-use common::config::Config;
+use model::config::Config;
 use serde_json::Value;
 use std::process::ExitCode;
 

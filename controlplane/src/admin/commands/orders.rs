@@ -1,10 +1,10 @@
 //! Commands that call a procedure of the node, and what they print.
 
 use crate::admin::commands::{OperatorError, call, report, table};
-use crate::security::grant::mqtt_advice;
-use crate::security::page::PAGE_MAX;
-use common::config::Config;
-use common::time::iso_8601;
+use base::time::iso_8601;
+use model::config::Config;
+use security::grant::mqtt_advice;
+use security::page::PAGE_MAX;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 

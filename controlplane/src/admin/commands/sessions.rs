@@ -2,7 +2,7 @@
 
 use crate::admin::commands::orders::{Show, Wanted, cell, perform, perform_all};
 use crate::admin::commands::{OperatorError, report, show_bytes, table};
-use common::config::Config;
+use model::config::Config;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 

@@ -3,7 +3,7 @@
 use crate::admin::commands::cluster::show_members;
 use crate::admin::commands::{OperatorError, call, columns, report, show_bytes, write_out};
 use crate::admin::cores::{Core, Cores, p99_bucket};
-use common::config::Config;
+use model::config::Config;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::thread::sleep;

@@ -5,8 +5,8 @@ use crate::admin::console::trace;
 use crate::admin::orders::{Given, unknown};
 use crate::admin::sessions::ask_router;
 use crate::io::driver::{Handle, View};
-use common::security::order::{ADMIN_REALM, Order, Reply};
-use common::uri::wamp;
+use base::uri::wamp;
+use model::security::order::{ADMIN_REALM, Order, Reply};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 

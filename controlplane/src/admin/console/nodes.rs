@@ -3,7 +3,7 @@
 use crate::admin::sessions::ask_router;
 use crate::admin::{Admin, cluster};
 use axum::extract::State;
-use common::security::order::ADMIN_REALM;
+use model::security::order::ADMIN_REALM;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@
 use crate::admin::console::lists::survey;
 use crate::admin::orders::{Given, invalid};
 use crate::io::driver::Handle;
-use common::security::order::Reply;
-use common::uri::wamp;
+use base::uri::wamp;
+use model::security::order::Reply;
 use serde_json::{Value, json};
 
 /// Keyword: `seconds`.

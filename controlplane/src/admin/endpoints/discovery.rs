@@ -1,12 +1,12 @@
 //! Talks to OpenID providers: their metadata and keys, which are cached, codes and UserInfo.
 
 use crate::io::fetch::{self, Content, FetchError};
-use crate::security::issuer::Target;
-use crate::security::provider::Provider;
+use base::log_limiter::LogLimiter;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::log_limiter::LogLimiter;
-use common::security::{VerifyingKey, jwks, token};
+use model::security::{VerifyingKey, jwks, token};
+use security::issuer::Target;
+use security::provider::Provider;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;

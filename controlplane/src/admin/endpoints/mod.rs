@@ -9,13 +9,13 @@ mod response;
 
 use crate::admin::orders::{Orders, value};
 use crate::io::issuers::Fetcher;
-use crate::security::oauth::{INVALID_GRANT, error};
-use crate::security::refusal::Refusal;
-use common::security::jwks;
-use common::security::order::{Order, Reply};
-use common::security::token::REFRESH_KEYS;
 use discovery::Discovery;
+use model::security::jwks;
+use model::security::order::{Order, Reply};
+use model::security::token::REFRESH_KEYS;
 use response::Response;
+use security::oauth::{INVALID_GRANT, error};
+use security::refusal::Refusal;
 use serde_json::json;
 use std::time::Duration;
 use tokio::sync::Semaphore;

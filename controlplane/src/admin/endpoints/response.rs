@@ -1,6 +1,6 @@
 //! The answer of an endpoint, as the gateway sends it.
 
-use crate::security::oauth::error;
+use security::oauth::error;
 use serde::Serialize;
 use serde_json::Value;
 

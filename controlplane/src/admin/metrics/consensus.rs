@@ -1,9 +1,9 @@
 //! Metrics of the consensus core. A node without one has them too, at zero.
 
 use crate::admin::metrics::{Text, flush_times};
-use crate::consensus::{Counters, Role, Status};
-use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::Report;
+use consensus::{Counters, Role, Status};
+use coordination::names::values::NameCounts;
 use prometheus::proto::MetricType;
 use std::time::Duration;
 

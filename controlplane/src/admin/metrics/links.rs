@@ -1,10 +1,10 @@
 //! Metrics of the links between control planes, and of looking for other nodes. Labels are bounded by the
-//! channels, the reasons and [`common::ids::NODES_MAX`].
+//! channels, the reasons and [`base::ids::NODES_MAX`].
 
 use crate::admin::metrics::Text;
-use crate::cluster::links::{Channel, Refusal};
 use crate::io::links::{ChannelCounts, LinkCounts};
 use crate::io::swim::MembershipView;
+use cluster::links::{Channel, Refusal};
 use prometheus::proto::MetricType;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,8 +1,8 @@
 //! Metrics of lasting MQTT sessions. All count this node's share, so they add up over a cluster.
 
 use crate::admin::metrics::{Text, flush_times};
-use crate::inbox::Counters;
 use crate::io::inbox::Report;
+use mqtt_store::Counters;
 use prometheus::proto::MetricType;
 
 pub fn render(text: &mut Text, Report { status, disk }: &Report) {

@@ -1,7 +1,7 @@
 //! Metrics of what nodes share: exchanges, broadcast, claims. Labels are bounded by the reasons.
 
 use crate::admin::metrics::Text;
-use crate::cluster::{Abort, BroadcastStatus, ClusterStatus, ExchangeStatus};
+use cluster::{Abort, BroadcastStatus, ClusterStatus, ExchangeStatus};
 use prometheus::proto::MetricType;
 
 pub fn render(text: &mut Text, status: &ClusterStatus) {

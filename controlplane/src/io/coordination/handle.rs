@@ -1,16 +1,16 @@
 //! Access to [`Coordination`] for other tasks.
 
-use crate::consensus::{Operation, Role, Status};
-use crate::coordination::Coordination;
-use crate::coordination::GroupCounts;
-use crate::coordination::names::values::NameCounts;
 use crate::io::coordination::{Input, Task};
 use crate::io::disk::DiskStats;
-use crate::objects::store::StoreError;
-use common::ids::NodeId;
-use common::security::order::Reply;
+use base::ids::NodeId;
+use consensus::{Operation, Role, Status};
+use coordination::Coordination;
+use coordination::GroupCounts;
+use coordination::names::values::NameCounts;
+use model::security::order::Reply;
 use std::path::PathBuf;
 use std::time::Instant;
+use store::db::StoreError;
 use tokio::sync::{mpsc, oneshot};
 
 /// Calls return none once the task has ended.

@@ -3,14 +3,14 @@
 //! Invariants: the calls of an uplink wait until all shards have named their sessions. Every call of a shard
 //! gets exactly one last response, unless the uplink is lost.
 
-use crate::coordination::{Call, Output};
 use crate::io::news::News;
 use crate::node::UplinkId;
-use common::coordination::{BATCH_BYTES, CALLS_MAX, MESSAGE_BYTES_MAX, Request, Response, encode};
-use common::ids::{BootEpoch, ShardId, ShardSet};
-use common::security::order::Reply;
-use common::uplink::{Down, parts};
-use common::uri::wamp;
+use base::ids::{BootEpoch, ShardId, ShardSet};
+use base::uri::wamp;
+use coordination::{Call, Output};
+use model::coordination::{BATCH_BYTES, CALLS_MAX, MESSAGE_BYTES_MAX, Request, Response, encode};
+use model::security::order::Reply;
+use model::uplink::{Down, parts};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -3,10 +3,10 @@
 use crate::control_plane::ControlPlane;
 use crate::io::inbox::{InboxHandle, settings};
 use crate::node::UplinkId;
-use crate::security::barred::{ANONYMOUS, allows_anonymous};
-use common::config::Config;
-use common::ids::{RealmId, ShardId};
-use common::snapshot::Anonymous;
+use base::ids::{RealmId, ShardId};
+use model::config::Config;
+use model::snapshot::Anonymous;
+use security::barred::{ANONYMOUS, allows_anonymous};
 use std::collections::BTreeSet;
 
 pub struct Door {

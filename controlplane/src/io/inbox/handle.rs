@@ -1,13 +1,13 @@
 //! Access to the lasting MQTT sessions for other tasks.
 
-use crate::inbox::{Listed, Status};
 use crate::io::disk::DiskStats;
 use crate::io::inbox::{Input, Task};
-use crate::objects::store::StoreError;
-use common::ids::{NodeId, RealmId};
+use base::ids::{NodeId, RealmId};
+use mqtt_store::{Listed, Status};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use store::db::StoreError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;

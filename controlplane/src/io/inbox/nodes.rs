@@ -2,17 +2,17 @@
 //!
 //! Nodes of earlier builds are hidden from the machine: they would close a link that carries its channel.
 
-use crate::cluster::links::Channel;
-use crate::cluster::links::table::ConnectionId;
-use crate::cluster::swim::State;
-use crate::inbox::{Inbox, Queue};
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::inbox::WAITING_BYTES_MAX;
 use crate::io::links::LinkEvent;
+use base::ids::{NodeId, RealmId};
+use base::pipe::{Pipe, PipeError};
 use bytes::Bytes;
-use common::ids::{NodeId, RealmId};
-use common::inbox::Body;
-use common::pipe::{Pipe, PipeError};
+use cluster::links::Channel;
+use cluster::links::table::ConnectionId;
+use cluster::swim::State;
+use model::inbox::Body;
+use mqtt_store::{Inbox, Queue};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;

@@ -1,12 +1,12 @@
 //! The pipes between the inbox and the shards of the linked data plane.
 
-use crate::inbox::Inbox;
 use crate::io::driver::{Event, Handle};
 use crate::io::inbox::WAITING_BYTES_MAX;
 use crate::node::UplinkId;
-use common::ids::ShardId;
-use common::pipe::Pipe;
-use common::uplink::Down;
+use base::ids::ShardId;
+use base::pipe::Pipe;
+use model::uplink::Down;
+use mqtt_store::Inbox;
 use std::collections::VecDeque;
 use std::error::Error;
 use tokio::sync::mpsc;

@@ -1,12 +1,12 @@
 //! One connection: moves bytes between its socket and its [`Link`].
 
-use crate::cluster::links::link::{End, Event};
-use crate::cluster::links::table::ConnectionId;
-use crate::cluster::links::{Channel, DownReason, Link, Refusal};
 use crate::io::driver::{sleep_until, wall_us};
 use crate::io::links::{LinkEvent, Report, Shared, SwimPacket, lock};
+use base::ids::NodeId;
 use bytes::Bytes;
-use common::ids::NodeId;
+use cluster::links::link::{End, Event};
+use cluster::links::table::ConnectionId;
+use cluster::links::{Channel, DownReason, Link, Refusal};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};

@@ -1,12 +1,12 @@
 //! Links over real sockets on loopback.
 
 use super::*;
-use crate::cluster::links::FRAME_BYTES_MAX;
-use crate::cluster::links::pieces::QUEUE_BYTES_MAX;
-use crate::cluster::swim::identity::Identity;
-use crate::cluster::swim::{Member, PROTOCOL};
-use common::keys::ClusterKeys;
-use common::noise::{Purpose, Terms};
+use cluster::links::FRAME_BYTES_MAX;
+use cluster::links::pieces::QUEUE_BYTES_MAX;
+use cluster::swim::identity::Identity;
+use cluster::swim::{Member, PROTOCOL};
+use model::keys::ClusterKeys;
+use model::noise::{Purpose, Terms};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 struct Host {
@@ -42,7 +42,7 @@ impl Host {
         let member = |host: &&Host| {
             let node = Uuid::from_bytes([host.id; 16]);
             let identity = Identity { node, epoch: host.epoch, ..Identity::unknown_at(host.address) };
-            Member { identity, state: crate::cluster::swim::State::Alive, since: Instant::now() }
+            Member { identity, state: cluster::swim::State::Alive, since: Instant::now() }
         };
         let members = others.iter().map(member).collect();
         let view = View { members, left: false, epoch: self.epoch, address: None };

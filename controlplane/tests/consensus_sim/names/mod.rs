@@ -2,7 +2,7 @@
 
 mod world;
 
-use controlplane::coordination::names::values::SESSION_NAMES_MAX;
+use coordination::names::values::SESSION_NAMES_MAX;
 use serde_json::{Value, json};
 use world::{Caller, OPERATOR, World, node_id};
 

@@ -1,11 +1,11 @@
 //! Machines joined by instant links and disks, with shards that keep grants and marks.
 
-use common::ids::{NodeId, RealmId};
-use common::names::{Ended, GRANTED, Grant, RESTORE, REVOKED, Scope};
-use common::security::order::Reply;
-use controlplane::consensus::{Consensus, Settings, Stored};
-use controlplane::coordination::{Call, Coordination, Output, State};
-use controlplane::routes::marks::MarkChange;
+use base::ids::{NodeId, RealmId};
+use cluster::routes::marks::MarkChange;
+use consensus::{Consensus, Settings, Stored};
+use coordination::{Call, Coordination, Output, State};
+use model::names::{Ended, GRANTED, Grant, RESTORE, REVOKED, Scope};
+use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -199,7 +199,7 @@ impl World {
             Output::Reply(id, Reply::Done { result }) => _ = self.replies.insert(id, result.parse().unwrap()),
             Output::Reply(id, Reply::Failed { uri, text }) => {
                 let mut error: Value =
-                    common::coordination::split_details(&text).1.unwrap_or("{}").parse().unwrap();
+                    model::coordination::split_details(&text).1.unwrap_or("{}").parse().unwrap();
                 error["error"] = json!(uri.rsplit('.').next());
                 self.replies.insert(id, error);
             }

@@ -2,7 +2,7 @@
 
 use super::seeds;
 use super::world::{Disk, World, id};
-use controlplane::consensus::{COMMAND_BYTES_MAX, Failure, Operation, Output, REQUESTS_MAX, Read, Role};
+use consensus::{COMMAND_BYTES_MAX, Failure, Operation, Output, REQUESTS_MAX, Read, Role};
 use std::time::Duration;
 
 fn storm(world: &mut World) {

@@ -2,7 +2,7 @@
 
 use super::seeds;
 use super::world::{World, id};
-use controlplane::consensus::{Failure, Operation, Read, Role};
+use consensus::{Failure, Operation, Read, Role};
 use std::collections::BTreeSet;
 
 fn cores(world: &World) -> usize {

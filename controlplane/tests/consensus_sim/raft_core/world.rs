@@ -1,8 +1,8 @@
 //! Nodes, links and disks in one thread. Checks on every step: one leader a term, one command an index, each
 //! command at most once, and no answer older than one given before the request.
 
-use common::ids::NodeId;
-use controlplane::consensus::{
+use base::ids::NodeId;
+use consensus::{
     BadSnapshot, Consensus, Failure, Operation, Output, Read, Role, Settings, StateMachine, Status, Stored,
     Write,
 };

@@ -1,5 +1,5 @@
 use crate::services::net::{Caller, NODES, Net, OUTSIDE, REALM};
-use controlplane::consensus::StateMachine;
+use consensus::StateMachine;
 use serde_json::{Value, json};
 
 const ANN: Caller = (0, 1);

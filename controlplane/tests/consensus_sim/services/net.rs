@@ -1,9 +1,9 @@
 //! Three voters and one node outside the core, with instant links and disks.
 
-use common::ids::NodeId;
-use common::security::order::Reply;
-use controlplane::consensus::{Consensus, Operation, Settings, Stored};
-use controlplane::coordination::{Call, Coordination, Output, State};
+use base::ids::NodeId;
+use consensus::{Consensus, Operation, Settings, Stored};
+use coordination::{Call, Coordination, Output, State};
+use model::security::order::Reply;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! The state by itself. Commands are spelt out, which pins their stored form.
 
-use controlplane::consensus::StateMachine;
-use controlplane::coordination::State;
-use controlplane::coordination::values::encode;
+use consensus::StateMachine;
+use coordination::State;
+use coordination::values::encode;
 use serde_json::{Value, json};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::node::{Disk, Node};
 use super::world::World;
-use controlplane::consensus::Operation;
+use consensus::Operation;
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

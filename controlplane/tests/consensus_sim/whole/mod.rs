@@ -16,7 +16,7 @@ mod node;
 mod run;
 mod world;
 
-use controlplane::coordination::Call;
+use coordination::Call;
 use faults::Fault;
 use run::{run, run_short};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! One node: its machine, its disk, and its view of the members.
 
-use common::ids::NodeId;
-use controlplane::consensus::{Consensus, Settings, Status, Stored, Write};
-use controlplane::coordination::{Coordination, State};
+use base::ids::NodeId;
+use consensus::{Consensus, Settings, Status, Stored, Write};
+use coordination::{Coordination, State};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

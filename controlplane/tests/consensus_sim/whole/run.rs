@@ -6,7 +6,7 @@ use super::world::World;
 use crate::history::actor::Act;
 use crate::history::linear::Step;
 use crate::history::{History, Object};
-use controlplane::consensus::{Role, StateMachine, Status};
+use consensus::{Role, StateMachine, Status};
 use std::time::Duration;
 
 /// Several rounds of faults that overlap.

@@ -4,9 +4,9 @@ use super::Bug;
 use super::clients::Clients;
 use super::network::{End, Network};
 use super::node::Node;
-use common::ids::NodeId;
-use controlplane::consensus::Settings;
-use controlplane::coordination::Output;
+use base::ids::NodeId;
+use consensus::Settings;
+use coordination::Output;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -4,9 +4,9 @@ use crate::feed::{FeedDown, FeedUp};
 use crate::io::probe::Features;
 use crate::machine::Machine;
 use crate::shard::{ConnId, Flow, Origin, Output, Segment, SendBuf, ShardConfig};
-use common::config::{Config, Listener, Transport};
-use common::ids::{ShardId, ShardSet};
-use common::metrics::Metrics;
+use base::ids::{ShardId, ShardSet};
+use model::config::{Config, Listener, Transport};
+use model::metrics::Metrics;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 

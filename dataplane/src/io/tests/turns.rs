@@ -12,10 +12,10 @@ use crate::io::turn::{Feed, Turn};
 use crate::io::wake::Waker;
 use crate::machine::Machine;
 use crate::shard::ShardConfig;
-use common::config::Config;
-use common::ids::{ShardId, ShardSet};
-use common::metrics::Counter;
+use base::ids::{ShardId, ShardSet};
 use crossbeam_channel::{Receiver, Sender, bounded};
+use model::config::Config;
+use model::metrics::Counter;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
@@ -132,7 +132,7 @@ impl Bench {
 }
 
 fn shard_config(config: &Config, shard: ShardId, shards: usize) -> ShardConfig {
-    let epoch = common::ids::BootEpoch(1);
+    let epoch = base::ids::BootEpoch(1);
     ShardConfig::new(config, shard, shards, epoch, [shard.0; 32], 1)
 }
 
@@ -434,8 +434,8 @@ fn accepting_pauses_when_descriptors_run_out() {
 fn connections_are_accepted_after_the_first_snapshot() {
     let mut bench = Bench::closed(Mode::Echo);
     assert!(TcpStream::connect(bench.address).is_err());
-    let bytes = common::snapshot::build(&common::snapshot::Source::default(), 1);
-    let snapshot = common::snapshot::Snapshot::check(bytes::Bytes::from_owner(bytes)).expect("a snapshot");
+    let bytes = model::snapshot::build(&model::snapshot::Source::default(), 1);
+    let snapshot = model::snapshot::Snapshot::check(bytes::Bytes::from_owner(bytes)).expect("a snapshot");
     bench.down[0].send(FeedDown::Snapshot(Arc::new(snapshot))).expect("sent");
     bench.turns[0].feed.waker.wake();
     let address = bench.address;

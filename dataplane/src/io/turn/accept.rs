@@ -5,7 +5,7 @@ use crate::io::ring::Completion;
 use crate::io::token::{Op, Token};
 use crate::machine::Machine;
 use crate::shard::Origin;
-use common::metrics::Counter;
+use model::metrics::Counter;
 use rustix::net::{AddressFamily, UCred};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};

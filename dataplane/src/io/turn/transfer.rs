@@ -7,7 +7,7 @@ use crate::io::ring::{Completion, SendMode};
 use crate::io::token::Op;
 use crate::machine::Machine;
 use crate::shard::{ConnId, Flow};
-use common::metrics::Counter;
+use model::metrics::Counter;
 use std::io;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@
 use super::map_snapshot;
 use crate::feed::SharedSnapshot;
 use crate::io::Waker;
-use common::ids::SnapshotVersion;
+use base::ids::SnapshotVersion;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use rustix::process::{Pid, setpriority_process};
 use std::collections::VecDeque;

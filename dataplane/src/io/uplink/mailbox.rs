@@ -6,7 +6,7 @@
 
 use crate::feed::{FeedDown, SharedSnapshot};
 use crate::io::Waker;
-use common::ids::SHARDS_MAX;
+use base::ids::SHARDS_MAX;
 use crossbeam_channel::{Sender, TrySendError};
 use std::collections::VecDeque;
 use std::mem::discriminant;
@@ -83,8 +83,8 @@ const _: () = assert!(MAILBOX_MAX > 2, "Stats and Drain wait once each");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::ids::{BootEpoch, Match, RealmId, SnapshotVersion};
-    use common::snapshot::{Delta, Snapshot, Source, build};
+    use base::ids::{BootEpoch, Match, RealmId, SnapshotVersion};
+    use model::snapshot::{Delta, Snapshot, Source, build};
     use std::sync::Arc;
 
     fn snapshot(version: u64, claims_folded: u64) -> FeedDown {
@@ -170,8 +170,8 @@ mod tests {
     #[test]
     fn a_later_list_of_nodes_replaces_earlier_ones() {
         let peers = |count| {
-            let peer = common::uplink::Peer {
-                node: common::ids::NodeId([1; 16]),
+            let peer = model::uplink::Peer {
+                node: base::ids::NodeId([1; 16]),
                 epoch: BootEpoch(1),
                 relay: String::new(),
             };

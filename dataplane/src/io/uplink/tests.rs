@@ -5,11 +5,11 @@ use crate::feed::Coordinated;
 use crate::io::logins::{self, LoginsPlan};
 use crate::secrets::ListenerTls;
 use crate::shard::Renewal;
-use common::config::Config;
-use common::config::Logins;
-use common::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion};
-use common::snapshot::{Anonymous, Delta, Realm, Route, Source};
-use common::uplink::{Claim, LINK_PROTOCOL, Up};
+use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion};
+use model::config::Config;
+use model::config::Logins;
+use model::snapshot::{Anonymous, Delta, Realm, Route, Source};
+use model::uplink::{Claim, LINK_PROTOCOL, Up};
 use rustix::fs::MemfdFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage};
 use std::io::IoSlice;
@@ -237,7 +237,7 @@ fn snapshot_bytes(version: u64, epoch: BootEpoch) -> Vec<u8> {
     let realm = Realm::new("realm1", Anonymous::Loopback);
     let source =
         Source { version: SnapshotVersion(version), epoch, realms: vec![realm], ..Source::default() };
-    common::snapshot::build(&source, 5).to_vec()
+    model::snapshot::build(&source, 5).to_vec()
 }
 
 fn memfd(bytes: &[u8], sealed: bool) -> OwnedFd {
@@ -529,7 +529,7 @@ fn a_large_snapshot_is_checked_on_another_thread() {
     };
     let (version, epoch) = (SnapshotVersion(9), EPOCH);
     let source = Source { version, epoch, routes: (0..20_000).map(route).collect(), ..Source::default() };
-    let bytes = common::snapshot::build(&source, 1);
+    let bytes = model::snapshot::build(&source, 1);
     assert!(bytes.len() as u64 > CHECKED_HERE_BYTES);
     control.publish_bytes(9, &bytes);
     control.send(&Down::Routes { first_seq: 1, changes: vec![] });

@@ -9,9 +9,9 @@ use crate::shard::broker::storing::Waiting;
 use crate::shard::context::{Clients, Context, Request, Tell};
 use crate::shard::core::IdMap;
 use crate::shard::core::nodes::NodeSet;
-use common::metrics::Counter;
-use common::uri::wamp;
+use base::uri::wamp;
 use foldhash::fast::RandomState;
+use model::metrics::Counter;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
     use crate::shard::relay::tests::lane;
     use crate::shard::relay::tests::shard_with;
-    use common::ids::ShardId;
+    use base::ids::ShardId;
 
     #[test]
     fn publications_fail_only_with_their_own_lane() {

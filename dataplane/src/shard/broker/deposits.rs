@@ -11,11 +11,11 @@ use crate::shard::core::lines::Sequel;
 use crate::shard::values::Published;
 use crate::shard::values::extra::with_mqtt;
 use crate::shard::values::mqtt::{Delivery, Source};
-use common::ids::RealmId;
-use common::inbox::{Deposit, Request};
-use common::metrics::Counter;
-use common::mqtt::Qos;
-use common::uri::wamp;
+use base::ids::RealmId;
+use base::uri::wamp;
+use codec::mqtt::Qos;
+use model::inbox::{Deposit, Request};
+use model::metrics::Counter;
 
 /// Stands for the inbox among the slots of crowded connections.
 pub(crate) const INBOX: u32 = u32::MAX;

@@ -3,7 +3,7 @@
 use crate::shard::values::Published;
 use crate::shard::values::extra::{self, Extra, take};
 use crate::shard::values::identity::UserName;
-use common::wamp::{Payload, Serializer};
+use codec::wamp::{Payload, Serializer};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 

@@ -16,8 +16,8 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::routes::Routes;
 use crate::shard::routes::spread::{announce, withdraw};
 use crate::shard::values::options::KEY_BITS;
-use common::ids::{Match, RealmId, RouteKind};
-use common::uplink::Claim;
+use base::ids::{Match, RealmId, RouteKind};
+use model::uplink::Claim;
 use std::collections::BTreeMap;
 
 /// Limit on the node keys of one subscription on one shard: each is a route, and scored for each event.
@@ -181,8 +181,8 @@ pub(super) fn claim(realm: RealmId, subscription: u64, key: u64) -> Claim {
 mod tests {
     use super::*;
     use crate::shard::values::options::key_number;
-    use common::share::routing_key;
-    use common::uri::{UriRule, is_valid_pattern, matches};
+    use base::uri::{UriRule, is_valid_pattern, matches};
+    use model::share::routing_key;
 
     #[test]
     fn key_patterns_match_one_uri_and_are_invalid_for_clients() {

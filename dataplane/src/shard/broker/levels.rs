@@ -1,6 +1,6 @@
 //! Shortcuts for a wildcard search among sorted topics.
 
-use common::uri::{OPEN_END, split_end};
+use base::uri::{OPEN_END, split_end};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

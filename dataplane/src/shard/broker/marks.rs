@@ -1,11 +1,11 @@
-//! The [marks](common::mark) of this shard's sessions. Only the control plane is told of them.
+//! The [marks](model::mark) of this shard's sessions. Only the control plane is told of them.
 
 use crate::shard::broker::Broker;
 use crate::shard::context::{Clients, Context};
 use crate::shard::core::Core;
-use common::ids::{Match, RealmId, RouteKind};
-use common::mark;
-use common::uplink::Claim;
+use base::ids::{Match, RealmId, RouteKind};
+use model::mark;
+use model::uplink::Claim;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The routes of marks, by slot. Callers of [`Broker::mark`] bound their number.

@@ -1,6 +1,6 @@
 //! Groups of sessions: joins, and broadcasts to the members.
 //!
-//! Each join is a [mark](common::mark), from which control planes list the members. A broadcast is an event
+//! Each join is a [mark](model::mark), from which control planes list the members. A broadcast is an event
 //! of `wamp.group.NAME` that only members get. A shard with members also claims the route `#group NAME`, so
 //! that broadcasts go to no node without members, and never to one of a release without groups.
 
@@ -11,10 +11,10 @@ use crate::shard::core::Core;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::values::Published;
 use crate::shard::values::extra::FOR_MEMBERS;
-use common::ids::RealmId;
-use common::mark;
-use common::metrics::Counter;
-use common::wamp::{Payload, Serializer};
+use base::ids::RealmId;
+use codec::wamp::{Payload, Serializer};
+use model::mark;
+use model::metrics::Counter;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 

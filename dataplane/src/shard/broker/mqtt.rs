@@ -9,8 +9,8 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::values::extra::with_mqtt;
 use crate::shard::values::mqtt::{Delivery, Receiver, Run, Wanted};
 use crate::shard::values::{Event, Publication, Published};
-use common::metrics::Counter;
-use common::mqtt::Qos;
+use codec::mqtt::Qos;
+use model::metrics::Counter;
 
 /// The options of a topic's subscribers, while any of them speaks MQTT.
 #[derive(Debug, Default)]

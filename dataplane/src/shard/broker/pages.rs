@@ -20,7 +20,7 @@ use crate::shard::context::{Clients, Context, Tell};
 use crate::shard::values::Published;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::mqtt::{Delivery, Receiver, Source};
-use common::ids::{Match, RouteKind, ShardId, ShardSet};
+use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@
 
 use crate::shard::broker::kept::digest;
 use crate::shard::broker::storing::{Key, Storing, TopicUpdate};
-use common::limits::{RETAINED_BYTES_MAX, URI_BYTES_MAX};
+use base::limits::{RETAINED_BYTES_MAX, URI_BYTES_MAX};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -9,11 +9,11 @@ use crate::shard::core::text::shorten;
 use crate::shard::values::address::Address;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Event, Publication, Published};
-use common::ids::{Match, RouteKind, ShardSet};
-use common::metrics::Counter;
-use common::relay::Frame;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Plain, Serializer};
+use base::ids::{Match, RouteKind, ShardSet};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
+use model::metrics::Counter;
+use model::relay::Frame;
 use std::time::Duration;
 
 #[derive(Clone, Copy)]

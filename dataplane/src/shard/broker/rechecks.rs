@@ -8,9 +8,9 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::rights::UNCHECKED;
 use crate::shard::rights::rechecks::Rechecks;
 use crate::shard::routes::Routes;
-use common::ids::Match;
-use common::security::{Coverage, Permission};
-use common::uri::wamp;
+use base::ids::Match;
+use base::uri::wamp;
+use model::security::{Coverage, Permission};
 
 /// Estimated cost of looking at a topic, and of checking a subscriber.
 const TOPIC_NS: usize = 20;

@@ -17,9 +17,9 @@ use crate::shard::context::{Clients, Context, Tell};
 use crate::shard::core::IdMap;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Event, Published};
-use common::ids::{Match, RouteKind, ShardId, ShardSet};
-use common::metrics::Counter;
+use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use foldhash::fast::RandomState;
+use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
 /// Limit on the bytes held back for one session; further events are dropped.

@@ -17,11 +17,11 @@ use crate::shard::broker::pieces::{PACKED_BYTES_MAX, Pieces};
 use crate::shard::broker::scans::{ReplayId, Scan};
 use crate::shard::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::shard::core::Core;
-use common::ids::{Match, ShardId};
-use common::limits::RETAINED_BYTES_MAX;
-use common::pattern::literal_head;
-use common::uplink::RetainedTopic;
-use common::uri::matches;
+use base::ids::{Match, ShardId};
+use base::limits::RETAINED_BYTES_MAX;
+use base::pattern::literal_head;
+use base::uri::matches;
+use model::uplink::RetainedTopic;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -377,7 +377,7 @@ impl Retained {
 mod tests {
     use super::*;
     use crate::shard::broker::kept::unpack;
-    use common::wamp::Serializer;
+    use codec::wamp::Serializer;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use std::time::Duration;
@@ -538,7 +538,7 @@ mod tests {
 
     #[test]
     fn the_default_limits_hold_a_million_readings() {
-        let limits = common::config::Config::default().limits;
+        let limits = model::config::Config::default().limits;
         let reading = Kept { extra: [0; 40].into(), args: Some([0; 200].into()), ..kept(1, None) };
         let bytes = Topic { events: vec![reading], unconfirmed: None }.bytes();
         assert!(bytes as u64 * u64::from(limits.retained_max) <= limits.retained_memory_max);

@@ -8,8 +8,8 @@ use crate::shard::broker::kept::{Kept, Recipient};
 use crate::shard::broker::replay::published;
 use crate::shard::context::{Clients, Context};
 use crate::shard::values::identity::UserName;
-use common::ids::Match;
-use common::metrics::Counter;
+use base::ids::Match;
+use model::metrics::Counter;
 
 /// Limits on the retained events that a shard sends to one subscriber; the rest is left out.
 const REPLAY_EVENTS_MAX: usize = 10_000;

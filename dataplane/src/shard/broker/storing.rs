@@ -11,7 +11,7 @@
 
 use crate::shard::broker::Broker;
 use crate::shard::context::{Clients, Context};
-use common::ids::ShardId;
+use base::ids::ShardId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 

@@ -13,11 +13,11 @@ use crate::shard::rights::forbidden;
 use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::shard::routes::{creation_topics, endings};
 use crate::shard::values::mqtt::Wanted;
-use common::ids::{Match, RouteKind, ShardId, route_id};
-use common::metrics::Counter;
-use common::security::{Coverage, Permission};
-use common::uplink::Claim;
-use common::uri::{is_valid_filter, is_valid_pattern, wamp};
+use base::ids::{Match, RouteKind, ShardId, route_id};
+use base::uri::{is_valid_filter, is_valid_pattern, wamp};
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
+use model::uplink::Claim;
 use std::collections::BTreeSet;
 
 /// Cost of removing a subscription.

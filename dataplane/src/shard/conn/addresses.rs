@@ -5,7 +5,7 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
 use crate::usage::{Place, Subject};
-use common::metrics::Counter;
+use model::metrics::Counter;
 use std::collections::BTreeMap;
 
 /// The connections that count against a limit of their address, by slot.

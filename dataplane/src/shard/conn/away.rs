@@ -9,10 +9,10 @@ use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::SendBuf;
 use crate::shard::core::timers::Tick;
-use common::ids::ShardId;
-use common::metrics::Counter;
-use common::resume::ResumeToken;
-use common::transport::{Framing, HEADER_BYTES_MAX, write_message};
+use base::ids::ShardId;
+use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
+use model::metrics::Counter;
+use model::resume::ResumeToken;
 
 /// The connection that carries a session: its port, numbered by the shard that accepted it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -3,8 +3,8 @@
 use crate::shard::conn::Phase;
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use common::limits::LOGIN_MESSAGE_BYTES_MAX;
-use common::transport::Framer;
+use base::limits::LOGIN_MESSAGE_BYTES_MAX;
+use codec::transport::Framer;
 
 /// Limits that hold for a connection from now on.
 #[derive(Clone, Copy, Debug)]

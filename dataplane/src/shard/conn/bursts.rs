@@ -6,10 +6,10 @@ use crate::shard::conn::delivery::{RECEIVER_NS, SHARE_BYTES_MIN};
 use crate::shard::core::Core;
 use crate::shard::core::pool::Segment;
 use crate::shard::values::Event;
-use common::metrics::Counter;
-use common::transport::{Framing, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame};
-use common::wamp::message::code;
-use common::wamp::{Burst, Plain, Serializer};
+use codec::transport::{Framing, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame};
+use codec::wamp::message::code;
+use codec::wamp::{Burst, Plain, Serializer};
+use model::metrics::Counter;
 
 /// Upper bounds for the frames of a burst, in bytes.
 #[derive(Clone, Copy)]

@@ -9,10 +9,10 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::mqtt::websocket;
 use crate::shard::core::Core;
 use crate::shard::core::pool::{Pool, SendBuf};
-use common::config::Compression;
-use common::metrics::Counter;
-use common::transport::deflate::{self, DEFLATER_BYTES_MAX, Deflater, INFLATER_BYTES_MAX, Inflater, Params};
-use common::transport::{FrameError, batch};
+use codec::transport::deflate::{self, DEFLATER_BYTES_MAX, Deflater, INFLATER_BYTES_MAX, Inflater, Params};
+use codec::transport::{FrameError, batch};
+use model::config::Compression;
+use model::metrics::Counter;
 
 /// Fraction of a shard's memory available to compression contexts; further connections get none.
 const CONTEXT_MEMORY_PART: u64 = 8;

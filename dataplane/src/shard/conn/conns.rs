@@ -18,12 +18,12 @@ use crate::shard::core::output::ConnId;
 use crate::shard::core::pool::SendBuf;
 use crate::shard::core::timers::{Tick, Timers, ticks};
 use crate::shard::session::Session;
-use common::ids::ShardId;
-use common::metrics::Counter;
-use common::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::ShardId;
+use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

@@ -12,12 +12,12 @@ use crate::shard::core::Core;
 use crate::shard::core::pool::Pool;
 use crate::shard::values::Event;
 use crate::shard::values::extra::Extra;
+use base::limits::DEFLATE_BYTES_MIN;
 use bytes::Bytes;
-use common::limits::DEFLATE_BYTES_MIN;
-use common::metrics::Counter;
-use common::transport::{Framing, HEADER_BYTES_MAX, write_message};
-use common::wamp::encode::{self, Field, Fields};
-use common::wamp::{Payload, Serializer, transcode};
+use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
+use codec::wamp::encode::{self, Field, Fields};
+use codec::wamp::{Payload, Serializer, transcode};
+use model::metrics::Counter;
 
 /// Events of at least this length are shared by their receivers instead of copied (tuning.md).
 pub(super) const SHARE_BYTES_MIN: usize = 1_024;

@@ -1,9 +1,9 @@
 //! Finds and drops events in queues of encoded frames, and reports the losses in the next event.
 
-use common::transport::{Framing, batch, walk_own_frame, write_message};
-use common::wamp::encode::{self, Field};
-use common::wamp::message::decode;
-use common::wamp::{Message, Serializer};
+use codec::transport::{Framing, batch, walk_own_frame, write_message};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::decode;
+use codec::wamp::{Message, Serializer};
 use std::ops::Range;
 
 /// The form in which a connection gets its messages.

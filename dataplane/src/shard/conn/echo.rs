@@ -5,9 +5,9 @@ use crate::shard::conn::Phase;
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::queues::Class;
 use crate::shard::core::Core;
-use common::metrics::Counter;
-use common::transport::{Frame, FrameKind};
-use common::wamp::Serializer;
+use codec::transport::{Frame, FrameKind};
+use codec::wamp::Serializer;
+use model::metrics::Counter;
 
 impl Conns {
     /// Starts echoing after the upgrade.

@@ -7,7 +7,7 @@ use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
 use crate::shard::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
-use common::transport::rawsocket;
+use codec::transport::rawsocket;
 use std::time::Duration;
 
 /// Output that is encrypted at once; the rest follows when this was sent.

@@ -5,10 +5,10 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
-use common::config::Listener;
-use common::security::Network;
-use common::transport::forwarded;
-use common::transport::proxy::Source;
+use codec::transport::forwarded;
+use codec::transport::proxy::Source;
+use model::config::Listener;
+use model::security::Network;
 use std::net::{IpAddr, Ipv4Addr};
 
 impl Conns {

@@ -6,13 +6,13 @@ use crate::shard::conn::http_side::is_for_gateway;
 use crate::shard::conn::mqtt::CONNECT;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
-use common::config::{Listener, Transport};
-use common::http;
-use common::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
-use common::metrics::Counter;
-use common::transport::proxy::{self, Source};
-use common::transport::{Credentials, Framer, Framing, Role, rawsocket, upgrade};
-use common::wamp::Serializer;
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
+use codec::http;
+use codec::transport::proxy::{self, Source};
+use codec::transport::{Credentials, Framer, Framing, Role, rawsocket, upgrade};
+use codec::wamp::Serializer;
+use model::config::{Listener, Transport};
+use model::metrics::Counter;
 use std::borrow::Cow;
 
 /// A head up to this length is parsed whenever a piece of it arrives.

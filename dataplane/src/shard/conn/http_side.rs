@@ -3,10 +3,10 @@
 use crate::shard::conn::Conn;
 use crate::shard::core::Core;
 use crate::shard::core::output::ConnId;
-use common::config::Listener;
-use common::http::{Kind, is_transport_path, requested_path};
-use common::mqtt::upgrade::offers_mqtt;
-use common::transport::upgrade::MQTT_PATH;
+use codec::http::{Kind, is_transport_path, requested_path};
+use codec::mqtt::upgrade::offers_mqtt;
+use codec::transport::upgrade::MQTT_PATH;
+use model::config::Listener;
 
 /// The paths that the gateway serves without a specification.
 pub(crate) const CALL_PATH: &str = "/call/";

@@ -2,8 +2,8 @@
 
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use common::limits::BEGINNING_BYTES_MAX;
-use common::transport::{BatchPart, FrameError, LongBatch};
+use base::limits::BEGINNING_BYTES_MAX;
+use codec::transport::{BatchPart, FrameError, LongBatch};
 
 impl Conns {
     /// The next message that ends in `piece`. What is buffered counts as an incomplete message.

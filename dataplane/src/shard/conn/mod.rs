@@ -36,9 +36,9 @@ use crate::shard::core::timers::Tick;
 use crate::shard::session::Session;
 use crate::shard::session::joining::LoggingIn;
 use crate::shard::tls::client::ClientTls;
-use common::config::Listener;
-use common::transport::{FrameKind, Framer, Framing, write_header};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, Framer, Framing, write_header};
+use codec::wamp::Serializer;
+use model::config::Listener;
 
 /// Where a connection is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use crate::shard::conn::dropping::{
 };
 use crate::shard::core::pool::{POOL_BUFFER_BYTES_MAX, Pool, Segment, SendBuf};
 use bytes::{Buf, Bytes};
-use common::transport::{Framing, batch, is_compressed, walk_own_frame, write_message};
+use codec::transport::{Framing, batch, is_compressed, walk_own_frame, write_message};
 
 /// A buffer of at least this length takes no further frames, so that queued bytes are not copied again and
 /// again to make room. With one more burst, a buffer stays small enough for the pool.

@@ -6,7 +6,7 @@
 //! Invariants: the requests of a pipeline either all begin or all end something. A slot whose oldest request
 //! was answered is listed in [`Pipelines::advanced`].
 
-use common::wamp::message::code;
+use codec::wamp::message::code;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]

@@ -5,12 +5,12 @@ use crate::shard::conn::ready::Ready;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
+use base::limits::LOGIN_PLACE_BYTES;
 use bytes::Bytes;
-use common::config::SlowPolicy;
-use common::limits::LOGIN_PLACE_BYTES;
-use common::metrics::Counter;
-use common::transport::{FrameKind, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame, write_message};
-use common::wamp::Serializer;
+use codec::transport::{FrameKind, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame, write_message};
+use codec::wamp::Serializer;
+use model::config::SlowPolicy;
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// How long a closing connection may take to read what is queued, and then to close its end.

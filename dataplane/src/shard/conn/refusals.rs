@@ -8,8 +8,8 @@ use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
 use crate::shard::core::text::shown;
 use crate::shard::session::joining::Claimed;
-use common::http::Problem;
-use common::log_limiter::LogLimiter;
+use base::log_limiter::LogLimiter;
+use codec::http::Problem;
 use std::collections::VecDeque;
 use std::fmt;
 

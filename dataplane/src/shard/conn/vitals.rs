@@ -18,8 +18,8 @@ use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::{Tick, ticks};
-use common::metrics::Counter;
-use common::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
+use codec::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// What the kernel knows about the peer of a connection.

@@ -5,7 +5,7 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::output::ConnId;
-use common::metrics::Counter;
+use model::metrics::Counter;
 use std::time::Instant;
 
 /// After this many buffered bytes the next input may complete a long message.

@@ -3,7 +3,7 @@
 //! The control plane decides about locks, but it cannot warn holders of its own absence, nor know that a
 //! grant crossed a cancellation. In both cases the shard *abandons* the lock: it releases it when it can.
 
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

@@ -15,8 +15,8 @@ use crate::feed::FeedUp;
 use crate::mesh::Caller;
 use crate::shard::coordination::locks::{Lock, LockCall, Locks};
 use crate::shard::coordination::subjects::Subjects;
-use common::coordination::{BATCH_BYTES, BUSY, CALLS_MAX, Request, UNAVAILABLE};
-use common::ids::ShardId;
+use base::ids::ShardId;
+use model::coordination::{BATCH_BYTES, BUSY, CALLS_MAX, Request, UNAVAILABLE};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -4,10 +4,10 @@
 //! grants and denials need no new form. A missing or malformed subject stands for all subjects.
 
 use crate::shard::rights::Rights;
-use common::coordination::Procedure;
-use common::ids::Match;
-use common::limits::URI_BYTES_MAX;
-use common::wamp::OwnedValue;
+use base::ids::Match;
+use base::limits::URI_BYTES_MAX;
+use codec::wamp::OwnedValue;
+use model::coordination::Procedure;
 
 #[derive(Debug)]
 pub(crate) struct Subjects {

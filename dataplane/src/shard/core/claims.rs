@@ -1,7 +1,7 @@
 //! Claims for the control plane: a numbered log of changes, or the complete set after the log has overflowed.
 
-use common::metrics::{Counter, Metrics};
-use common::uplink::Claim;
+use model::metrics::{Counter, Metrics};
+use model::uplink::Claim;
 use std::collections::VecDeque;
 
 /// Maximum length of the log. Beyond it the log is discarded and the complete set reported instead.

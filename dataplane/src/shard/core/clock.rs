@@ -1,6 +1,6 @@
 //! The time of day for shards, which read no clock: one reading of the wall clock plus the time since.
 
-pub(crate) use common::time::{iso_8601, rfc_3339};
+pub(crate) use base::time::{iso_8601, rfc_3339};
 use std::time::{Duration, Instant};
 
 /// The time of day at an instant.

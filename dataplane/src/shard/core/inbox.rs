@@ -4,8 +4,8 @@
 //! one uplink travels on the next.
 
 use crate::feed::{FeedUp, InboxNews};
-use common::ids::ShardId;
-use common::pipe::{Pipe, PipeError};
+use base::ids::ShardId;
+use base::pipe::{Pipe, PipeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -7,8 +7,8 @@
 //! kept requests again, so a restart of the control plane only delays them.
 
 use crate::shard::core::inbox::InboxChannel;
-use common::ids::RealmId;
-use common::inbox::{Open, Request, Resumed, Up};
+use base::ids::RealmId;
+use model::inbox::{Open, Request, Resumed, Up};
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
@@ -249,4 +249,4 @@ fn request_bytes(up: &Up) -> usize {
 const REQUEST_BYTES: usize = 512;
 const CROWDED_BYTES: usize = 4 << 20;
 const UNANSWERED_BYTES_MAX: usize = 32 << 20;
-const _: () = assert!(UNANSWERED_BYTES_MAX / REQUEST_BYTES < common::inbox::REQUESTS_MAX);
+const _: () = assert!(UNANSWERED_BYTES_MAX / REQUEST_BYTES < model::inbox::REQUESTS_MAX);

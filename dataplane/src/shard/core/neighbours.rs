@@ -1,7 +1,7 @@
 //! Batches for the other shards of the node, and the state of those shards.
 
 use crate::mesh::Batch;
-use common::ids::{ShardId, ShardSet};
+use base::ids::{ShardId, ShardSet};
 
 /// When more bytes than this wait for a shard, the connections that send to it are paused.
 pub(crate) const MESH_BACKLOG_MAX: usize = 1 << 20;

@@ -3,10 +3,10 @@
 //! Invariants: a node keeps its index until another node needs it and the first is neither live nor watched;
 //! only nodes of the latest list are live.
 
-use common::ids::{BootEpoch, NODES_MAX, NodeId};
-use common::uplink::Peer;
+use base::ids::{BootEpoch, NODES_MAX, NodeId};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use model::uplink::Peer;
 use std::net::SocketAddr;
 
 /// A set of node indexes.

@@ -1,7 +1,7 @@
 //! Reusable buffers for output.
 
 use bytes::{Bytes, BytesMut};
-use common::transport::Spares;
+use codec::transport::Spares;
 use std::collections::VecDeque;
 
 /// Bytes to send on one connection, in order. The driver owns them while the kernel reads them and returns

@@ -7,9 +7,9 @@ use crate::shard::dealer::own::is_own;
 use crate::shard::dealer::shared::is_shared;
 use crate::shard::dealer::{Call, Dealer};
 use crate::shard::values::{Answer, Answering, Route};
-use common::metrics::Counter;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
 
 impl Dealer {
     /// Handles a YIELD, or an ERROR for an INVOCATION.

@@ -6,9 +6,9 @@ use crate::shard::dealer::calls::{ROUTER, is_order};
 use crate::shard::dealer::{Call, Dealer, Invoked};
 use crate::shard::routes::resolve::Callee;
 use crate::shard::values::Route;
-use common::ids::ID_MAX;
-use common::metrics::Counter;
-use common::wamp::{Plain, Serializer};
+use base::ids::ID_MAX;
+use codec::wamp::{Plain, Serializer};
+use model::metrics::Counter;
 
 impl Dealer {
     /// Handles calls without options of one procedure; their ids become those of the invocations. Returns

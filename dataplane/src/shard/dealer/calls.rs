@@ -13,12 +13,12 @@ use crate::shard::routes::resolve::Callee;
 use crate::shard::values::details::Details;
 use crate::shard::values::options::is_passthru;
 use crate::shard::values::{Calling, Route};
-use common::coordination::Procedure;
-use common::ids::{ID_MAX, Match, ShardId};
-use common::metrics::Counter;
-use common::names::is_name_procedure;
-use common::uri::{order_name, wamp};
-use common::wamp::Payload;
+use base::ids::{ID_MAX, Match, ShardId};
+use base::uri::{order_name, wamp};
+use codec::wamp::Payload;
+use model::coordination::Procedure;
+use model::metrics::Counter;
+use model::names::is_name_procedure;
 use std::hash::BuildHasher;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

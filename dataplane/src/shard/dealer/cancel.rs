@@ -10,8 +10,8 @@ use crate::shard::dealer::Dealer;
 use crate::shard::dealer::calls::refuse_call;
 use crate::shard::dealer::shared::is_shared;
 use crate::shard::values::Route;
-use common::metrics::Counter;
-use common::uri::wamp;
+use base::uri::wamp;
+use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
 /// Cost of ending a call.

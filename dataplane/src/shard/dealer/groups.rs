@@ -16,10 +16,10 @@ use crate::shard::dealer::register::{Awaited, Registration};
 use crate::shard::dealer::{Asker, Dealer, Group, Home};
 use crate::shard::routes::resolve::Callee;
 use crate::shard::routes::spread::{RouteAcks, announce, announce_share, withdraw};
-use common::ids::{RouteKind, ShardSet, route_id};
-use common::metrics::Counter;
-use common::share::{Invoke, Share};
-use common::uri::wamp;
+use base::ids::{RouteKind, ShardSet, route_id};
+use base::uri::wamp;
+use model::metrics::Counter;
+use model::share::{Invoke, Share};
 
 impl Dealer {
     /// As the home shard, grants a registration to a session of the asking shard, or refuses it. The first

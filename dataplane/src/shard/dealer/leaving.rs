@@ -7,7 +7,7 @@ use crate::mesh::{Item, Owner, Terms};
 use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
 use crate::shard::dealer::lost::LostCalls;
-use common::uri::wamp;
+use base::uri::wamp;
 use std::collections::{HashSet, VecDeque};
 
 /// Cost of removing a registration.

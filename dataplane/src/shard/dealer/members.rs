@@ -9,8 +9,8 @@ mod chain;
 
 use crate::mesh::Owner;
 use chain::{Chain, Link, Linked};
-use common::share::{Invoke, jump};
 use fastrand::Rng;
+use model::share::{Invoke, jump};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug)]
@@ -320,8 +320,8 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::ids::ShardId;
-    use common::share::routing_key;
+    use base::ids::ShardId;
+    use model::share::routing_key;
 
     const ANY: Key = Key { hash: 7, bound: false };
 

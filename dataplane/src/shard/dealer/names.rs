@@ -6,9 +6,9 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
 use crate::shard::routes::resolve::Callee;
 use crate::shard::values::Calling;
-use common::ids::{Match, RouteKind, route_id};
-use common::names::{Grant, LOCAL_PROCEDURES, PROCEDURES, Scope};
-use common::uri::wamp;
+use base::ids::{Match, RouteKind, route_id};
+use base::uri::wamp;
+use model::names::{Grant, LOCAL_PROCEDURES, PROCEDURES, Scope};
 use std::collections::BTreeMap;
 
 /// The names that sessions of this shard hold, by slot and by the URI that they may register. The control

@@ -4,8 +4,8 @@
 //! give each node calls in proportion to its callees. The chosen node then chooses among its callees.
 
 use crate::shard::dealer::members::Key;
-use common::share::{Invoke, Share};
 use fastrand::Rng;
+use model::share::{Invoke, Share};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Host {
@@ -58,7 +58,7 @@ fn score(key: Key, host: &Host) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::share::routing_key;
+    use model::share::routing_key;
 
     const ANY: Key = Key { hash: 7, bound: false };
 

@@ -5,9 +5,9 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
 use crate::shard::values::identity::Disclosed;
 use crate::shard::values::{Answer, Answering, Calling, Route};
-use common::config::Outbound;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::config::Outbound;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]

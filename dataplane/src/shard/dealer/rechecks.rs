@@ -8,9 +8,9 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
 use crate::shard::rights::{UNCHECKED, forbidden};
 use crate::shard::values::{Calling, Route};
-use common::ids::Match;
-use common::security::{Coverage, Permission};
-use common::uri::wamp;
+use base::ids::Match;
+use base::uri::wamp;
+use model::security::{Coverage, Permission};
 
 /// Estimated cost of checking a registration.
 const CHECK_NS: usize = 100;

@@ -17,11 +17,11 @@ use crate::shard::routes::resolve::Callee;
 use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::shard::routes::{creation_topics, endings};
 use crate::shard::values::options::RegisterOptions;
-use common::config::Outbound;
-use common::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
-use common::metrics::Counter;
-use common::security::{Coverage, Permission};
-use common::uri::{is_reserved, is_valid_pattern, wamp};
+use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
+use base::uri::{is_reserved, is_valid_pattern, wamp};
+use model::config::Outbound;
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Register<'a> {

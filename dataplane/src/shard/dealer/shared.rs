@@ -16,10 +16,10 @@ use crate::shard::dealer::members::{Key, Picked};
 use crate::shard::dealer::node_choice::Host;
 use crate::shard::routes::resolve::Sharer;
 use crate::shard::values::{Answer, Answering, Calling, Route};
-use common::metrics::Counter;
-use common::uri::wamp;
-use common::wamp::Payload;
+use base::uri::wamp;
+use codec::wamp::Payload;
 use kept::{CallCopies, CallCopy};
+use model::metrics::Counter;
 use slab::Slab;
 
 #[derive(Debug, Default)]

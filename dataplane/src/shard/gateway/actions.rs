@@ -6,12 +6,12 @@ use crate::shard::gateway::outcome::{Failure, Outcome, Token};
 use crate::shard::gateway::routing::{content, named_charset, named_media, unsupported_media};
 use crate::shard::values::options::{IDEMPOTENCY_KEY, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::shard::wamp::hosted::{self, Verb};
+use apispec::{Action, Charset, Form, Input, Media, Operation, Reply, Wamp, status_of};
 use arrayvec::ArrayVec;
-use common::api::{Action, Charset, Form, Input, Media, Operation, Reply, Wamp, status_of};
-use common::coordination::Procedure;
-use common::http::{Problem, Request, media_type};
-use common::wamp::encode::Field;
-use common::wamp::{OwnedValue, Payload};
+use codec::http::{Problem, Request, media_type};
+use codec::wamp::encode::Field;
+use codec::wamp::{OwnedValue, Payload};
+use model::coordination::Procedure;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -11,10 +11,10 @@ use crate::shard::gateway::login::Login;
 use crate::shard::gateway::outcome::{Failure, Token};
 use crate::shard::gateway::respond::Style;
 use crate::shard::wamp::Sessions;
+use apispec::{Operation, Values};
+use base::uri::wamp;
 use bytes::{Buf, BytesMut};
-use common::api::{Operation, Values};
-use common::http::{Problem, Reader};
-use common::uri::wamp;
+use codec::http::{Problem, Reader};
 use std::sync::Arc;
 use std::time::Duration;
 

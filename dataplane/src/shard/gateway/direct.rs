@@ -7,10 +7,10 @@ use crate::shard::gateway::outcome::{Failure, INVALID_BODY};
 use crate::shard::gateway::respond::Style;
 use crate::shard::gateway::routing::{content, named_charset, named_media};
 use crate::shard::wamp::hosted::{self, Verb};
-use common::api::Media;
-use common::http::{Request, unescaped};
-use common::wamp::encode::Field;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use apispec::Media;
+use codec::http::{Request, unescaped};
+use codec::wamp::encode::Field;
+use codec::wamp::{OwnedValue, Payload, Serializer};
 use std::borrow::Cow;
 use std::time::Duration;
 

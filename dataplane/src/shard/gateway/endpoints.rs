@@ -17,11 +17,11 @@ use crate::shard::gateway::outcome::{Outcome, Token};
 use crate::shard::gateway::routing::named_charset;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::client;
-use common::api::{Endpoint, Form, parse_form};
-use common::limits::LOGIN_PLACE_BYTES;
-use common::metrics::Counter;
-use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
-use common::wamp::{OwnedValue, Serializer};
+use apispec::{Endpoint, Form, parse_form};
+use base::limits::LOGIN_PLACE_BYTES;
+use codec::wamp::{OwnedValue, Serializer};
+use model::metrics::Counter;
+use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]

@@ -8,11 +8,11 @@ use crate::shard::gateway::incoming::Incoming;
 use crate::shard::gateway::outcome::{Failure, Outcome, Token};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::hosted::{Request, Verb};
-use common::api::{Context, Forward, ForwardRequest, Headers, Input, Method, Route};
-use common::http::Problem;
-use common::ids::RealmId;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use apispec::{Context, Forward, ForwardRequest, Headers, Input, Method, Route};
+use base::ids::RealmId;
+use base::uri::wamp;
+use codec::http::Problem;
+use codec::wamp::{OwnedValue, Payload, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

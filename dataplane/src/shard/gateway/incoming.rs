@@ -3,9 +3,9 @@
 use crate::shard::core::origin::Origin;
 use crate::shard::gateway::connection::Exchange;
 use crate::shard::gateway::login::{Member, after_scheme};
-use common::api::{Context, Input, Route, parse_form};
-use common::http::Request;
-use common::wamp::OwnedValue;
+use apispec::{Context, Input, Route, parse_form};
+use codec::http::Request;
+use codec::wamp::OwnedValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -9,12 +9,12 @@ use crate::shard::gateway::respond::Style;
 use crate::shard::values::identity::Identity;
 use crate::shard::wamp::hosted::Visitor;
 
-use common::api::Security;
-use common::http::Request;
-use common::metrics::Counter;
-use common::security::order::ADMIN_REALM;
-use common::uri::wamp;
-use common::wamp::{Dict, OwnedValue, Serializer};
+use apispec::Security;
+use base::uri::wamp;
+use codec::http::Request;
+use codec::wamp::{Dict, OwnedValue, Serializer};
+use model::metrics::Counter;
+use model::security::order::ADMIN_REALM;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Instant;

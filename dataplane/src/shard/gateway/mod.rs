@@ -93,7 +93,7 @@ impl Gateway {
     /// Refuses an incomplete request because memory is short.
     pub fn refuse_request(&mut self, sessions: &mut Sessions, slot: u32) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
-            exchange.give_up(common::http::Problem::Unavailable.into());
+            exchange.give_up(codec::http::Problem::Unavailable.into());
         }
     }
 

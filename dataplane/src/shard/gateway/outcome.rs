@@ -1,9 +1,9 @@
 //! The ends that a request can come to.
 
-use common::api::{EvalError, FormError, Headers};
-use common::http::Problem;
-use common::uri::wamp;
-use common::wamp::OwnedValue;
+use apispec::{EvalError, FormError, Headers};
+use base::uri::wamp;
+use codec::http::Problem;
+use codec::wamp::OwnedValue;
 use std::borrow::Cow;
 
 pub(super) const INVALID_BODY: &str = "invalid_body";

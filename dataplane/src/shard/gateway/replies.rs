@@ -5,10 +5,10 @@ use crate::shard::gateway::connection::{Exchange, Step};
 use crate::shard::gateway::outcome::{Failure, Outcome};
 use crate::shard::session::rules::is_set;
 use crate::shard::wamp::hosted::Reply;
-use common::http::media_type;
-use common::uri::wamp;
-use common::wamp::encode::{self, Field};
-use common::wamp::{Dict, OwnedValue, Payload, Serializer, transcode};
+use base::uri::wamp;
+use codec::http::media_type;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::{Dict, OwnedValue, Payload, Serializer, transcode};
 
 impl Exchange<'_> {
     /// Handles the next reply. Returns false if there is none.
@@ -140,7 +140,7 @@ fn status_of_end(reason: &str) -> u16 {
     match reason {
         wamp::AUTHENTICATION_FAILED | wamp::NO_MATCHING_AUTH_METHOD => 401,
         wamp::NOT_AUTHORIZED | wamp::NO_SUCH_ROLE => 403,
-        wamp::NO_SUCH_REALM => common::api::status_of(reason),
+        wamp::NO_SUCH_REALM => apispec::status_of(reason),
         wamp::INVALID_URI | wamp::PROTOCOL_VIOLATION => 400,
         _ => 503,
     }

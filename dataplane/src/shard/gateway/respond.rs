@@ -3,14 +3,14 @@
 use crate::shard::core::timers::{TICK, ticks};
 use crate::shard::gateway::connection::{Exchange, Step};
 use crate::shard::gateway::outcome::Failure;
-use common::api::{self, Headers};
-use common::config::Listener;
-use common::http::answer::{self, Manner};
-use common::http::response::{self, header};
-use common::http::{Date, Problem, Request};
-use common::metrics::Counter;
-use common::wamp::encode::{self, Field};
-use common::wamp::{OwnedValue, Serializer};
+use apispec::Headers;
+use codec::http::answer::{self, Manner};
+use codec::http::response::{self, header};
+use codec::http::{Date, Problem, Request};
+use codec::wamp::encode::{self, Field};
+use codec::wamp::{OwnedValue, Serializer};
+use model::config::Listener;
+use model::metrics::Counter;
 use std::time::Duration;
 
 const EVENT_STREAM: &str = "text/event-stream";
@@ -107,7 +107,7 @@ impl Style {
         self.streams = may_stream && !self.is_head && accept.is_some_and(|it| it.contains(EVENT_STREAM));
         if !self.streams {
             let refusal = || Failure::new(406, "not_acceptable", "this path has no format that Accept names");
-            self.serializer = api::negotiate(accept, provides).ok_or_else(refusal)?;
+            self.serializer = apispec::negotiate(accept, provides).ok_or_else(refusal)?;
         }
         Ok(())
     }

@@ -6,9 +6,9 @@ use crate::shard::gateway::direct::Direct;
 use crate::shard::gateway::incoming::Incoming;
 use crate::shard::gateway::login::Shown;
 use crate::shard::gateway::outcome::Failure;
-use common::api::{self, Action, Charset, Input, Media, Method, Route, Security};
-use common::http::{HeaderRoom, Problem, Request, answer};
-use common::security::order::ADMIN_REALM;
+use apispec::{Action, Charset, Input, Media, Method, Route, Security};
+use codec::http::{HeaderRoom, Problem, Request, answer};
+use model::security::order::ADMIN_REALM;
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl Exchange<'_> {
             return Ok(());
         }
         self.state.style.read(&head, listener)?;
-        let path = api::normalize(head.path).ok_or(Problem::Malformed("the path is malformed"))?;
+        let path = apispec::normalize(head.path).ok_or(Problem::Malformed("the path is malformed"))?;
         let body = Body { whole, rest };
         match cx.core.apis.find(head.host, &path).cloned() {
             Some(route) => self.serve_route(&head, &route, &path, body),

@@ -7,16 +7,16 @@ use crate::shard::core::output::ConnId;
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::http::{Requester, Transports};
 use crate::shard::wamp::Sessions;
-use common::config::Http as Settings;
-use common::http::answer::{self, Manner};
-use common::http::{
+use base::ids::{ShardId, ShardSet};
+use codec::http::answer::{self, Manner};
+use codec::http::{
     self, Action, Content, Head, Kind, Length, Method, OPEN_BYTES_MAX, Problem, Reader, Target, TransportId,
     media_type,
 };
-use common::ids::{ShardId, ShardSet};
-use common::metrics::Counter;
-use common::transport::Credentials;
-use common::wamp::Serializer;
+use codec::transport::Credentials;
+use codec::wamp::Serializer;
+use model::config::Http as Settings;
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// Bytes buffered behind the current request; clients that send more are disconnected.

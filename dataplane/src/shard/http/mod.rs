@@ -23,8 +23,8 @@ use crate::shard::conn::http_side::{Ended, Http};
 use crate::shard::core::output::ConnId;
 use crate::shard::core::slots::{SlotPool, Slots};
 use crate::shard::wamp::Sessions;
-use common::http::{Kind, TransportId};
-use common::ids::ShardId;
+use base::ids::ShardId;
+use codec::http::{Kind, TransportId};
 use connection::HttpConnection;
 use transport::Transport;
 

@@ -1,9 +1,9 @@
 //! Messages taken from a transport's queue and kept until the client's connection has sent them.
 
 use crate::shard::core::pool::{Pool, SendBuf};
-use common::http::answer;
-use common::transport::{Framing, batch, walk_own_frame};
-use common::wamp::Serializer;
+use codec::http::answer;
+use codec::transport::{Framing, batch, walk_own_frame};
+use codec::wamp::Serializer;
 
 /// Complete frames, and how many of them were sent.
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ impl Staged {
 mod tests {
     use super::*;
     use crate::shard::core::pool::Segment;
-    use common::transport::write_message;
+    use codec::transport::write_message;
 
     fn staged(segments: &[&[&str]]) -> (Staged, usize) {
         let frames = |messages: &&[&str]| {

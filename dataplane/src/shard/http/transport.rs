@@ -8,10 +8,10 @@ use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::http::staged::{Form, Staged};
 use crate::shard::http::{Requester, Transports};
 use crate::shard::wamp::Sessions;
-use common::http::{Content, Kind, Opening, Problem, TransportId, answer};
-use common::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use common::metrics::Counter;
-use common::transport::{Framer, Framing, Role, batch};
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
+use codec::transport::{Framer, Framing, Role, batch};
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// How long a transport is kept after its session has ended, for a client that still fetches messages.

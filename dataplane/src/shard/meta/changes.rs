@@ -16,7 +16,7 @@ use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::router::Router;
 use crate::shard::routes::spread::Waiting;
 use crate::shard::routes::{creation_topics, endings};
-use common::ids::RouteKind;
+use base::ids::RouteKind;
 
 /// A change that waits for the answers to its query.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use crate::shard::meta::procedures::{Arguments, Refused, question, refuse, resul
 use crate::shard::meta::query::{Part, Query};
 use crate::shard::meta::{Meta, survey};
 use crate::shard::router::Router;
-use common::ids::RealmId;
-use common::security::order::{Order, Reply};
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::RealmId;
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::security::order::{Order, Reply};
 
 impl Meta {
     /// Answers with [`FeedUp::Told`] under this number, at once or when all shards and nodes have answered.

@@ -1,7 +1,7 @@
 //! Requests to end sessions: one, or many together.
 
-use common::ids::ShardId;
-use common::metrics::Counter;
+use base::ids::ShardId;
+use model::metrics::Counter;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SessionFilter {

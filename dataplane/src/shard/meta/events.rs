@@ -11,8 +11,8 @@ use crate::shard::meta::query::RouteInfo;
 use crate::shard::router::Router;
 use crate::shard::routes::creation_topics;
 use crate::shard::session::Session;
-use common::ids::RouteKind;
-use common::wamp::OwnedValue;
+use base::ids::RouteKind;
+use codec::wamp::OwnedValue;
 
 /// Identifies a subscription or registration, whoever holds it: kind, realm, id.
 pub(super) type Key = (RouteKind, u32, u64);

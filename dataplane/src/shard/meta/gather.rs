@@ -15,11 +15,11 @@ use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::meta::survey::Survey;
 use crate::shard::meta::{Meta, events};
 use crate::shard::router::Router;
-use common::ids::{RealmId, ShardId, ShardSet};
-use common::metrics::Counter;
-use common::security::order::ADMIN_REALM;
-use common::wamp::OwnedValue;
+use base::ids::{RealmId, ShardId, ShardSet};
+use codec::wamp::OwnedValue;
 use foldhash::fast::RandomState;
+use model::metrics::Counter;
+use model::security::order::ADMIN_REALM;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 

@@ -21,13 +21,13 @@ use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::router::Router;
 use crate::shard::values::Route;
 use crate::shard::values::extra::Extra;
-use common::features::Feature;
-use common::ids::{Match, RouteKind};
-use common::metrics::Counter;
-use common::security::{Coverage, Permission};
-use common::uri::wamp;
-use common::wamp::encode::{self, Field};
-use common::wamp::{OwnedValue, Serializer, transcode};
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::{OwnedValue, Serializer, transcode};
+use model::features::Feature;
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
 
 /// Limits of one answer: number of events and their bytes. Clients fetch more page by page.
 pub(crate) const EVENTS_MAX: usize = 1_000;
@@ -386,7 +386,7 @@ impl AnswerEvent {
 mod tests {
     use super::*;
     use crate::shard::broker::history::test_events::event;
-    use common::wamp::Payload;
+    use codec::wamp::Payload;
 
     fn given(kwargs: &str) -> Arguments {
         let payload = Payload { args: Some(b"[1]"), kwargs: Some(kwargs.as_bytes()) };

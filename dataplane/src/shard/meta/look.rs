@@ -11,11 +11,11 @@ use crate::shard::meta::survey::{Subject, Survey};
 use crate::shard::router::Router;
 use crate::shard::routes::precedence::{Precedence, precedence};
 use crate::shard::session::Session;
-use common::ids::{Match, RouteKind, ShardId};
-use common::metrics::Counter;
-use common::transport::Framing;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Serializer};
+use base::ids::{Match, RouteKind, ShardId};
+use base::uri::wamp;
+use codec::transport::Framing;
+use codec::wamp::{OwnedValue, Serializer};
+use model::metrics::Counter;
 
 /// With more subscribers than this, they are listed in slices.
 const PEERS_AT_ONCE: usize = 2_048;

@@ -12,9 +12,9 @@ use crate::shard::meta::query::{IDS_MAX, Op, Part, Query, RouteInfo, TEXT_BYTES_
 use crate::shard::router::Router;
 use crate::shard::routes::precedence::precedence;
 use crate::shard::values::{Answer, Answering};
-use common::ids::{ID_MAX, Match, RealmId, RouteKind, route_id};
-use common::uri::{UriRule, is_valid, is_valid_pattern, wamp};
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::{ID_MAX, Match, RealmId, RouteKind, route_id};
+use base::uri::{UriRule, is_valid, is_valid_pattern, wamp};
+use codec::wamp::{OwnedValue, Payload, Serializer};
 
 /// Limit on the bytes of a call's arguments, which are parsed as a whole.
 pub(crate) const ARGUMENTS_BYTES_MAX: usize = 64 << 10;

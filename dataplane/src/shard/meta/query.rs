@@ -5,9 +5,9 @@
 
 use crate::shard::broker::history::event::Event;
 use crate::shard::meta::history::{EVENTS_BYTES_MAX, EVENTS_MAX, is_reverse, merge};
-use common::ids::{Match, RouteKind, is_wamp_id};
-use common::limits::URI_BYTES_MAX;
-use common::wamp::{OwnedValue, Serializer};
+use base::ids::{Match, RouteKind, is_wamp_id};
+use base::limits::URI_BYTES_MAX;
+use codec::wamp::{OwnedValue, Serializer};
 
 /// Limit on the ids in one answer; clients fetch longer lists page by page.
 pub(crate) const IDS_MAX: usize = 10_000;

@@ -13,8 +13,8 @@ use crate::shard::meta::look::has_role;
 use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::meta::survey::Survey;
 use crate::shard::router::Router;
-use common::ids::{RouteKind, ShardId};
-use common::metrics::Counter;
+use base::ids::{RouteKind, ShardId};
+use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
 /// Cost of checking a session, route or event.

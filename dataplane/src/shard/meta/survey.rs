@@ -11,12 +11,12 @@ use crate::shard::meta::query::{IDS_MAX, Op, Part, Query, text};
 use crate::shard::meta::traces::SECONDS_MAX;
 use crate::shard::router::Router;
 use crate::shard::session::Session;
-use common::ids::{Match, RouteKind};
-use common::metrics::Counter;
-use common::pattern::overlap;
-use common::security::folded;
-use common::uri::wamp;
-use common::wamp::OwnedValue;
+use base::ids::{Match, RouteKind};
+use base::pattern::overlap;
+use base::uri::wamp;
+use codec::wamp::OwnedValue;
+use model::metrics::Counter;
+use model::security::folded;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Subject {

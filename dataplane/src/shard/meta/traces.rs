@@ -6,8 +6,8 @@
 use crate::shard::meta::query::{Part, Query};
 use crate::shard::meta::survey::ROWS_MAX;
 use crate::shard::router::Router;
-use common::ids::RealmId;
-use common::wamp::{Message, OwnedValue};
+use base::ids::RealmId;
+use codec::wamp::{Message, OwnedValue};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

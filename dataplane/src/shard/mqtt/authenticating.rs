@@ -11,12 +11,12 @@ use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::{LATER_CODE, admits_anonymous, client};
 use crate::shard::wamp::login::check_anonymous;
-use common::ids::RealmId;
-use common::metrics::Counter;
-use common::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
-use common::security::Method;
-use common::security::token::TOKEN_BYTES_MAX;
-use common::wamp::{OwnedValue, Serializer};
+use base::ids::RealmId;
+use codec::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
+use codec::wamp::{OwnedValue, Serializer};
+use model::metrics::Counter;
+use model::security::Method;
+use model::security::token::TOKEN_BYTES_MAX;
 use std::rc::Rc;
 
 /// The proof that a client offers first.

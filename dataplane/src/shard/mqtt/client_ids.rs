@@ -2,7 +2,7 @@
 //!
 //! Each user of a realm has client ids of its own, so nobody can end another user's connection.
 
-use common::ids::RealmId;
+use base::ids::RealmId;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -3,8 +3,8 @@
 use crate::shard::conn::mqtt::{Greeting, Stage};
 use crate::shard::session::joining::Joining;
 use crate::shard::wamp::Sessions;
-use common::features::Feature;
-use common::mqtt::{Connack, Connect, Error, Frame, Header, Packet, Properties, Reason, Version};
+use codec::mqtt::{Connack, Connect, Error, Frame, Header, Packet, Properties, Reason, Version};
+use model::features::Feature;
 use std::time::Duration;
 
 /// Longest client id.

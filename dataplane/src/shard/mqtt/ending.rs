@@ -4,8 +4,8 @@ use crate::shard::conn::mqtt::Stage;
 use crate::shard::session::joining::Claimed;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::login::SHUTTING_DOWN;
-use common::mqtt::{Connack, Error, Notice, Packet, Reason};
-use common::uri::wamp;
+use base::uri::wamp;
+use codec::mqtt::{Connack, Error, Notice, Packet, Reason};
 
 impl Sessions {
     /// Tells the client why its connection ends, as far as its version allows, and closes it.

@@ -5,10 +5,10 @@
 
 use crate::shard::conn::mqtt::{CONNECT, Input, Stage};
 use crate::shard::wamp::Sessions;
-use common::limits::LOGIN_MESSAGE_BYTES_MAX;
-use common::metrics::Counter;
-use common::mqtt::{Error, Frame, Header, Kind, Packet, Reason};
-use common::transport::{self, FrameError, FrameKind, Framer};
+use base::limits::LOGIN_MESSAGE_BYTES_MAX;
+use codec::mqtt::{Error, Frame, Header, Kind, Packet, Reason};
+use codec::transport::{self, FrameError, FrameKind, Framer};
+use model::metrics::Counter;
 
 impl Sessions {
     /// Handles received bytes, if the connection speaks MQTT.

@@ -7,8 +7,8 @@ use crate::shard::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::{TICK, Tick, ticks};
 use crate::shard::wamp::Sessions;
-use common::metrics::Counter;
-use common::mqtt::Reason;
+use codec::mqtt::Reason;
+use model::metrics::Counter;
 use std::time::Duration;
 
 impl Sessions {

@@ -14,10 +14,10 @@ use crate::shard::values::extra::{pack_publisher, with_mqtt};
 use crate::shard::values::mqtt::{Message, PROPERTIES_BYTES_MAX, Run, Source};
 use crate::shard::wamp::Sessions;
 use arrayvec::ArrayVec;
-use common::ids::{Match, RouteKind};
-use common::metrics::Counter;
-use common::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
-use common::wamp::BURST_MAX;
+use base::ids::{Match, RouteKind};
+use codec::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
+use codec::wamp::BURST_MAX;
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// Buffers reused from message to message.

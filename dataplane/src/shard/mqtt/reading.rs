@@ -4,10 +4,10 @@ use crate::shard::conn::mqtt::flow::Flow;
 use crate::shard::core::Core;
 use crate::shard::values::mqtt::{Delivery, Message, PROPERTIES_BYTES_MAX};
 use arrayvec::ArrayVec;
-use common::limits::URI_BYTES_MAX;
-use common::mqtt::{Error, Frame, Publish, PublishProperties, Qos, Reason, check_topic};
-use common::uri::is_same;
-use common::wamp::BURST_MAX;
+use base::limits::URI_BYTES_MAX;
+use base::uri::is_same;
+use codec::mqtt::{Error, Frame, Publish, PublishProperties, Qos, Reason, check_topic};
+use codec::wamp::BURST_MAX;
 
 /// The parts of a message that are not in its packet as they are.
 #[derive(Debug, Default)]

@@ -21,12 +21,12 @@ use crate::shard::routes::resolve::Callee;
 use crate::shard::values::mqtt::{Delivery, Message};
 use crate::shard::values::{Answer, Answering, Calling};
 use crate::shard::wamp::Sessions;
-use common::ids::Match;
-use common::metrics::Counter;
-use common::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
-use common::security::{Coverage, Permission};
-use common::uri::order_name;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::Match;
+use base::uri::order_name;
+use codec::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
 use std::time::Duration;
 
 impl Sessions {

@@ -5,12 +5,12 @@ use crate::shard::context::Request;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authorizing::Ruling;
 use crate::shard::wamp::gates::{Fate, Verdict};
-use common::features::{Feature, FeatureSet};
-use common::ids::{Match, RouteKind};
-use common::mqtt::{Error, Frame, Reason};
-use common::security::Permission;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::mqtt::{Error, Frame, Reason};
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::features::{Feature, FeatureSet};
+use model::security::Permission;
 
 /// Whether a request is new or has waited at its gate.
 #[derive(Clone, Copy)]

@@ -12,13 +12,13 @@ use crate::shard::mqtt::screening::{Passage, Screened, Turn};
 use crate::shard::routes::groups::Member;
 use crate::shard::values::mqtt::Wanted;
 use crate::shard::wamp::Sessions;
-use common::features::Feature;
-use common::ids::{Match, RouteKind, route_id};
-use common::inbox::client_key;
-use common::metrics::Counter;
-use common::mqtt::{
+use base::ids::{Match, RouteKind, route_id};
+use codec::mqtt::{
     Error, Filter, Frame, Kind, Options, Packet, Properties, Qos, Reason, RetainHandling, Suback,
 };
+use model::features::Feature;
+use model::inbox::client_key;
+use model::metrics::Counter;
 
 /// Estimated cost of a filter.
 const FILTER_NS: usize = 3_000;

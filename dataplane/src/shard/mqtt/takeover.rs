@@ -24,10 +24,10 @@ use crate::shard::relay::circuit::Role;
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::relay::lanes::Queued;
 use crate::shard::wamp::Sessions;
-use common::ids::{ShardId, ShardSet};
-use common::metrics::Counter;
-use common::mqtt::Reason;
-use common::relay::Frame;
+use base::ids::{ShardId, ShardSet};
+use codec::mqtt::Reason;
+use model::metrics::Counter;
+use model::relay::Frame;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

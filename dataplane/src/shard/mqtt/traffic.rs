@@ -7,8 +7,8 @@ use crate::shard::context::{Request, Tell};
 use crate::shard::core::Core;
 use crate::shard::mqtt::screening::{Turn, refusal};
 use crate::shard::wamp::Sessions;
-use common::metrics::Counter;
-use common::mqtt::{Ack, Error, Frame, Kind, Reason};
+use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
+use model::metrics::Counter;
 
 impl Sessions {
     /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the

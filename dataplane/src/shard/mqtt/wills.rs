@@ -9,10 +9,10 @@ use crate::shard::rights::forbidden;
 use crate::shard::values::mqtt::{Delivery, Message, PROPERTIES_BYTES_MAX};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::Verdict;
-use common::ids::Match;
-use common::metrics::Counter;
-use common::mqtt::{Error, PublishProperties, Reason};
-use common::security::Permission;
+use base::ids::Match;
+use codec::mqtt::{Error, PublishProperties, Reason};
+use model::metrics::Counter;
+use model::security::Permission;
 
 impl Sessions {
     /// Goes on with a CONNECT if its will may be published. `verdict`: the authoriser's, after a wait.

@@ -3,8 +3,8 @@
 use crate::shard::core::output::ConnId;
 use crate::shard::pushback::Pushback;
 use crate::shard::router::Router;
-use common::metrics::Counter;
-use common::uri::wamp;
+use base::uri::wamp;
+use model::metrics::Counter;
 
 impl Pushback {
     /// Ends the open calls of a WAMP session, and the connection of an MQTT client.

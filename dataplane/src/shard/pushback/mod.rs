@@ -34,8 +34,8 @@ use crate::shard::context::Context;
 use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::router::Router;
-use common::log_limiter::LogLimiter;
-use common::metrics::Counter;
+use base::log_limiter::LogLimiter;
+use model::metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -9,11 +9,11 @@ use crate::shard::relay::lanes::Queued;
 use crate::shard::values::identity::DISCLOSED_BYTES_MAX;
 use crate::shard::values::options::PASSTHRU_BYTES_MAX;
 use crate::shard::values::{Answer, Answering, Calling, Route};
-use common::ids::RealmId;
-use common::limits::URI_BYTES_MAX;
-use common::metrics::Counter;
-use common::relay::{BARE_BYTES, Content, EXTRA_BYTES_MAX, Frame, Kind, put_with_extra};
-use common::uri::wamp;
+use base::ids::RealmId;
+use base::limits::URI_BYTES_MAX;
+use base::uri::wamp;
+use model::metrics::Counter;
+use model::relay::{BARE_BYTES, Content, EXTRA_BYTES_MAX, Frame, Kind, put_with_extra};
 
 /// Packed terms of a call: `session u64 │ timeout u32 │ flags u8 │ length u16 of the caller's details`. Then
 /// come the routing key if there is one, the caller's details, and the passthru mode attributes.
@@ -243,15 +243,15 @@ mod tests {
         for flags in [Terms::PROGRESS, Terms::PROGRESS | Terms::KEYED] {
             let terms = Terms { session: 1 << 53, timeout_ms: 1_500, flags };
             let key = if terms.is(Terms::KEYED) { u64::MAX - 1 } else { 0 };
-            let owner = Owner { shard: common::ids::ShardId(0), slot: 0, session: 1 };
+            let owner = Owner { shard: base::ids::ShardId(0), slot: 0, session: 1 };
             let calling = Calling {
                 caller: Caller { owner, request: 1 },
                 terms,
                 key,
                 who: b"who",
                 ppt: b"ppt",
-                from: common::wamp::Serializer::Json,
-                payload: &common::wamp::Payload::default(),
+                from: codec::wamp::Serializer::Json,
+                payload: &codec::wamp::Payload::default(),
             };
             let mut extra = pack_terms(&calling).to_vec();
             if terms.is(Terms::KEYED) {

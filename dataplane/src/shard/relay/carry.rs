@@ -10,9 +10,9 @@ use crate::shard::relay::Relay;
 use crate::shard::relay::circuit::Phase;
 use crate::shard::relay::frames::BadFrame;
 use crate::shard::relay::lanes::{LaneState, Queued};
-use common::ids::RealmId;
-use common::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
-use common::wamp::{Payload, Serializer};
+use base::ids::RealmId;
+use codec::wamp::{Payload, Serializer};
+use model::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
 
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
 /// are closed, and the clients reconnect when there is room.

@@ -6,7 +6,7 @@ use crate::shard::core::origin::Origin;
 use crate::shard::relay::frames::Guess;
 use crate::shard::relay::open::Routes;
 use crate::shard::tls::Tls;
-use common::noise::Handshake;
+use model::noise::Handshake;
 use std::time::Instant;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

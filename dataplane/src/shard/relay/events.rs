@@ -7,8 +7,8 @@ use crate::shard::relay::{Relay, SCRATCH_KEEP_BYTES_MAX};
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Publication, Published};
 use bytes::Bytes;
-use common::metrics::Counter;
-use common::relay::{Kind, Publish, put_bare};
+use model::metrics::Counter;
+use model::relay::{Kind, Publish, put_bare};
 
 /// Longer frames are shared by several lanes instead of copied to each.
 const SHARE_BYTES_MIN: usize = 4_096;

@@ -3,9 +3,9 @@
 use crate::shard::core::Core;
 use crate::shard::relay::Relay;
 use crate::shard::relay::circuit::{Phase, Role};
-use common::ids::RealmId;
-use common::metrics::Counter;
-use common::relay::{FRAME_BYTES_MAX, FrameError, Kind, LENGTH_BYTES, frame_bytes, put_bare};
+use base::ids::RealmId;
+use model::metrics::Counter;
+use model::relay::{FRAME_BYTES_MAX, FrameError, Kind, LENGTH_BYTES, frame_bytes, put_bare};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadFrame {

@@ -5,10 +5,10 @@ use crate::shard::core::Core;
 use crate::shard::relay::circuit::{Phase, Role};
 use crate::shard::relay::{FINISH_TIME, PING_INTERVAL, Relay};
 use crate::shard::tls::Tls;
-use common::ids::BootEpoch;
-use common::metrics::Counter;
-use common::noise::{Handshake, Progress, Refusal};
-use common::relay::{Hello, VERSIONS};
+use base::ids::BootEpoch;
+use model::metrics::Counter;
+use model::noise::{Handshake, Progress, Refusal};
+use model::relay::{Hello, VERSIONS};
 
 /// Why a handshake fails: for the other end, and for the log.
 struct HandshakeFailure {

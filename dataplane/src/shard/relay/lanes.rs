@@ -10,10 +10,10 @@ use crate::shard::relay::open::Callers;
 use crate::shard::relay::{
     BACKOFF_MAX, BACKOFF_MIN, FIRST_HOLD_TIME, FIRST_PAUSE_MAX, HANDSHAKE_TIME_MAX, HOLD_TIME, Loss, Relay,
 };
+use base::ids::BootEpoch;
+use base::uri::wamp;
 use bytes::Bytes;
-use common::ids::BootEpoch;
-use common::metrics::Counter;
-use common::uri::wamp;
+use model::metrics::Counter;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Instant;

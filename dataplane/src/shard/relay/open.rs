@@ -153,7 +153,7 @@ impl Routes {
 mod tests {
     use super::*;
     use crate::mesh::Owner;
-    use common::ids::ShardId;
+    use base::ids::ShardId;
 
     fn caller(request: u64) -> Caller {
         Caller { owner: Owner { shard: ShardId(0), slot: 1, session: 2 }, request }

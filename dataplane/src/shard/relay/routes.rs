@@ -18,10 +18,10 @@ use crate::shard::relay::Relay;
 use crate::shard::relay::carry::put;
 use crate::shard::relay::frames::Frames;
 use crate::shard::relay::lanes::Queued;
-use common::ids::{RealmId, ShardId, ShardSet};
-use common::log_limiter::LogLimiter;
-use common::metrics::Counter;
-use common::relay::{BARE_BYTES, Kind, ROUTES_VERSION, RouteUpdate, put_bare};
+use base::ids::{RealmId, ShardId, ShardSet};
+use base::log_limiter::LogLimiter;
+use model::metrics::Counter;
+use model::relay::{BARE_BYTES, Kind, ROUTES_VERSION, RouteUpdate, put_bare};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -13,8 +13,8 @@ use crate::mesh::{Item, LaneName};
 use crate::shard::core::Core;
 use crate::shard::relay::Relay;
 use crate::shard::relay::circuit::Role;
-use common::ids::{ShardId, ShardSet};
-use common::relay::Hello;
+use base::ids::{ShardId, ShardSet};
+use model::relay::Hello;
 
 /// A guest whose handshake waits for the other shards.
 #[derive(Debug)]

@@ -8,12 +8,12 @@ use crate::shard::core::output::Dial;
 use crate::shard::relay::lanes::Queued;
 use crate::shard::relay::*;
 use crate::shard::{Machine, Shard};
-use common::config::{Config, Listener, Transport};
-use common::ids::{BootEpoch, NodeId, ShardId};
-use common::keys::ClusterKeys;
-use common::noise::{Entropy, Purpose, Terms};
-use common::relay::LENGTH_BYTES;
-use common::uplink::Peer;
+use base::ids::{BootEpoch, NodeId, ShardId};
+use model::config::{Config, Listener, Transport};
+use model::keys::ClusterKeys;
+use model::noise::{Entropy, Purpose, Terms};
+use model::relay::LENGTH_BYTES;
+use model::uplink::Peer;
 use std::io;
 
 const QUEUE_MAX: usize = 100_000;

@@ -5,8 +5,8 @@
 use crate::shard::core::Core;
 use crate::shard::relay::circuit::{Phase, Role};
 use crate::shard::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
-use common::metrics::Counter;
-use common::relay::{Kind, put_bare};
+use model::metrics::Counter;
+use model::relay::{Kind, put_bare};
 use std::time::Instant;
 
 impl Relay {

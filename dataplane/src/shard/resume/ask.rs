@@ -11,10 +11,10 @@
 use crate::shard::core::origin::Origin;
 use crate::shard::values::extra::take;
 use crate::shard::values::identity::DISCLOSED_BYTES_MAX;
-use common::ids::RealmId;
-use common::resume::{ResumeToken, TOKEN_BYTES};
-use common::transport::Framing;
-use common::wamp::Serializer;
+use base::ids::RealmId;
+use codec::transport::Framing;
+use codec::wamp::Serializer;
+use model::resume::{ResumeToken, TOKEN_BYTES};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const FRAMINGS: [Framing; 4] =

@@ -9,10 +9,10 @@ use crate::shard::resume::{ASK_TIME, MESSAGES_WINDOW, PORTS_MAX, Resumption};
 use crate::shard::session::joining::Joining;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::login::Wanted;
-use common::ids::ShardId;
-use common::metrics::Counter;
-use common::resume::ResumeToken;
-use common::transport::{FrameError, Framing, walk_own_frame, write_message};
+use base::ids::ShardId;
+use codec::transport::{FrameError, Framing, walk_own_frame, write_message};
+use model::metrics::Counter;
+use model::resume::ResumeToken;
 
 /// Estimated cost of closing a port.
 const GIVE_UP_NS: usize = 2_000;

@@ -9,9 +9,9 @@ use crate::shard::core::timers::{TICK, Tick, ticks};
 use crate::shard::resume::ask::Ask;
 use crate::shard::resume::{FRAMES_WINDOW, LAST_OUTPUT_TIME, Resumption};
 use crate::shard::wamp::Sessions;
-use common::features::Feature;
-use common::metrics::Counter;
-use common::transport::{FrameKind, write_header};
+use codec::transport::{FrameKind, write_header};
+use model::features::Feature;
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// Timer interval of carried sessions. Nothing is due here: the shard of the port watches the connection.

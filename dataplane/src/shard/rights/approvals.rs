@@ -1,8 +1,8 @@
 //! Actions that the authoriser allowed for one session. They count as grants, so denials win.
 
-use common::ids::Match;
-use common::pattern::PatternMap;
-use common::security::{Permission, PermissionSet};
+use base::ids::Match;
+use base::pattern::PatternMap;
+use model::security::{Permission, PermissionSet};
 use std::collections::BTreeMap;
 use std::time::Instant;
 

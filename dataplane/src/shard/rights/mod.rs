@@ -13,12 +13,12 @@ pub(crate) mod router;
 use crate::shard::core::text::shorten;
 use crate::shard::values::identity::Identity;
 use approvals::Approvals;
-use common::ids::Match;
-use common::limits::URI_BYTES_MAX;
-use common::security::{Access, Authorizer, Coverage, Permission, Policy};
-use common::uri::{matches, order_name};
+use base::ids::Match;
+use base::limits::URI_BYTES_MAX;
+use base::uri::{matches, order_name};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use model::security::{Access, Authorizer, Coverage, Permission, Policy};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -213,7 +213,7 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::{Grant, PermissionSet, RealmSecurity, Resource, Roles};
+    use model::security::{Grant, PermissionSet, RealmSecurity, Resource, Roles};
     use std::sync::Arc;
 
     fn policy(role: &str, uri: &str) -> Policy {

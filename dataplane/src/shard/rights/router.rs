@@ -3,9 +3,9 @@
 //! A grant for every URI is meant for an application. So it does not let anybody end other sessions or
 //! administer the realm: that takes a grant which names these procedures.
 
-use common::coordination::{Procedure, TOPICS};
-use common::ids::Match;
-use common::security::{Access, Permission};
+use base::ids::Match;
+use model::coordination::{Procedure, TOPICS};
+use model::security::{Access, Permission};
 
 /// The two names of the administration, each with the other one.
 const ADMINISTRATION: [(&str, &str); 2] = [("signalbox.", "bondy."), ("bondy.", "signalbox.")];
@@ -62,7 +62,7 @@ pub(super) fn allows(access: &Access, permission: Permission, uri: &str) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::{Grant, PermissionSet, Policy, RealmSecurity, Resource, Roles};
+    use model::security::{Grant, PermissionSet, Policy, RealmSecurity, Resource, Roles};
     use std::collections::BTreeSet;
     use std::sync::Arc;
 

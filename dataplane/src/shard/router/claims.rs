@@ -3,8 +3,8 @@
 use crate::feed::FeedUp;
 use crate::shard::core::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::shard::router::Router;
-use common::metrics::Counter;
-use common::uplink::Claim;
+use model::metrics::Counter;
+use model::uplink::Claim;
 use std::ops::Range;
 
 impl Router {

@@ -3,8 +3,8 @@
 use crate::feed::FeedUp;
 use crate::shard::router::Router;
 use crate::shard::routes::overlay::Source;
-use common::ids::{Match, NodeId, RealmId};
-use common::uplink::{Peer, RouteChange};
+use base::ids::{Match, NodeId, RealmId};
+use model::uplink::{Peer, RouteChange};
 
 impl Router {
     pub fn take_peers(&mut self, peers: &[Peer]) {

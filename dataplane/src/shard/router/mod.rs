@@ -15,10 +15,10 @@ use crate::shard::core::Core;
 use crate::shard::dealer::Dealer;
 use crate::shard::relay::Relay;
 use crate::shard::routes::Routes;
-use common::config::Mqtt;
-use common::ids::ShardId;
-use common::metrics::Gauge;
-use common::rules::Bounds;
+use base::ids::ShardId;
+use model::config::Mqtt;
+use model::metrics::Gauge;
+use model::rules::Bounds;
 use std::collections::VecDeque;
 
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl Router {
         cx.core.report(gauges.iter().chain(others));
     }
 
-    /// Applies those settings that can change at runtime: see [`common::config::Applies::Now`].
+    /// Applies those settings that can change at runtime: see [`model::config::Applies::Now`].
     pub fn renew(&mut self, Renewal { config, secrets, tls }: &Renewal) {
         let own = &mut self.cx.core.config;
         let [old, new] =

@@ -11,8 +11,8 @@ use crate::shard::router::Router;
 use crate::shard::values::address::Address;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::{Answer, Answering, Published, Route};
-use common::relay::{Frame, Kind};
-use common::uri::wamp;
+use base::uri::wamp;
+use model::relay::{Frame, Kind};
 use std::vec::IntoIter;
 
 impl Router {

@@ -4,8 +4,8 @@
 use crate::mesh::{Item, RouteSource};
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::router::Router;
-use common::ids::{RealmId, ShardId};
-use common::relay::{Frame, RouteUpdate};
+use base::ids::{RealmId, ShardId};
+use model::relay::{Frame, RouteUpdate};
 
 impl Router {
     /// Handles a route of a guest's shard.

@@ -12,7 +12,7 @@ use crate::shard::router::Router;
 use crate::shard::routes::overlay::Source;
 use crate::shard::values::identity::UserName;
 use crate::shard::values::{Answer, Answering, Calling, Published};
-use common::ids::ShardId;
+use base::ids::ShardId;
 
 impl Router {
     /// Handles a message for broker, dealer, relay or routes.

@@ -1,8 +1,8 @@
 //! A cache of resolved URIs. Only valid URIs are cached.
 
 use crate::shard::routes::resolve::Resolved;
-use common::ids::RouteKind;
-use common::uri::is_same;
+use base::ids::RouteKind;
+use base::uri::is_same;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;

@@ -11,10 +11,10 @@ use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::Routes;
 use crate::shard::routes::overlay::Source;
 use crate::shard::routes::resolve::holders;
-use common::ids::{Match, RealmId, RouteKind, route_id};
-use common::limits::URI_BYTES_MAX;
-use common::mqtt::Filter;
-use common::pattern::PatternMap;
+use base::ids::{Match, RealmId, RouteKind, route_id};
+use base::limits::URI_BYTES_MAX;
+use base::pattern::PatternMap;
+use codec::mqtt::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -49,7 +49,7 @@ pub(crate) struct Group {
 pub(crate) struct Member {
     /// The id of its subscription.
     pub id: u64,
-    /// Its [`common::inbox::client_key`], if it gets QoS 1 and 2 through a lasting session.
+    /// Its [`model::inbox::client_key`], if it gets QoS 1 and 2 through a lasting session.
     pub client: Option<u64>,
     /// It has many unacknowledged messages.
     pub is_busy: bool,

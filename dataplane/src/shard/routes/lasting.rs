@@ -5,10 +5,10 @@
 
 use crate::shard::routes::Routes;
 use crate::shard::routes::groups::GroupId;
-use common::ids::RouteKind;
-use common::inbox::Interest;
+use base::ids::RouteKind;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use model::inbox::Interest;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

@@ -19,14 +19,14 @@ pub(crate) mod spread;
 use crate::shard::core::Core;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::changes::Changes;
+use base::ids::{Match, RealmId, RouteKind, ShardId, route_id};
+use base::uri::{UriRule, is_reserved, is_valid};
 use cache::Cache;
-use common::coordination::TOPICS;
-use common::ids::{Match, RealmId, RouteKind, ShardId, route_id};
-use common::metrics::Counter;
-use common::uri::{UriRule, is_reserved, is_valid};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use lasting::Interests;
+use model::coordination::TOPICS;
+use model::metrics::Counter;
 use provisional::Sweeper;
 use realm::Realm;
 use resolve::{

@@ -6,9 +6,9 @@
 
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::resolve::Folded;
-use common::ids::{Match, RouteKind, ShardId, ShardSet};
-use common::pattern::{PatternMap, SweepCursor};
-use common::share::Share;
+use base::ids::{Match, RouteKind, ShardId, ShardSet};
+use base::pattern::{PatternMap, SweepCursor};
+use model::share::Share;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {

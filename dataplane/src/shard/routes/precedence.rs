@@ -1,6 +1,6 @@
 //! Precedence of patterns that match a procedure: exact, then the longest prefix, then the best wildcard.
 
-use common::ids::Match;
+use base::ids::Match;
 
 pub(crate) type Precedence = (u8, Vec<usize>);
 

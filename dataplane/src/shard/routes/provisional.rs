@@ -11,11 +11,11 @@ use crate::shard::core::Core;
 use crate::shard::core::nodes::NodeSet;
 use crate::shard::routes::Routes;
 use crate::shard::routes::resolve::listed_holders;
-use common::ids::{BootEpoch, Match, RealmId, RouteKind};
-use common::metrics::Counter;
-use common::pattern::{PatternMap, SweepCursor};
-use common::relay::RouteUpdate;
-use common::share::Share;
+use base::ids::{BootEpoch, Match, RealmId, RouteKind};
+use base::pattern::{PatternMap, SweepCursor};
+use model::metrics::Counter;
+use model::relay::RouteUpdate;
+use model::share::Share;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

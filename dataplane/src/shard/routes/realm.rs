@@ -6,12 +6,12 @@ use crate::shard::routes::overlay::Overlay;
 use crate::shard::routes::provisional::Provisional;
 use crate::shard::routes::resolve::Callee;
 use crate::shard::session::rules::RealmRules;
-use common::history::History;
-use common::ids::RealmId;
-use common::pattern::PatternMap;
-use common::security::RealmLimits;
-use common::snapshot::Anonymous;
-use common::uri::UriRule;
+use base::ids::RealmId;
+use base::pattern::PatternMap;
+use base::uri::UriRule;
+use model::history::History;
+use model::security::RealmLimits;
+use model::snapshot::Anonymous;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Settings {

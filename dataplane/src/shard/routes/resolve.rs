@@ -15,11 +15,11 @@ use crate::shard::routes::groups::GroupId;
 use crate::shard::routes::overlay::{Overlay, Source, Sources, Updates};
 use crate::shard::routes::precedence::{Precedence, precedence};
 use crate::shard::routes::realm::Realm;
-use common::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, ShardSet, route_id};
-use common::share::Share;
-use common::snapshot::RouteView;
-use common::uri::is_reserved;
-use common::uri::matches;
+use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, ShardSet, route_id};
+use base::uri::is_reserved;
+use base::uri::matches;
+use model::share::Share;
+use model::snapshot::RouteView;
 
 /// The routes of the snapshot in use, if it belongs to this process, and the set of live nodes.
 #[derive(Debug, Default)]
@@ -394,10 +394,10 @@ mod tests {
     use super::*;
     use crate::shard::routes::overlay::OVERLAY_THIN_MIN;
     use crate::shard::routes::overlay::Sweep;
-    use common::ids::{NodeId, SnapshotVersion};
-    use common::share::Invoke;
-    use common::snapshot::{Route, Snapshot};
-    use common::uplink::Peer;
+    use base::ids::{NodeId, SnapshotVersion};
+    use model::share::Invoke;
+    use model::snapshot::{Route, Snapshot};
+    use model::uplink::Peer;
     use std::sync::Arc;
 
     const EPOCH: BootEpoch = BootEpoch(1);
@@ -452,14 +452,14 @@ mod tests {
                     shards: shards.0,
                     nodes: nodes.iter().copied().map(node).collect(),
                 };
-            let share = |(n, share): &(u8, Share)| common::snapshot::NodeShare {
+            let share = |(n, share): &(u8, Share)| model::snapshot::NodeShare {
                 realm: RealmId::of("realm1"),
                 policy: Match::Exact,
                 uri: "p.a".into(),
                 node: node(*n),
                 share: *share,
             };
-            let source = common::snapshot::Source {
+            let source = model::snapshot::Source {
                 version: SnapshotVersion(self.version),
                 epoch: EPOCH,
                 claims_folded: vec![claims_folded; 3],
@@ -468,7 +468,7 @@ mod tests {
                 shares: self.shares.iter().map(share).collect(),
                 ..Default::default()
             };
-            let bytes = bytes::Bytes::from_owner(common::snapshot::build(&source, 1));
+            let bytes = bytes::Bytes::from_owner(model::snapshot::build(&source, 1));
             let snapshot = Arc::new(Snapshot::check(bytes).expect("a built snapshot is valid"));
             let changes = (changes_before, changes_before);
             assert!(self.folded.take(&snapshot, (EPOCH, 3), &mut self.nodes, changes));

@@ -3,10 +3,10 @@
 use crate::mesh::{Item, Owner};
 use crate::shard::core::Core;
 use crate::shard::relay::Relay;
-use common::ids::{Match, RealmId, RouteKind, ShardSet};
-use common::names::LOCAL_PROCEDURES;
-use common::relay::RouteUpdate;
-use common::uplink::Claim;
+use base::ids::{Match, RealmId, RouteKind, ShardSet};
+use model::names::LOCAL_PROCEDURES;
+use model::relay::RouteUpdate;
+use model::uplink::Claim;
 
 /// The acknowledgements that an announced subscription or registration needs.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Features that a client announced in HELLO.
 
-use common::features::{Feature, FeatureSet};
-use common::wamp::{Dict, Value};
+use codec::wamp::{Dict, Value};
+use model::features::{Feature, FeatureSet};
 
 /// The announced features that affect the router.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -78,7 +78,7 @@ const ANNOUNCED: [(&str, Feature, Features); 10] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::wamp::{Message, Serializer, decode};
+    use codec::wamp::{Message, Serializer, decode};
 
     fn announced(roles: &str) -> Features {
         let hello = format!("[1, \"realm1\", {{\"roles\": {roles}}}]");

@@ -4,9 +4,9 @@ use crate::auth::standing::Revocation;
 use crate::auth::values::{Challenge, UserChanges};
 use crate::shard::session::features::Features;
 use crate::shard::values::identity::Identity;
-use common::resume::ResumeToken;
-use common::security::folded;
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
+use model::resume::ResumeToken;
+use model::security::folded;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 

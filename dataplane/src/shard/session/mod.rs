@@ -6,10 +6,10 @@ use crate::shard::session::features::Features;
 use crate::shard::session::rules::SessionRules;
 use crate::shard::values::Abilities;
 use crate::shard::values::identity::Identity;
-use common::features::Feature;
-use common::resume::ResumeToken;
-use common::rules::Bound;
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
+use model::features::Feature;
+use model::resume::ResumeToken;
+use model::rules::Bound;
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! The roles and features announced in WELCOME.
 
-use common::features::FeatureSet;
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
+use model::features::FeatureSet;
 
 /// The specification's text spells sharded subscription like this.
 const MISSPELT_SHARDED: &str = "shareded_subscriptions";

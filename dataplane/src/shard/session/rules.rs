@@ -9,15 +9,15 @@ use crate::shard::rights::router::is_control;
 use crate::shard::session::roles::roles;
 use crate::shard::values::extra;
 use crate::shard::values::options::is_text;
-use common::features::{Feature, FeatureSet};
-use common::ids::RouteKind;
-use common::limits::MESSAGE_BYTES_MAX;
-use common::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules};
-use common::snapshot::Anonymous;
-use common::topics::Space;
-use common::uri::{is_reserved, wamp};
-use common::wamp::message::has_codec;
-use common::wamp::{Dict, OwnedValue, Payload, Value};
+use base::ids::RouteKind;
+use base::limits::MESSAGE_BYTES_MAX;
+use base::uri::{is_reserved, wamp};
+use codec::topics::Space;
+use codec::wamp::message::has_codec;
+use codec::wamp::{Dict, OwnedValue, Payload, Value};
+use model::features::{Feature, FeatureSet};
+use model::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules};
+use model::snapshot::Anonymous;
 use std::rc::Rc;
 
 /// The rules for all sessions of a role.
@@ -246,7 +246,7 @@ pub(crate) fn register_features(options: &Dict<'_>) -> FeatureSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::rules::RoleRules;
+    use model::rules::RoleRules;
 
     fn packed(off: Feature) -> Vec<u8> {
         let role = RoleRules { name: "a".into(), off: Some(FeatureSet::of(off)), bounds: Bounds::NONE };
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn plain_messages_are_checked_only_if_rules_restrict_them() {
         let needs_check = |off, bounds| SessionRules::new(InForce { off, bounds }).needs_check;
-        let wide = Bounds::of(&common::config::Config::default().limits);
+        let wide = Bounds::of(&model::config::Config::default().limits);
         assert!(
             !needs_check(FeatureSet::EMPTY, wide)
                 && !needs_check(FeatureSet::of(Feature::MetaApiControl), wide)

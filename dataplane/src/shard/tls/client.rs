@@ -33,7 +33,7 @@ pub(crate) enum TlsRefusal {
     TooLong,
     #[error("a TLS record is longer than allowed")]
     Record,
-    #[error("TLS: {}", common::tls::explain(.0))]
+    #[error("TLS: {}", model::tls::explain(.0))]
     Tls(#[from] rustls::Error),
 }
 

@@ -6,8 +6,8 @@
 
 use crate::shard::values::Published;
 use crate::shard::values::extra::take;
-use common::inbox::Body;
-use common::wamp::{Payload, Serializer};
+use codec::wamp::{Payload, Serializer};
+use model::inbox::Body;
 
 impl<'a> Published<'a> {
     /// `buffer` is scratch space.

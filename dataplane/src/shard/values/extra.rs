@@ -16,10 +16,10 @@ use crate::shard::values::options::{
     BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
 };
 use crate::shard::values::properties;
-use common::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
-use common::relay::EXTRA_BYTES_MAX;
-use common::wamp::encode::Field;
-use common::wamp::{Dict, OwnedValue, Value};
+use base::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
+use codec::wamp::encode::Field;
+use codec::wamp::{Dict, OwnedValue, Value};
+use model::relay::EXTRA_BYTES_MAX;
 use std::cell::OnceCell;
 use std::time::Duration;
 
@@ -432,8 +432,8 @@ fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::share::routing_key;
-    use common::wamp::{Message, Serializer, decode};
+    use codec::wamp::{Message, Serializer, decode};
+    use model::share::routing_key;
     use proptest::prelude::*;
 
     const ME: Disclosed<'static> =

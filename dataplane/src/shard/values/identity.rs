@@ -6,9 +6,9 @@
 use crate::auth::role_of;
 use crate::auth::standing::{Evidence, Revocation};
 use crate::auth::values::{AdmittedUser, GroupSource};
-use common::security::{Access, Policy, User, folded};
-use common::wamp::encode::Field;
-use common::wamp::{OwnedValue, Serializer};
+use codec::wamp::encode::Field;
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::{Access, Policy, User, folded};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -288,7 +288,7 @@ impl<'a> Disclosed<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::security::{Group, RealmSecurity};
+    use model::security::{Group, RealmSecurity};
 
     fn known() -> Identity {
         Identity {

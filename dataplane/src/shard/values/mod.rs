@@ -13,9 +13,9 @@ pub(crate) mod properties;
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::extra::Extra;
 use crate::shard::values::mqtt::Delivery;
-use common::ids::{RealmId, ShardId};
-use common::mqtt::Qos;
-use common::wamp::{Payload, Plain, Serializer};
+use base::ids::{RealmId, ShardId};
+use codec::mqtt::Qos;
+use codec::wamp::{Payload, Plain, Serializer};
 
 /// A publication for subscribers of this shard.
 #[derive(Clone, Copy)]

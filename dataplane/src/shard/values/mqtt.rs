@@ -2,7 +2,7 @@
 
 use crate::mesh::Feeder;
 use crate::shard::values::extra::take;
-use common::mqtt::Qos;
+use codec::mqtt::Qos;
 
 /// Most bytes of properties that a message passes on.
 pub(crate) const PROPERTIES_BYTES_MAX: usize = 24 << 10;

@@ -2,10 +2,10 @@
 //! violation in a strict realm and ignored in a compatible one. Null counts as absent in both.
 
 use crate::mesh::{CancelMode, Terms, Wish};
-use common::ids::Match;
-use common::share::{Invoke, routing_key};
-use common::wamp::encode::Field;
-use common::wamp::{Dict, Value, message};
+use base::ids::Match;
+use codec::wamp::encode::Field;
+use codec::wamp::{Dict, Value, message};
+use model::share::{Invoke, routing_key};
 
 /// An invalid value for a known option. The text is sent in ABORT.
 #[derive(Debug)]
@@ -301,7 +301,7 @@ pub(crate) fn key_number(text: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::wamp::{Message, Serializer, decode};
+    use codec::wamp::{Message, Serializer, decode};
 
     fn with<T>(options: &str, read: impl FnOnce(&Dict<'_>) -> T) -> T {
         let call = format!("[48, 1, {options}, \"a.b\"]");

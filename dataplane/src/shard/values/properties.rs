@@ -1,8 +1,8 @@
 //! The properties of MQTT messages for WAMP clients: `_mqtt` in the details of EVENT and options of PUBLISH.
 
 use crate::shard::values::mqtt::Delivery;
-use common::mqtt::{Properties, PublishProperties, Qos, check_topic};
-use common::wamp::{OwnedValue, Value};
+use codec::mqtt::{Properties, PublishProperties, Qos, check_topic};
+use codec::wamp::{OwnedValue, Value};
 
 pub(crate) const KEY: &str = "_mqtt";
 

@@ -19,12 +19,12 @@ use crate::shard::session::rules::is_set;
 use crate::shard::values::options::policy;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::{Fate, Gate, Held, Verdict};
-use common::ids::{Match, RouteKind, route_id};
-use common::metrics::Counter;
-use common::rules::Bound;
-use common::security::{Decider, Permission, PermissionSet};
-use common::uri::wamp;
-use common::wamp::{Dict, Message, OwnedValue, Serializer, decode};
+use base::ids::{Match, RouteKind, route_id};
+use base::uri::wamp;
+use codec::wamp::{Dict, Message, OwnedValue, Serializer, decode};
+use model::metrics::Counter;
+use model::rules::Bound;
+use model::security::{Decider, Permission, PermissionSet};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,10 +4,10 @@
 //! anything is unusual.
 
 use crate::shard::wamp::Sessions;
-use common::ids::RouteKind;
-use common::metrics::Counter;
-use common::wamp::message::code;
-use common::wamp::{Dict, Plain};
+use base::ids::RouteKind;
+use codec::wamp::message::code;
+use codec::wamp::{Dict, Plain};
+use model::metrics::Counter;
 
 impl Sessions {
     pub(super) fn burst(&mut self, slot: u32, code: u64, uri: &str, burst: &mut [Plain<'_>]) {

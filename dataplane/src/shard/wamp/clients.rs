@@ -14,12 +14,12 @@ use crate::shard::values::identity::{self, Disclosed};
 use crate::shard::values::mqtt::{Message, Receiver, Run};
 use crate::shard::values::options::unpacked;
 use crate::shard::values::{Answer, Answering, Event};
-use common::ids::{Match, RouteKind};
-use common::security::{Coverage, Permission};
-use common::uri::wamp;
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{Burst, Payload, Plain, Serializer};
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{Burst, Payload, Plain, Serializer};
+use model::security::{Coverage, Permission};
 
 impl Clients for Conns {
     #[inline]

@@ -9,13 +9,13 @@ use crate::shard::meta::procedures::{Refused, refuse};
 use crate::shard::rights::forbidden;
 use crate::shard::values::{Answer, Answering, Calling, Route};
 use crate::shard::wamp::Sessions;
-use common::coordination::{
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::coordination::{
     ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, MESSAGE_BYTES_MAX, Procedure, Response, TOPICS, UNKNOWN,
     split_details,
 };
-use common::metrics::Counter;
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
 
 impl Sessions {
     pub(super) fn coordinate(

@@ -8,7 +8,7 @@ use crate::shard::meta::endings::{Ending, SessionFilter};
 use crate::shard::meta::query::Part;
 use crate::shard::session::Session;
 use crate::shard::wamp::Sessions;
-use common::metrics::Counter;
+use model::metrics::Counter;
 use std::time::Duration;
 
 /// Estimated cost of checking a session.

@@ -3,8 +3,8 @@
 use crate::shard::values::extra::{PublishOptions, with_mqtt};
 use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::properties::{KEY, MqttOption};
-use common::mqtt::Qos;
-use common::wamp::Dict;
+use codec::mqtt::Qos;
+use codec::wamp::Dict;
 use std::time::Duration;
 
 /// Adds QoS, retain flag, expiry and properties to packed options. An expiry also ends the retention.

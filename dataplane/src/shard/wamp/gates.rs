@@ -5,7 +5,7 @@
 //! is listed as ready.
 
 use crate::shard::rights::approvals::Action;
-use common::wamp::OwnedValue;
+use codec::wamp::OwnedValue;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 

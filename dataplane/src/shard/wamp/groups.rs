@@ -6,10 +6,10 @@ use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::meta::query::Part;
 use crate::shard::values::Calling;
 use crate::shard::wamp::Sessions;
-use common::coordination::BUSY;
-use common::metrics::Counter;
-use common::uri::{is_valid, wamp};
-use common::wamp::{OwnedValue, Value};
+use base::uri::{is_valid, wamp};
+use codec::wamp::{OwnedValue, Value};
+use model::coordination::BUSY;
+use model::metrics::Counter;
 use std::collections::BTreeMap;
 
 impl Sessions {

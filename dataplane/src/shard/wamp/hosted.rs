@@ -13,13 +13,13 @@ use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::output::ConnId;
 use crate::shard::tls::client::TlsIdentity;
 use crate::shard::wamp::Sessions;
-use common::ids::ID_MAX;
-use common::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use common::metrics::Counter;
-use common::transport::{Framer, Framing, Role};
-use common::uri::wamp;
-use common::wamp::encode::{self, Fields};
-use common::wamp::{Dict, Message, Payload, Serializer, Text, Value, decode};
+use base::ids::ID_MAX;
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use base::uri::wamp;
+use codec::transport::{Framer, Framing, Role};
+use codec::wamp::encode::{self, Fields};
+use codec::wamp::{Dict, Message, Payload, Serializer, Text, Value, decode};
+use model::metrics::Counter;
 
 /// The client of a hosted session.
 pub(crate) struct Visitor<'a> {

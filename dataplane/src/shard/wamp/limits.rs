@@ -6,9 +6,9 @@ use crate::shard::rights::rechecks::Rechecks;
 use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
 use crate::usage::{Place, Subject};
-use common::metrics::Counter;
-use common::uri::wamp;
-use common::wamp::Message;
+use base::uri::wamp;
+use codec::wamp::Message;
+use model::metrics::Counter;
 
 /// The sessions to which a limit applies.
 #[derive(Debug, Default)]

@@ -6,14 +6,14 @@ use crate::shard::context::Violation;
 use crate::shard::dealer::calls::CallState;
 use crate::shard::mqtt::ending::reason_of;
 use crate::shard::wamp::Sessions;
-use common::metrics::Counter;
-use common::mqtt::Notice;
-use common::transport::FrameError;
-use common::uplink::Claim;
-use common::uri::wamp;
-use common::wamp::encode::{self, Field};
-use common::wamp::message::code;
-use common::wamp::{Dict, Message, Payload, Plain, Serializer, Traffic, decode, take_traffic};
+use base::uri::wamp;
+use codec::mqtt::Notice;
+use codec::transport::FrameError;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use codec::wamp::{Dict, Message, Payload, Plain, Serializer, Traffic, decode, take_traffic};
+use model::metrics::Counter;
+use model::uplink::Claim;
 
 /// Estimated cost of ending a session, not counting what it holds.
 const END_SESSION_NS: usize = 12_000;
@@ -190,7 +190,7 @@ impl Sessions {
             return Ok(());
         }
         let may_skip_ids = std::mem::take(&mut session.may_skip_ids);
-        let expected = if session.last_request == common::ids::ID_MAX { 1 } else { session.last_request + 1 };
+        let expected = if session.last_request == base::ids::ID_MAX { 1 } else { session.last_request + 1 };
         if request == expected || may_skip_ids && request > expected {
             session.last_request = request;
             return Ok(());

@@ -42,9 +42,9 @@ use crate::shard::wamp::orders::Orders;
 use crate::shard::wamp::questions::Questions;
 use crate::shard::wamp::rotation::KeyRotations;
 use crate::shard::wamp::users::Users;
-use common::metrics::Counter;
-use common::mqtt::Reason;
-use common::uri::wamp;
+use base::uri::wamp;
+use codec::mqtt::Reason;
+use model::metrics::Counter;
 use std::collections::VecDeque;
 
 /// Turns client messages into calls of the router, and its results into messages.

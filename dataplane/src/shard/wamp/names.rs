@@ -2,7 +2,7 @@
 
 use crate::shard::coordination::Open;
 use crate::shard::wamp::Sessions;
-use common::names::{Ended, GRANTED, Grant, RELEASED, RESTORE, REVOKED};
+use model::names::{Ended, GRANTED, Grant, RELEASED, RESTORE, REVOKED};
 
 impl Sessions {
     /// Applies an event about a name. False if the session must not get it: it has had this revocation.

@@ -12,12 +12,12 @@ use crate::mesh::Caller;
 use crate::shard::meta::procedures::{ARGUMENTS_BYTES_MAX, Refused, refuse};
 use crate::shard::values::{Answer, Answering, Calling, Route};
 use crate::shard::wamp::Sessions;
-use common::api::SPEC_BYTES_MAX;
-use common::ids::RealmId;
-use common::metrics::Counter;
-use common::security::order::{ADMIN_REALM, Asker, Order, Reply};
-use common::uri::wamp;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use apispec::SPEC_BYTES_MAX;
+use base::ids::RealmId;
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
+use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -8,12 +8,12 @@ use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::rights::forbidden;
 use crate::shard::session::rules::is_set;
 use crate::shard::wamp::Sessions;
-use common::ids::{Match, RouteKind};
-use common::metrics::Counter;
-use common::names::is_name_procedure;
-use common::security::{Coverage, Permission};
-use common::uri::wamp;
-use common::wamp::{Dict, OwnedValue};
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::wamp::{Dict, OwnedValue};
+use model::metrics::Counter;
+use model::names::is_name_procedure;
+use model::security::{Coverage, Permission};
 
 impl Sessions {
     /// Puts the permissions of a realm in force. The realm itself may come later.

@@ -6,10 +6,10 @@ use crate::auth::values::{Challenge, Decision, Question, Step};
 use crate::shard::core::text::shown;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::Verdict;
-use common::ids::RealmId;
-use common::log_limiter::LogLimiter;
-use common::metrics::Counter;
-use common::uri::wamp;
+use base::ids::RealmId;
+use base::log_limiter::LogLimiter;
+use base::uri::wamp;
+use model::metrics::Counter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

@@ -6,11 +6,11 @@ use crate::shard::context::Violation;
 use crate::shard::dealer::calls::CallState;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::Fate;
-use common::metrics::Counter;
-use common::transport::FrameError;
-use common::uri::wamp;
-use common::wamp::message::{self, code};
-use common::wamp::{Head, Value, WireError, decode, transcode};
+use base::uri::wamp;
+use codec::transport::FrameError;
+use codec::wamp::message::{self, code};
+use codec::wamp::{Head, Value, WireError, decode, transcode};
+use model::metrics::Counter;
 
 impl Sessions {
     /// Handles a message that could not be decoded.

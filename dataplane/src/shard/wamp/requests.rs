@@ -13,13 +13,13 @@ use crate::shard::values::options::{
 };
 use crate::shard::values::{Answer, Answering, Calling};
 use crate::shard::wamp::{Sessions, for_mqtt};
-use common::features::Feature;
-use common::ids::RouteKind;
-use common::limits::AUDIENCE_ENTRIES_MAX;
-use common::metrics::Counter;
-use common::uri::{UriRule, is_valid, wamp};
-use common::wamp::message::code;
-use common::wamp::{Dict, Payload};
+use base::ids::RouteKind;
+use base::limits::AUDIENCE_ENTRIES_MAX;
+use base::uri::{UriRule, is_valid, wamp};
+use codec::wamp::message::code;
+use codec::wamp::{Dict, Payload};
+use model::features::Feature;
+use model::metrics::Counter;
 
 /// In a strict realm, using an unannounced feature is a violation.
 fn unannounced(message: &str, feature: &str) -> Violation {

@@ -9,10 +9,10 @@
 use crate::auth::values::Request;
 use crate::feed::{FeedUp, RealmPolicy};
 use crate::shard::core::Core;
-use common::ids::RealmId;
-use common::security::order::{Asker, Order};
-use common::security::token::{KeyName, REFRESH_KEYS};
-use common::wamp::{OwnedValue, Serializer};
+use base::ids::RealmId;
+use codec::wamp::{OwnedValue, Serializer};
+use model::security::order::{Asker, Order};
+use model::security::token::{KeyName, REFRESH_KEYS};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

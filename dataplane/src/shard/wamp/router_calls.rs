@@ -7,11 +7,10 @@ use crate::shard::meta::query::Part;
 use crate::shard::values::{Calling, Route};
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::testaments::scope;
-use common::api;
-use common::coordination::Procedure;
-use common::ids::RouteKind;
-use common::metrics::Counter;
-use common::uri::{order_name, wamp};
+use base::ids::RouteKind;
+use base::uri::{order_name, wamp};
+use model::coordination::Procedure;
+use model::metrics::Counter;
 
 impl Sessions {
     /// Handles a CALL to a reserved URI. Returns the route of the call, or `None` if it has been answered.
@@ -37,7 +36,9 @@ impl Sessions {
         }
         let given = Arguments::read(calling.from, *calling.payload)?;
         self.permit_router_call(slot, procedure, &given)?;
-        if procedure.starts_with(api::Route::FORWARD_PREFIX) && self.router.cx.clients.at(slot).is_hosted() {
+        if procedure.starts_with(apispec::Route::FORWARD_PREFIX)
+            && self.router.cx.clients.at(slot).is_hosted()
+        {
             Meta::answer_value(&mut self.router, calling.caller, None, &Part::default());
             return Ok(None);
         }

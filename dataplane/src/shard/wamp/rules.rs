@@ -10,13 +10,13 @@ use crate::shard::session::rules::{
     subscribe_features,
 };
 use crate::shard::wamp::Sessions;
-use common::features::Feature;
-use common::ids::RouteKind;
-use common::metrics::Counter;
-use common::rules::{Bound, Bounds};
-use common::uri::wamp;
-use common::wamp::message::{self, code};
-use common::wamp::{Message, Payload};
+use base::ids::RouteKind;
+use base::uri::wamp;
+use codec::wamp::message::{self, code};
+use codec::wamp::{Message, Payload};
+use model::features::Feature;
+use model::metrics::Counter;
+use model::rules::{Bound, Bounds};
 use std::rc::Rc;
 
 impl Sessions {

@@ -13,9 +13,9 @@ use crate::shard::context::{Tell, Violation};
 use crate::shard::routes::spread::Waiting;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::{Fate, Held};
-use common::ids::RouteKind;
-use common::wamp::message::code;
-use common::wamp::{Message, decode};
+use base::ids::RouteKind;
+use codec::wamp::message::code;
+use codec::wamp::{Message, decode};
 
 impl Sessions {
     /// Handles a request that begins or ends a subscription or registration.

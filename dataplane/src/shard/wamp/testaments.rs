@@ -11,11 +11,11 @@ use crate::shard::session::features::Features;
 use crate::shard::session::rules::publish_features;
 use crate::shard::values::extra::{self, PublishOptions, Refused as Unpublishable};
 use crate::shard::wamp::Sessions;
-use common::metrics::Counter;
-use common::security::Permission;
-use common::uri::{is_reserved, is_valid, wamp};
-use common::wamp::message::code;
-use common::wamp::{Message, OwnedValue, decode};
+use base::uri::{is_reserved, is_valid, wamp};
+use codec::wamp::message::code;
+use codec::wamp::{Message, OwnedValue, decode};
+use model::metrics::Counter;
+use model::security::Permission;
 
 /// Maximum number of testaments of a session.
 const TESTAMENTS_MAX: usize = 64;

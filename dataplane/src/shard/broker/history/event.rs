@@ -3,9 +3,9 @@
 use crate::shard::values::Published;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::identity::UserName;
-use common::ids::is_wamp_id;
-use common::limits::URI_BYTES_MAX;
-use common::wamp::{OwnedValue, Payload, Serializer};
+use base::ids::is_wamp_id;
+use base::limits::URI_BYTES_MAX;
+use codec::wamp::{OwnedValue, Payload, Serializer};
 
 /// The order of events on all nodes: by stamp, then by publication id.
 pub(crate) type Key = (u64, u64);

@@ -5,8 +5,8 @@
 use crate::shard::broker::history::event::{Event, Key};
 use crate::shard::broker::history::stamp::{first_of, ms_of};
 use crate::shard::core::IdMap;
-use common::history::History;
 use foldhash::fast::RandomState;
+use model::history::History;
 use std::collections::BTreeMap;
 
 /// Selects events between two keys, both included.
@@ -181,8 +181,8 @@ impl Selection {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use common::ids::Match;
-    use common::wamp::Serializer;
+    use base::ids::Match;
+    use codec::wamp::Serializer;
 
     pub fn event(ms: u64, publication: u64, topic: &str) -> Event {
         Event {

@@ -21,13 +21,13 @@ use crate::shard::context::{Clients, Context};
 use crate::shard::core::Core;
 use crate::shard::values::Published;
 use crate::shard::values::extra::{Extra, with_stamp};
-use common::history::History;
-use common::ids::RouteKind;
-use common::metrics::Counter;
-use common::uri::is_reserved;
+use base::ids::RouteKind;
+use base::uri::is_reserved;
 pub(crate) use event::{Event, Key};
 use log::Log;
 pub(crate) use log::{Filter, Selection};
+use model::history::History;
+use model::metrics::Counter;
 pub(crate) use stamp::Stamps;
 use std::collections::BTreeMap;
 
@@ -189,7 +189,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::ids::Match;
+    use base::ids::Match;
     use foldhash::fast::RandomState;
 
     #[test]

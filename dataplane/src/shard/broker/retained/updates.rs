@@ -10,10 +10,10 @@ use crate::shard::broker::retained::{Bounds, Origin};
 use crate::shard::broker::storing::{Key, TopicUpdate, Waiting};
 use crate::shard::context::{Clients, Context};
 use crate::shard::values::Published;
-use common::ids::{Match, RealmId, RouteKind};
-use common::metrics::Counter;
-use common::uplink::RetainedTopic;
-use common::wamp::Serializer;
+use base::ids::{Match, RealmId, RouteKind};
+use codec::wamp::Serializer;
+use model::metrics::Counter;
+use model::uplink::RetainedTopic;
 use std::sync::Arc;
 use std::time::Duration;
 

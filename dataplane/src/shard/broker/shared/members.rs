@@ -7,10 +7,10 @@ use crate::shard::context::{Clients, Context, Request};
 use crate::shard::routes::groups::{Entry, GroupId, Member, PATTERN_BYTES_MAX};
 use crate::shard::routes::overlay::Source;
 use crate::shard::routes::spread::{announce, withdraw};
-use common::ids::{Match, RealmId, RouteKind, route_id};
-use common::metrics::Counter;
-use common::uplink::Claim;
-use common::uri::wamp;
+use base::ids::{Match, RealmId, RouteKind, route_id};
+use base::uri::wamp;
+use model::metrics::Counter;
+use model::uplink::Claim;
 
 /// Members of a group in the cluster; `$oshare` ranks all of them for each message.
 const MEMBERS_MAX: usize = 10_000;

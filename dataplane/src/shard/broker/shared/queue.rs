@@ -12,10 +12,10 @@ use crate::shard::core::Core;
 use crate::shard::core::lines::Sequel;
 use crate::shard::routes::groups::{Entry, GroupId};
 use crate::shard::values::Published;
-use common::ids::RealmId;
-use common::inbox::{Body, Deposit, Filter, Handed, Open, Request};
-use common::metrics::Counter;
-use common::mqtt;
+use base::ids::RealmId;
+use codec::mqtt;
+use model::inbox::{Body, Deposit, Filter, Handed, Open, Request};
+use model::metrics::Counter;
 use std::collections::BTreeMap;
 
 pub(super) type Keepers = BTreeMap<GroupId, Keeper>;

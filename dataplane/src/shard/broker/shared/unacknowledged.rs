@@ -8,8 +8,8 @@ use crate::shard::broker::shared::{NO_SLOT, Offer};
 use crate::shard::context::{Clients, Context};
 use crate::shard::values::Published;
 use crate::shard::values::address::Address;
-use common::inbox::Body;
-use common::mqtt::Qos;
+use codec::mqtt::Qos;
+use model::inbox::Body;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]

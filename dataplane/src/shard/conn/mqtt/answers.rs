@@ -5,8 +5,8 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::mqtt::flow::Notice;
 use crate::shard::core::Core;
 use crate::shard::core::lines::Sequel;
-use common::inbox::Request;
-use common::mqtt::{Ack, Error, Kind, Reason};
+use codec::mqtt::{Ack, Error, Kind, Reason};
+use model::inbox::Request;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! The requests of an MQTT client that wait for a WAMP procedure.
 
-use common::mqtt::Qos;
-use common::topics::Format;
+use codec::mqtt::Qos;
+use codec::topics::Format;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use crate::shard::conn::mqtt::flow::{Notice, Step};
 use crate::shard::conn::mqtt::outlet::{Outlet, Parcel, Sending};
 use crate::shard::core::Core;
 use crate::shard::values::mqtt::{Message, Receiver, Run};
-use common::metrics::Counter;
-use common::mqtt::{Ack, Error, Kind, Qos, Reason};
+use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
+use model::metrics::Counter;
 use std::collections::BTreeSet;
 
 /// A client with fewer queued bytes has room for messages that can wait elsewhere.

@@ -4,7 +4,7 @@ use crate::shard::conn::delivery::SHARE_BYTES_MIN;
 use crate::shard::conn::mqtt::window::id_after;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::core::pool::{Pool, Segment};
-use common::mqtt::{Hop, Publish, Qos, Version};
+use codec::mqtt::{Hop, Publish, Qos, Version};
 
 /// The packets of a run. The first has the id of `head`, and the others follow it.
 pub(super) struct Packets<'a> {

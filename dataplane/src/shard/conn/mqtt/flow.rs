@@ -9,7 +9,7 @@ use crate::shard::conn::mqtt::replay::Replay;
 use crate::shard::conn::mqtt::window::Window;
 use crate::shard::core::timers::Tick;
 use crate::shard::values::mqtt::Wanted;
-use common::mqtt::{Error, Kind, Reason, RetainHandling};
+use codec::mqtt::{Error, Kind, Reason, RetainHandling};
 use foldhash::fast::RandomState;
 use hashbrown::HashSet;
 
@@ -79,7 +79,7 @@ pub(crate) enum Notice {
     /// Few enough acknowledgements are owed to read the client again.
     Answered,
     /// A procedure has answered a request.
-    Response(Box<common::mqtt::Message>),
+    Response(Box<codec::mqtt::Message>),
     /// This filter was refused.
     Refused(Box<(String, Error)>),
     /// The connection must end.

@@ -7,8 +7,8 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::text::shown;
-use common::log_limiter::LogLimiter;
-use common::mqtt::{Error, Reason};
+use base::log_limiter::LogLimiter;
+use codec::mqtt::{Error, Reason};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

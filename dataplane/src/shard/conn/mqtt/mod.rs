@@ -23,11 +23,11 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::mqtt::flow::Flow;
 use crate::shard::conn::mqtt::will::Will;
 use crate::shard::core::Core;
-use common::limits::LOGIN_MESSAGE_BYTES_MAX;
-use common::metrics::Counter;
-use common::mqtt::{Packet, Properties, Version};
-use common::transport::{Framer, Framing, Role};
-use common::wamp::Serializer;
+use base::limits::LOGIN_MESSAGE_BYTES_MAX;
+use codec::mqtt::{Packet, Properties, Version};
+use codec::transport::{Framer, Framing, Role};
+use codec::wamp::Serializer;
+use model::metrics::Counter;
 
 /// The first octet of CONNECT.
 pub(crate) const CONNECT: u8 = 0x10;

@@ -19,10 +19,10 @@ use crate::shard::core::Core;
 use crate::shard::core::lines::Sequel;
 use crate::shard::core::output::ConnId;
 use crate::shard::values::mqtt::{Run, Source};
-use common::config::SlowPolicy;
-use common::inbox::{Body, Delivery, Request};
-use common::metrics::Counter;
-use common::mqtt::{Hop, Publish, Qos, Version};
+use codec::mqtt::{Hop, Publish, Qos, Version};
+use model::config::SlowPolicy;
+use model::inbox::{Body, Delivery, Request};
+use model::metrics::Counter;
 use std::collections::BTreeSet;
 
 /// Most bytes of a PUBLISH beside topic, payload, passed properties and identifiers.

@@ -2,10 +2,10 @@
 //!
 //! A control frame waits among the packets, as the body of a packet of the reserved type 0.
 
-use common::limits::CONTROL_FRAME_BYTES_MAX;
-use common::mqtt::Header;
-use common::transport::{FrameKind, Framing, write_header, write_message};
-use common::wamp::Serializer;
+use base::limits::CONTROL_FRAME_BYTES_MAX;
+use codec::mqtt::Header;
+use codec::transport::{FrameKind, Framing, write_header, write_message};
+use codec::wamp::Serializer;
 
 const CONTROL: u8 = 0;
 /// A message of this length takes no further packets, because clients gather a message before they read it.

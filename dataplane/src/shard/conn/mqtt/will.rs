@@ -1,6 +1,6 @@
 //! The message that is published when a connection ends without DISCONNECT.
 
-use common::mqtt::{Message, Qos};
+use codec::mqtt::{Message, Qos};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Will {

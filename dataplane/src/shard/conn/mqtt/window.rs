@@ -4,10 +4,10 @@
 //! queue of a lasting session, which keeps them across connections. It keeps its higher ones too, so all its
 //! messages are among the stored.
 
-use common::mqtt::{Kind, Qos};
+use codec::mqtt::{Kind, Qos};
 use std::collections::{BTreeMap, VecDeque};
 
-const LIVE_IDS: u16 = common::inbox::PACKET_ID_MAX + 1;
+const LIVE_IDS: u16 = model::inbox::PACKET_ID_MAX + 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {

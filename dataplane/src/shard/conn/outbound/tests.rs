@@ -1,9 +1,9 @@
 use crate::shard::conn::compression::Codecs;
 use crate::shard::conn::dropping::LOSSES;
 use crate::shard::conn::outbound::*;
-use common::transport::deflate::Deflater;
-use common::transport::{Frame, FrameKind, Framer, Role, write_header};
-use common::wamp::{OwnedValue, Payload, Serializer, encode};
+use codec::transport::deflate::Deflater;
+use codec::transport::{Frame, FrameKind, Framer, Role, write_header};
+use codec::wamp::{OwnedValue, Payload, Serializer, encode};
 
 fn frame(framing: Framing, serializer: Serializer, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();

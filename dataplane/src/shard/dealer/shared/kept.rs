@@ -3,7 +3,7 @@
 
 use crate::mesh::{Caller, Terms};
 use crate::shard::values::Calling;
-use common::wamp::{Payload, Serializer, utf8};
+use codec::wamp::{Payload, Serializer, utf8};
 
 #[derive(Debug)]
 pub(crate) struct CallCopy {
@@ -101,7 +101,7 @@ impl CallCopies {
 mod tests {
     use super::*;
     use crate::mesh::Owner;
-    use common::ids::ShardId;
+    use base::ids::ShardId;
 
     fn calling<'a>(payload: &'a Payload<'a>) -> Calling<'a> {
         let owner = Owner { shard: ShardId(0), slot: 1, session: 2 };

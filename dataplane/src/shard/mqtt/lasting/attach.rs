@@ -3,8 +3,8 @@
 use crate::shard::mqtt::lasting::filters::wanted_of;
 use crate::shard::mqtt::lasting::{Restoring, wills};
 use crate::shard::wamp::Sessions;
-use common::inbox::{Open, Opened, client_key};
-use common::mqtt::Reason;
+use codec::mqtt::Reason;
+use model::inbox::{Open, Opened, client_key};
 
 /// Most messages that are on their way to one client.
 const WINDOW_MAX: u16 = 1_024;

@@ -5,10 +5,10 @@ use crate::shard::core::lines::Sequel;
 use crate::shard::mqtt::lasting::Restoring;
 use crate::shard::values::mqtt::Wanted;
 use crate::shard::wamp::Sessions;
-use common::inbox::{Filter, Request};
-use common::metrics::Counter;
-use common::mqtt::{self, Error, Qos, Reason};
-use common::topics::Space;
+use codec::mqtt::{self, Error, Qos, Reason};
+use codec::topics::Space;
+use model::inbox::{Filter, Request};
+use model::metrics::Counter;
 
 impl Sessions {
     /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.

@@ -18,8 +18,8 @@ use crate::shard::core::inbox::Change;
 use crate::shard::core::lines::Sequel;
 use crate::shard::mqtt::client_ids::Name;
 use crate::shard::wamp::Sessions;
-use common::inbox::{Down, Filter, Reason as Cause, Up};
-use common::mqtt::Reason;
+use codec::mqtt::Reason;
+use model::inbox::{Down, Filter, Reason as Cause, Up};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

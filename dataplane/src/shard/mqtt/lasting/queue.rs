@@ -8,10 +8,10 @@ use crate::shard::values::Published;
 use crate::shard::values::extra::Extra;
 use crate::shard::values::mqtt::{self, Message};
 use crate::shard::wamp::Sessions;
-use common::ids::Match;
-use common::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
-use common::mqtt::{Frame, Kind, PACKET_BYTES_MAX, Publish, Qos, Reason, Version};
-use common::security::{Coverage, Permission};
+use base::ids::Match;
+use codec::mqtt::{Frame, Kind, PACKET_BYTES_MAX, Publish, Qos, Reason, Version};
+use model::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
+use model::security::{Coverage, Permission};
 
 impl Sessions {
     /// Handles [`Down::Deliver`] or [`Down::Release`].

@@ -5,9 +5,9 @@
 use crate::shard::conn::mqtt::will::Will;
 use crate::shard::core::lines::Sequel;
 use crate::shard::wamp::Sessions;
-use common::ids::RealmId;
-use common::inbox::{self, Body, Handed, Up};
-use common::mqtt::{Frame, PACKET_BYTES_MAX, Packet, Publish, Version};
+use base::ids::RealmId;
+use codec::mqtt::{Frame, PACKET_BYTES_MAX, Packet, Publish, Version};
+use model::inbox::{self, Body, Handed, Up};
 
 impl Sessions {
     /// Publishes wills that are due. The inbox offers them again if this shard cannot, or dies first.

@@ -1,6 +1,6 @@
 use super::*;
-use common::config::{ClientCertificates, TlsFiles, TlsVersion};
-use common::tls::{certificates, server_config};
+use model::config::{ClientCertificates, TlsFiles, TlsVersion};
+use model::tls::{certificates, server_config};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::client::{ClientConfig, ClientConnection};
 use rustls::pki_types::PrivateKeyDer;

@@ -6,14 +6,14 @@ use crate::shard::jobs::Budget;
 use crate::shard::router::Router;
 use crate::shard::values::identity::{Identity, UserLogin};
 use crate::shard::{ConnId, Machine, Output, Shard, ShardConfig};
-use common::config::{Config, Listener, Transport};
-use common::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion, route_id};
-use common::security::{
+use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion, route_id};
+use codec::transport::rawsocket::{Handshake, write};
+use codec::wamp::Serializer;
+use model::config::{Config, Listener, Transport};
+use model::security::{
     Grant, Group, Method, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles,
 };
-use common::snapshot::{Anonymous, Realm, Snapshot, Source, build};
-use common::transport::rawsocket::{Handshake, write};
-use common::wamp::Serializer;
+use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::Arc;

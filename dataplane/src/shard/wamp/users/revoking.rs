@@ -7,8 +7,8 @@ use crate::shard::session::joining::Joining;
 use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::{admits_anonymous, client};
-use common::mqtt::Reason;
-use common::security::Method;
+use codec::mqtt::Reason;
+use model::security::Method;
 use std::rc::Rc;
 
 /// Procedures with which a session can replace or revoke the secret of its own login.

@@ -1,0 +1,15 @@
+//! Values and pure functions that every part needs: ids, URIs, patterns, limits, times.
+//!
+//! No IO, clock, thread or store: everything takes its input as arguments.
+
+pub mod binary;
+mod choice;
+pub mod ids;
+mod labels;
+pub mod limits;
+pub mod log_limiter;
+pub mod pattern;
+pub mod pipe;
+pub mod text;
+pub mod time;
+pub mod uri;

@@ -1,0 +1,268 @@
+//! Decides what a user may do.
+//!
+//! ```text
+//! URI ─▶ the patterns of grants that match it ─▶ the roles that they are for ─▶ those that the user has
+//! ```
+//! All users share one index of the grants. A look-up finds the few patterns that match a URI and searches
+//! their sorted roles, so it takes as long with ten grants as with ten thousand. The index is a
+//! stack of layers, so a changed policy shares nearly all of it with the one before.
+//!
+//! Invariants: what is not granted is forbidden; a denial wins over every grant.
+
+mod layer;
+
+use super::object::{RealmSecurity, Resource};
+use super::permission::{Permission, PermissionSet};
+use super::rule::{self, Rule};
+use crate::rules::ANONYMOUS;
+use base::ids::Match;
+use base::pattern::{literal_head, overlap};
+use base::uri::{OPEN_END, matches, split_end};
+use layer::{Denial, Denials, EVERYBODY, Entry, Held, Layer};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// The grants of a realm.
+#[derive(Clone, Default, Debug)]
+pub struct Policy {
+    index: Arc<Index>,
+}
+
+/// What one user may do. It is equal for all users with the same [`Access::roles`].
+#[derive(Clone, Default, Debug)]
+pub struct Access {
+    index: Arc<Index>,
+    /// Ascending, each as [`in_full`] or [`denials_only`].
+    roles: Box<[u32]>,
+}
+
+/// Whether a subscription or registration by pattern is allowed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Coverage {
+    None,
+    /// Some URIs of the pattern are denied.
+    Part,
+    Whole,
+}
+
+#[derive(Default, Debug)]
+struct Index {
+    security: Arc<RealmSecurity>,
+    /// Where each group is in the list of them.
+    groups: Arc<HashMap<String, usize>>,
+    /// The oldest first.
+    layers: Vec<Arc<Layer>>,
+}
+
+/// A role whose grants and denials count.
+const fn in_full(role: u32) -> u32 {
+    role << 1
+}
+
+/// A role whose denials alone count.
+const fn denials_only(role: u32) -> u32 {
+    role << 1 | 1
+}
+
+impl Policy {
+    pub fn new(security: Arc<RealmSecurity>) -> Self {
+        Self::of_rules(security.clone(), rule::split(&security.grants))
+    }
+
+    /// The grants of `security` are ignored. Rules of one role and resource add up.
+    pub fn of_rules(security: Arc<RealmSecurity>, rules: impl Iterator<Item = Rule>) -> Self {
+        let layers = vec![Arc::new(Layer::new(rules, &[]))];
+        Self { index: Arc::new(Index { groups: places_of_groups(&security), security, layers }) }
+    }
+
+    /// A policy with other `settings`, whose grants are ignored, and with `rules` in place of those of their
+    /// roles and resources. On average its cost follows the size of the change.
+    #[must_use]
+    pub fn changed(&self, settings: Option<Arc<RealmSecurity>>, rules: Vec<Rule>) -> Self {
+        let mut layers = self.index.layers.clone();
+        layer::push(&mut layers, rules);
+        let (groups, security) = match settings {
+            Some(security) => (places_of_groups(&security), security),
+            None => (self.index.groups.clone(), self.index.security.clone()),
+        };
+        Self { index: Arc::new(Index { security, groups, layers }) }
+    }
+
+    /// The settings of the realm. Their `grants` do not follow changes.
+    pub fn security(&self) -> &RealmSecurity {
+        &self.index.security
+    }
+
+    /// The groups that a member of `groups` belongs to, with all groups of those. Groups that do not exist do
+    /// not count, except [`ANONYMOUS`], which exists in every realm.
+    pub fn all_groups(&self, groups: &[String]) -> BTreeSet<String> {
+        let mut all = BTreeSet::new();
+        let mut open: Vec<&String> = groups.iter().collect();
+        while let Some(name) = open.pop() {
+            let group = self.index.groups.get(name).map(|at| &self.index.security.groups[*at]);
+            if (group.is_some() || name == ANONYMOUS) && all.insert(name.clone()) {
+                open.extend(group.into_iter().flat_map(|group| &group.groups));
+            }
+        }
+        all
+    }
+
+    /// What a user with this name and these groups, see [`Policy::all_groups`], may do. A user who is called
+    /// like a group has none of its grants: names may come from another issuer's tokens.
+    pub fn access(&self, user: &str, groups: &BTreeSet<String>) -> Access {
+        self.access_within(user, groups, &BTreeSet::new())
+    }
+
+    /// As [`Policy::access`], for a user who acts for some of its groups only. What `all` of them are denied,
+    /// it is too: nobody gets rid of a denial by choosing a role.
+    pub fn access_within(&self, user: &str, groups: &BTreeSet<String>, all: &BTreeSet<String>) -> Access {
+        let is_own = |user: &&str| *user != ANONYMOUS && !self.index.groups.contains_key(*user);
+        let number = |name: &str| layer::role(&self.index.layers, name);
+        let names = groups.iter().map(String::as_str).chain(Some(user).filter(is_own));
+        let mut roles: Vec<u32> = names.filter_map(number).map(in_full).collect();
+        roles.extend(all.difference(groups).filter_map(|name| number(name)).map(denials_only));
+        roles.push(in_full(EVERYBODY));
+        roles.sort_unstable();
+        roles.dedup();
+        Access { index: self.index.clone(), roles: roles.into() }
+    }
+}
+
+impl Index {
+    /// Each layer with the newer ones.
+    #[inline]
+    fn stack(&self) -> impl Iterator<Item = (&Layer, &[Arc<Layer>])> {
+        self.layers.iter().enumerate().map(|(at, layer)| (&**layer, &self.layers[at + 1..]))
+    }
+}
+
+fn places_of_groups(security: &RealmSecurity) -> Arc<HashMap<String, usize>> {
+    Arc::new(security.groups.iter().enumerate().map(|(at, group)| (group.name.clone(), at)).collect())
+}
+
+impl Access {
+    /// Numbers of those of the user's roles that have grants. They mean the same within one policy only.
+    pub fn roles(&self) -> &[u32] {
+        &self.roles
+    }
+
+    /// Whether the user may do this with this URI.
+    pub fn allows(&self, permission: Permission, uri: &str) -> bool {
+        self.allows_by(permission, uri, |_, _| true)
+    }
+
+    /// As [`Access::allows`], where only grants for resources that `counts` accepts count. Denials always do.
+    pub fn allows_by(&self, permission: Permission, uri: &str, counts: impl Fn(Match, &str) -> bool) -> bool {
+        let (mut is_granted, mut is_denied) = (false, false);
+        for (layer, newer) in self.index.stack() {
+            layer.resources.for_each_match(uri, |policy, resource, entry| {
+                let (granted, denied) = self.own(entry, newer);
+                is_granted |= granted.has(permission) && counts(policy, resource);
+                is_denied |= denied.has(permission);
+            });
+        }
+        is_granted && !is_denied
+    }
+
+    /// Whether the user is denied this, whatever is granted.
+    pub fn denies(&self, permission: Permission, uri: &str) -> bool {
+        let mut is_denied = false;
+        for (layer, newer) in self.index.stack() {
+            layer
+                .resources
+                .for_each_match(uri, |_, _, entry| is_denied |= self.own(entry, newer).1.has(permission));
+        }
+        is_denied
+    }
+
+    /// Whether the user may do this with all URIs that match a pattern. It takes one grant that covers them
+    /// all; several that only do so together do not count.
+    pub fn coverage(&self, permission: Permission, policy: Match, pattern: &str) -> Coverage {
+        self.coverage_if(false, permission, policy, pattern)
+    }
+
+    /// As [`Access::coverage`]. `is_granted`: something else than a grant allows it, so only denials count.
+    pub fn coverage_if(
+        &self,
+        mut is_granted: bool,
+        permission: Permission,
+        policy: Match,
+        pattern: &str,
+    ) -> Coverage {
+        // The filter `a/#` is decided by the URIs below `a`, so the prefix `a.` grants or denies it.
+        let (parent, end) = if policy == Match::Wildcard { split_end(pattern) } else { (pattern, None) };
+        let is_open = end == Some(OPEN_END) && !parent.contains('#');
+        let lacks_parent =
+            is_open && self.coverage_if(is_granted, permission, policy, parent) == Coverage::None;
+        let below = is_open.then(|| format!("{parent}..{OPEN_END}"));
+        let mut is_denied = false;
+        for (layer, newer) in self.index.stack() {
+            layer.resources.for_each_cover(policy, below.as_deref().unwrap_or(pattern), |entry| {
+                let (granted, denied) = self.own(entry, newer);
+                is_granted |= granted.has(permission);
+                is_denied |= denied.has(permission);
+            });
+        }
+        if !is_granted || is_denied {
+            Coverage::None
+        } else if lacks_parent || policy != Match::Exact && self.is_cut(permission, (policy, pattern)) {
+            Coverage::Part
+        } else {
+            Coverage::Whole
+        }
+    }
+
+    /// What the user's roles are granted and denied among those of a resource, unless a newer layer says it.
+    #[inline]
+    fn own(&self, Entry { resource, held }: &Entry, newer: &[Arc<Layer>]) -> (PermissionSet, PermissionSet) {
+        let (mut granted, mut denied) = (0, 0);
+        let mut add = |held: &Held, role: u32| {
+            if layer::has_rule(newer, held.role, resource) {
+                return;
+            }
+            granted |= if role == in_full(held.role) { held.granted.0 } else { 0 };
+            denied |= held.denied.0;
+        };
+        if held.len() <= self.roles.len() {
+            for held in held {
+                if let Ok(at) = self.roles.binary_search_by_key(&held.role, |role| role >> 1) {
+                    add(held, self.roles[at]);
+                }
+            }
+        } else {
+            for role in &self.roles {
+                if let Ok(at) = held.binary_search_by_key(&(role >> 1), |held| held.role) {
+                    add(&held[at], *role);
+                }
+            }
+        }
+        (PermissionSet(granted), PermissionSet(denied))
+    }
+
+    /// Whether a denial forbids some URIs of a pattern, none of which covers it.
+    fn is_cut(&self, permission: Permission, pattern: (Match, &str)) -> bool {
+        let head = literal_head(pattern.0, pattern.1);
+        self.index.stack().any(|(layer, newer)| {
+            self.roles.iter().map(|role| role >> 1).any(|role| {
+                let Some(Denials { literal, wildcard }) = layer.denials.get(&role) else { return false };
+                let cuts = |Denial { resource, permissions }: &Denial| {
+                    permissions.has(permission)
+                        && overlap((resource.policy, &resource.uri), pattern)
+                        && !layer::has_rule(newer, role, resource)
+                };
+                let first = literal.partition_point(|denial| *denial.resource.uri < *head);
+                let near = literal[first..].iter().take_while(|denial| denial.resource.uri.starts_with(head));
+                near.chain(wildcard).any(cuts)
+            })
+        })
+    }
+}
+
+impl Resource {
+    pub fn matches(&self, uri: &str) -> bool {
+        matches(&self.uri, self.policy, uri)
+    }
+}
+
+#[cfg(test)]
+mod tests;

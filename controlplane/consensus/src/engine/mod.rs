@@ -1,0 +1,95 @@
+//! Elections and log replication, behind a trait. Only this folder names the crate that does them.
+
+mod log;
+mod message;
+mod tikv;
+
+pub use tikv::start;
+
+use crate::roster::{Roster, SeatId};
+use crate::wire::{Blob, Entry, Message};
+use serde::{Deserialize, Serialize};
+
+/// Raft without clock, chance or disk. Inputs that do not fit its state are ignored.
+pub trait Engine: Send {
+    fn handle(&mut self, input: Input<'_>);
+    /// Appends to a leader's log. False when it takes nothing now.
+    fn append(&mut self, data: Vec<Blob>, is_roster: bool) -> bool;
+    /// Puts a committed roster in force. False when it changes more than one seat.
+    fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool;
+    fn poll(&mut self) -> Option<Work>;
+    fn position(&self) -> Position;
+    /// The last index that a member has confirmed to this leader.
+    fn matched(&self, seat: SeatId) -> u64;
+    fn entries_after(&self, index: u64) -> Vec<Entry>;
+}
+
+pub enum Input<'a> {
+    Message(SeatId, Message),
+    Snapshot {
+        from: SeatId,
+        term: u64,
+        index: u64,
+        log_term: u64,
+        roster: &'a Roster,
+    },
+    /// The transfer of a snapshot to this member is over, with or without success.
+    SnapshotEnded(SeatId),
+    /// A heartbeat interval has passed on the leader.
+    Tick,
+    Campaign,
+    /// Becomes a follower of nobody, free to vote.
+    ForgetLeader,
+    Transfer(SeatId),
+    /// Checks with a majority that this node still leads. The number must be new in its term.
+    Confirm(u64),
+    /// The [`Work`] up to this number is durable.
+    Flushed(u64),
+    Applied(u64),
+    /// Drops the entries up to `index` from memory, except for the last `keep`.
+    Compact {
+        index: u64,
+        keep: u64,
+    },
+}
+
+#[derive(Default)]
+pub struct Work {
+    pub number: u64,
+    /// The snapshot that was handed in replaces the log.
+    pub takes_snapshot: bool,
+    pub entries: Vec<Entry>,
+    pub committed: Vec<Entry>,
+    pub messages: Vec<Message>,
+    pub snapshots_wanted: Vec<SeatId>,
+    /// Numbers of [`Input::Confirm`], each with the index that reads must wait for.
+    pub confirmed: Vec<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct HardState {
+    pub term: u64,
+    pub vote: SeatId,
+    pub commit: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Position {
+    pub hard: HardState,
+    pub leader: Option<SeatId>,
+    pub is_candidate: bool,
+    pub is_transferring: bool,
+    pub last_index: u64,
+    pub last_term: u64,
+}
+
+pub struct Start<'a> {
+    pub seat: SeatId,
+    pub hard: HardState,
+    pub roster: &'a Roster,
+    pub snapshot_index: u64,
+    pub snapshot_term: u64,
+    pub entries: Vec<Entry>,
+    /// Ticks within which a leader must hear a majority.
+    pub quorum_ticks: usize,
+}

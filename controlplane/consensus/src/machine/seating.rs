@@ -1,0 +1,226 @@
+//! Takes and gives up this node's seat, by what the other nodes report, and reports to them.
+
+use crate::bootstrap::{Bootstrap, FIRST_INDEX};
+use crate::context::Context;
+use crate::disk::Snapshot;
+use crate::machine::Consensus;
+use crate::replica::{Defect, Replica};
+use crate::roster::{Roster, SeatId};
+use crate::values::{NUMBER_MAX, StateMachine};
+use crate::wire::{Body, CoreId, Greeting, Mark, Report, Standing};
+use base::ids::NodeId;
+use std::time::Instant;
+
+#[derive(Default)]
+pub struct Seating {
+    writes_at_start: u64,
+    announced: Standing,
+    /// Hellos wait for this write: seat, pledge and a new core are stored before anybody hears of them.
+    barrier: u64,
+    /// When the members last got a report, and the flushed write and applied index at that time.
+    reported: Option<(Instant, (u64, u64))>,
+    /// The reason for giving up the last seat, until there is a new replica.
+    pub defect: Option<Defect>,
+    /// The last check at which another replica differed, and its node.
+    pub mismatch: Option<(u64, NodeId)>,
+}
+
+impl Seating {
+    pub fn new(writes_at_start: u64) -> Self {
+        Self { writes_at_start, ..Self::default() }
+    }
+}
+
+impl<M: StateMachine> Consensus<M> {
+    pub(super) fn hello(&mut self, from: NodeId, mark: Mark, greeting: &Greeting, report: Report) {
+        let (standing, roster) = (report.standing, report.roster.clone());
+        let numbers = [standing.term, standing.core.map_or(0, |core| core.base)];
+        let is_bounded = roster.is_bounded() && report.profile.failure_domain.len() <= DOMAIN_BYTES_MAX;
+        if !is_bounded || numbers.iter().any(|number| *number >= NUMBER_MAX) {
+            self.context.counters.frames_refused += 1;
+            return;
+        }
+        if !self.context.peers.hear(from, mark, self.context.life, greeting, report) {
+            return;
+        }
+        let Some(core) = standing.core else { return };
+        if self.context.core().is_none_or(|own| own.lineage == core.lineage && own < core) {
+            self.adopt(core);
+        }
+        if self.context.core() != Some(core) || !roster.is_valid() {
+            return;
+        }
+        let (seat, life) = (self.context.seat(), self.context.life);
+        let is_lost =
+            |seen: Mark| seen.seat == seat && seen.life != life && seen.writes > self.seating.writes_at_start;
+        if greeting.witnessed.is_some_and(is_lost) {
+            self.discard(Defect::Outdated);
+        } else if roster.seat(seat).is_none() {
+            if self.has_replica() && roster.index > self.roster().index {
+                self.leave();
+            }
+        } else if let Some(replica) = &mut self.replica {
+            if standing.term >= replica.position().hard.term && standing.leader != Some(standing.seat) {
+                replica.doubt(&mut self.context, from);
+            }
+            self.compare_checksums();
+        } else if roster.index == FIRST_INDEX {
+            self.start_from(self.first_snapshot(roster));
+        }
+    }
+
+    /// The replica, if it may take a message for `seat`. A newcomer gets an empty one.
+    pub(super) fn addressed(&mut self, from: NodeId, seat: SeatId) -> Option<(&mut Replica, &mut Context)> {
+        let context = &mut self.context;
+        // The last frames of a broken link must not bring a dead leader back.
+        let is_known = context.peers.is_linked(from) && context.peers.has_answered(from);
+        if seat != context.seat() || context.disk.is_failing() || !is_known {
+            return None;
+        }
+        Some((
+            self.replica.get_or_insert_with(|| Replica::new(context, Snapshot::default(), vec![])),
+            context,
+        ))
+    }
+
+    pub(super) fn try_bootstrap(&mut self) {
+        // A damaged table shows that there was a core.
+        if self.context.core().is_some() || self.seating.defect.is_some() {
+            return;
+        }
+        if let Some(roster) = self.bootstrap.advance(&mut self.context).filter(Roster::is_valid) {
+            let lineage = self.context.draw_id();
+            self.adopt(CoreId { lineage, base: FIRST_INDEX, founder: self.context.seat() });
+            self.start_from(self.first_snapshot(roster));
+        }
+        self.seating.barrier = self.context.disk.barrier();
+    }
+
+    pub(super) fn first_snapshot(&self, roster: Roster) -> Snapshot {
+        Snapshot {
+            index: FIRST_INDEX,
+            term: 1,
+            roster,
+            state: self.empty_state.clone(),
+            ..Snapshot::default()
+        }
+    }
+
+    /// Takes a seat with the state that the machine is in.
+    pub(super) fn start_from(&mut self, snapshot: Snapshot) {
+        self.context.disk.clear();
+        self.context.disk.put_snapshot(&snapshot);
+        self.seating.barrier = self.context.disk.barrier();
+        self.replica = Some(Replica::new(&mut self.context, snapshot, vec![]));
+    }
+
+    /// Joins a core: the first that this node hears of, or one that a recovery put in the place of its own.
+    fn adopt(&mut self, core: CoreId) {
+        if self.context.core().is_some() {
+            self.leave();
+        }
+        self.set_core(core);
+    }
+
+    pub(super) fn set_core(&mut self, core: CoreId) {
+        let header = self.context.disk.change();
+        (header.core, header.pledge) = (Some(core), None);
+        self.bootstrap = Bootstrap::default();
+    }
+
+    /// Becomes a client, because the core goes on without this seat.
+    pub(super) fn leave(&mut self) {
+        self.context.disk.clear();
+        self.give_up_seat();
+    }
+
+    /// Becomes a client, because the replica is unsound. Its records stay until a snapshot replaces them.
+    pub(super) fn discard(&mut self, defect: Defect) {
+        tracing::warn!("{defect}: it gives up its seat in the consensus core");
+        self.context.counters.replicas_discarded += 1;
+        self.seating.defect = Some(defect);
+        // Damage shows again at the next start. The other defects must be stored.
+        if self.replica.is_some() || !matches!(defect, Defect::Damaged) {
+            self.context.disk.change();
+        }
+        self.give_up_seat();
+    }
+
+    fn give_up_seat(&mut self) {
+        let seat = self.context.draw_id();
+        self.context.disk.reseat(seat);
+        self.seating.barrier = self.context.disk.barrier();
+        self.replica = None;
+        self.machine.restore(&self.empty_state.0).expect("a machine reads its own snapshot");
+    }
+
+    fn compare_checksums(&mut self) {
+        let Some(own) = self.state().and_then(|state| state.checksum) else { return };
+        let sums = self.context.replicas().filter_map(|(node, report)| Some((node, report.checksum?)));
+        let others: Vec<_> = sums.filter(|(_, other)| other.index == own.index && *other != own).collect();
+        let Some(&(node, _)) = others.first() else { return };
+        if self.seating.mismatch.replace((own.index, node)).is_none_or(|(index, _)| index != own.index) {
+            tracing::error!(%node, index = own.index, "replicas of the consensus core differ");
+            self.context.counters.checksum_mismatches += 1;
+        }
+        if others
+            .iter()
+            .any(|(_, sum)| self.roster().has_majority(|seat| others.contains(&(seat.node, *sum))))
+        {
+            self.discard(Defect::Diverged);
+        }
+    }
+
+    pub(super) fn send_hellos(&mut self) {
+        let standing = self.standing();
+        if standing != self.seating.announced {
+            self.seating.announced = standing;
+            self.seating.defect.take_if(|_| standing.roster_index > 0);
+            self.context.peers.announce();
+        }
+        if self.context.disk.flushed() < self.seating.barrier {
+            return;
+        }
+        self.report_progress();
+        let is_passive = standing.core.is_none() && self.context.settings.bootstrap_expect == 0;
+        while let Some((node, greeting)) = self.context.peers.poll(self.context.now, is_passive) {
+            let report = Report {
+                standing,
+                profile: self.context.profile(),
+                roster: self.state().map(|state| state.roster.clone()).unwrap_or_default(),
+                log_end: self.log_end(),
+                checksum: self.state().and_then(|state| state.checksum),
+            };
+            self.context.send(node, Body::Hello(Box::new(greeting), Box::new(report)));
+        }
+    }
+
+    /// While the log grows, members tell each other their marks and checksums. Heartbeats wake them for it.
+    fn report_progress(&mut self) {
+        let Some(replica) = &self.replica else { return };
+        let Context { now, disk, peers, settings, .. } = &mut self.context;
+        let progress = (disk.flushed(), replica.applied().index);
+        if self.seating.reported.is_none_or(|(at, told)| told != progress && at + settings.heartbeat <= *now)
+        {
+            self.seating.reported = Some((*now, progress));
+            replica.applied().roster.seats.iter().for_each(|seat| peers.tell(seat.node));
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        let (header, position) = (self.context.disk.header(), self.position());
+        Standing {
+            seat: header.seat,
+            core: header.core,
+            pledge: header.pledge,
+            // A candidate's term is not news, and could be taken for that of a leader who stepped down.
+            term: if position.is_candidate { self.seating.announced.term } else { position.hard.term },
+            leader: position.leader,
+            roster_index: self.state().map_or(0, |state| state.roster.index),
+            ledger_era: self.state().map_or(0, |state| state.ledger_era()),
+            is_disk_failing: self.context.disk.is_failing(),
+        }
+    }
+}
+
+const DOMAIN_BYTES_MAX: usize = 1_024;

@@ -1,0 +1,156 @@
+//! The parts of a realm that can be taken out of a security file, and the orders that remove them. Pure.
+
+use crate::directory::Members;
+use crate::grant::StoredGrant;
+use crate::source::StoredSource;
+use model::security::{Method, Network, Permission, PermissionSet, Resource, User};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// In the order of removal: what allows something goes before what restricts it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Item {
+    User(String),
+    /// A user and one of [`USER_FIELDS`].
+    UserField(String, String),
+    Grant(Permit),
+    /// The groups of this group.
+    Parents(String),
+    Group(String),
+    Source {
+        user: String,
+        cidr: String,
+        method: String,
+    },
+    Denial(Permit),
+}
+
+/// One permission of a grant or denial.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Permit {
+    role: String,
+    resource: Resource,
+    permission: String,
+}
+
+impl Item {
+    pub fn all(members: &Members) -> BTreeSet<Self> {
+        let mut all = BTreeSet::new();
+        for (name, stored) in &members.users {
+            all.insert(Self::User(name.clone()));
+            let fields = USER_FIELDS.into_iter().filter(|field| has_field(&stored.user, field));
+            all.extend(fields.map(|field| Self::UserField(name.clone(), field.to_owned())));
+        }
+        for (name, group) in &members.groups {
+            all.insert(Self::Group(name.clone()));
+            all.extend((!group.groups.is_empty()).then(|| Self::Parents(name.clone())));
+        }
+        all.extend(members.sources.values().map(|StoredSource { user, network, method, .. }| Self::Source {
+            user: user.clone(),
+            cidr: network.to_string(),
+            method: method.name().to_owned(),
+        }));
+        for StoredGrant { role, resource, denies, permissions, .. } in members.grants.values() {
+            all.extend(permissions.iter().map(|permission| {
+                let permission = permission.name().to_owned();
+                let permit = Permit { role: role.clone(), resource: resource.clone(), permission };
+                if *denies { Self::Denial(permit) } else { Self::Grant(permit) }
+            }));
+        }
+        all
+    }
+
+    pub fn is_in(&self, members: &Members) -> bool {
+        match self {
+            Self::User(name) => members.users.contains_key(name),
+            Self::UserField(name, field) => {
+                members.users.get(name).is_some_and(|it| has_field(&it.user, field))
+            }
+            Self::Group(name) => members.groups.contains_key(name),
+            Self::Parents(name) => members.groups.get(name).is_some_and(|group| !group.groups.is_empty()),
+            Self::Source { user, cidr, method } => {
+                let wanted = cidr.parse::<Network>().ok().zip(Method::named(method));
+                let mut sources = members.user_sources.get(user).filter_map(|name| members.sources.get(name));
+                sources.any(|source| Some((source.network, source.method)) == wanted)
+            }
+            Self::Grant(permit) => permit.is_in(members, false),
+            Self::Denial(permit) => permit.is_in(members, true),
+        }
+    }
+
+    /// The user or group whose removal removes this too.
+    pub fn owner(&self) -> Option<Self> {
+        match self {
+            Self::UserField(name, _) => Some(Self::User(name.clone())),
+            Self::Parents(name) => Some(Self::Group(name.clone())),
+            _ => None,
+        }
+    }
+
+    /// The procedure that removes it, with arguments and keywords.
+    pub fn removal(&self, realm: &str) -> (&'static str, Value, Value) {
+        let (procedure, args) = match self {
+            Self::User(name) => ("user.delete", json!([realm, name])),
+            Self::UserField(name, field) => ("user.update", json!([realm, name, { field: null }])),
+            Self::Group(name) => ("group.delete", json!([realm, name])),
+            Self::Parents(name) => ("group.update", json!([realm, name, { "groups": [] }])),
+            Self::Source { user, cidr, method } => {
+                return ("source.delete", json!([realm, user, cidr]), json!({ "authmethod": method }));
+            }
+            Self::Grant(Permit { role, resource, permission })
+            | Self::Denial(Permit { role, resource, permission }) => {
+                let grant = json!({
+                    "roles": [role], "permissions": [permission], "uri": resource.uri,
+                    "match": resource.policy.name(), "deny": matches!(self, Self::Denial(_)),
+                });
+                ("grant.revoke", json!([realm, grant]))
+            }
+        };
+        (procedure, args, json!({}))
+    }
+}
+
+impl Permit {
+    fn is_in(&self, members: &Members, denies: bool) -> bool {
+        let (role, resource) = (self.role.clone(), self.resource.clone());
+        let key = StoredGrant { role, resource, denies, permissions: PermissionSet(0), meta: String::new() };
+        let found = members.grants.get(&key.name()).zip(Permission::named(&self.permission));
+        found.is_some_and(|(grant, permission)| grant.permissions.has(permission))
+    }
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(name) => write!(f, "user {name}"),
+            Self::UserField(name, field) => write!(f, "{field} of user {name}"),
+            Self::Group(name) => write!(f, "group {name}"),
+            Self::Parents(name) => write!(f, "groups of group {name}"),
+            Self::Source { user, cidr, method } => write!(f, "source {method} from {cidr} for {user}"),
+            Self::Grant(permit) => write!(f, "grant of {permit}"),
+            Self::Denial(permit) => write!(f, "denial of {permit}"),
+        }
+    }
+}
+
+impl fmt::Display for Permit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { role, resource: Resource { policy, uri }, permission } = self;
+        write!(f, "{permission} on {uri:?} ({}) for {role}", policy.name())
+    }
+}
+
+fn has_field(user: &User, field: &str) -> bool {
+    match field {
+        "password" => user.password.is_some(),
+        "authorized_keys" => !user.authorized_keys.is_empty(),
+        "groups" => !user.groups.is_empty(),
+        "aliases" => !user.aliases.is_empty(),
+        _ => false,
+    }
+}
+
+/// Fields that let a user in or give it rights.
+const USER_FIELDS: [&str; 4] = ["password", "authorized_keys", "groups", "aliases"];

@@ -1,0 +1,92 @@
+//! Tasks for the store, and their results.
+
+use crate::db::error::StoreError;
+use crate::db::sync::{Answered, Stepped};
+use crate::db::upkeep::Upkeep;
+use crate::db::worker::{Changes, Worker};
+use crate::record::Object;
+use crate::replica::exchange::Exchange;
+use crate::replica::message::Message;
+use crate::value::Kind;
+use base::binary::RecordError;
+use base::ids::NodeId;
+use std::time::{Duration, Instant};
+
+/// The id of a task.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Token(pub u64);
+
+#[derive(Debug)]
+pub enum StoreTask {
+    /// No bytes delete.
+    Put { kind: Kind, key: String, bytes: Option<Vec<u8>> },
+    /// Another node's object.
+    Merge(Object),
+    /// Begin an exchange with `peer` that may take so long in all.
+    Start { peer: NodeId, round: u64, timeout: Duration },
+    /// Take an answer in an exchange of ours.
+    Step { peer: NodeId, exchange: Box<Exchange>, message: Message },
+    /// Answer a question of another's.
+    Answer { peer: NodeId, message: Message },
+    /// Get the announcement for a node that has just connected.
+    Announce,
+    /// Take another node's announcement.
+    Hear { peer: NodeId, announcement: Vec<u8> },
+    /// Regular work. How far the clock of the cluster is ahead of this node's, milliseconds, if anybody knows
+    /// it.
+    Upkeep { cluster_ms: Option<i64> },
+    /// These nodes belong to the cluster.
+    Members(Vec<NodeId>),
+    /// This node is linked and speaks this protocol version.
+    Speaks { peer: NodeId, protocol: u16 },
+}
+
+#[derive(Debug)]
+pub enum StoreDone {
+    /// The record as it is now.
+    Put(Result<Vec<u8>, StoreError>),
+    /// The object as it is now, if it was changed.
+    Merge(Result<Option<Object>, StoreError>),
+    Start(Box<Exchange>, Message),
+    Step(Box<Exchange>, Stepped),
+    Answer(Answered),
+    Announce(Vec<u8>),
+    Hear(Result<Changes, RecordError>),
+    Upkeep(Upkeep),
+    /// Also of [`StoreTask::Speaks`].
+    Members,
+    /// The task was not run.
+    Failed(StoreError),
+}
+
+impl StoreTask {
+    /// Runs the task on a worker.
+    pub fn perform(self, worker: &mut Worker, now: Instant) -> StoreDone {
+        match self {
+            Self::Put { kind, key, bytes } => {
+                StoreDone::Put(worker.put(kind, &key, bytes).map(|object| object.encode()))
+            }
+            Self::Merge(object) => StoreDone::Merge(worker.merge_one(object)),
+            Self::Start { peer, round, timeout } => {
+                let (exchange, message) = worker.exchange_start(peer, round, now, timeout);
+                StoreDone::Start(Box::new(exchange), message)
+            }
+            Self::Step { peer, mut exchange, message } => {
+                let stepped = worker.exchange_step(peer, &mut exchange, message, now);
+                StoreDone::Step(exchange, stepped)
+            }
+            Self::Answer { peer, message } => StoreDone::Answer(worker.exchange_answer(peer, message)),
+            Self::Announce => StoreDone::Announce(worker.announcement()),
+            Self::Hear { peer, announcement } => StoreDone::Hear(worker.heard(peer, &announcement)),
+            Self::Upkeep { cluster_ms } => StoreDone::Upkeep(worker.upkeep(cluster_ms)),
+            Self::Members(nodes) => {
+                worker.members(&nodes);
+                StoreDone::Members
+            }
+            Self::Speaks { peer, protocol } => {
+                worker.peer_speaks(peer, protocol);
+                StoreDone::Members
+            }
+        }
+    }
+}

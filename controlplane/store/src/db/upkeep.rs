@@ -1,0 +1,34 @@
+//! The regular work of the store.
+
+use crate::db::worker::{Changes, Worker};
+
+/// The result of upkeep.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Upkeep {
+    /// Objects that were settled are to be sent to the other nodes.
+    pub changes: Changes,
+    /// To be sent to every connected node over the horizon's channel.
+    pub announcement: Option<Vec<u8>>,
+    /// More deletions are due, so the next upkeep should come soon.
+    pub has_more: bool,
+}
+
+impl Worker {
+    /// Upkeep, about once a second: settles values that compete, moves the horizon on,
+    /// forgets deletions below it. `cluster_ms`: how far the clock of the cluster is ahead of this node's,
+    /// milliseconds; none: nobody knows it.
+    pub fn upkeep(&mut self, cluster_ms: Option<i64>) -> Upkeep {
+        if self.poisoned {
+            return Upkeep::default();
+        }
+        self.follow_clock(cluster_ms);
+        // A restored disk must not settle values before it has met other nodes.
+        if self.first_contact.is_some() {
+            self.settle();
+            self.stamp_anew();
+        }
+        let has_more = self.collect();
+        let announcement = self.horizon.announcement().map(|announcement| announcement.encode());
+        Upkeep { changes: self.take_changes(), announcement, has_more }
+    }
+}

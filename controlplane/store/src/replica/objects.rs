@@ -1,0 +1,73 @@
+//! The interface between an exchange and a node's objects.
+
+use crate::hlc::Hlc;
+use crate::replica::hashtree::{Digest, FINGERPRINT_BYTES, HashTree, Sum};
+use crate::replica::horizon::{Stale, Stamps};
+use std::ops::ControlFlow;
+
+/// Where an object is kept: see [`place`](crate::record::place).
+pub type Place = [u8; 32];
+
+/// Takes a place, its part of the tree and its record, and says whether to go on.
+pub type Found<'a> = &'a mut dyn FnMut(&Place, Sum, &[u8]) -> ControlFlow<()>;
+
+/// The durable objects of one node. Unsaved writes must not be visible here, or a dot could be issued twice
+/// after a crash.
+///
+/// Damaged records and tombstones before the horizon are excluded, here and in the tree.
+pub trait Objects {
+    fn tree(&self) -> &HashTree;
+
+    /// What is compared of a digest: the other node may not know every kind of object.
+    fn compared(&self, digest: Digest) -> Sum {
+        digest.sum
+    }
+
+    /// Of the key the tree's sums are made with.
+    fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES];
+
+    /// Changes when objects may have been lost.
+    fn life(&self) -> u64;
+
+    /// Every later stamp of this node is greater.
+    fn promise(&self) -> Hlc;
+
+    fn horizons(&self) -> Stamps;
+
+    /// Adopts another node's horizons where they are higher. On error this node has discarded its objects:
+    /// see [`horizon`](super::horizon).
+    fn adopt(&mut self, horizons: &Stamps) -> Result<(), Stale>;
+
+    /// Up to these stamps this node holds every write: see [`horizon`](super::horizon).
+    fn marks(&self) -> Stamps;
+
+    /// Before these, nothing that this node holds was deleted elsewhere: see [`horizon`](super::horizon).
+    fn bounds(&self) -> Stamps;
+
+    /// An exchange begins with another node, which has these bounds.
+    fn begins(&mut self, bounds: &Stamps);
+
+    /// All that the other node held in a shard when it gave its promise, and had this mark, is held here.
+    fn synced(&mut self, shard: usize, promise: Hlc, mark: Hlc);
+
+    /// Calls `found` with every place, its part of the tree and its record, from `from` on, in the order of
+    /// places, until it breaks.
+    fn walk(&mut self, from: &Place, found: Found<'_>) -> Result<(), Unreadable>;
+
+    fn record(&mut self, place: &Place) -> Result<Option<Vec<u8>>, Unreadable>;
+
+    /// Merges another node's records in one commit. Returns once they are durable.
+    fn merge(&mut self, records: &[Vec<u8>]) -> MergeTally;
+}
+
+/// The result of merging records; those not counted were known.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct MergeTally {
+    pub changed: u32,
+    /// Damaged, from the future, too large, or there was no room.
+    pub refused: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the objects cannot be read: {0}")]
+pub struct Unreadable(pub String);
