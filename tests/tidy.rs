@@ -344,9 +344,10 @@ fn paths(source: &Source, folder: &str) -> Option<(String, Vec<String>)> {
 
 /// The documents that people read, with their text.
 fn documents() -> Vec<(String, String)> {
-    let mut documents = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "tuning.md", "deploy/README.md"]
-        .map(str::to_owned)
-        .to_vec();
+    let mut documents =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "tuning.md", "deploy/README.md"]
+            .map(str::to_owned)
+            .to_vec();
     let mut folders = vec!["docs".to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {

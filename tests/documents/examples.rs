@@ -49,6 +49,17 @@ fn realms() {
 }
 
 #[test]
+fn realms_are_isolated() {
+    run(&Page {
+        path: "docs/concepts/realms.md",
+        // The subscriber in the other realm must time out, which mosquitto_sub reports with status 27.
+        fill_in: &[("-W 1", "-W 1 || echo \"status $?\"")],
+        prints: &["\nopen\nstatus 27\n"],
+        ..Page::default()
+    });
+}
+
+#[test]
 fn the_gateway() {
     let prints = &[r#"{"args":[5],"kwargs":{}}"#, "publication_id"];
     run(&Page { path: "docs/guides/gateway.md", has_service: true, prints, ..Page::default() });

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 #[test]
-fn a_node_is_secured_as_the_readme_says() {
-    let page = read("README.md");
+fn a_node_is_secured_as_the_guide_says() {
+    let page = read("docs/guides/secure-a-node.md");
     let section = with_free_ports(section(&page, "## Secure a node in five minutes"), &["28080", "28081"]);
     let (shell, python) = (blocks(&section, "bash").concat(), blocks(&section, "python").concat());
     assert!(!shell.is_empty() && !python.is_empty());
@@ -50,7 +50,7 @@ fn a_node_is_secured_as_the_readme_says() {
 
 #[test]
 fn three_nodes_on_one_machine_start_as_the_manual_says() {
-    let page = read("docs/start/getting-started.md");
+    let page = read("docs/start/three-nodes.md");
     let section = section(&page, "## Three nodes on one machine in a minute");
     let (shell, python) = (blocks(section, "bash"), blocks(section, "python"));
     let [start, stop] = &shell[..] else { panic!("{} blocks of bash instead of two", shell.len()) };
@@ -285,9 +285,10 @@ fn systemd_accepts_the_unit_files() {
 
 /// The documents that people read, with their text.
 fn documents() -> Vec<(String, String)> {
-    let mut documents = ["README.md", "deploy/README.md", "tuning.md", "ARCHITECTURE.md", "CHANGELOG.md"]
-        .map(str::to_owned)
-        .to_vec();
+    let mut documents =
+        ["README.md", "deploy/README.md", "tuning.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+            .map(str::to_owned)
+            .to_vec();
     let mut folders = vec!["docs".to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {

@@ -19,7 +19,8 @@ use codec::wamp::encode::{self, Field, Fields};
 use codec::wamp::{Payload, Serializer, transcode};
 use model::metrics::Counter;
 
-/// Events of at least this length are shared by their receivers instead of copied (tuning.md).
+/// Events of at least this length are shared by their receivers instead of copied
+/// (docs/operating/measurements.md).
 pub(super) const SHARE_BYTES_MIN: usize = 1_024;
 
 /// Buffers reused from message to message.
