@@ -9,7 +9,7 @@ table! {
     "[api]" ApiConfig {
         /// Files in JSON. They are loaded at each start and reload, and replace stored ones of the same id.
         ///
-        /// A file that is missing or wrong stops the start.
+        /// The node does not start if a file is missing or invalid.
         files: Vec<PathBuf> = "",
             Text("the path of a file, a list of at most 64, or \"\"", |path| !path.contains('\0')), Now;
     }

@@ -25,8 +25,8 @@ pub struct Outbound {
 table! {
     /// The process that sends the HTTP requests of upstreams, services and webhooks.
     "[bridge]" Bridge {
-        /// Host names that may resolve to this machine or to private and link-local addresses, and such
-        /// networks that any name may resolve to.
+        /// Exceptions to the ban on loopback, private and link-local addresses. A listed host name may
+        /// resolve to any of them, and any name may resolve to a listed network.
         ///
         /// An IP address in a configured URL needs no entry.
         allow: Vec<String> = [], list(
@@ -38,22 +38,24 @@ table! {
         }), Now;
         /// Redirects are followed only to these URLs and to paths below them.
         redirect_to: Vec<String> = [], list("http or https URLs", is_url), Now;
-        /// PEM file with the authorities that sign the certificates of servers; `""`: those of the system.
+        /// PEM file with the CAs to trust for servers' certificates; `""`: the system's CAs.
         ca_file: String = "", Text("the path of a PEM file, or \"\"", is_line), Now;
         /// Time to resolve a name, connect and set up TLS.
         connect_timeout: Duration = "8s", Time(ms(10), HOUR), Now;
-        /// Unused connections are not used again after this time.
+        /// Do not reuse a connection that has been idle for this long.
         idle_timeout: Duration = "1m", Time(ms(0), DAY), Now;
-        /// The same for POST and PATCH, unless the server names its own time in `Keep-Alive`.
+        /// Replaces `idle_timeout` for POST and PATCH, unless the server announces its timeout in
+        /// `Keep-Alive`.
         ///
         /// These requests cannot be repeated if the server closes the connection just then, so keep it well
         /// below the idle time of every server.
         post_idle_timeout: Duration = "100ms", Time(ms(0), DAY), Now;
-        /// Unused connections that are kept for each host.
+        /// Maximum number of idle connections kept for each host.
         idle_max: u32 = 25, Integer(0, 10_000), Now;
-        /// Open requests of each service, and of the upstreams of each realm. Further calls get an error.
+        /// Maximum number of concurrent requests for each service, and for each realm's upstreams. Further
+        /// calls get an error.
         requests_max: u32 = 256, Integer(1, 10_000), Now;
-        /// Longest body of an answer. It must also fit into the largest `listener.message_max`.
+        /// Largest response body. It must also fit into the largest `listener.message_max`.
         answer_max: u32 = "1MiB", Size(1 << 10, 16 << 20), Now;
     }
 }
@@ -84,7 +86,7 @@ table! {
         headers: Vec<String> = [], HEADERS, Now;
         /// Time for each attempt.
         timeout: Duration = "30s", Time(ms(10), HOUR), Now;
-        /// Further attempts. POST and PATCH are repeated only if they were not sent.
+        /// Number of retries. POST and PATCH are retried only if they were not sent.
         retries: u32 = 3, Integer(0, 10), Now;
         /// Where to fetch a token for the requests; `""`: they need none.
         token_url: String = "",
@@ -94,29 +96,30 @@ table! {
         /// Fields of the token request: its body, or its query with `"get"`.
         token_fields: Vec<String> = [],
             list("fields, such as [\"grant_type=client_credentials\"]", |text| text.contains('=')), Now;
-        /// Format of that body.
+        /// Format of the token request's body.
         token_encoding: String = "form", Choice(&["form", "json"]), Now;
         /// Headers of the token request.
         token_headers: Vec<String> = [], HEADERS, Now;
         /// `"user:password"` for Basic authentication of the token request; `""`: none.
         ///
-        /// Write both parts as they are. The bridge form-encodes them, and tries without if that is refused.
+        /// Write both parts unencoded. The bridge form-encodes them, and retries without the encoding if the
+        /// server refuses.
         token_basic: String = "", LINE, Now;
-        /// Place of the token in the JSON answer: keys with dots between them.
+        /// Path of the token in the JSON response, as keys separated by dots.
         token_path: String = "access_token", LINE, Now;
-        /// Place of its lifetime in seconds.
+        /// Path of the token's lifetime in seconds.
         token_expires_path: String = "expires_in", LINE, Now;
-        /// Place of the reason for a refusal.
+        /// Path of the error message if the token request is refused.
         token_error_path: String = "error", LINE, Now;
-        /// Lifetime of a token whose answer names none.
+        /// Lifetime of a token if the response gives none.
         token_ttl: Duration = "1h", Time(ms(0), DAY), Now;
-        /// A token is replaced this long before its end, but not in the first half of its life.
+        /// Renew a token this long before it expires, but not in the first half of its lifetime.
         token_margin: Duration = "1m", Time(ms(0), DAY), Now;
         /// Where requests carry the token.
         token_in: String = "header", Choice(&["header", "query"]), Now;
-        /// Name of that header or query parameter.
+        /// Name of the header or query parameter that carries the token.
         token_name: String = "Authorization", NAME, Now;
-        /// Its value.
+        /// Value of that header or query parameter.
         token_format: String = "Bearer {token}",
             Text("a text with {token} in it", |text| is_line(text) && text.contains("{token}")), Now;
     }
@@ -137,7 +140,8 @@ table! {
 table! {
     /// Posts the events of a topic to a URL.
     "[[webhook]]" Webhook (is_example: true) {
-        /// Of the nodes that have a webhook of this name and realm, one sends. Required.
+        /// Name of the webhook. If several nodes have the same name and realm, only one of them sends.
+        /// Required.
         name: String = "orders", NAME, Now;
         /// The realm of the topic.
         realm: String = "realm1", URI, Now;
@@ -145,11 +149,11 @@ table! {
         topic: String = "com.example.order", LINE, Now;
         /// How `topic` is matched.
         policy as match: String = "exact", Choice(&["exact", "prefix", "wildcard"]), Now;
-        /// The receiver. Required.
+        /// The URL that receives the events. Required.
         url: String = "https://shop.example/events", URL, Now;
         /// Headers of each request; they may contain `${env:NAME}` and `${file:PATH}`.
         headers: Vec<String> = [], HEADERS, Now;
-        /// Each request is signed with each of these secrets. Name two while you change the secret.
+        /// Each request is signed with each of these secrets. List two while you rotate the secret.
         secrets: Vec<String> = [], List {
             max: 2,
             allowed: "of \"${env:NAME}\" and \"${file:PATH}\"",
@@ -157,13 +161,14 @@ table! {
         }, Now;
         /// Time for each attempt.
         timeout: Duration = "15s", Time(ms(10), HOUR), Now;
-        /// Further attempts before an event goes to the failed list. Later events wait meanwhile.
+        /// Number of retries before an event goes to the failed list. Later events wait meanwhile.
         retries: u32 = 8, Integer(0, 100), Now;
         /// Pause before the second attempt. It doubles each time, up to five minutes.
         retry_wait: Duration = "1s", Time(ms(1), ms(300_000)), Now;
         /// Memory for waiting events. Further events go to the failed list.
         queue_max: u64 = "16MiB", Size(1 << 10, 4 << 30), Now;
-        /// Disk space of the failed list, at least 4KiB for each event. The oldest make room.
+        /// Disk space of the failed list, at least 4KiB for each event. When it is full, the oldest entries
+        /// are removed.
         failed_max: u64 = "64MiB", Size(4 << 10, 1 << 30), Now;
     }
 }

@@ -36,29 +36,29 @@ choice! {
 table! {
     /// Nodes that work as one router.
     ///
-    /// The control plane reads the keys of the cluster when it starts.
+    /// The control plane reads the cluster keys only at startup.
     "[cluster]" Cluster {
-        /// How other nodes are found: `"none"` (a node by itself, whose cluster port is closed), `"static"`
+        /// How other nodes are found: `"none"` (a standalone node, with no cluster port), `"static"`
         /// (`seeds`), `"dns"` (`dns`), `"multicast"` (`multicast`; for development) or `"kubernetes"`
         /// (`kubernetes`).
         discovery: Discovery = "none", Kind::Choice(Discovery::NAMES), Both;
-        /// Name of the environment; nodes of another one are refused.
+        /// Name of the environment. Nodes with a different name are refused.
         ///
-        /// Staging never joins production, even with the same keys and addresses.
+        /// This keeps staging from joining production, even with the same keys and addresses.
         env: String = "default",
             Text("1 to 64 bytes of printable text", |env| !env.is_empty() && is_text(env)), Both;
         /// Address and port of the control plane, UDP and TCP.
         address: SocketAddr = "127.0.0.1:18083", ADDRESS, Both;
-        /// Where other nodes reach `address`, if not there. Needed when `address` is `0.0.0.0` or `[::]`, or
-        /// behind a NAT.
+        /// The address that other nodes use to reach this one, if it differs from `address`. Needed when
+        /// `address` is `0.0.0.0` or `[::]`, or behind a NAT.
         advertise: Option<SocketAddr> = "", ADVERTISED, Control;
-        /// File with the keys of the cluster, the same on all nodes: 64 hexadecimal digits a line, such as
-        /// those of `openssl rand -hex 32`. Needed in a cluster. Only its owner and group may have access to
-        /// it.
+        /// File with the cluster keys, the same on all nodes. Each line is one key of 64 hexadecimal digits,
+        /// as printed by `openssl rand -hex 32`. Needed in a cluster. Only its owner and group may have
+        /// access to it.
         ///
-        /// Whoever holds a key can add and remove nodes, so no configuration that people share has it. The
-        /// first key seals, any opens. To change it, add the new one last on all nodes, then move it to the
-        /// front on all nodes, then remove the old one.
+        /// Whoever holds a key can add and remove nodes, so keys are kept out of the configuration file. A
+        /// node encrypts with the first key and accepts all. To rotate the key, add the new one last on all
+        /// nodes, then move it to the front on all nodes, then remove the old one.
         key_file: PathBuf = "", FILE, Both;
         /// With `"static"`: hosts and ports of at most 64 nodes, such as `["10.0.0.1:18083",
         /// "node2.example.com:18083"]`.
@@ -82,25 +82,25 @@ table! {
         kubernetes: String = "", Text("namespace/service:port, or \"\"", |text| {
             text.is_empty() || is_kubernetes_service(text)
         }), Control;
-        /// Name that nodes share which are likely to fail together, such as a rack or a zone.
+        /// Give the same name to nodes that are likely to fail together, such as those in one rack or zone.
         ///
         /// The voters of the consensus core are spread over the domains.
         failure_domain: String = "", Text("at most 64 bytes of printable text", is_text), Control;
-        /// Time between two probes; each probes one other node.
+        /// Time between failure-detection probes. Each probe checks one other node.
         ///
         /// Several rounds of probes must fit into 5 s together with `suspicion`, so that a crash is noticed
         /// by then.
         probe_interval: Duration = "250ms", Time(ms(20), MINUTE), Control;
-        /// A node that does not answer for this long is probed through others. At most half of
-        /// `probe_interval`.
+        /// A node that does not answer for this long is probed indirectly, through other nodes. At most half
+        /// of `probe_interval`.
         ///
-        /// Far above a round trip in one data centre, and leaves others time for their probes. Between sites
-        /// raise both.
+        /// The default is far above a round trip within one data centre, and leaves time for the indirect
+        /// probes. Between sites, raise both this and `probe_interval`.
         probe_timeout: Duration = "100ms", Time(ms(10), ms(30_000)), Control;
-        /// A node that answers no probe has this long to object before it counts as down.
+        /// How long a node that answers no probe stays suspect before it is declared down.
         ///
-        /// A process that stands still for 2 s (a debugger, a slow disk, a live migration) has half a second
-        /// to object.
+        /// A process that pauses for 2 s (a debugger, a slow disk, a live migration) still has half a second
+        /// to show that it is alive.
         suspicion: Duration = "2500ms", Time(ms(100), ms(600_000)), Control;
         /// Nodes that are down or have left are forgotten after this time.
         ///
@@ -111,9 +111,9 @@ table! {
         /// Enough for two rounds of announcements to the seeds. The first node of a cluster always waits this
         /// long.
         join_wait: Duration = "3s", Time(ms(0), HOUR), Control;
-        /// Announcements of changes that nobody asked for are repeated after this time.
+        /// Interval at which a node repeats its announcements of changes that peers have not fetched.
         ///
-        /// A lost announcement delays a change by this much, where no exchange comes first.
+        /// A lost announcement delays a change by this much, unless anti-entropy repairs it first.
         lazy_tick_period: Duration = "1s", Time(ms(10), HOUR), Control;
         /// Time between two checks of the broadcast tree against the list of members.
         ///
@@ -125,39 +125,41 @@ table! {
 table! {
     /// Anti-entropy: nodes compare their stored objects and repair the differences.
     "[aae]" Aae {
-        /// Without it nodes only learn of changes as they happen. Off only for measurements.
+        /// Run anti-entropy. Without it, nodes learn of changes only as they happen, so turn it off only for
+        /// measurements.
         enabled: bool = true, Kind::Boolean, Control;
-        /// Time between two exchanges; each is with one other node.
+        /// Time between exchanges. In an exchange, the node compares its objects with one other node.
         ///
         /// After a network failure nodes agree within two of these periods.
         exchange_timer: Duration = "10s", Time(ms(100), DAY), Control;
-        /// An exchange that takes longer is given up.
+        /// Abort an exchange that takes longer than this.
         ///
-        /// A whole store is sent in less.
+        /// The default is enough to send a whole store.
         data_exchange_timeout: Duration = "1m", Time(ms(1_000), HOUR), Control;
-        /// Bytes a second that a node sends for exchanges with nodes it is in touch with.
+        /// Bytes per second that a node may send for routine exchanges.
         ///
-        /// A sixtieth of a gigabit, which clients do not notice. A thousand exchanges without a difference
-        /// fit into a second, or the repair of some 1,500 records of a kilobyte. What exceeds it waits
-        /// (`signalbox_exchange_messages_held_total`). A node that joins or returns gets all it lacks without
-        /// this bound, because others wait for that.
+        /// The default is a sixtieth of a gigabit link, which clients do not notice. Each second it allows a
+        /// thousand exchanges that find no difference, or the repair of about 1,500 records of one kilobyte.
+        /// Excess messages wait (`signalbox_exchange_messages_held_total`). The limit does not apply to a
+        /// node that joins or returns, because others wait for it.
         exchange_rate: u64 = "2MiB", Size(128 << 10, 1 << 40), Control;
-        /// Time between two checks whether a part of the store has to be verified.
+        /// How often the node checks whether a part of the store is due for verification.
         ///
         /// A check costs nothing when no part is due.
         hashtree_timer: Duration = "10s", Time(ms(100), DAY), Control;
         /// Each of the 64 parts of the store is verified once in this time.
         ///
-        /// One part every two and a half hours.
+        /// The default verifies one part about every two and a half hours.
         hashtree_ttl: Duration = "1w", Time(MINUTE, YEAR), Control;
-        /// How long deletions are remembered.
+        /// How long tombstones (records of deletions) are kept.
         ///
         /// They are kept longer until every member has seen them, and shorter when there are many.
         tombstone_grace: Duration = "1d", Time(ms(1_000), YEAR), Control;
-        /// Remembered deletions of one type of object at which new objects of that type are refused.
+        /// Maximum number of tombstones of one object type. At this number, new objects of that type are
+        /// refused.
         ///
-        /// Beyond a 32nd of this number, the oldest are forgotten as soon as every member has seen them. The
-        /// log warns at a quarter. Use the same value on all nodes.
+        /// Above 1/32 of this number (125,000 by default), the oldest are removed early, once every member
+        /// has seen them. The log warns at a quarter of it. Use the same value on all nodes.
         tombstones_max: u32 = 4_000_000, Integer(1_000, 1_000_000_000), Control;
     }
 }
@@ -171,37 +173,39 @@ table! {
         address: Option<SocketAddr> = "", Text(
             "an IP address and a port, such as \"10.0.0.1:18084\", or \"\"",
             |text| text.is_empty() || text.parse::<SocketAddr>().is_ok()), Data;
-        /// Where other nodes reach it; `""`: the IP address of `cluster.advertise` and the port of `address`.
+        /// The address that other nodes use to reach the relay; `""`: the IP address of `cluster.advertise`
+        /// and the port of `address`.
         advertise: Option<SocketAddr> = "", ADVERTISED, Control;
         /// Connections of each shard to each other node.
         ///
-        /// One TCP stream carries what one shard routes. More help where a network limits each stream. A
-        /// session stays on one, so its order holds.
+        /// One TCP connection can carry all that a shard routes. More help on networks that limit the rate of
+        /// each connection. A session always uses the same one, so its messages stay in order.
         connections: u32 = 1, Integer(1, 16), Data;
-        /// Bytes each shard may hold for one other node; beyond it new events for that node are dropped and
-        /// calls to it fail.
+        /// Bytes that each shard may queue for one other node. Beyond that, new events for that node are
+        /// dropped and calls to it fail.
         ///
-        /// A node that pauses for a moment loses nothing; a longer pause costs no more than this on each
-        /// shard. Queued events are in order, so dropping the newest needs no search. It is part of
-        /// `memory.max`, of which all queues to other nodes together get at most half: the first quarter as
-        /// needed, the rest in even parts (`signalbox_relay_memory_full_total`). So slow nodes hold back
-        /// nobody here unless slow clients fill the other half.
+        /// A node that pauses briefly loses nothing, and a longer pause costs each shard at most this much
+        /// memory. The newest events are dropped, because that needs no search of the queue. The queues count
+        /// towards `memory.max`, and together get at most half of it. The first quarter goes to whichever
+        /// queue needs it, and the second is divided equally among them
+        /// (`signalbox_relay_memory_full_total`). So slow nodes do not slow down local clients, unless slow
+        /// clients fill the other half.
         queue_max: u32 = "16MiB", Size(1 << 20, 1 << 30), Data;
-        /// TLS with certificates on both sides.
+        /// Encrypt relay connections with mutual TLS.
         ///
-        /// Without it nodes still prove that they hold the key of the cluster, which is enough inside a
-        /// trusted network, but others on the network can read what they send.
+        /// Without it nodes still prove that they hold the cluster key, which is enough in a trusted network.
+        /// But anyone on the network can read the traffic.
         tls: bool = false, Kind::Boolean, Data;
         /// Certificate chain of this node, PEM. Needed with `tls`.
         tls_certificate: PathBuf = "", FILE, Now;
         /// Private key of this node, PEM. Needed with `tls`.
         ///
-        /// In a file of its own, which only the node may read.
+        /// Keep it in a separate file that only the node may read.
         tls_key: PathBuf = "", FILE, Now;
-        /// Authorities that must have signed the certificates of other nodes, PEM. Needed with `tls`.
+        /// CAs that must have signed the certificates of other nodes, PEM. Needed with `tls`.
         ///
-        /// Those of the system do not count. Whoever has a certificate of these authorities and a key of the
-        /// cluster can be a node.
+        /// The system's CAs are not trusted. Anyone with a certificate from these CAs and a cluster key can
+        /// act as a node.
         tls_authorities: PathBuf = "", FILE, Now;
     }
 }

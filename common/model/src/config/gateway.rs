@@ -9,22 +9,24 @@ use std::time::Duration;
 table! {
     /// The API gateway, on all listeners of websocket, auto and http.
     "[gateway]" Gateway {
-        /// Serve `POST /call/PROCEDURE` and `POST /publish/TOPIC`. Specifications are served in any case.
+        /// Serve `POST /call/PROCEDURE` and `POST /publish/TOPIC`. API specifications are served either way.
         ///
         /// A request may do no more than a WAMP session of the same client on the same listener.
         direct: bool = true, Boolean, Now;
-        /// The realm of such a request without `?realm=`; `""`: the first realm of this file.
+        /// The realm of a `/call` or `/publish` request without `?realm=`; `""`: the first realm of this
+        /// file.
         realm: String = "", REALM, Now;
-        /// How long such a request waits for its result, or for the next progressive one.
+        /// How long a `/call` or `/publish` request waits for its result, or for the next progressive one.
         ///
-        /// Common proxies give up after 60 s, and their error says less. A watch or monitor of the router's
-        /// own stays open without it.
+        /// Common proxies give up after 60 s, with a less helpful error. The timeout does not apply to the
+        /// router's built-in watches and monitors.
         timeout: Duration = "30s", Time(ms(100), HOUR), Now;
         /// Idle time before a keep-alive comment in a stream of progressive results.
         ///
-        /// Common proxies close what is silent for 60 s.
+        /// Common proxies close a connection after 60 idle seconds.
         ping_interval: Duration = "20s", Time(ms(100), HOUR), Now;
-        /// Fields of a form, or of a query that an expression reads. More get 413.
+        /// Maximum number of fields in a form, or in a query that an expression reads. A request with more
+        /// gets 413.
         ///
         /// A shard decodes a form in one step, and serves nobody else meanwhile.
         form_fields_max: u32 = 10000, Integer(1, 1_000_000), Now;
@@ -32,13 +34,14 @@ table! {
         ///
         /// Longer than the 60 s of common proxies, so they never send on a connection that is closing.
         keep_alive: Duration = "75s", Time(ms(100), HOUR), Now;
-        /// How long a login counts for further requests with the same credentials on its connection.
+        /// How long a connection's login is cached for further requests with the same credentials.
         ///
-        /// A change of its user or realm ends it at once. Checking a password takes milliseconds.
+        /// The cache saves a password check, which takes milliseconds. A change to the user or realm
+        /// invalidates it at once.
         recheck: Duration = "10s", Time(ms(100), HOUR), Now;
-        /// Connections that have a session for their requests, an equal part for each shard.
+        /// Maximum number of HTTP connections that hold a session, divided equally among the shards.
         ///
-        /// Each possible one reserves a few pointers. Requests beyond it are answered with 503.
+        /// The node reserves a few pointers for each. Requests over the limit get 503.
         sessions_max: u32 = 10000, Integer(1, 1_000_000), Data;
     }
 }

@@ -58,31 +58,31 @@ choice! { Compression { Off = "off", NoTakeover = "no_takeover", Takeover = "tak
 table! {
     /// Where clients connect. A file with any `[[listener]]` replaces both default ones; at most 16.
     ///
-    /// Each costs a socket and an accept operation on every shard. Changes of `connections_max` and `origins`
-    /// apply to new connections.
+    /// Each listener costs a socket and an accept operation on every shard. Changes of `connections_max` and
+    /// `origins` apply to new connections.
     "[[listener]]" Listener {
-        /// `"websocket"`, `"rawsocket"`, `"auto"` (either on one port: the first octet of a connection
-        /// tells), `"http"` (long-poll, server-sent events and the gateway only), or `"mqtt"`.
+        /// `"websocket"`, `"rawsocket"`, `"auto"` (both on one port, told apart by a connection's first
+        /// byte), `"http"` (long-poll, server-sent events and the gateway only), or `"mqtt"`.
         ///
         /// Prefer RawSocket between servers: its frames are shorter and need no unmasking.
         transport: Transport = "websocket", Kind::Choice(Transport::NAMES), Data;
-        /// IP address and port; port 0 lets the kernel choose. `"[::]:18080"` is for all addresses, also of
-        /// IPv4. The default of a rawsocket listener is `"127.0.0.1:18082"`, of mqtt `"127.0.0.1:1883"`.
+        /// IP address and port; port 0 lets the kernel choose. `"[::]:18080"` listens on all IPv6 and IPv4
+        /// addresses. The default is `"127.0.0.1:18082"` for rawsocket and `"127.0.0.1:1883"` for mqtt.
         ///
-        /// Loopback by default, so nobody puts a node without authentication on a network by accident. Here
-        /// and in the other tables `[::]` leaves IPv4 to an address of IPv4 that the file gives the same
-        /// port.
+        /// Loopback by default, so nobody puts a node without authentication on a network by accident. In
+        /// every table, `[::]` serves only IPv6 if the file also has an IPv4 address with the same port.
         address: SocketAddr = "127.0.0.1:18080", ADDRESS, Data;
-        /// The node starts without this listener if another process has its address.
+        /// Start without this listener if its address is already in use.
         ///
-        /// The embedded default marks its MQTT listener so, because many machines run another broker.
+        /// The built-in configuration sets this for its MQTT listener, because many machines run another
+        /// broker.
         optional: bool = false, Kind::Boolean, Data;
-        /// Path of the upgrade request. For websocket and auto.
+        /// URL path of the WebSocket endpoint. For websocket and auto.
         ///
         /// Most WAMP examples use the default.
         path: String = "/ws", Text(
             "a path of at most 255 visible ASCII characters that starts with \"/\"", is_url_path), Data;
-        /// Open connections on this listener, an equal part for each shard.
+        /// Maximum number of open connections on this listener, divided equally among the shards.
         ///
         /// The default is the size the node is designed for.
         connections_max: u32 = 1000000, Integer(1, 10_000_000), Now;
@@ -92,38 +92,37 @@ table! {
         /// Enough for most calls and events, and small enough that one client is no burden: 512 half-sent
         /// messages fill their half of `memory.max`. 16MiB is RawSocket's limit.
         message_max: u32 = "1MiB", Size(512, MESSAGE_BYTES_MAX as u64), Data;
-        /// Connections the kernel holds until a shard accepts them, for each shard.
+        /// Length of each shard's accept queue in the kernel.
         ///
-        /// The kernel's own bound (`net.core.somaxconn`) is 4096 by default. Raise both when many clients
+        /// The kernel's own limit (`net.core.somaxconn`) is 4096 by default. Raise both when many clients
         /// reconnect at once.
         backlog: u32 = 4096, Integer(1, 65_535), Data;
         /// Compression of messages (permessage-deflate) for clients that offer it: `"off"`, `"no_takeover"`
-        /// (each message by itself) or `"takeover"` (earlier messages are context). Not for rawsocket and
-        /// http.
+        /// (each message separately) or `"takeover"` (with earlier messages as context). Not for rawsocket
+        /// and http.
         ///
-        /// It costs CPU for each message and helps on slow networks only. `"no_takeover"` needs no memory for
-        /// a connection and compresses an event once for all its receivers. `"takeover"` makes small messages
-        /// smaller and reserves 384 KiB to compress and 64 KiB to decompress for each connection, an eighth
-        /// of `memory.max` in all; connections beyond it are compressed without context
+        /// It costs CPU for each message and helps on slow networks only. `"no_takeover"` needs no memory per
+        /// connection, and compresses an event once for all its receivers. `"takeover"` compresses small
+        /// messages better, but reserves 384 KiB per connection to compress and 64 KiB to decompress. These
+        /// contexts may use an eighth of `memory.max`; further connections are compressed without context
         /// (`signalbox_compression_contexts_refused_total`).
         ///
-        /// A client with a session can make its shard decompress about a thousand bytes for each it sends, in
-        /// messages of at most `message_max` (`signalbox_inflated_bytes_total`). A turn of a shard
-        /// decompresses 256 KiB and the message that exceeds them. The rest waits, and its client is read no
-        /// further (`signalbox_inflates_put_off_total`), so other clients get their turn.
+        /// A logged-in client can make its shard decompress about 1,000 bytes for each byte that it sends, up
+        /// to `message_max` per message (`signalbox_inflated_bytes_total`). So that other clients are still
+        /// served, a shard decompresses 256 KiB plus one message per turn. It postpones the rest, and stops
+        /// reading from their senders meanwhile (`signalbox_inflates_put_off_total`).
         compression: Compression = "off", Kind::Choice(Compression::NAMES), Data;
-        /// From fast (1) to small (9).
+        /// Compression level, from fastest (1) to smallest (9).
         ///
         /// Higher levels take several times the CPU for a few per cent.
         compression_level: u8 = 3, Integer(1, 9), Data;
-        /// Each connection begins with a PROXY header (version 1 or 2), whose address is taken for the
-        /// client's.
+        /// Each connection begins with a PROXY header (version 1 or 2), which gives the client's address.
         ///
-        /// Whoever can connect can write such a header: name the proxy in `proxy_from`.
+        /// Anyone who can connect can forge this header, so list your proxies in `proxy_from`.
         proxy_protocol: bool = false, Kind::Boolean, Data;
         /// With `proxy_protocol`: the addresses and networks that may connect; `[]`: all.
         ///
-        /// Sources, limits and the audit log believe the address in the header.
+        /// Sources, limits and the audit log trust the address in the header.
         proxy_from: Vec<String> = [], Kind::List {
             max: 64,
             allowed: "networks, such as [\"10.0.0.0/24\"]",
@@ -138,67 +137,68 @@ table! {
             allowed: "networks, such as [\"10.0.0.0/24\"]",
             is_valid: |text| text.parse::<Network>().is_ok(),
         }, Data;
-        /// WebSocket messages return as they came, and no WAMP is spoken. For test suites; only for
-        /// websocket.
+        /// Echo WebSocket messages back instead of speaking WAMP. For test suites; only for websocket.
         echo: bool = false, Kind::Boolean, Data;
         /// Also serve long-poll and server-sent events, below `/wamp/longpoll/` and `/wamp/sse/`. For
         /// websocket and auto; always on for http.
         ///
-        /// Off by default: each way in for strangers is opened by those who need it.
+        /// Off by default, so that a node exposes only the transports that it needs.
         http: bool = false, Kind::Boolean, Data;
-        /// Also serve MQTT over WebSocket, at `/mqtt` and at `path`. For websocket and auto, which then takes
-        /// plain MQTT too; always on for mqtt.
+        /// Also serve MQTT over WebSocket, at `/mqtt` and at `path`. For websocket and auto; auto then
+        /// accepts plain MQTT too. Always on for mqtt.
         mqtt: bool = false, Kind::Boolean, Data;
-        /// The realm of all MQTT clients of this listener; `""`: the user name, TLS or `mqtt.realm` tells.
+        /// The realm of all MQTT clients of this listener; with `""` it comes from the user name, TLS or
+        /// `mqtt.realm`.
         mqtt_realm: String = "", REALM, Data;
         /// The web pages that browsers may connect from, such as `["https://app.example"]`; `"*"` is all.
         /// `"https://*.app.example"` names all subdomains, and `"http://app.example:*"` all ports.
         ///
         /// Most WAMP servers admit every page, and the realm decides what a session may do. A page in a
-        /// browser on this machine counts as a client of this machine only if it comes from localhost or
-        /// this list names it. `"*"` names none.
+        /// browser on this machine counts as a local client only if it comes from localhost or is listed
+        /// here. `"*"` does not count as listing it.
         origins: Vec<String> = ["*"], ORIGINS, Now;
         /// Path of a Unix-domain socket to listen on instead of an address; `""` is none. Its clients count
-        /// as clients of this machine. A socket that nobody listens on is replaced.
+        /// as local. A stale socket file is replaced.
         ///
-        /// No port and no network, and the permissions of the file say who may connect. All shards accept
-        /// from it in turn.
+        /// It opens no port, and the file's permissions decide who may connect. All shards accept from it in
+        /// turn.
         socket: Option<UnixSocket> = "", Text(
             "the path of a socket of at most 107 bytes, or \"\"",
             |path| path.len() <= SOCKET_BYTES_MAX && !path.contains('\0')), Data;
         /// PEM file with the certificate chain of this listener, its own certificate first; `""`: no TLS. A
-        /// list such as `["a.pem", "b.pem"]` has one for each name: clients get the first that is for the
-        /// name they ask for, and else the first of all.
+        /// list such as `["a.pem", "b.pem"]` serves several host names: a client gets the first certificate
+        /// that matches the name it asks for (SNI), or else the first in the list.
         ///
-        /// TLS costs a shard about 3 of 10 short messages a second. Changed files for TLS apply to new
+        /// TLS lowers a shard's throughput of short messages by about 30 %. Changed TLS files apply to new
         /// connections within five seconds. With `proxy_protocol` the PROXY header comes first, in the clear.
         tls_certificate: Vec<PathBuf> = "", PEM_FILES, Now;
-        /// PEM file with the private key of the certificate; as many as there are certificates, in their
-        /// order.
+        /// PEM file with the private key of the certificate. With several certificates, list their keys in
+        /// the same order.
         ///
-        /// In files of their own, which only the node may read.
+        /// Keep keys in separate files that only the node may read.
         tls_key: Vec<PathBuf> = "", PEM_FILES, Now;
-        /// Certificates of clients: `"off"`, `"requested"` (a client may show one) or `"required"`.
+        /// Client certificates: `"off"`, `"requested"` (optional) or `"required"`.
         ///
-        /// One that is shown must be signed by `tls_authorities`, or the connection is refused.
+        /// A certificate that a client presents must be signed by `tls_authorities`, or the connection is
+        /// refused.
         tls_clients: ClientCertificates = "off", Kind::Choice(ClientCertificates::NAMES), Now;
-        /// PEM file with the authorities whose certificates clients may show.
+        /// PEM file with the certificate authorities (CAs) that may sign client certificates.
         ///
-        /// Those of the system do not count.
+        /// The system's CAs are not trusted.
         tls_authorities: PathBuf = "", PEM_FILE, Now;
         /// PEM file with certificate revocation lists (CRL, version 2), or a list of such files; `""`: none.
         ///
-        /// Once it is set, each authority in a client's chain needs a list, or the client is refused. So a
-        /// forgotten list lets no revoked certificate in.
+        /// Once this is set, each CA in a client's chain needs a CRL, or the client is refused. That way a
+        /// forgotten CRL cannot let a revoked certificate in.
         tls_revocations: Vec<PathBuf> = "", PEM_FILES, Now;
         /// Lowest version of TLS that clients may speak: `"1.2"` or `"1.3"`.
         ///
-        /// Clients that are not from this decade speak only 1.2. Older versions are broken and not offered.
+        /// Older clients support only 1.2. Older versions are insecure and not offered.
         tls_version_min: TlsVersion = "1.2", Kind::Choice(TlsVersion::NAMES), Now;
-        /// The kernel encrypts what is sent to clients of TLS 1.3 over TCP, if it can.
+        /// Let the kernel encrypt outgoing data (kTLS) where it can. Only for TLS 1.3 over TCP.
         ///
-        /// It pays with network cards that encrypt, so measure first. A connection that needs a new key is
-        /// closed: after 256 GiB of AES-GCM, or when its client asks for one.
+        /// It pays off with network cards that offload encryption, so measure first. A connection that needs
+        /// a new key is closed: after 256 GiB of AES-GCM, or when its client asks for one.
         tls_kernel: bool = false, Kind::Boolean, Data;
     }
     also keys! {

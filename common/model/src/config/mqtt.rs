@@ -7,7 +7,7 @@ use super::table::table;
 use base::choice;
 use std::time::Duration;
 
-/// The fate of a message for a lasting session whose queue is full.
+/// What happens to a message for a persistent session whose queue is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenFull {
     DropOldest,
@@ -23,64 +23,69 @@ table! {
     ///
     /// A connection keeps the values that its CONNACK has announced.
     "[mqtt]" Mqtt {
-        /// The realm of a client for which neither listener, user name nor TLS names one; `""`: the first
-        /// realm of this file.
+        /// The realm of a client if the listener, the user name and TLS select none; `""`: the first realm of
+        /// this file.
         realm: String = "", REALM, Now;
-        /// Publications of QoS 1 and 2 that a client may have under way.
+        /// Receive Maximum: how many unacknowledged QoS 1 and 2 messages a client may send.
         ///
-        /// Many of them share one write to the disk.
+        /// A high value lets many messages share one disk write.
         receive_max: u16 = 1024, Integer(1, 65_535), Data;
-        /// Unacknowledged messages of QoS 1 and 2 to a client before MQTT 5; 0: no bound.
+        /// Maximum number of unacknowledged QoS 1 and 2 messages sent to an MQTT 3 client; 0: no limit.
         ///
-        /// Such clients cannot name their own bound. A mosquitto bridge discards what exceeds 20. A higher
-        /// value is faster on a connection with a long round trip.
+        /// These clients cannot announce their own limit. A mosquitto bridge discards what exceeds 20. A
+        /// higher value is faster on a connection with a long round trip.
         inflight_max: u16 = 20, Integer(0, 65_535), Now;
-        /// Topic aliases of a connection, in each direction; 0: none.
+        /// Maximum number of topic aliases of a connection, in each direction; 0: none.
         ///
         /// Each one in use keeps its topic in memory.
         topic_aliases_max: u16 = 64, Integer(0, 65_535), Data;
-        /// Longest keep-alive of MQTT 5 clients, also for those that ask for none; `"0s"`: as they ask.
+        /// Longest keep-alive of MQTT 5 clients, including those that ask for none; `"0s"`: no limit.
         ///
-        /// Older clients cannot be told, so they always get what they ask for.
+        /// In MQTT 3 a server cannot override a client's keep-alive, so those clients always get what they
+        /// ask for.
         keep_alive_max: Duration = "0s", Time(ms(0), ms(65_535_000)), Now;
-        /// Longest time that a session waits for its client; `"0s"`: sessions end with their connections.
+        /// Longest time that a persistent session is kept while its client is offline; `"0s"`: sessions end
+        /// with their connections.
         ///
-        /// Clients before MQTT 5 name no time and get this one.
+        /// MQTT 3 clients cannot set an expiry and get this one.
         session_expiry_max: Duration = "168h", Time(ms(0), YEAR), Now;
-        /// Nodes that have a lasting session and its messages on disk before these are acknowledged.
+        /// Number of nodes that store each persistent session. A message is acknowledged once it is on all
+        /// their disks.
         ///
-        /// With 1 a session waits for its node. With 2 it survives the loss of that node's disk, and each
-        /// acknowledgement waits for another node. Give all nodes the same value.
+        /// With 1, a session is unavailable while its node is down. With 2 it survives the loss of that
+        /// node's disk, and each acknowledgement waits for another node. Give all nodes the same value.
         session_copies: u8 = 1, Integer(1, 2), Now;
-        /// Lasting sessions of the whole cluster.
+        /// Maximum number of persistent sessions in the whole cluster.
         ///
         /// Every node keeps the client ids and filters of all of them.
         sessions_max: u32 = 1000000, Integer(1, 100_000_000), Now;
-        /// Filters of one lasting session.
+        /// Maximum number of topic filters of one persistent session.
         session_filters_max: u32 = 10000, Integer(1, 10_000), Now;
-        /// Messages in the queue of one lasting session.
+        /// Maximum number of messages queued for one persistent session.
         queue_messages_max: u32 = 100000, Integer(1, 100_000_000), Now;
-        /// Bytes in the queue of one lasting session.
+        /// Maximum size of the queue of one persistent session.
         queue_bytes_max: u64 = "64MiB", Size(1 << 10, 1 << 30), Now;
         /// Longest time that a message waits in a queue.
         queue_age_max: Duration = "168h", Time(ms(100), YEAR), Now;
         /// When a queue is full: `"drop_oldest"`, `"drop_newest"`, or `"refuse"` further publications.
         ///
-        /// With `"refuse"` one absent client stops all who publish to it.
+        /// With `"refuse"` one offline client blocks every publisher that sends to it.
         queue_policy: WhenFull = "drop_oldest", Choice(WhenFull::NAMES), Now;
-        /// Bytes of all messages that this node stores for lasting sessions.
+        /// Maximum size of all messages that this node stores for persistent sessions.
         ///
-        /// They take room on disk and in the control plane's memory.
+        /// They take space on disk and in the control plane's memory.
         stored_bytes_max: u64 = "1GiB", Size(1 << 10, 1 << 38), Now;
-        /// How long a node may be out of reach before the second copies of its sessions replace them.
+        /// How long a node may be unreachable before its sessions fail over to their second copies.
         stand_in_after: Duration = "4s", Time(ms(100), HOUR), Now;
-        /// How long a client is refused while no node with its session answers. Then it gets a new session.
+        /// How long a client is refused while no node that has its session is reachable. After that it gets a
+        /// new session.
         ///
         /// Keep it above the time that a node takes to restart.
         owner_wait: Duration = "5m", Time(ms(0), YEAR), Now;
         /// How long a shared subscription collects messages of QoS 1 and 2 after its last member has left.
         ///
-        /// With `"0s"` only groups with a lasting session do. At most `mqtt.session_expiry_max` applies.
+        /// With `"0s"`, only groups that include a persistent session collect messages. The time is capped at
+        /// `mqtt.session_expiry_max`.
         group_expiry: Duration = "0s", Time(ms(0), YEAR), Now;
         /// Where MQTT 5 clients are sent when this node shuts down, such as `"mqtt2.example:1883"`; `""`:
         /// nowhere.

@@ -19,19 +19,20 @@ use std::time::Duration;
 pub(super) const ROOT: &Table = &Table {
     head: "",
     keys: &[keys! {
-        /// Folder of the store, the link between the two processes and the lock files. A relative path is
-        /// relative to the working directory.
+        /// Folder for the store, the socket between the two planes and the lock files. A relative path starts
+        /// at the working directory.
         ///
-        /// Relative by default, so a first run needs no rights. A service uses `/var/lib/signalbox`.
+        /// Relative by default, so a first run needs no special permissions. A service uses
+        /// `/var/lib/signalbox`.
         data_dir = "signalbox-data",
             Text("the path of a folder", |path| !path.is_empty() && !path.contains('\0')), Both;
-        /// CPUs of the data plane: a thread is pinned to each, with a shard of the sessions. `"auto"` is
-        /// every CPU the process may run on, or as many as the CPU quota of its cgroup allows; else a list
-        /// such as `"0-3,6"`.
+        /// CPUs of the data plane, such as `"0-3,6"`. Each runs one shard: a pinned thread that serves its
+        /// share of the sessions. `"auto"` is every CPU that the process may use, up to its cgroup's CPU
+        /// quota.
         ///
-        /// List the CPUs of one NUMA node, or as many of each. With a quota there are as many shards as whole
-        /// CPUs it is worth, because threads that share a quota halt each other; they get neighbouring CPUs,
-        /// chosen by the names of the machine and of `data_dir`.
+        /// List the CPUs of one NUMA node, or the same number from each. With a CPU quota, `"auto"` runs one
+        /// shard for each whole CPU of the quota, because more threads would throttle each other. These
+        /// shards get neighbouring CPUs, chosen from the host name and `data_dir`.
         cores = "auto", Text("\"auto\" or CPUs from 0 to 1023, such as \"0-3,6\", at most 128", |text| {
             text.parse().is_ok_and(|cores| !matches!(cores, Cores::List(cpus) if cpus.len() > SHARDS_MAX))
         }), Data;
@@ -45,10 +46,10 @@ const _: () = assert!(SHARDS_MAX == 128, "the text of `cores` says so");
 table! {
     /// The control plane.
     "[control]" Control {
-        /// CPUs of the control plane, written like `cores`. `"auto"` is those the process may use that no
-        /// shard is pinned to, or all of them if none is left.
+        /// CPUs of the control plane, written like `cores`. `"auto"` is the available CPUs that run no shard,
+        /// or all of them if every one runs a shard.
         ///
-        /// Its work comes in bursts, which clients would notice as latency on the CPU of a shard.
+        /// The control plane works in bursts. On a shard's CPU, clients would notice them as latency.
         cpus: Cores = "auto",
             Text("\"auto\" or CPUs from 0 to 1023, such as \"0-3,6\"", |text| text.parse::<Cores>().is_ok()),
             Both;
@@ -60,14 +61,14 @@ table! {
     ///
     /// A change applies to what is queued later.
     "[memory]" Memory {
-        /// Bytes the data plane may hold in queues to clients and in incomplete messages, an equal part for
-        /// each shard. A shard at its bound stops reading from publishers until receivers catch up. At least
-        /// `slow_receiver.queue_max` and `slow_receiver.reply_reserve` together for each shard.
+        /// Memory for outgoing queues and partly received messages, divided equally among the shards. A shard
+        /// at its limit stops reading from publishers until receivers catch up. Each shard needs at least
+        /// `slow_receiver.queue_max` plus `slow_receiver.reply_reserve`.
         ///
         /// A fixed size rather than a share of the machine, so that it does not change with the hardware. The
-        /// default holds 200 clients at their full queue. Incomplete messages get half of it.
+        /// default holds the full queues of 200 clients. Partly received messages may use half of it.
         max: u64 = "1GiB", Size(16 << 20, 16 << 40), Now;
-        /// Allocate each shard's memory on the NUMA node of its core.
+        /// Allocate each shard's memory on the NUMA node of its CPU.
         ///
         /// A shard touches its own memory only, so local memory is never slower.
         numa: bool = true, Kind::Boolean, Data;
@@ -80,23 +81,25 @@ table! {
         /// Where `/ping`, `/ready`, `/metrics` and `/status` are served over HTTP. Keep it on loopback, or
         /// where only your monitoring and your administrators reach it.
         address: SocketAddr = "127.0.0.1:18081", ADDRESS, Control;
-        /// Requests without a token may read what the node does, and those of this machine may change its
-        /// realms, cluster and configuration. With `false`, only `/ping` and `/ready` need no token.
+        /// Allow requests without a token to read the node's state. If they come from this machine, they may
+        /// also change realms, the cluster and the configuration. With `false`, only health checks and public
+        /// pages such as `/openapi.json` need no token.
         ///
-        /// Users, groups, sources, grants and sessions always need one.
+        /// Users, groups, sources, grants and sessions always need a token.
         open: bool = true, Kind::Boolean, Control;
         /// On a loopback `address`: web pages and host names besides localhost that may read without a token,
         /// such as `["https://admin.example"]` behind a proxy; `"*"` is all.
         ///
-        /// Any page can have its name resolve to this machine and then read the answers.
+        /// This stops DNS rebinding: any web page could point its name at this machine and then read the
+        /// responses.
         origins: Vec<String> = [], super::listener::ORIGINS, Control;
         /// File with the token that sets the password of the first administrator, 16 to 256 characters. With
         /// `""` the first start writes one to `first-admin.token` in `data_dir`. The environment variable
         /// `SIGNALBOX_FIRST_ADMIN_TOKEN` can give it too.
         first_token_file: PathBuf = "", FILE, Control;
-        /// PEM file with the certificate chain for HTTPS; `""`: HTTP. Several as for listeners.
+        /// PEM file with the certificate chain for HTTPS; `""`: HTTP. A list works as for listeners.
         ///
-        /// The commands of `signalbox` trust the certificates of this file, so they need no others.
+        /// The `signalbox` commands trust the certificates in this file, so they need no CA.
         tls_certificate: Vec<PathBuf> = "", PEM_FILES, Now;
         /// PEM file with the private key of the certificate.
         tls_key: Vec<PathBuf> = "", PEM_FILES, Now;
@@ -119,33 +122,33 @@ impl Admin {
 }
 
 table! {
-    /// The audit log: a line of JSON for each change that somebody made or tried to make.
+    /// The audit log: one JSON line for each administrative change, accepted or refused.
     "[audit]" Audit {
-        /// `""` is `audit.log` in `data_dir`.
+        /// Path of the audit log; `""` is `audit.log` in `data_dir`.
         file: PathBuf = "", FILE, Control;
-        /// A file that has reached this size gets `.1` added to its name, and a new one begins.
+        /// Rotate the file at this size: it gets the suffix `.1`, and a new file begins.
         size_max: u64 = "16MiB", Size(64 << 10, 16 << 30), Control;
-        /// Older files that are kept.
+        /// Number of rotated files to keep.
         files_max: u32 = 9, Integer(0, 999), Control;
     }
 }
 
 table! {
-    /// The loop of each shard; sizes are per shard.
+    /// The io_uring event loop of each shard. Sizes are per shard.
     "[io]" Io {
         /// Entries of the submission queue.
         ///
-        /// Sends beyond it in one turn cost one more system call, nothing else.
+        /// More sends than this in one turn only cost an extra system call.
         ring_entries: u32 = 4096, Power(64, 32_768), Data;
         /// Receive buffers that all connections share.
         ///
-        /// As many as a turn takes inputs, so a turn cannot run out of them;
-        /// `signalbox_receive_buffers_exhausted_total` counts when one did.
+        /// The default equals the number of inputs that a turn handles, so a turn should not run out.
+        /// `signalbox_receive_buffers_exhausted_total` counts when it does.
         receive_buffers: u32 = 256, Power(16, 32_768), Data;
         /// Bytes of one receive buffer.
         ///
-        /// One receive takes all that a pipelining publisher has under way. The buffers of a shard take 8
-        /// MiB.
+        /// Large enough to read all that a pipelining publisher has in flight at once. With the defaults, a
+        /// shard's buffers take 8 MiB.
         receive_buffer_size: u32 = "32KiB", Size(1 << 10, 1 << 20), Data;
         /// Batches that may wait in the queue from one shard to another.
         ///
@@ -158,22 +161,22 @@ table! {
         send_buffer: u32 = 0, Size(0, 64 << 20), Data;
         /// `signalbox_parks_total` counts the sleeps of a shard that last this long or longer.
         ///
-        /// Clients notice nothing of it: a sleeping shard wakes up at once when something arrives.
+        /// It affects only this metric: a sleeping shard always wakes as soon as input arrives.
         short_wait: Duration = "5ms", Time(ms(0), ms(1_000)), Data;
     }
 }
 
 table! {
-    /// Publication of routing tables to the shards.
+    /// How often the control plane sends the shards a new routing table (a snapshot).
     "[snapshot]" SnapshotConfig {
         /// Shortest time between two routing tables.
         ///
         /// Routing does not wait for a table, since shards use new subscriptions at once. This only bounds
         /// the work when thousands change in a second.
         min_interval: Duration = "100ms", Time(ms(1), MINUTE), Now;
-        /// Changed routes that cause a whole new table.
+        /// Number of changed routes that triggers a full new table.
         ///
-        /// Below it shards search the changes quickly beside the table.
+        /// Shards look up fewer changes than this quickly in an overlay on the current table.
         fold_min: u32 = 4096, Integer(1, 10_000_000), Now;
     }
 }
@@ -183,12 +186,12 @@ table! {
     "[log]" Log {
         /// The least severe events that are logged.
         ///
-        /// `"info"` has starts, stops and faults, and nothing for single messages.
+        /// `"info"` logs starts, stops and faults, but no individual messages.
         level: String = "info", Kind::Choice(&["error", "warn", "info", "debug", "trace"]), Now;
         /// `"json"` is one object a line with `timestamp` (RFC 3339, UTC), `level`, `target`, `message` and
         /// the fields of the event.
         ///
-        /// Mistakes that are found before the configuration is read are text in any case.
+        /// Errors that occur before the configuration is read are always logged as text.
         json as format: bool = "text", Kind::Choice(&["text", "json"]), Now;
     }
 }

@@ -22,7 +22,8 @@ pub(super) const REALM: &Table = &Table {
     head: "[[realm]]",
     keys: &[
         keys! {
-            /// A WAMP URI by the loose rule, not below `wamp`. The only key without a default.
+            /// Name of the realm: a WAMP URI by the loose rule, not below `wamp`. The only key without a
+            /// default.
             ///
             /// Most WAMP examples use `realm1`.
             name = "realm1", Text("a WAMP URI, such as \"com.example.app\", not below \"wamp.\"", |name| {
@@ -41,12 +42,13 @@ pub(super) const REALM: &Table = &Table {
             /// Who may join without credentials: `"nobody"`, `"loopback"` (clients on this machine) or
             /// `"anybody"`.
             ///
-            /// A first run works, and a node that is put on a network admits no stranger.
+            /// With the default, a first run works locally, and a node that is exposed to a network admits no
+            /// anonymous client from it.
             anonymous = "loopback", Kind::Choice(Anonymous::NAMES), Now;
-            /// Features that no session of the realm may use, such as `["call_canceling"]`: the names that
-            /// WELCOME announces, and two more. `meta_api_control` is the procedures of the meta APIs that
-            /// change other sessions (kill, remove, modify); `session_resumption` is sessions that outlive
-            /// their connections.
+            /// Features that no session of the realm may use, such as `["call_canceling"]`. Use the names
+            /// that WELCOME announces, or two others: `meta_api_control` for the meta API procedures that
+            /// change other sessions (kill, remove, modify), and `session_resumption` for sessions that
+            /// outlive their connections.
             ///
             /// [realms.md](realms.md) explains each name.
             features_off = [], Kind::List {
@@ -56,14 +58,14 @@ pub(super) const REALM: &Table = &Table {
             }, Now;
             /// Whether MQTT clients may join.
             mqtt = true, Kind::Boolean, Now;
-            /// The URI below which MQTT topics lie: with `"iot."`, topic `a/b` is `iot.a.b`.
+            /// URI prefix for MQTT topics: with `"iot."`, topic `a/b` is `iot.a.b`.
             ///
             /// Both protocols see the same topics. A change disconnects the realm's MQTT clients.
             mqtt_prefix = "", Text("a URI of at most 100 bytes, not below \"wamp.\" or \"$\"", |prefix| {
                 Space::default().set_prefix(prefix).is_ok()
             }), Now;
             /// How WAMP clients see MQTT payloads, by URI prefix: as `bytes`, `json`, `cbor` or `arguments`.
-            /// The longest prefix counts.
+            /// The longest matching prefix wins.
             ///
             /// Without a rule, a payload is one binary argument.
             mqtt_payloads = [], Kind::List {
@@ -94,7 +96,7 @@ pub(super) const ROLE: &Table = &Table {
             /// As in `[[realm]]`. `"auto"` is none, except for the role `anonymous` where `realm.anonymous`
             /// is `"anybody"`: there it is `["meta_api_control"]`.
             ///
-            /// Strangers cannot end each other's sessions.
+            /// The default keeps anonymous clients from ending each other's sessions.
             features_off = "auto", Kind::List {
                 max: FEATURE_NAMES_MAX,
                 allowed: "names of features, such as [\"call_canceling\"], or \"auto\"",
@@ -114,24 +116,24 @@ pub(super) const ROLE: &Table = &Table {
 pub(super) const HISTORY: &Table = &Table {
     head: "[[history]]",
     keys: &[keys! {
-        /// A realm of this file.
+        /// The realm of the topic. It must be defined in this file.
         ///
-        /// Realms that are added at run time name their histories themselves (`PUT /realms/NAME`).
+        /// Realms that are added at run time list their histories in `PUT /realms/NAME`.
         realm = "realm1", Text("a realm of this file", |_| true), Now;
         /// A topic, or a pattern; not below `wamp`.
         uri = "com.example.log", Text("a topic or pattern", |_| true), Now;
-        /// How `uri` names topics, as in SUBSCRIBE.
+        /// How `uri` is matched, as in SUBSCRIBE.
         match = "exact", Kind::Choice(Match::NAMES), Now;
         /// Each node keeps this many of the latest events.
         ///
-        /// A question that few events answer looks at 2,048 events a turn: at all of the largest history in
-        /// 49 turns.
+        /// A query scans 2,048 events per turn, so a full scan of the largest possible history takes 49
+        /// turns.
         events_max = 1000, Integer(1, HISTORY_EVENTS_MAX as u64), Now;
         /// Each node keeps the latest events up to this size, as part of `limits.history_memory_max`.
         bytes_max = "16MiB", Size(HISTORY_BYTES.0, HISTORY_BYTES.1), Now;
         /// Events older than this are dropped; `"0s"`: none.
         ///
-        /// The other two bounds suffice to bound memory.
+        /// Off by default, because `events_max` and `bytes_max` already limit memory.
         age_max = "0s", Time(ms(0), YEAR), Now;
     }],
     is_example: true,
