@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of three nodes from release 0.1.0 to this checkout, node by node, as docs/operating/operations.md says.
+# Upgrades a cluster of three nodes from release 0.1.0 to this checkout, node by node, as docs/operating/upgrades.md says.
 # After each step, events and calls must cross between all nodes, and nothing that was stored may be missing.
 #
 #   tests/releases/upgrade.sh
