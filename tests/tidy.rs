@@ -312,7 +312,8 @@ fn paths(source: &Source, folder: &str) -> Option<(String, Vec<String>)> {
     let path = source.path.strip_prefix(folder)?.strip_suffix(".rs")?.replace('/', "::");
     let module = format!("crate{}", path.trim_end_matches("::mod").trim_end_matches("::lib"));
     let parent = module.rsplit_once("::").map_or("", |(parent, _)| parent);
-    let code = source.text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let text = source.text.replace("pub mod tests {", "mod tests {");
+    let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code =
         code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n");
     let is_end = |c: char| !c.is_alphanumeric() && c != '_' && c != ':';
