@@ -94,6 +94,122 @@ fn coordination() {
 }
 
 #[test]
+fn security() {
+    run(&Page { path: "docs/guides/security.md", prints: &["publication_id"], ..Page::default() });
+}
+
+#[test]
+fn authentication() {
+    run(&Page {
+        path: "docs/guides/authentication.md",
+        prints: &["publication_id", "ann may log in by wampcra"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn logins_at_the_gateway() {
+    run(&Page {
+        path: "docs/guides/gateway-security.md",
+        before: r#"echo '{"id":"shop","realm_uri":"realm1","defaults":{"security":{"type":"oauth2"}},
+        "versions":{"1":{"base_path":"/v1","paths":{"/ping":{"get":{"action":{"type":"static","body":"pong"}}}}}}}' \
+        > shop.json; signalbox api load shop.json"#,
+        prints: &["publication_id", "refresh_token"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn wamp_over_http() {
+    run(&Page {
+        path: "docs/guides/http.md",
+        config: "[[listener]]\ntransport = \"http\"\naddress = \"127.0.0.1:8080\"",
+        prints: &["[33,1,"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn shared_subscriptions() {
+    run(&Page {
+        path: "docs/guides/mqtt-shared.md",
+        fill_in: &[
+            ("# start as many as you need", "-c -i worker -E"),
+            ("-m 42", "-m 42; mosquitto_sub -q 1 -t '$share/workers/jobs/#' -c -i worker -C 1"),
+        ],
+        prints: &["42"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn mqtt_with_wamp() {
+    run(&Page {
+        path: "docs/guides/mqtt-wamp.md",
+        config: "[[listener]]\n[[listener]]\ntransport = \"mqtt\"\naddress = \"127.0.0.1:1883\"\n[[realm]]\n\
+             name = \"realm1\"\nmqtt_prefix = \"com.\"\nmqtt_payloads = [\"arguments:com.example.\"]",
+        has_service: true,
+        fill_in: &[("rpc/add", "example/add")],
+        prints: &["[5]"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn the_bridge() {
+    run(&Page {
+        path: "docs/guides/bridge.md",
+        config: "[[service]]\nname = \"files\"\nurl = \"http://127.0.0.1:8000\"\n\
+             [[service.procedure]]\nuri = \"com.example.file.get\"\npath = \"/{name}\"",
+        before: "echo '{\"total\":42}' > invoice.json\n\
+             python3 -m http.server --bind 127.0.0.1 8000 > web.log 2>&1 &\n\
+             until curl -d name=invoice.json 127.0.0.1:18080/call/com.example.file.get > /dev/null 2>&1\n\
+             do sleep 0.1; done",
+        prints: &[r#""body":{"total":42}"#],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn operations() {
+    run(&Page {
+        path: "docs/operating/operations.md",
+        left_out: &["--config"],
+        prints: &["the configuration was read again", "serves with"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn monitoring() {
+    run(&Page { path: "docs/operating/monitoring.md", prints: &["signalbox_ready 1"], ..Page::default() });
+}
+
+#[test]
+fn backup() {
+    run(&Page {
+        path: "docs/operating/backup.md",
+        left_out: &["backup restore"],
+        prints: &["objects of node"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn the_console() {
+    run(&Page { path: "docs/operating/console.md", ..Page::default() });
+}
+
+#[test]
+fn limits() {
+    run(&Page {
+        path: "docs/reference/limits.md",
+        prints: &["limits of realm realm1 set"],
+        ..Page::default()
+    });
+}
+
+#[test]
 fn loadgen() {
     run(&Page {
         path: "docs/operating/loadgen.md",

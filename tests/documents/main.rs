@@ -144,8 +144,7 @@ fn the_page_of_the_configuration_is_up_to_date() {
 }
 
 fn section_of(table: &Table) -> String {
-    let head =
-        if table.head.is_empty() { "Above all tables".to_owned() } else { format!("`{}`", table.head) };
+    let head = if table.head.is_empty() { "Top-level keys".to_owned() } else { format!("`{}`", table.head) };
     let mut out = format!("\n## {head}\n\n{}\n\n", table.summary());
     out += "| key | default | allowed | applies | meaning |\n| --- | --- | --- | --- | --- |\n";
     let row = |key: &Key| {

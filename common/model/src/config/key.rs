@@ -89,7 +89,7 @@ impl Key {
         Self {
             default: "0",
             kind,
-            text: &["As in `[limits]`, whose bound applies too; 0: no narrower bound."],
+            text: &["Lowers the limit of the same name in `[limits]`; 0: use that limit."],
             ..self
         }
     }
