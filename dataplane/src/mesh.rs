@@ -195,7 +195,7 @@ pub(crate) enum Item {
     /// `grant` numbers the registration; 0 if it was refused. `first`: there are no other callees.
     RegisterAnswer { token: u64, grant: u64, first: bool },
     /// Tells the home shard to remove registration `grant`. It answers unless `token` is 0.
-    Unregister { route: RouteSpan, grant: u64, token: u64 },
+    Unregister { route: RouteSpan, grant: u64, token: u64, awaits_nodes: bool },
     /// A session has ended, but some of its registrations remain until `over`.
     Leaving { session: u64, over: bool },
     /// The home shard revokes registration `grant`.

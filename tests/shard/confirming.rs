@@ -78,6 +78,72 @@ fn a_route_lasts_without_control_planes_until_it_is_removed() {
     });
 }
 
+/// As [`apart`], but the control planes stall only after `near` has registered `p.a`.
+fn listed(options: &Value, history: impl Fn(&mut World, usize, usize, u64)) {
+    apart(|world, near, far| {
+        world.rig.routes_stall = false;
+        let registration = world.register(near, "p.a", options.clone());
+        pass_seconds(world, 12);
+        world.rig.routes_stall = true;
+        history(world, near, far, registration);
+    });
+}
+
+#[test]
+fn a_procedure_is_free_on_all_nodes_after_unregistered() {
+    for options in [json!({}), json!({"invoke": "roundrobin"})] {
+        listed(&options, |world, near, far, registration| {
+            say_apart(world, near, &json!([66, 2, registration]));
+            assert!(world.hears(near).is_empty(), "the other node does not know yet");
+            world.rig.run();
+            assert_eq!(codes(world, near), [67]);
+            pass_seconds(world, 12);
+            // The control planes still list the old callee, and decide between the two.
+            world.rig.routes_stall = false;
+            world.register(far, "p.a", json!({}));
+            let caller = world.join(false);
+            world.asks(caller, json!([48, null, {}, "p.a"]));
+            assert_eq!(codes(world, far), [68]);
+        });
+    }
+}
+
+#[test]
+fn a_slow_node_delays_unregistered_by_a_second() {
+    listed(&json!({}), |world, near, _, registration| {
+        say_apart(world, near, &json!([66, 2, registration]));
+        world.rig.pass(SECOND);
+        world.rig.run_apart();
+        assert_eq!(codes(world, near), [67]);
+    });
+}
+
+#[test]
+fn a_procedure_that_is_registered_again_is_not_free() {
+    listed(&json!({}), |world, near, far, _| {
+        world.close(near);
+        let next = world.join(false);
+        world.register(next, "p.a", json!({}));
+        pass_seconds(world, 12);
+        world.asks(far, json!([64, null, {}, "p.a"]));
+        assert_eq!(codes(world, far), [8]);
+    });
+}
+
+#[test]
+fn the_procedure_of_a_dead_callee_is_free_without_control_planes() {
+    listed(&json!({}), |world, near, far, _| {
+        world.close(near);
+        world.register(far, "p.a", json!({}));
+    });
+    listed(&json!({}), |world, _, far, _| {
+        world.rig.kill_unnoticed(world.place.first);
+        pass_seconds(world, 2);
+        world.register(far, "p.a", json!({}));
+        world.rig.kill(world.place.first);
+    });
+}
+
 #[test]
 fn a_route_whose_removal_may_be_lost_does_not_stay() {
     apart(|world, near, far| {

@@ -408,6 +408,17 @@ impl Rig {
     /// later from their control planes.
     pub fn kill(&mut self, shard: usize) {
         let (dead, _) = self.places[shard];
+        self.kill_unnoticed(shard);
+        Node::tell_peers(&mut self.nodes);
+        self.holders.values_mut().for_each(|holders| holders.retain(|(node, _)| *node != dead));
+        let id = self.nodes[dead].id;
+        self.nodes.iter_mut().for_each(|node| node.tell_gone(id));
+        self.run();
+    }
+
+    /// As [`Rig::kill`], but the control planes say nothing.
+    pub fn kill_unnoticed(&mut self, shard: usize) {
+        let (dead, _) = self.places[shard];
         self.nodes[dead].alive = false;
         let of_node = |link: &&mut Link| self.places[link.shard].0 == dead;
         for link in self.links.iter_mut().filter(of_node) {
@@ -415,11 +426,6 @@ impl Rig {
             link.sending = None;
         }
         self.wires.kill(dead, |_| 0);
-        self.run();
-        Node::tell_peers(&mut self.nodes);
-        self.holders.values_mut().for_each(|holders| holders.retain(|(node, _)| *node != dead));
-        let id = self.nodes[dead].id;
-        self.nodes.iter_mut().for_each(|node| node.tell_gone(id));
         self.run();
     }
 

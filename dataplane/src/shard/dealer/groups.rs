@@ -11,15 +11,16 @@
 
 use crate::mesh::{Item, Lost, Owner, Wish};
 use crate::shard::context::{About, Change, Clients, Context};
+use crate::shard::core::nodes::NodeSet;
 use crate::shard::dealer::members::{CALLEES_MAX, Members};
 use crate::shard::dealer::register::{Awaited, Registration};
 use crate::shard::dealer::{Asker, Dealer, Group, Home};
 use crate::shard::routes::resolve::Callee;
-use crate::shard::routes::spread::{RouteAcks, announce, announce_share, withdraw};
+use crate::shard::routes::spread::{RouteAcks, announce, announce_share, withdraw_confirmed};
 use base::ids::{RouteKind, ShardSet, route_id};
 use base::uri::wamp;
 use model::metrics::Counter;
-use model::share::{Invoke, Share};
+use model::share::Invoke;
 
 impl Dealer {
     /// As the home shard, grants a registration to a session of the asking shard, or refuses it. The first
@@ -39,11 +40,10 @@ impl Dealer {
             self.evict_ended(cx, wanted);
         }
         let held = self.home(realm).get(policy, uri).copied();
-        let elsewhere = cx.routes.holders(realm, policy, uri);
-        let refused = held.is_none() && !wish.force && !elsewhere.is_empty() && {
-            let sharers = cx.routes.sharers(realm, policy, uri);
-            let shares = |share: Share| wish.invoke != Invoke::Single && share.invoke == wish.invoke;
-            sharers.len() < elsewhere.len() || !sharers.iter().all(|sharer| shares(sharer.share))
+        // If a node that seems dead is alive after all, the control planes revoke the later registration.
+        let refused = held.is_none() && !wish.force && {
+            let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
+            rivals(cx, wanted, wish).minus(withdrawn).iter().any(|node| !cx.relay.has_lost(node))
         };
         match held {
             None if !refused => {
@@ -94,7 +94,7 @@ impl Dealer {
             policy,
             uri: uri.into(),
             members,
-            forced: wish.force,
+            forced: wish.force || replaces_withdrawn(cx, wanted, wish),
             is_first: wish.force || cx.routes.holders(realm, policy, uri).is_empty(),
             prefer_local: wish.prefer_local && may_prefer_local(wish.invoke),
             route_acks: RouteAcks { missing: cx.core.others(), token, waiting: Vec::new() },
@@ -187,11 +187,13 @@ impl Dealer {
     }
 
     /// As the home shard, takes back `grant` unless it was revoked. Returns true if this removed a group.
+    /// Other nodes confirm that removal if there is a `token`.
     pub fn release_grant(
         &mut self,
         cx: &mut Context<impl Clients>,
         (realm, policy, uri): Registration<'_>,
         grant: u64,
+        token: Option<u64>,
     ) -> bool {
         match self.home(realm).get(policy, uri).copied() {
             Some(Home::Callee { grant: given, .. }) if given == grant => {
@@ -202,7 +204,7 @@ impl Dealer {
                 let was_member = group.members.remove(grant);
                 group.asked.retain(|(_, asked)| *asked != grant);
                 if group.members.is_empty() {
-                    self.drop_group(cx, index);
+                    self.drop_group(cx, index, token);
                     return true;
                 }
                 if was_member {
@@ -229,7 +231,7 @@ impl Dealer {
                 self.evict_one(cx, owner, id, grant, lost);
             }
             Some(Home::Group(index)) => {
-                let group = self.drop_group(cx, index);
+                let group = self.drop_group(cx, index, None);
                 for (asker, _) in &group.asked {
                     self.answer_request(cx, *asker, 0, false);
                 }
@@ -256,7 +258,7 @@ impl Dealer {
                 let mut ended: Vec<_> = members.map(|(grant, member)| (grant, member.owner)).collect();
                 ended.retain(|(_, owner)| self.has_ended(cx, *owner));
                 for (grant, owner) in ended {
-                    self.release_grant(cx, wanted, grant);
+                    self.release_grant(cx, wanted, grant, None);
                     self.evict_one(cx, owner, id, grant, Lost::Replaced);
                 }
             }
@@ -283,16 +285,37 @@ impl Dealer {
         }
     }
 
-    fn drop_group(&mut self, cx: &mut Context<impl Clients>, index: u32) -> Group {
+    fn drop_group(&mut self, cx: &mut Context<impl Clients>, index: u32, token: Option<u64>) -> Group {
         let mut group = self.groups.remove(index as usize);
         self.awaited.remove(&group.route_acks.token);
         self.home(group.realm).remove(group.policy, &group.uri);
         cx.routes.changing(group.realm).procedures.remove(group.policy, &group.uri);
         self.fail_held(cx, std::mem::take(&mut group.held));
         let realm = cx.routes.realms[group.realm as usize].id;
-        withdraw(&mut cx.core, &mut cx.relay, realm, RouteKind::Procedure, group.policy, &group.uri);
+        let route = (realm, RouteKind::Procedure, group.policy, &*group.uri);
+        withdraw_confirmed(&mut cx.core, &mut cx.relay, route, token);
         group
     }
+}
+
+/// The other nodes whose callees would not share the registration with this one.
+fn rivals(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wish: Wish) -> NodeSet {
+    let mut rivals = cx.routes.holders(realm, policy, uri);
+    if !rivals.is_empty() && wish.invoke != Invoke::Single {
+        let sharers = cx.routes.sharers(realm, policy, uri);
+        sharers.iter().filter(|it| it.share.invoke == wish.invoke).for_each(|it| rivals.remove(it.node));
+    }
+    rivals
+}
+
+/// Whether the control plane lists a rival, although all holders have withdrawn. The new registration must
+/// then be claimed by force, or it would lose to the old one.
+pub(super) fn replaces_withdrawn(cx: &Context<impl Clients>, wanted: Registration<'_>, wish: Wish) -> bool {
+    let (realm, policy, uri) = wanted;
+    let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
+    !withdrawn.is_empty()
+        && cx.routes.holders(realm, policy, uri).minus(withdrawn).is_empty()
+        && !rivals(cx, wanted, wish).is_empty()
 }
 
 /// The latest registration time of a callee on another node, as far as this node knows.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! REGISTER ─▶ home shard of the URI ─▶ granted ─▶ all shards and nodes route here ─▶ REGISTERED
+//! UNREGISTER ─▶ released at its home, and all nodes have the withdrawal ─▶ UNREGISTERED
 //! ```
 //! Calls go directly to the shard of a single callee. If the registration is shared or counts its calls, they
 //! go through its home shard ([`super::groups`]).
@@ -10,11 +11,12 @@ use crate::mesh::{Item, Lost, Owner};
 use crate::shard::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::shard::core::text::shorten;
 use crate::shard::dealer::calls::is_order;
+use crate::shard::dealer::groups::replaces_withdrawn;
 use crate::shard::dealer::names::{NOT_OWNER, is_of_name};
 use crate::shard::dealer::{Asker, Dealer, Procedure};
 use crate::shard::rights::{UNCHECKED, forbidden};
 use crate::shard::routes::resolve::Callee;
-use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw};
+use crate::shard::routes::spread::{RouteAcks, Waiting, announce, withdraw_confirmed};
 use crate::shard::routes::{creation_topics, endings};
 use crate::shard::values::options::RegisterOptions;
 use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
@@ -44,6 +46,8 @@ pub(super) enum Awaited {
     Grant(PendingRegister),
     /// The home shard's confirmation of an unregistration: what to publish and what to answer then.
     Release(Option<Gone>, Option<Waiting>),
+    /// Other nodes' confirmation of a withdrawal, and the release that waits for it. `last`: of a group.
+    Withdrawal { asker: Asker, last: bool },
 }
 
 /// A registration that the home shard has not granted yet.
@@ -126,7 +130,7 @@ impl Dealer {
         grant: u64,
         first: bool,
     ) {
-        let PendingRegister { waiting, realm, policy, uri, options, lost } = wanted;
+        let PendingRegister { waiting, realm, policy, uri, mut options, lost } = wanted;
         let slot = waiting.owner.slot;
         let lost = lost || self.names.forbid(slot, &uri);
         let Some(party) = self.party_of(waiting.owner) else {
@@ -163,6 +167,7 @@ impl Dealer {
             return cx.refuse(slot, Request::Register, waiting.request, wamp::UNAVAILABLE, text);
         }
         let is_direct = options.wish.is_direct();
+        options.wish.force |= is_direct && replaces_withdrawn(cx, (realm, policy, &uri), options.wish);
         let missing = if is_direct { cx.core.others() } else { ShardSet::EMPTY };
         let token = cx.core.token();
         let procedure = Procedure {
@@ -251,7 +256,7 @@ impl Dealer {
                 group.asks_holders &= from != cx.core.me;
                 &mut group.route_acks
             }
-            Some(Awaited::Grant(_) | Awaited::Release(..)) | None => return,
+            Some(Awaited::Grant(_) | Awaited::Release(..) | Awaited::Withdrawal { .. }) | None => return,
         };
         route_acks.missing = route_acks.missing.without(from);
         self.confirmed(cx, token);
@@ -262,6 +267,10 @@ impl Dealer {
         match self.awaited.get(&token) {
             Some(Awaited::Procedure(index)) => self.answer_register(cx, *index),
             Some(Awaited::Group(index)) => self.answer_group(cx, *index),
+            Some(&Awaited::Withdrawal { asker, last }) => {
+                self.awaited.remove(&token);
+                self.answer_release(cx, asker, last);
+            }
             Some(Awaited::Grant(_) | Awaited::Release(..)) | None => {}
         }
     }
@@ -294,17 +303,12 @@ impl Dealer {
         self.ids.remove(procedure.id, index);
         self.awaited.remove(&procedure.route_acks.token);
         self.fail_held(cx, std::mem::take(&mut procedure.held));
+        let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.core.token());
         if !procedure.is_shared() {
             cx.routes.changing(procedure.realm).procedures.remove(procedure.policy, &procedure.uri);
             let realm = cx.routes.realms[procedure.realm as usize].id;
-            withdraw(
-                &mut cx.core,
-                &mut cx.relay,
-                realm,
-                RouteKind::Procedure,
-                procedure.policy,
-                &procedure.uri,
-            );
+            let route = (realm, RouteKind::Procedure, procedure.policy, &*procedure.uri);
+            withdraw_confirmed(&mut cx.core, &mut cx.relay, route, withdrawal);
         }
         let slot = procedure.callee;
         let notify = notify && procedure.route_acks.missing.is_empty();
@@ -318,7 +322,7 @@ impl Dealer {
         }
         let mut token = 0;
         if gone.is_some() || waiting.is_some() {
-            token = cx.core.token();
+            token = withdrawal.unwrap_or_else(|| cx.core.token());
             self.awaited.insert(token, Awaited::Release(gone, waiting));
         }
         self.release(cx, (procedure.realm, procedure.policy, &procedure.uri), procedure.grant, token);
@@ -334,14 +338,41 @@ impl Dealer {
     ) {
         let (realm, policy, uri) = registration;
         let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
+        // Meta events must not wait. Their queries to all nodes precede the answer instead.
+        let awaits_nodes = matches!(self.awaited.get(&token), Some(Awaited::Release(None, Some(_))));
         if home == cx.core.me {
-            let last = self.release_grant(cx, registration, grant);
-            return self.released(cx, token, last);
+            return self.release_for(cx, registration, grant, Asker { shard: home, token }, awaits_nodes);
         }
         let realm = cx.routes.realms[realm as usize].id;
         let batch = cx.core.mesh(home);
         let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
-        batch.push(Item::Unregister { route, grant, token });
+        batch.push(Item::Unregister { route, grant, token, awaits_nodes });
+    }
+
+    /// As the home shard, takes back `grant` and confirms that. `awaits_nodes`: if this removes a group, only
+    /// once the other nodes know.
+    pub fn release_for(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        registration: Registration<'_>,
+        grant: u64,
+        asker: Asker,
+        awaits_nodes: bool,
+    ) {
+        let token = awaits_nodes.then(|| cx.core.token());
+        let last = self.release_grant(cx, registration, grant, token);
+        match token.filter(|token| !cx.relay.is_confirmed(*token)) {
+            Some(token) => _ = self.awaited.insert(token, Awaited::Withdrawal { asker, last }),
+            None => self.answer_release(cx, asker, last),
+        }
+    }
+
+    fn answer_release(&mut self, cx: &mut Context<impl Clients>, Asker { shard, token }: Asker, last: bool) {
+        if shard == cx.core.me {
+            self.released(cx, token, last);
+        } else if token != 0 {
+            cx.core.mesh(shard).push(Item::UnregisterAck { token, last });
+        }
     }
 
     /// Revokes a registration and informs the callee unless it has ended. `reason` must be a URI, since
@@ -415,7 +446,12 @@ impl Dealer {
     /// Handles the home shard's confirmation of an unregistration. `last`: it removed a group.
     pub fn released(&mut self, cx: &mut Context<impl Clients>, token: u64, last: bool) {
         let Some(Awaited::Release(gone, waiting)) = self.awaited.remove(&token) else { return };
-        if let Some(gone) = gone {
+        if !cx.relay.is_confirmed(token) {
+            // `token` also stands for the withdrawal of a single callee.
+            let asker = Asker { shard: cx.core.me, token: cx.core.token() };
+            self.awaited.insert(asker.token, Awaited::Release(gone, waiting));
+            self.awaited.insert(token, Awaited::Withdrawal { asker, last });
+        } else if let Some(gone) = gone {
             cx.changes.push_back(Change::GivenUp { gone, last, waiting });
         } else if let Some(Waiting { owner, request }) = waiting
             && self.party_of(owner).is_some()

@@ -179,6 +179,12 @@ impl Relay {
         }
     }
 
+    /// Whether the data plane of a node was reachable and is no longer.
+    pub fn has_lost(&self, node: u16) -> bool {
+        let lane = self.lanes.get(self.lane_of(node, 0)).and_then(Option::as_ref);
+        lane.is_some_and(|lane| !lane.is_new && !lane.is_reachable)
+    }
+
     /// Schedules the next attempt to connect. `reason` applies if none was recorded.
     fn lane_back_off(&mut self, core: &mut Core, at: usize, reason: &str) {
         self.log_fault(core, at, reason);

@@ -187,5 +187,5 @@ impl RouteExchange {
     }
 }
 
-/// How long the answer to a SUBSCRIBE or REGISTER waits for another node.
+/// How long the answer to a SUBSCRIBE, REGISTER or UNREGISTER waits for another node.
 const CONFIRM_TIME: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use crate::feed::FeedUp;
 use crate::shard::router::Router;
 use crate::shard::routes::overlay::Source;
-use base::ids::{Match, NodeId, RealmId};
+use base::ids::{Match, NodeId, RealmId, RouteKind};
 use model::uplink::{Peer, RouteChange};
 
 impl Router {
@@ -41,6 +41,10 @@ impl Router {
             let overlay = &mut self.cx.routes.realms[realm as usize].overlay;
             let route = (change.kind, change.policy, &*change.uri);
             overlay.set_shared(route, source, (change.wanted, change.share), seq);
+            if let (Some(node), RouteKind::Procedure, false) = (index, change.kind, change.wanted) {
+                let provisional = &mut self.cx.routes.realms[realm as usize].provisional;
+                provisional.removal_reported(node, change.policy, &change.uri);
+            }
             self.cx.routes.changed(realm, change.kind, change.policy, &change.uri);
         }
     }

@@ -105,12 +105,9 @@ impl Router {
                 self.dealer.evict_one(cx, callee, registration, grant, lost);
             }
             Item::Leaving { session, over } => self.dealer.session_leaves_elsewhere(session, over),
-            Item::Unregister { route, grant, token } => {
-                let realm = cx.routes.realm_of(route.realm);
-                let last = self.dealer.release_grant(cx, (realm, route.policy, batch.text(route.uri)), grant);
-                if token != 0 {
-                    self.cx.core.mesh(from).push(Item::UnregisterAck { token, last });
-                }
+            Item::Unregister { route, grant, token, awaits_nodes } => {
+                let registration = (cx.routes.realm_of(route.realm), route.policy, batch.text(route.uri));
+                self.dealer.release_for(cx, registration, grant, Asker { shard: from, token }, awaits_nodes);
             }
             Item::UnregisterAck { token, last } => self.dealer.released(cx, token, last),
             Item::Succeed { lane, attempt, token } => {

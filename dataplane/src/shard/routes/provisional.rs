@@ -1,7 +1,9 @@
 //! Routes that shards of other nodes have sent over the relay, ahead of the control planes.
 //!
-//! They add to what the control plane has said and never take a route away. Each stays until its shard
-//! removes it or the control plane has brought the same route, so it also outlasts a dead control plane.
+//! They add to what the control plane has said. Each stays until its shard removes it or the control plane
+//! has brought the same route, so it also outlasts a dead control plane. A removed procedure leaves a
+//! withdrawal until the control plane has dropped it too. That frees it for other callees, but never makes it
+//! unreachable.
 //!
 //! Invariants: a route has at most one entry of each remote shard. An entry whose removal may have been lost
 //! is removed by a sweep that starts at once.
@@ -32,6 +34,15 @@ struct Entry {
     source: RouteSource,
     since: Instant,
     share: Option<Box<Share>>,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Wanted,
+    Withdrawn,
+    /// Withdrawn, and the control plane has reported a removal since.
+    Reported,
 }
 
 /// Removes the provisional routes of a shard's realms that are no longer needed.
@@ -76,7 +87,26 @@ impl Provisional {
     /// The nodes with exactly this procedure, and how their callees share it.
     pub fn shares(&self, policy: Match, uri: &str) -> impl Iterator<Item = (u16, Option<Share>)> {
         let entries = self.routes[RouteKind::Procedure as usize].get(policy, uri).into_iter().flatten();
-        entries.map(|entry| (entry.node, entry.share.as_deref().copied()))
+        let wanted = entries.filter(|entry| entry.state == State::Wanted);
+        wanted.map(|entry| (entry.node, entry.share.as_deref().copied()))
+    }
+
+    /// The nodes that have withdrawn exactly this procedure. The control plane may still list them.
+    pub fn withdrawn(&self, policy: Match, uri: &str) -> NodeSet {
+        let entries = self.routes[RouteKind::Procedure as usize].get(policy, uri).into_iter().flatten();
+        let mut nodes = NodeSet::EMPTY;
+        entries.filter(|entry| entry.state != State::Wanted).for_each(|entry| nodes.insert(entry.node));
+        nodes
+    }
+
+    /// The control plane reports that a node has removed a procedure.
+    pub fn removal_reported(&mut self, node: u16, policy: Match, uri: &str) {
+        let routes = &mut self.routes[RouteKind::Procedure as usize];
+        let Some(mut entries) = routes.remove(policy, uri) else { return };
+        for entry in entries.iter_mut().filter(|it| it.node == node && it.state == State::Withdrawn) {
+            entry.state = State::Reported;
+        }
+        routes.insert(policy, uri, entries);
     }
 }
 
@@ -92,18 +122,25 @@ impl Routes {
     ) {
         let RouteUpdate { kind, policy, uri, wanted, share, .. } = *update;
         let is_source = |node: &u16| core.nodes.get(*node).is_some_and(|node| node.epoch == source.epoch);
-        let node = core.nodes.live().iter().find(is_source).filter(|_| wanted);
+        let node = core.nodes.live().iter().find(is_source);
         let realm = self.realm_of(realm);
         let routes = &mut self.realms[realm as usize].provisional.routes[kind as usize];
         let mut entries = routes.remove(policy, uri).unwrap_or_default();
         let before = entries.len();
-        entries.retain(|entry| (entry.source.epoch, entry.source.shard) != (source.epoch, source.shard));
+        entries.retain(|entry| {
+            entry.source.epoch != source.epoch
+                || entry.source.shard != source.shard && entry.state == State::Wanted
+        });
+        // Another shard of the node may have registered the procedure meanwhile.
+        let is_last = |node| kind == RouteKind::Procedure && !nodes_of(&entries).contains(node);
+        let node = node.filter(|node| wanted || is_last(*node));
         self.sweeper.entries -= before - entries.len();
         if node.is_some() && self.sweeper.entries >= ENTRIES_MAX {
             core.metrics.count(Counter::LimitReached);
         } else if let Some(node) = node {
             entries.reserve_exact(1);
-            entries.push(Entry { node, source, since: core.now, share: share.map(Box::new) });
+            let state = if wanted { State::Wanted } else { State::Withdrawn };
+            entries.push(Entry { node, source, since: core.now, share: share.map(Box::new), state });
             self.sweeper.entries += 1;
             self.sweeper.tables.insert((realm, kind));
             self.sweeper.next.get_or_insert(core.now + LIFETIME_MIN);
@@ -183,7 +220,12 @@ impl Routes {
             // A topic that the control plane lists has the same receivers without the entry.
             let has_effect = kind == RouteKind::Procedure || !entries.iter().all(is_valid);
             entries.retain(|entry| {
-                is_valid(entry) && (core.now < entry.since + LIFETIME_MIN || !listed.contains(entry.node))
+                let is_needed = match entry.state {
+                    State::Wanted => !listed.contains(entry.node),
+                    State::Withdrawn => listed.contains(entry.node),
+                    State::Reported => false,
+                };
+                is_valid(entry) && (core.now < entry.since + LIFETIME_MIN || is_needed)
             });
             self.sweeper.entries -= before - entries.len();
             if has_effect && entries.len() < before {
@@ -202,7 +244,7 @@ impl Routes {
 
 fn nodes_of(entries: &[Entry]) -> NodeSet {
     let mut nodes = NodeSet::EMPTY;
-    entries.iter().for_each(|entry| nodes.insert(entry.node));
+    entries.iter().filter(|entry| entry.state == State::Wanted).for_each(|entry| nodes.insert(entry.node));
     nodes
 }
 

@@ -339,6 +339,13 @@ pub(crate) fn resolve_procedure<'a>(
         callee = best;
         if matches!(callee, Callee::Group(_) | Callee::Node(_)) && !folded.live.is_empty() {
             sharing = sharers(realm, folded, policy, pattern);
+            let withdrawn = realm.provisional.withdrawn(policy, pattern);
+            sharing.retain(|sharer| !withdrawn.contains(sharer.node));
+            if let (Callee::Node(node), Some(other)) = (callee, sharing.first())
+                && withdrawn.contains(node)
+            {
+                callee = Callee::Node(other.node);
+            }
         }
         if matches!(callee, Callee::Node(_)) && sharing.len() > 1 {
             callee = Callee::Nodes;

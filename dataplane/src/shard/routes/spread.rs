@@ -51,8 +51,18 @@ pub(crate) fn withdraw(
     policy: Match,
     uri: &str,
 ) {
+    withdraw_confirmed(core, relay, (realm, kind, policy, uri), None);
+}
+
+/// As [`withdraw`]. Nodes acknowledge it if there is a `token`.
+pub(crate) fn withdraw_confirmed(
+    core: &mut Core,
+    relay: &mut Relay,
+    (realm, kind, policy, uri): (RealmId, RouteKind, Match, &str),
+    token: Option<u64>,
+) {
     let claim = Claim::Unrouted { realm, kind, policy, uri: uri.to_owned() };
-    tell_nodes(core, relay, &claim, None);
+    tell_nodes(core, relay, &claim, token);
     let seq = core.claims.push(claim, &mut core.metrics);
     for shard in core.others().iter() {
         let batch = core.mesh(shard);
