@@ -250,6 +250,7 @@ pub(crate) enum Item {
         publication: u64,
         except: u64,
         published_ms: u64,
+        backdated_ticks: u16,
         ttl_ms: u64,
         is_awaited: bool,
         extra: Span,

@@ -2,9 +2,12 @@
 
 use crate::client::{Client, hello, lasting};
 use crate::fixture::{cluster, node, tcp};
+use crate::flow::{next_ack, pipeline};
 use crate::names::{random_filter, random_topic};
+use crate::rig::{Rig, Store};
+use crate::rigged;
 use crate::support::{self, Node, Wire, eventually};
-use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Version, matches};
+use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Subscribe, Version, matches};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -262,4 +265,76 @@ fn messages_without_acknowledgement_wait_for_the_next_write_or_the_end() {
     node.start_control();
     node.wait_ready();
     assert_eq!(value(&mut connect(&node), "a"), Some(vec![99]));
+}
+
+#[test]
+fn the_will_of_a_frozen_node_does_not_replace_the_state_of_a_device_that_has_moved() {
+    let cluster = cluster(2, "");
+    let arrive = |node: usize, id: &str| {
+        let connect = Connect { will: Some(retained(id, "offline", Qos::One)), ..hello(Version::V5, id) };
+        let mut device = Client::connect_with(tcp(&cluster.nodes[node]), connect).0;
+        retain(&mut device, id, "online");
+        device
+    };
+    let mut old = ["silent", "pings", "dies"].map(|id| arrive(0, id));
+    let data = cluster.nodes[0].data_pid().unwrap();
+    support::node::signal(data, libc::SIGSTOP);
+    old[1].send(&Packet::Pingreq);
+    drop(old);
+    // Each waits for the frozen node in vain.
+    let _new = ["first", "second", "silent", "pings"].map(|id| arrive(1, id));
+    support::node::signal(data, libc::SIGCONT);
+    for node in &cluster.nodes {
+        let state = |id| value(&mut connect(node), id).unwrap_or_default();
+        eventually("a will replaces its device's value", || (state("dies") == b"offline").then_some(()));
+        retain(&mut connect(node), "flush", "x");
+        eventually("the others are online", || {
+            (state("silent") == b"online" && state("pings") == b"online").then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_repeat_before_mqtt_5_is_not_delivered_until_it_can_be_stored() {
+    let mut rig = rigged::rig(&[1]);
+    let viewer = rigged::begin(&mut rig, 0, hello(Version::V5, "viewer"));
+    let filters = vec![("a".into(), Qos::Zero.into())];
+    let subscribe = Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() });
+    rig.receive(viewer, &rigged::encoded(&[subscribe]));
+    // Returns whether the message was acknowledged, and the deliveries so far.
+    let attempt = |rig: &mut Rig, dup| {
+        let (link, mut bytes) = (rig.connect(0, 0).unwrap(), Vec::new());
+        let message = Message { id: 1, dup, ..retained("a", "x", Qos::One) };
+        for packet in [Packet::Connect(Box::new(hello(Version::V311, "sensor"))), Packet::Publish(message)] {
+            packet.write(Version::V311, &mut bytes).unwrap();
+        }
+        rig.receive(link, &bytes);
+        rigged::pass(rig, 6_000);
+        let is_acknowledged = rig.links[link].got.ends_with(&[0x40, 2, 0, 1]);
+        rig.close(link);
+        let got = rigged::decoded(&rig.links[viewer].got);
+        (is_acknowledged, got.iter().filter(|packet| matches!(packet, Packet::Publish(_))).count())
+    };
+    for (before, store) in [(0, Store::Refuses("the disk is full")), (2, Store::Hangs)] {
+        rig.set_store(store);
+        for dup in [false, true, true] {
+            assert_eq!(attempt(&mut rig, dup), (false, before + 1));
+        }
+        rig.set_store(Store::Works);
+        assert_eq!(attempt(&mut rig, true), (false, before + 1));
+        assert_eq!(attempt(&mut rig, true), (true, before + 2));
+    }
+}
+
+#[test]
+fn a_client_over_the_receive_maximum_gets_the_acknowledgements_that_it_is_owed() {
+    for qos in [Qos::One, Qos::Two] {
+        let node = node("[mqtt]\nreceive_max = 10\n");
+        let mut bridge = connect(&node);
+        pipeline(&mut bridge, (1..=20).map(|id| Packet::Publish(Message { id, ..retained("a", "x", qos) })));
+        for id in 1..=10 {
+            let (_, acknowledged, reason) = next_ack(&mut bridge);
+            assert_eq!((acknowledged, reason), (id, Reason::SUCCESS));
+        }
+    }
 }

@@ -39,6 +39,8 @@ pub(super) struct Acks {
     ended: VecDeque<(Owner, u64, Outcome)>,
     /// When the control plane last confirmed or refused a retained event.
     store_answered_at: Option<Instant>,
+    /// The last retained event was refused by the control plane, or not confirmed in time.
+    is_store_failing: bool,
     /// When to look for late acknowledgements next.
     next: Option<Instant>,
 }
@@ -70,7 +72,7 @@ const STORE_IS_LATE: &str = "the control plane did not say in time that it is st
 impl Acks {
     pub fn new(hasher: &RandomState) -> Self {
         let open = IdMap::with_hasher(hasher.clone());
-        Self { open, ended: VecDeque::new(), store_answered_at: None, next: None }
+        Self { open, ended: VecDeque::new(), store_answered_at: None, is_store_failing: false, next: None }
     }
 
     pub fn len(&self) -> usize {
@@ -101,6 +103,10 @@ impl Broker {
     /// When to call [`Broker::end_late_acks`] next.
     pub const fn deadline(&self) -> Option<Instant> {
         self.acks.next
+    }
+
+    pub const fn is_store_failing(&self) -> bool {
+        self.acks.is_store_failing
     }
 
     /// Drops all pending publications: no session is left.
@@ -157,6 +163,7 @@ impl Broker {
             return batch.push(Item::Stored { publication, refusal });
         }
         self.acks.store_answered_at = Some(cx.core.now);
+        self.acks.is_store_failing = refusal.is_some_and(|refusal| reached_limit(refusal).is_none());
         let Some(ack) = self.acks.open.get_mut(&publication) else { return };
         (ack.awaits_store, ack.limit) = (false, refusal.and_then(reached_limit));
         if let Some(reason) = refusal.filter(|_| ack.limit.is_none()) {
@@ -236,7 +243,10 @@ impl Broker {
                     cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
                 }
             }
-            Outcome::Unstored => self.unstored(cx, owner, request, STORE_IS_LATE),
+            Outcome::Unstored => {
+                self.acks.is_store_failing = true;
+                self.unstored(cx, owner, request, STORE_IS_LATE);
+            }
             Outcome::Unretained(limit) => self.unstored(cx, owner, request, limit),
             Outcome::Undeposited => self.undeposited(cx, owner, request, STORE_IS_LATE),
         }

@@ -17,6 +17,7 @@ use crate::shard::broker::pieces::{PACKED_BYTES_MAX, Pieces};
 use crate::shard::broker::scans::{ReplayId, Scan};
 use crate::shard::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::shard::core::Core;
+use crate::shard::core::timers::TICK;
 use base::ids::{Match, ShardId};
 use base::limits::RETAINED_BYTES_MAX;
 use base::pattern::literal_head;
@@ -54,6 +55,15 @@ pub(crate) fn reached_limit(refusal: &str) -> Option<&'static str> {
 pub(crate) struct Origin {
     pub shard: ShardId,
     pub published_ms: u64,
+    /// How much earlier it counts against the values of other nodes. Only wills are backdated.
+    pub backdated_ticks: u16,
+}
+
+impl Origin {
+    fn age_ms(self, unix_ms: u64) -> u64 {
+        let backdated_ms = u64::from(self.backdated_ticks) * TICK.as_millis() as u64;
+        unix_ms.saturating_sub(self.published_ms) + backdated_ms
+    }
 }
 
 /// Limits on what a shard retains.
@@ -91,6 +101,8 @@ pub(crate) struct Retained {
     pub storing: Storing,
     /// By slot: the latest time at which the events of an ending connection count as published.
     pub cutoffs: BTreeMap<u32, u64>,
+    /// The slot whose will is being published, and its [`Origin::backdated_ticks`].
+    pub backdated: Option<(u32, u16)>,
     pub(super) pieces: Pieces,
     levels: Levels,
     /// When a refusal was last logged.
@@ -330,7 +342,7 @@ impl Retained {
             // Topics that are gone have expired, or their realm was removed.
             let (key, waiting) = self.storing.next()?;
             if let Some(topic) = self.topics.get(&key) {
-                let age_ms = topic.unconfirmed.map_or(0, |last| unix_ms().saturating_sub(last.published_ms));
+                let age_ms = topic.unconfirmed.map_or(0, |last| last.age_ms(unix_ms()));
                 let (events, ttl_ms) = (pack(&topic.events, now, age_ms), ttl_ms(&topic.events, now, age_ms));
                 let number = self.storing.add_request(&key, waiting);
                 let echoes = self.echoes.entry(key.clone()).or_default();
@@ -405,7 +417,15 @@ mod tests {
     }
 
     fn put(retained: &mut Retained, topic: (u32, &str), kept: Kept, now: Instant, bounds: Bounds) -> bool {
-        retained.put(topic, (kept, Origin { shard: ShardId(0), published_ms: 0 }), None, now, bounds).is_ok()
+        retained
+            .put(
+                topic,
+                (kept, Origin { shard: ShardId(0), published_ms: 0, backdated_ticks: 0 }),
+                None,
+                now,
+                bounds,
+            )
+            .is_ok()
     }
 
     fn found(
@@ -525,11 +545,14 @@ mod tests {
     #[test]
     fn an_update_has_the_age_of_its_publication_and_keeps_its_end() {
         let (mut retained, now) = (Retained::default(), Instant::now());
-        let (until, origin) =
-            (Some(now + Duration::from_secs(3)), Origin { shard: ShardId(1), published_ms: 500 });
+        let (until, origin) = (
+            Some(now + Duration::from_secs(3)),
+            Origin { shard: ShardId(1), published_ms: 500, backdated_ticks: 0 },
+        );
         retained.put((1, "a"), (Kept { until, ..kept(1, None) }, origin), None, now, BOUNDS).unwrap();
-        let earlier =
-            |shard| retained.has_overtaken((1, "a"), Origin { shard: ShardId(shard), published_ms: 499 });
+        let earlier = |shard| {
+            retained.has_overtaken((1, "a"), Origin { shard: ShardId(shard), published_ms: 499, ..origin })
+        };
         assert_eq!([earlier(0), earlier(1)], [true, false], "one shard's publications are in order");
         let update = retained.next_update(now, || 700).unwrap();
         assert_eq!((update.age_ms, update.ttl_ms), (200, 3_200));

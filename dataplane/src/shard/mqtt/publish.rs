@@ -10,6 +10,7 @@ use crate::shard::core::text::shorten;
 use crate::shard::mqtt::reading::{Parts, Received};
 use crate::shard::mqtt::screening::{Passage, Screened, Turn};
 use crate::shard::rights::forbidden;
+use crate::shard::values::Published;
 use crate::shard::values::extra::{pack_publisher, with_mqtt};
 use crate::shard::values::mqtt::{Message, PROPERTIES_BYTES_MAX, Run, Source};
 use crate::shard::wamp::Sessions;
@@ -85,7 +86,9 @@ impl Sessions {
             self.acknowledge(slot, Kind::Pubrec, publish.id, Ok(()));
             return Ok(false);
         }
-        if client.version.is_v5() && busy.answers.pubacks + busy.unreleased.len() >= receive_max.into() {
+        // A client that is owed acknowledgements is only slowed down: without them it would send the same
+        // messages again on its next connection.
+        if client.version.is_v5() && busy.answers.len() == 0 && busy.unreleased.len() >= receive_max.into() {
             let words = format!("at most {receive_max} messages may await their acknowledgement");
             return Err(Error::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, words));
         }
@@ -132,6 +135,10 @@ impl Sessions {
         if is_plain && self.router.broker.takes_runs(cx, near as usize, delivery.qos) {
             return Ok(self.publish_run(&target, received, rest));
         }
+        if delivery.retain && self.router.broker.is_store_failing() {
+            self.check_repeat(&target, received)?;
+        }
+        let cx = &mut self.router.cx;
         if delivery.qos == Qos::Two {
             cx.clients.mqtt(slot).flow.busy().unreleased.insert(received.id);
         }
@@ -142,6 +149,26 @@ impl Sessions {
             self.bound_answers(slot);
         }
         Ok(0)
+    }
+
+    /// Refuses a repeated retained message of MQTT 3 before it is delivered, while the store fails. Such a
+    /// client repeats it until it is stored. The store still gets it, to show when it works again.
+    #[cold]
+    fn check_repeat(&mut self, target: &Target<'_>, received: &Received<'_>) -> Result<(), Error> {
+        let (Target { slot, realm, uri, .. }, cx) = (*target, &mut self.router.cx);
+        let (version, Message { delivery, payload, .. }) = (cx.clients.mqtt(slot).version, &received.message);
+        if version.is_v5() || delivery.qos == Qos::Zero || !Publish::read(received.frame, version)?.dup {
+            return Ok(());
+        }
+        let (mut extra, mut args) = (Vec::new(), Vec::new());
+        with_mqtt(&[], delivery, &mut extra);
+        let format = cx.routes.realms[realm as usize].rules.mqtt().format(uri);
+        let (from, payload) = format.payload(payload, &mut args);
+        let published = Published::new(uri, cx.core.global_id(), &extra, from, payload);
+        self.router.broker.retain(cx, (slot, realm), &published, 0, None, true);
+        cx.core.metrics.count(Counter::RetainedUnstored);
+        let words = "retained messages cannot be stored now; check the control plane and its disk";
+        Err(Error::new(Reason::QUOTA_EXCEEDED, words))
     }
 
     #[inline]

@@ -85,6 +85,8 @@ pub(crate) struct Relay {
     scratch: Vec<u8>,
     /// When [`Relay::timeout`] has something to do.
     next: Option<Instant>,
+    /// Start and end of the last time in which the shard did not run.
+    stall: Option<(Instant, Instant)>,
     finishing: bool,
     /// Losses that the other parts of the shard have yet to handle.
     pub losses: Vec<Loss>,
@@ -123,6 +125,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// If a timer is later than this, the process was suspended, so the silence of others means nothing.
 const SUSPENSION_MIN: Duration = Duration::from_millis(1_500);
+/// If a timer is later than this, the shard has stalled, and other nodes may have stopped waiting for it.
+const STALL_MIN: Duration = Duration::from_millis(250);
 /// How long a draining shard waits until queued bytes are sent.
 const FINISH_TIME: Duration = Duration::from_secs(1);
 
@@ -160,6 +164,7 @@ impl Relay {
             memory_max: usize::try_from(memory_max / MEMORY_PART).unwrap_or(usize::MAX),
             scratch: Vec::new(),
             next: None,
+            stall: None,
             finishing: false,
             losses: Vec::new(),
             uninformed: NodeSet::EMPTY,

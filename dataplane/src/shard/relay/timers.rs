@@ -4,7 +4,7 @@
 
 use crate::shard::core::Core;
 use crate::shard::relay::circuit::{Phase, Role};
-use crate::shard::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
+use crate::shard::relay::{PING_INTERVAL, Relay, SILENCE_MAX, STALL_MIN, SUSPENSION_MIN};
 use model::metrics::Counter;
 use model::relay::{Kind, put_bare};
 use std::time::Instant;
@@ -13,6 +13,9 @@ impl Relay {
     pub fn timeout(&mut self, core: &mut Core) {
         let Some(due) = self.next.filter(|due| *due <= core.now) else { return };
         let late = core.now - due;
+        if late > STALL_MIN {
+            self.stall = self.stalled_since(core.now).map(|since| (since, core.now));
+        }
         if late > SUSPENSION_MIN {
             // The process was suspended: it could not hear the other ends.
             for circuit in self.circuits.values_mut() {
@@ -33,6 +36,14 @@ impl Relay {
         if let Some(next) = next {
             self.schedule(next);
         }
+    }
+
+    /// The earliest start of a stall that has just ended, so that input may be that old. Pings set a timer
+    /// at least once in [`PING_INTERVAL`].
+    pub fn stalled_since(&self, now: Instant) -> Option<Instant> {
+        let overdue = self.next.filter(|due| now > *due + STALL_MIN);
+        let recent = self.stall.filter(|(_, end)| now < *end + PING_INTERVAL).map(|(since, _)| since);
+        overdue.map(|due| due.checked_sub(PING_INTERVAL).unwrap_or(due)).or(recent)
     }
 
     /// Handles the expired timers of a circuit. Returns when to call this again.

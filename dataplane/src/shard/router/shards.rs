@@ -155,12 +155,14 @@ impl Router {
                 publication,
                 except,
                 published_ms,
+                backdated_ticks,
                 ttl_ms,
                 is_awaited,
                 extra,
                 payload,
             } => {
-                let (realm, origin) = (cx.routes.realm_of(realm), Origin { shard: from, published_ms });
+                let (realm, origin) =
+                    (cx.routes.realm_of(realm), Origin { shard: from, published_ms, backdated_ticks });
                 let published = published(topic, publication, extra, payload);
                 self.broker.retain_here(cx, realm, &published, except, ttl_ms, (origin, is_awaited));
             }

@@ -39,8 +39,9 @@ impl Broker {
         let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
         let published_ms =
             cx.core.unix_ms().min(self.retained.cutoffs.get(&slot).copied().unwrap_or(u64::MAX));
+        let backdated_ticks = self.retained.backdated.filter(|(of, _)| *of == slot).map_or(0, |it| it.1);
         if home == cx.core.me {
-            let origin = Origin { shard: home, published_ms };
+            let origin = Origin { shard: home, published_ms, backdated_ticks };
             return self.retain_here(cx, realm, published, except, ttl_ms, (origin, is_awaited));
         }
         let realm = cx.routes.realms[realm as usize].id;
@@ -54,6 +55,7 @@ impl Broker {
             publication: published.publication,
             except,
             published_ms,
+            backdated_ticks,
             ttl_ms,
             is_awaited,
             extra,

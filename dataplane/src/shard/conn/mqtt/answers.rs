@@ -14,8 +14,6 @@ pub(crate) struct Answers {
     owed: VecDeque<Owed>,
     /// The number of the first one.
     first: u32,
-    /// How many are PUBACKs.
-    pub pubacks: usize,
     /// They are kept back to slow the client down.
     is_withheld: bool,
     /// So many are owed that the client's packets wait for [`Notice::Answered`].
@@ -46,7 +44,6 @@ impl Answers {
         }
         let owed = self.owed.pop_front()?;
         self.first = self.first.wrapping_add(1);
-        self.pubacks -= usize::from(owed.kind == Kind::Puback);
         Some(owed)
     }
 }
@@ -58,7 +55,6 @@ impl Conns {
         let answers = &mut self.mqtt(slot).flow.busy().answers;
         let number = answers.first.wrapping_add(answers.owed.len() as u32);
         answers.owed.push_back(Owed { kind, id, outcome: None });
-        answers.pubacks += usize::from(kind == Kind::Puback);
         u64::from(number) << 16 | u64::from(id)
     }
 
