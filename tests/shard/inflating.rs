@@ -5,6 +5,7 @@ use codec::transport::deflate::{Deflater, write_client_frame};
 use codec::transport::upgrade;
 use codec::wamp::Serializer;
 use model::config::Compression;
+use model::metrics::Counter;
 use std::time::Duration;
 
 const WEBSOCKET: usize = 1;
@@ -88,6 +89,28 @@ fn a_turn_unfolds_its_share_and_the_rest_waits_in_order() {
     assert_eq!((first.published(&mut rig), second.published(&mut rig)), (10, 1));
     assert!(!rig.links[first.link].paused && !rig.links[second.link].paused);
     rig.check_empty();
+}
+
+#[test]
+fn a_message_over_the_limit_is_refused_alone() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let noise: String = (0..15_000).map(|_| rng.alphanumeric()).collect();
+    for compression in [Compression::NoTakeover, Compression::Takeover] {
+        for text in [&"x".repeat(15_000), &noise] {
+            let mut rig = Rig::new(1, |config| {
+                let listener = &mut config.listeners[WEBSOCKET];
+                (listener.compression, listener.message_max) = (compression, 4_096);
+            });
+            let mut client = Client::join(&mut rig);
+            let publish = |n, text| format!(r#"[16,{n},{{"acknowledge":true}},"com.t",["{text}"]]"#);
+            client.send(&mut rig, &[publish(1, text.as_str()), publish(2, "short")]);
+            rig.pass(Duration::from_millis(1));
+            rig.run();
+            assert_eq!(client.published(&mut rig), 1, "{compression:?}");
+            assert!(!rig.links[client.link].shut);
+            assert_eq!(rig.counter(0, Counter::InflatesRefused), 1);
+        }
+    }
 }
 
 #[test]

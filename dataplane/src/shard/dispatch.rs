@@ -20,7 +20,7 @@ use arrayvec::ArrayVec;
 use base::ids::{ShardId, ShardSet};
 use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
 use base::uri::wamp;
-use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch};
+use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, deflate};
 use codec::wamp::BURST_MAX;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
@@ -168,14 +168,14 @@ impl Shard {
     #[inline(always)]
     fn carried(&mut self, slot: u32, framing: Framing, bytes: &[u8]) {
         if framing.is_batched() {
-            self.batch(slot, framing, bytes);
+            self.batch(slot, framing, bytes, usize::MAX);
         } else {
             self.message(slot, bytes);
         }
     }
 
     #[inline(never)]
-    fn batch(&mut self, slot: u32, framing: Framing, bytes: &[u8]) {
+    fn batch(&mut self, slot: u32, framing: Framing, bytes: &[u8], message_max: usize) {
         let conn = self.cx().clients.at(slot);
         let (id, serializer) = (conn.id, conn.serializer);
         if conn.phase == Phase::Login {
@@ -183,6 +183,7 @@ impl Shard {
         }
         for message in batch::split(framing, serializer, bytes) {
             match message {
+                Ok(message) if message.len() > message_max => self.too_large(slot, message),
                 Ok(message) => self.message(slot, message),
                 Err(error) => return self.bad_frame(slot, &error),
             }
@@ -253,23 +254,34 @@ impl Shard {
         }
     }
 
-    /// Handles what a compressed message holds. It is unfolded to no more than a message may have: before
-    /// login that is [`LOGIN_MESSAGE_BYTES_MAX`].
+    /// Handles what a compressed message holds. Before login it is inflated to no more than
+    /// [`LOGIN_MESSAGE_BYTES_MAX`].
     #[cold]
     fn compressed(&mut self, slot: u32, framing: Framing, payload: &[u8]) {
         let cx = self.cx();
         let conn = cx.clients.at(slot);
-        // With context the rest of a message over the bound would have to be unfolded too.
+        // With context, and in a batch, the rest of a message over the bound is needed too.
         let can_be_cut = conn.inflates_alone() && !framing.is_batched();
         let listener = usize::from(conn.listener);
         let is_member = matches!(conn.phase, Phase::Open | Phase::Carrying | Phase::Leaving);
         let message_max = cx.core.config.listeners[listener].message_max as usize;
-        let message_bytes_max = if is_member { message_max } else { LOGIN_MESSAGE_BYTES_MAX };
+        let message_bytes_max = match (is_member, can_be_cut) {
+            (true, true) => message_max,
+            (true, false) => deflate::refusable_bytes_max(message_max as u32) as usize,
+            (false, _) => LOGIN_MESSAGE_BYTES_MAX,
+        };
         let mut message = cx.clients.scratch.codecs.take_buffer();
         let unfolded = cx.clients.inflate(slot, payload, message_bytes_max, &mut message);
         // One that is refused has cost as much.
         cx.core.budget.spend(message.len() * INFLATE_NS);
         match unfolded {
+            Ok(()) if is_member && message.len() > message_max => {
+                cx.core.metrics.count(Counter::InflatesRefused);
+                match framing.is_batched() {
+                    true => self.batch(slot, framing, &message, message_max),
+                    false => self.too_large(slot, &message),
+                }
+            }
             Ok(()) => {
                 cx.core.metrics.add(Counter::InflatedBytes, message.len() as u64);
                 self.carried(slot, framing, &message);

@@ -1,8 +1,8 @@
 //! Taking frames out of a received stream.
 //!
 //! Invariants: the heap memory is at most twice the payload bytes that arrived and are still needed; an
-//! announced length is compared with the limit before anything is kept; of a message over the limit only the
-//! beginning is ever kept; no step depends on where the stream was cut into chunks.
+//! announced length is compared with the limit before anything is kept; of a plain message over the limit
+//! only the beginning is ever kept; no step depends on where the stream was cut into chunks.
 //!
 //! ```text
 //! Idle ─▶ whole frame in the chunk: borrowed from it ─▶ Idle
@@ -118,7 +118,7 @@ impl Framer {
     }
 
     /// From now on a message over the limit is a frame of its own kind, [`Frame::TooLarge`], and no error. A
-    /// compressed message over the limit stays an error, since its beginning is of no use.
+    /// compressed message is passed on whole up to [`deflate::refusable_bytes_max`], and an error beyond.
     pub fn skip_too_large(&mut self, skips: bool) {
         self.skips = skips;
     }
@@ -344,6 +344,9 @@ impl Framer {
         if kind == FrameKind::Message && !self.is_skipped {
             let bytes = header.payload_bytes.saturating_add(u64::from(self.message_bytes));
             let bytes_max = match self.is_compressed {
+                true if self.skips => {
+                    deflate::compressed_bytes_max(deflate::refusable_bytes_max(self.message_bytes_max))
+                }
                 true => deflate::compressed_bytes_max(self.message_bytes_max),
                 false => self.message_bytes_max,
             };

@@ -25,13 +25,21 @@ const TAIL: [u8; 4] = [0, 0, 0xff, 0xff];
 /// Room for output that is added at a time.
 const STEP_BYTES: usize = 4 * 1_024;
 
+/// How long a compressed message over `message_bytes_max` may be and still be refused alone. It cannot be
+/// skipped unread: later messages may refer to its content.
+pub const fn refusable_bytes_max(message_bytes_max: u32) -> u32 {
+    const EXCESS_MAX: u32 = 16 << 20;
+    message_bytes_max + if message_bytes_max < EXCESS_MAX / 3 { 3 * message_bytes_max } else { EXCESS_MAX }
+}
+
 /// Longest compressed form accepted of a message of at most `message_bytes_max`: it may be longer than the
 /// message itself, when that cannot be compressed and is cut into many blocks.
 pub(super) const fn compressed_bytes_max(message_bytes_max: u32) -> u32 {
     message_bytes_max + message_bytes_max / 16 + 64
 }
 
-const _: () = assert!(compressed_bytes_max(MESSAGE_BYTES_MAX as u32) > MESSAGE_BYTES_MAX as u32);
+const _: () =
+    assert!(compressed_bytes_max(refusable_bytes_max(MESSAGE_BYTES_MAX as u32)) > MESSAGE_BYTES_MAX as u32);
 
 /// Compresses messages of one direction.
 #[derive(Debug)]
