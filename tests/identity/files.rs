@@ -215,7 +215,10 @@ fn a_reload_names_what_a_file_no_longer_has_and_a_setting_removes_it() {
     let config = std::fs::read_to_string(node.config_path()).unwrap();
     std::fs::write(node.config_path(), config.replace("[security]\n", "[security]\nremove_missing = true\n"))
         .unwrap();
-    assert_eq!(named(&node, "removed"), gone);
+    let denial = json!({ "roles": ["staff"], "permissions": ["wamp.call"], "uri": "b", "deny": true });
+    call(&node, "grant.create", json!(["app", denial]));
+    let removed = [&gone[..], &["denial of wamp.call on \"b\" (exact) for staff"]].concat();
+    assert_eq!(named(&node, "removed"), removed);
     assert!(login(&node, "app", "password", "secret 1").is_none());
     let users = call(&node, "user.list", json!(["app"]));
     assert_eq!((&users[0]["groups"], &users[1]["username"]), (&json!([]), &json!("by hand")));

@@ -433,3 +433,16 @@ fn commands_and_options_name_a_stored_user_in_any_case() {
     assert_eq!(sessions("GET")["sessions"][0]["authid"], "ann");
     assert_eq!(sessions("DELETE")["ended"], 1);
 }
+
+#[test]
+fn only_the_log_tells_a_disabled_user_from_a_wrong_password() {
+    let node = secured("", &json!({}));
+    call(&node, "user.disable", &json!(["realm1", "ann"]));
+    let answer = |user, password| Client::connect_with(tcp(&node), login(user, password)).1;
+    let disabled = eventually("ann is refused", || {
+        Some(answer("ann", PASSWORD)).filter(|connack| connack.reason != Reason::SUCCESS)
+    });
+    assert_eq!(disabled, answer("bob", "wrong"));
+    let names_it = |line: &str| line.contains("ann") && line.contains("the user is disabled");
+    eventually("the log has the cause", || node.log().lines().any(names_it).then_some(()));
+}

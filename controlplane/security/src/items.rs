@@ -52,14 +52,23 @@ impl Item {
             cidr: network.to_string(),
             method: method.name().to_owned(),
         }));
-        for StoredGrant { role, resource, denies, permissions, .. } in members.grants.values() {
-            all.extend(permissions.iter().map(|permission| {
-                let permission = permission.name().to_owned();
-                let permit = Permit { role: role.clone(), resource: resource.clone(), permission };
-                if *denies { Self::Denial(permit) } else { Self::Grant(permit) }
-            }));
-        }
+        all.extend(members.grants.values().flat_map(Self::of_grant));
         all
+    }
+
+    fn of_grant(grant: &StoredGrant) -> impl Iterator<Item = Self> {
+        let StoredGrant { role, resource, denies, permissions, .. } = grant;
+        permissions.iter().map(|permission| {
+            let permission = permission.name().to_owned();
+            let permit = Permit { role: role.clone(), resource: resource.clone(), permission };
+            if *denies { Self::Denial(permit) } else { Self::Grant(permit) }
+        })
+    }
+
+    /// The grants and denials that are removed with this user or group.
+    pub fn permits(&self, members: &Members) -> Vec<Self> {
+        let (Self::User(role) | Self::Group(role)) = self else { return Vec::new() };
+        members.grants_of(role).flat_map(Self::of_grant).collect()
     }
 
     pub fn is_in(&self, members: &Members) -> bool {

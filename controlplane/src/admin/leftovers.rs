@@ -40,7 +40,10 @@ pub async fn settle(orders: &Orders, mut declared: Items, removes: bool) -> Resu
     let is_named = |(realm, item): &&(String, Item)| {
         item.owner().is_none_or(|owner| stored.binary_search(&(realm.clone(), owner)).is_err())
     };
-    let named: Vec<_> = stored.iter().filter(is_named).cloned().collect();
+    let mut named: Vec<_> = stored.iter().filter(is_named).cloned().collect();
+    if removes && !named.is_empty() {
+        named = with_permits(orders, named).await?;
+    }
     let names = named.iter().take(NAMED_MAX).map(|(realm, item)| format!("realm {realm}: {item}"));
     let leftovers = Leftovers { names: names.collect(), count: named.len(), are_removed: removes };
     let removed = if removes { remove(orders, &named).await } else { Ok(()) };
@@ -94,6 +97,19 @@ async fn stored(orders: &Orders, mut items: Vec<(String, Item)>) -> Result<Vec<(
         items
     });
     found.await.ok_or_else(|| Refusal::unavailable("the control plane is stopping").into())
+}
+
+/// Adds the grants and denials of users and groups, which go with them whoever has made them.
+async fn with_permits(orders: &Orders, items: Vec<(String, Item)>) -> Result<Vec<(String, Item)>, Reply> {
+    let all = orders.handle.view(move |view| {
+        let (directory, mut all) = (view.control_plane.security().directory(), BTreeSet::new());
+        for (realm, item) in items {
+            let permits = directory.get(&realm).map(|members| item.permits(members)).unwrap_or_default();
+            all.extend(permits.into_iter().chain([item]).map(|item| (realm.clone(), item)));
+        }
+        Vec::from_iter(all)
+    });
+    all.await.ok_or_else(|| Refusal::unavailable("the control plane is stopping").into())
 }
 
 /// Items of one kind go together, so that they share commits.

@@ -268,8 +268,10 @@ impl Auth {
     fn known_user(&self, Challenge { hello, method, .. }: &Challenge) -> Result<User, Refusal> {
         let (_, security) = self.directory.realm(&hello.realm).ok_or(Refusal::Failed)?;
         let user = hello.authid.as_ref().and_then(|authid| self.directory.user(security, authid));
-        let user =
-            user.filter(|user| !user.is_disabled && security.allows_connections).ok_or(Refusal::Failed)?;
+        let user = user.filter(|_| security.allows_connections).ok_or(Refusal::Failed)?;
+        if user.is_disabled {
+            return Err(DISABLED);
+        }
         let is_allowed = sources::allows(security, *method, (&user.name, &user.groups), hello.client.ip);
         if is_allowed { Ok(user) } else { Err(sources::refusal(security, *method)) }
     }
@@ -307,7 +309,7 @@ impl Auth {
     /// Checks an answer that takes no costly hashing.
     fn authenticate(&self, now: Now, challenge: &Challenge, proof: &Proof) -> Outcome {
         let Challenge { hello, method, task } = challenge;
-        let user = self.known_user(challenge).ok();
+        let user = self.known_user(challenge);
         let mut authextra = Vec::new();
         let is_right = match (task, method) {
             (Task::Secret, Method::Jwt | Method::Ticket) => {
@@ -325,13 +327,14 @@ impl Auth {
                 !authextra.is_empty()
             }
             (Task::Cryptosign { message }, _) => hello.pubkey.is_some_and(|pubkey| {
-                let is_own = user.as_ref().is_some_and(|user| user.authorized_keys.contains(&pubkey));
+                let is_own = user.as_ref().is_ok_and(|user| user.authorized_keys.contains(&pubkey));
                 cryptosign::verify(&pubkey, message, &proof.signature) && is_own
             }),
         };
-        match user.filter(|_| is_right) {
-            Some(user) => admit(hello, *method, user, authextra),
-            None => Outcome::Refused(Refusal::Failed),
+        match user {
+            Ok(user) if is_right => admit(hello, *method, user, authextra),
+            Err(DISABLED) => Outcome::Refused(DISABLED),
+            _ => Outcome::Refused(Refusal::Failed),
         }
     }
 }
@@ -439,6 +442,7 @@ impl Seat<'_> {
 /// `WELCOME.Details.authprovider` of users whom this cluster knows.
 const PROVIDER: &str = "static";
 
+const DISABLED: Refusal = Refusal::Disallowed(values::Ban::Disabled);
 const LIMITED: Outcome = Outcome::Refused(Refusal::Limited);
 
 /// Whether each answer to a challenge of this method may be a guess.

@@ -162,8 +162,11 @@ impl Auth {
     fn by_api_key(&self, now: Now, hello: &Hello, text: &str) -> Option<Outcome> {
         let ((name, _), digest) = (opaque::split(opaque::API_KEY, text)?, opaque::digest(text));
         let (_, security) = self.directory.realm(&hello.realm)?;
-        let user = self.directory.user(security, &name).filter(|user| !user.is_disabled)?;
+        let user = self.directory.user(security, &name)?;
         let expires_ms = user.api_keys.iter().find(|key| key.digest == digest)?.expires_ms;
+        if user.is_disabled {
+            return Some(Outcome::Refused(super::DISABLED));
+        }
         if !sources::allows(security, Method::Ticket, (&user.name, &user.groups), hello.client.ip) {
             return Some(Outcome::Refused(sources::refusal(security, Method::Ticket)));
         }

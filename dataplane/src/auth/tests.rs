@@ -261,7 +261,9 @@ fn unknown_and_disabled_users_look_like_wrong_passwords() {
             shown.push((keys, length, of("kdf"), of("iterations"), of("memory")));
             let password = if name == "joe" { "wrong" } else { PASSWORD };
             let signature = sign(&extra, &challenge, password);
-            assert_eq!(refusal(desk.answer(challenge, &signature)), Refusal::Failed, "{name} {method:?}");
+            // Only the log tells these two apart.
+            let cause = if name == "off" { super::DISABLED } else { Refusal::Failed };
+            assert_eq!(refusal(desk.answer(challenge, &signature)), cause, "{name} {method:?}");
         }
         assert!(shown.iter().all(|other| *other == shown[0]), "{method:?}: {shown:?}");
     }
@@ -540,7 +542,7 @@ fn who_is_disabled_during_a_login_does_not_get_in() {
         let (extra, challenge) = desk.challenge(hello("joe", method));
         let signature = sign(&extra, &challenge, PASSWORD);
         desk.put(REALM, vec![User { is_disabled: true, ..joe() }]);
-        assert_eq!(refusal(desk.answer(challenge, &signature)), Refusal::Failed);
+        assert_eq!(refusal(desk.answer(challenge, &signature)), super::DISABLED);
     }
 }
 

@@ -270,6 +270,8 @@ pub enum Ban {
     Realm(Method),
     #[error("no source allows this user the method {} from this address", .0.name())]
     Sources(Method),
+    #[error("the user is disabled")]
+    Disabled,
 }
 
 impl Outcome {

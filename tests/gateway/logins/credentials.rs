@@ -3,6 +3,7 @@
 use super::*;
 use crate::support::{PATIENCE, Setup};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use model::security::opaque;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -117,6 +118,21 @@ fn a_401_names_the_header_or_the_invalid_token() {
         let answer = curl(&node, path, &["-X", method, "--oauth2-bearer", "wrong"]);
         assert_eq!(answer.header("www-authenticate"), "Bearer error=\"invalid_token\"");
     }
+}
+
+#[test]
+fn the_log_names_the_user_of_a_refused_key_and_a_refused_origin() {
+    let node =
+        Node::with(Setup { websocket: "origins = [\"https://app.example\"]\n".into(), ..Setup::default() });
+    furnish(&node);
+    let key = format!("{}{}.guess", opaque::API_KEY, BASE64_URL_SAFE_NO_PAD.encode("ann"));
+    assert_eq!(bearing(&node, &key).status, 401);
+    assert_eq!(curl(&node, "/basic/me", &["-H", "Origin: https://other.example"]).status, 403);
+    for word in ["ann", "https://other.example"] {
+        let names_it = |line: &str| line.contains("refused a client") && line.contains(word);
+        eventually(word, || node.log().lines().any(names_it).then_some(()));
+    }
+    assert_untold(&node, &["guess"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::shard::conn::http_side::is_for_gateway;
 use crate::shard::conn::mqtt::CONNECT;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
+use crate::shard::core::text::shorten;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
 use codec::http;
 use codec::transport::proxy::{self, Source};
@@ -172,7 +173,7 @@ impl Conns {
         }
         let head = std::mem::take(&mut conn.handshake);
         if head.get(..EMPTY_LINES_BYTES_MAX).is_some_and(|start| start.trim_ascii().is_empty()) {
-            self.refuse_upgrade(core, slot, upgrade::UpgradeError::Malformed("too many empty lines"));
+            self.refuse_upgrade(core, slot, upgrade::UpgradeError::Malformed("too many empty lines"), &[]);
             return Opened::Nothing;
         }
         if is_for_gateway(core, &core.config.listeners[listener], &head) {
@@ -194,12 +195,12 @@ impl Conns {
             upgrade::Accepts { path, is_echo: *echo, has_mqtt: *mqtt, deflate, origins: Some(origins) };
         match upgrade::parse_request(&head, accepts) {
             Ok(None) if head.len() >= bytes_max => {
-                self.refuse_upgrade(core, slot, upgrade::UpgradeError::TooLarge);
+                self.refuse_upgrade(core, slot, upgrade::UpgradeError::TooLarge, &head);
             }
             Ok(None) => self.at(slot).handshake = head,
             Err(error) => {
                 self.follow_proxy(core, slot, &head);
-                self.refuse_upgrade(core, slot, error);
+                self.refuse_upgrade(core, slot, error, &head);
             }
             Ok(Some(_)) if !self.admit_forwarded(core, slot, &head) => self.close(core, slot, 1008),
             Ok(Some(request)) => {
@@ -234,8 +235,11 @@ impl Conns {
         }
     }
 
-    fn refuse_upgrade(&mut self, core: &mut Core, slot: u32, error: upgrade::UpgradeError) {
-        self.refused(core, slot, &error);
+    fn refuse_upgrade(&mut self, core: &mut Core, slot: u32, error: upgrade::UpgradeError, head: &[u8]) {
+        match origin_of(head).filter(|_| error == upgrade::UpgradeError::Origin) {
+            Some(origin) => self.refused(core, slot, &format_args!("{error}: {}", shorten(origin))),
+            None => self.refused(core, slot, &error),
+        }
         let mut answer = Vec::new();
         upgrade::write_refusal(error, http::Date::at(core.unix_ms()).as_str(), &mut answer);
         self.push_bytes(core, slot, &answer);
@@ -250,6 +254,13 @@ impl Conns {
         conn.framer = Some(Framer::new(framing, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX));
         conn.phase = Phase::Login;
     }
+}
+
+/// The `Origin` header of a request.
+fn origin_of(head: &[u8]) -> Option<&str> {
+    let lines = head.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
+    let mut headers = lines.filter_map(|line| line.split_once(':'));
+    Some(headers.find(|(name, _)| name.eq_ignore_ascii_case("origin"))?.1.trim())
 }
 
 /// Whether these bytes begin with a CONNECT. Its protocol name follows a length of up to four bytes.

@@ -6,10 +6,11 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
 use crate::shard::core::origin::Origin;
-use crate::shard::core::text::shown;
+use crate::shard::core::text::{shorten, shown};
 use crate::shard::session::joining::Claimed;
 use base::log_limiter::LogLimiter;
 use codec::http::Problem;
+use codec::transport::upgrade::UpgradeError;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -52,7 +53,7 @@ impl Refusals {
         let reason = shown(&reason.to_string());
         if let Some(untold) = self.log_limiter.admit(core.now, 0) {
             let untold = Some(untold).filter(|untold| *untold > 0);
-            let user = mqtt_id.as_ref().map(|_| shown(&claimed.authid)).filter(|user| !user.is_empty());
+            let user = Some(shown(&claimed.authid)).filter(|user| !user.is_empty());
             tracing::info!(%client, user, client_id = mqtt_id, %reason, untold, "refused a client");
         }
         let number = self.recent.front().map_or(0, |last| last.number + 1);
@@ -86,13 +87,19 @@ impl Conns {
     }
 
     /// Logs an HTTP request that was answered with an error, unless its client had been admitted: its
-    /// transport has ended, is busy or has violated the protocol.
+    /// transport has ended, is busy or has violated the protocol. A refused origin is logged with its name.
     #[cold]
     pub(crate) fn refused_request(&mut self, core: &Core, slot: u32, problem: Problem) {
-        if !matches!(problem, Problem::Transport | Problem::Busy | Problem::Violation) {
+        if !matches!(problem, Problem::Origin | Problem::Transport | Problem::Busy | Problem::Violation) {
             let client = self.at(slot).origin;
             self.log_refusal(core, client, &problem);
         }
+    }
+
+    #[cold]
+    pub(crate) fn refused_origin(&mut self, core: &Core, slot: u32, origin: &str) {
+        let client = self.at(slot).origin;
+        self.log_refusal(core, client, &format_args!("{}: {}", UpgradeError::Origin, shorten(origin)));
     }
 
     #[cold]

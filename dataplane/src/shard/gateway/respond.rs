@@ -48,6 +48,8 @@ pub(super) struct Style {
     date: Date,
     /// The page that may read the response, or empty. Unlike that of `manner`, it keeps its memory.
     origin: String,
+    /// For the log.
+    refused_origin: Option<Box<str>>,
 }
 
 impl Default for Style {
@@ -68,6 +70,7 @@ impl Default for Style {
             caching: NO_STORE,
             date: Date::default(),
             origin: String::new(),
+            refused_origin: None,
         }
     }
 }
@@ -89,6 +92,7 @@ impl Style {
         let Some(origin) = head.origin else { return Ok(()) };
         // The requested host is no exception: any page can have its name resolve to this node.
         if !listener.admits(origin.as_bytes()) {
+            self.refused_origin = Some(origin.into());
             return Err(Problem::Origin);
         }
         origin.clone_into(&mut self.origin);
@@ -234,7 +238,10 @@ impl Exchange<'_> {
     pub fn refuse(&mut self, failure: &Failure) {
         let client = self.conn().origin;
         let cx = &mut self.sessions.router.cx;
-        cx.clients.log_refusal(&cx.core, client, &failure.message);
+        match self.state.style.refused_origin.take() {
+            Some(origin) => cx.clients.refused_origin(&cx.core, self.slot, &origin),
+            None => cx.clients.log_refusal(&cx.core, client, &failure.message),
+        }
         self.fail(failure, None);
     }
 

@@ -186,6 +186,9 @@ impl Transports {
         let mut manner = Manner::of(head, admits, names);
         manner.keep_alive &= !cx.core.draining;
         self.connection(slot).manner = manner;
+        if let Some(origin) = head.origin.as_ref().filter(|_| !admits) {
+            cx.clients.refused_origin(&cx.core, slot, origin);
+        }
         let is_preflight = admits && head.method == Method::Options && head.length.is_none();
         if let Some(target) = head.target.filter(|_| is_preflight) {
             let mut out = Vec::new();

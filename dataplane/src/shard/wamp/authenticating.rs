@@ -19,7 +19,7 @@ use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Serializer, Value};
 use model::metrics::Counter;
-use model::security::Method;
+use model::security::{Method, opaque};
 use model::snapshot::Anonymous;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -132,8 +132,14 @@ impl Sessions {
             admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
             ..Hello::default()
         };
-        let authid = if let Presented::Basic { user, .. } = &presented { user.as_str() } else { "" };
-        let [realm, authid] = [realm, authid].map(|name| shorten(name).to_owned());
+        let authid = match &presented {
+            Presented::Basic { user, .. } => user.clone(),
+            Presented::Bearer(key) | Presented::ApiKey(key) => {
+                opaque::split(opaque::API_KEY, key).map(|(user, _)| user).unwrap_or_default()
+            }
+            Presented::Nothing | Presented::Cookie(_) => String::new(),
+        };
+        let [realm, authid] = [realm, &authid].map(|name| shorten(name).to_owned());
         let login = conn.login.insert(LoggingIn::new(joining, None, Claimed { realm, authid }));
         hello.client.presence = Some(login.presence());
         self.request_login(slot, Step::Request(Box::new(hello), presented));
