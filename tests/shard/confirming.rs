@@ -139,7 +139,11 @@ fn the_procedure_of_a_dead_callee_is_free_without_control_planes() {
     listed(&json!({}), |world, _, far, _| {
         world.rig.kill_unnoticed(world.place.first);
         pass_seconds(world, 2);
+        world.rig.routes_stall = false;
         world.register(far, "p.a", json!({}));
+        let caller = world.join(true);
+        world.asks(caller, json!([48, null, {}, "p.a"]));
+        assert_eq!(codes(world, far), [68]);
         world.rig.kill(world.place.first);
     });
 }

@@ -40,11 +40,7 @@ impl Dealer {
             self.evict_ended(cx, wanted);
         }
         let held = self.home(realm).get(policy, uri).copied();
-        // If a node that seems dead is alive after all, the control planes revoke the later registration.
-        let refused = held.is_none() && !wish.force && {
-            let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
-            rivals(cx, wanted, wish).minus(withdrawn).iter().any(|node| !cx.relay.has_lost(node))
-        };
+        let refused = held.is_none() && !wish.force && !are_stale(cx, wanted, rivals(cx, wanted, wish));
         match held {
             None if !refused => {
                 let grant = cx.core.token();
@@ -94,7 +90,7 @@ impl Dealer {
             policy,
             uri: uri.into(),
             members,
-            forced: wish.force || replaces_withdrawn(cx, wanted, wish),
+            forced: wish.force || replaces_stale(cx, wanted, wish),
             is_first: wish.force || cx.routes.holders(realm, policy, uri).is_empty(),
             prefer_local: wish.prefer_local && may_prefer_local(wish.invoke),
             route_acks: RouteAcks { missing: cx.core.others(), token, waiting: Vec::new() },
@@ -308,14 +304,17 @@ fn rivals(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wi
     rivals
 }
 
-/// Whether the control plane lists a rival, although all holders have withdrawn. The new registration must
-/// then be claimed by force, or it would lose to the old one.
-pub(super) fn replaces_withdrawn(cx: &Context<impl Clients>, wanted: Registration<'_>, wish: Wish) -> bool {
-    let (realm, policy, uri) = wanted;
+/// Whether each of these holders has withdrawn the registration or has ended.
+fn are_stale(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, holders: NodeSet) -> bool {
     let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
-    !withdrawn.is_empty()
-        && cx.routes.holders(realm, policy, uri).minus(withdrawn).is_empty()
-        && !rivals(cx, wanted, wish).is_empty()
+    holders.minus(withdrawn).iter().all(|node| cx.relay.has_ended(node))
+}
+
+/// Whether the control plane lists a rival, although all holders are stale. The new registration must then be
+/// claimed by force, or it would lose to the old one.
+pub(super) fn replaces_stale(cx: &Context<impl Clients>, wanted: Registration<'_>, wish: Wish) -> bool {
+    let (realm, policy, uri) = wanted;
+    !rivals(cx, wanted, wish).is_empty() && are_stale(cx, wanted, cx.routes.holders(realm, policy, uri))
 }
 
 /// The latest registration time of a callee on another node, as far as this node knows.

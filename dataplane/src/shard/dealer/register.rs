@@ -11,7 +11,7 @@ use crate::mesh::{Item, Lost, Owner};
 use crate::shard::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::shard::core::text::shorten;
 use crate::shard::dealer::calls::is_order;
-use crate::shard::dealer::groups::replaces_withdrawn;
+use crate::shard::dealer::groups::replaces_stale;
 use crate::shard::dealer::names::{NOT_OWNER, is_of_name};
 use crate::shard::dealer::{Asker, Dealer, Procedure};
 use crate::shard::rights::{UNCHECKED, forbidden};
@@ -167,7 +167,7 @@ impl Dealer {
             return cx.refuse(slot, Request::Register, waiting.request, wamp::UNAVAILABLE, text);
         }
         let is_direct = options.wish.is_direct();
-        options.wish.force |= is_direct && replaces_withdrawn(cx, (realm, policy, &uri), options.wish);
+        options.wish.force |= is_direct && replaces_stale(cx, (realm, policy, &uri), options.wish);
         let missing = if is_direct { cx.core.others() } else { ShardSet::EMPTY };
         let token = cx.core.token();
         let procedure = Procedure {

@@ -45,6 +45,8 @@ pub(crate) struct Lane {
     holds_until: Instant,
     /// No circuit was open yet.
     is_new: bool,
+    /// Its port has refused a connection since the last open circuit.
+    has_ended: bool,
     pub fault: Fault,
     /// Requests may be sent to the node; otherwise it is only watched.
     pub is_used: bool,
@@ -123,6 +125,7 @@ impl Relay {
                         down_since: core.now,
                         holds_until: core.now + FIRST_HOLD_TIME,
                         is_new: true,
+                        has_ended: false,
                         fault: Fault::default(),
                         is_used: core.nodes.live().contains(index),
                         is_reachable: false,
@@ -167,6 +170,9 @@ impl Relay {
     pub fn lane_dial_failed(&mut self, core: &mut Core, dial: Dial, error: &io::Error) {
         if let Some(at) = self.dialing(dial) {
             self.set_lane_reachable(at, false);
+            if let Some(lane) = &mut self.lanes[at] {
+                lane.has_ended |= !lane.is_new && error.kind() == io::ErrorKind::ConnectionRefused;
+            }
             self.lane_fault(at, error);
             self.lane_back_off(core, at, "");
         }
@@ -179,10 +185,10 @@ impl Relay {
         }
     }
 
-    /// Whether the data plane of a node was reachable and is no longer.
-    pub fn has_lost(&self, node: u16) -> bool {
+    /// Whether the data plane of a node has ended, whatever the control plane says. Silence is no proof.
+    pub fn has_ended(&self, node: u16) -> bool {
         let lane = self.lanes.get(self.lane_of(node, 0)).and_then(Option::as_ref);
-        lane.is_some_and(|lane| !lane.is_new && !lane.is_reachable)
+        lane.is_some_and(|lane| lane.has_ended)
     }
 
     /// Schedules the next attempt to connect. `reason` applies if none was recorded.
@@ -203,7 +209,7 @@ impl Relay {
         let Some(lane) = self.lanes[at].as_mut() else { return };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         lane.state = LaneState::Linked { slot, open: true };
-        (lane.failures, lane.is_new) = (0, false);
+        (lane.failures, lane.is_new, lane.has_ended) = (0, false, false);
         self.uninformed.insert(lane.node);
         circuit.events_queued += std::mem::take(&mut lane.held_events);
         circuit.out.append_all(std::mem::take(&mut lane.held));
