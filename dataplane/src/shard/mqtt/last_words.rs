@@ -8,8 +8,8 @@
 //! The round of the new connection waits meanwhile, as for a [head start](super::head_starts).
 //!
 //! Invariants: an outranked connection ends within [`HEARING_TIME_MAX`]; what it retains from then on counts
-//! as published before its successor connected, by the successor's clock. Without word of a successor, its
-//! will counts against the values of other nodes from when the client was last known to be alive.
+//! as published before its successor connected, by the successor's clock. A will that a shard publishes
+//! right after a stall counts against the values of other nodes from before the stall.
 
 use crate::shard::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::shard::core::output::{ConnId, Output};
@@ -85,17 +85,13 @@ impl Sessions {
             // A will that goes through the disk begins the head start anew.
             self.mqtt.takeovers.head_starts.end(name, self.router.cx.core.now);
             self.schedule_head_starts();
-        } else if !self.router.cx.core.nodes.connected().is_empty() {
-            self.router.broker.retained.backdated = Some((slot, self.ticks_since_alive(slot)));
+        } else {
+            // The client may have moved during a stall, and the word of its successor is still unread.
+            let cx = &self.router.cx;
+            let stalled = cx.relay.stalled_since(cx.core.now).map(|since| ticks(cx.core.now - since));
+            self.router.broker.retained.backdated =
+                stalled.map(|ticks| (slot, ticks.try_into().unwrap_or(u16::MAX)));
         }
-    }
-
-    /// Whole ticks since the last sign of life. Input that has waited through a stall is none.
-    fn ticks_since_alive(&mut self, slot: u32) -> u16 {
-        let cx = &mut self.router.cx;
-        let silent = (cx.core.tick - cx.clients.at(slot).last_heard).saturating_sub(1);
-        let stalled = cx.relay.stalled_since(cx.core.now).map_or(0, |since| ticks(cx.core.now - since));
-        silent.max(stalled).try_into().unwrap_or(u16::MAX)
     }
 
     pub(super) fn end_last_words(&mut self, slot: u32) {
