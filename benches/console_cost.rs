@@ -6,15 +6,12 @@
 //! first figure, which an executable without a console can give too. Without `--bench` it only checks that
 //! everything works.
 
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use serde_json::{Value, json};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
-use support::cluster::Cluster;
-use support::console::{Events, ask, new_token};
-use support::{Client, Node, Setup, Wire};
+use testkit::cluster::Cluster;
+use testkit::console::{Events, ask, new_token};
+use testkit::{Client, Node, Setup, Wire};
 
 /// `REFRESH_MS` of the page.
 const REFRESH: Duration = Duration::from_secs(5);

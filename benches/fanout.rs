@@ -5,8 +5,8 @@
 //! serializers and framings, so the payload is transcoded twice and the event is encoded three times,
 //! whatever the number of receivers.
 
-mod support;
-
+// The allocator of the product.
+use allocator as _;
 use base::ids::BootEpoch;
 use codec::transport::Framing;
 use codec::wamp::encode::{self, Field};
@@ -14,8 +14,8 @@ use codec::wamp::message::code;
 use codec::wamp::{Payload, Serializer};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dataplane::shard::{ConnId, Shard};
+use rig::bench::{SERIALIZER, args, config, connect_with, frame, frame_with, is_measured, receive, shard};
 use std::time::{Duration, Instant};
-use support::{SERIALIZER, args, config, connect_with, frame, frame_with, is_measured, receive, shard};
 
 /// The framing and serializer of most clients.
 const PLAIN: (Framing, Serializer) = (Framing::RawSocket, SERIALIZER);
@@ -79,7 +79,7 @@ fn fan_out(c: &mut Criterion) {
 /// subscriber, both for topics that fit into the route cache and for more of them.
 fn patterns(c: &mut Criterion) {
     // `cargo test` runs this once, with few patterns.
-    support::start_background_thread();
+    allocator::start_background_thread();
     let subscriptions: u64 = if is_measured() { 100_000 } else { 1_000 };
     let mut group = c.benchmark_group("patterns");
     let args = args();

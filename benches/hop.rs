@@ -6,9 +6,8 @@
 //! --chunks N` runs N chunks of one case without measuring them. The difference between two such runs under
 //! callgrind is the number of instructions per message.
 
-mod support;
-
 use base::ids::{BootEpoch, NodeId};
+use benchkit::cpu_time::cpu_time;
 use codec::wamp::message::code;
 use codec::wamp::{Payload, encode};
 use dataplane::feed::{FeedDown, FeedUp};
@@ -17,12 +16,11 @@ use model::config::Config;
 use model::keys::ClusterKeys;
 use model::noise::{Entropy, Purpose, Terms};
 use model::uplink::{Claim, Peer, RouteChange};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Instant;
-use support::cpu_time::cpu_time;
-use support::{
+use rig::bench::{
     ID_PLACEHOLDER, Numbered, PAYLOAD_BYTES, SERIALIZER, args, config, connect, frame, is_measured, median,
 };
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Instant;
 
 const URI: &str = "com.example.uri";
 /// First slot of the connections between the nodes. The relay listener comes after the two for clients.
@@ -176,7 +174,7 @@ fn shard(at: usize, now: Instant) -> Shard {
         tls: None,
         entropy: Entropy::new([at as u8 + 1; 32]),
     });
-    support::shard(config, now)
+    rig::bench::shard(config, now)
 }
 
 /// Messages from one client to another. Calls are answered.
@@ -246,7 +244,7 @@ impl Case {
 }
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let value = |name: &str| arguments.iter().skip_while(|argument| *argument != name).nth(1);
     let (rounds, messages) = if is_measured() { (ROUNDS, MESSAGES) } else { (1, 1) };

@@ -5,18 +5,16 @@
 //! `cargo test` uses a tenth of that. Each turn is timed separately, in CPU time of its thread, including its
 //! messages to other shards and the link thread.
 
-mod support;
-
 use base::ids::{BootEpoch, ShardId};
+use benchkit::cpu_time::cpu_time;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload};
 use dataplane::feed::FeedDown;
 use dataplane::shard::{ConnId, Machine, Output, Shard};
 use model::config::Config;
+use rig::bench::{SERIALIZER, config, connect, frame, is_measured};
 use std::time::{Duration, Instant};
-use support::cpu_time::cpu_time;
-use support::{SERIALIZER, config, connect, frame, is_measured};
 
 const FULL: usize = 10_000;
 const SMOKE: usize = 1_000;
@@ -31,7 +29,7 @@ const SUBSCRIPTIONS_EACH: usize = 10;
 const CONN: ConnId = ConnId { slot: 0, generation: 1 };
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let measure = is_measured();
     let (subscriptions, rounds) = if measure { (FULL, ROUNDS) } else { (SMOKE, 2) };
     for has_listener in [false, true] {
@@ -331,5 +329,5 @@ impl Bench {
 fn shard(index: usize, now: Instant) -> Shard {
     let mut config = config(index, SHARDS, BootEpoch(1));
     config.limits.subscriptions_max = config.limits.subscriptions_max.max(FULL as u32);
-    support::shard(config, now)
+    rig::bench::shard(config, now)
 }

@@ -4,18 +4,16 @@
 //! `cargo bench --bench lookup` uses 1 k, 100 k and 1 M routes. `cargo bench --bench lookup -- --test` and
 //! `cargo test` run each case once on 1 k routes. Each case checks its results and prints their checksum.
 
-mod support;
-
 use apispec::{Spec, Table, normalize};
 use base::ids::{Match, RealmId, RouteKind};
 use base::pattern::PatternMap;
+use benchkit::cpu_time::CpuTime;
 use criterion::{BenchmarkId, Criterion, Throughput};
 use model::snapshot::{Route, Snapshot, Source, build};
+use rig::bench::is_measured;
 use serde_json::{Value, json};
 use std::hint::black_box;
 use std::time::Duration;
-use support::cpu_time::CpuTime;
-use support::is_measured;
 
 const REALM: RealmId = RealmId(42);
 const KIND: RouteKind = RouteKind::Topic;
@@ -29,7 +27,7 @@ const FULL: [usize; 3] = [1_000, 100_000, 1_000_000];
 const SMOKE: [usize; 1] = [1_000];
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let sizes: &[usize] = if is_measured() { &FULL } else { &SMOKE };
     let mut criterion = Criterion::default()
         .with_measurement(CpuTime)

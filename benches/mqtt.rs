@@ -3,18 +3,9 @@
 //! docs/operating/loadgen.md has the options. Without `--bench`, a few messages of each kind go through
 //! Signalbox.
 
-#[allow(dead_code, reason = "this bench has its own loads")]
-#[path = "support/loads.rs"]
-mod loads;
-#[path = "support/peers.rs"]
-mod peers;
-#[allow(dead_code, reason = "this bench has no relays")]
-#[path = "support/servers.rs"]
-mod servers;
-
-use loads::{Figure, Loadgen, Options, median, number};
+use benchkit::loads::{Figure, Loadgen, Options, median, number};
+use benchkit::servers::{Cpus, Result, Server};
 use serde_json::Value;
-use servers::{Cpus, Result, Server};
 use std::process::ExitCode;
 
 /// One way to run a load. The first variant of a load is the base of the ratios.
@@ -87,7 +78,7 @@ fn run() -> Result<()> {
     }
     let options = Options::parse(&arguments)?;
     let mut servers = vec![node(cpus)?];
-    for peer in peers::PEERS.iter().filter(|peer| BROKERS.iter().any(|it| it.server == peer.name)) {
+    for peer in benchkit::peers::PEERS.iter().filter(|peer| BROKERS.iter().any(|it| it.server == peer.name)) {
         match peer.find() {
             Some(program) => servers.push(peer.start(&program, cpus.server)?),
             None => println!("skipped mqtt, {0}: {0} is not on the PATH", peer.program),
@@ -145,7 +136,7 @@ fn idle(cpus: Cpus) -> Result<()> {
 }
 
 fn node(cpus: Cpus) -> Result<Server> {
-    let mut node = Server::node_for("mqtt", "signalbox", &servers::signalbox(), cpus)?;
+    let mut node = Server::node_for("mqtt", "signalbox", &benchkit::servers::signalbox(), cpus)?;
     node.extra.push("--protocol=mqtt".into());
     Ok(node)
 }

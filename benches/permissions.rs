@@ -4,21 +4,19 @@
 //! The benchmark drives one shard as `io` does and without a kernel, so a whole node loses less. It measures
 //! the cases to compare in turn and prints the median of the rounds' ratios.
 
-mod support;
-
 use base::ids::{BootEpoch, Match, RealmId};
+use benchkit::cpu_time::cpu_time;
 use codec::wamp::Payload;
 use codec::wamp::encode;
 use codec::wamp::message::code;
 use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{ConnId, Machine, Shard};
 use model::security::{Grant, Group, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use support::cpu_time::cpu_time;
-use support::{
+use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 const GROUPS: usize = 1_000;
 const GRANTS: usize = 10_000;
@@ -159,7 +157,7 @@ fn revoke(sessions: u32) {
 }
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let (rounds, steps) = if is_measured() { (200, 5_000) } else { (1, 10) };
     let security = Arc::new(security());
     let built = (0..if is_measured() { 20 } else { 1 }).map(|_| {

@@ -5,9 +5,8 @@
 //! time of its thread; the longest one shows for how long it can block its core. Separate threads build and
 //! check snapshots, and nothing waits for them; their times are shown too.
 
-mod support;
-
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
+use benchkit::cpu_time::cpu_time;
 use bytes::Bytes;
 use cluster::routes::publisher::Policy;
 use cluster::routes::snapshot::SnapshotInput;
@@ -16,11 +15,10 @@ use dataplane::feed::{FeedDown, FeedUp, SharedSnapshot};
 use dataplane::shard::{Machine, Shard};
 use model::snapshot::Snapshot;
 use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RouteChange, Up};
+use rig::bench::{config, is_measured};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::catalog::Catalog;
-use support::cpu_time::cpu_time;
-use support::{config, is_measured};
 
 const FULL: usize = 1_000_000;
 const SMOKE: usize = 20_000;
@@ -34,7 +32,7 @@ const SNAPSHOTS: usize = 10;
 const OVERLAY: usize = cluster::routes::remote::UNFOLDED_MAX as usize;
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let routes = if is_measured() { FULL } else { SMOKE };
     println!("{routes} routes; microseconds of CPU time of one step");
     println!("{:<58} {:>7} {:>8} {:>8} {:>8}", "", "steps", "p50", "p99", "longest");

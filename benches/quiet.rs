@@ -6,14 +6,11 @@
 //! only checks that everything works. Both clients run on one thread, which sleeps as long as the node does.
 //! A plain echo thread shows how much of the difference is due to the machine.
 
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
-use support::{Client, Node, Setup, Wire};
+use testkit::{Client, Node, Setup, Wire};
 
 const SILENCES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(1), Duration::from_millis(10), Duration::from_secs(1)];

@@ -8,19 +8,17 @@
 //! The benchmark drives one shard, with the caller and all callees, as `io` does and without a kernel. It
 //! measures the cases to compare in turn and prints the median of the rounds' ratios.
 
-mod support;
-
 use base::ids::BootEpoch;
+use benchkit::cpu_time::cpu_time;
 use codec::wamp::Payload;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use dataplane::shard::{ConnId, Shard};
 use model::share::Invoke;
-use std::time::Instant;
-use support::cpu_time::cpu_time;
-use support::{
+use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
+use std::time::Instant;
 
 const CALLEES: u32 = 1_000;
 const URI: &str = "com.example.procedure";
@@ -141,7 +139,7 @@ fn compare(rounds: usize, mut round: impl FnMut() -> (f64, f64)) -> (f64, f64) {
 }
 
 fn main() {
-    support::start_background_thread();
+    allocator::start_background_thread();
     let (rounds, calls, callees) = if is_measured() { (31, 20_000, CALLEES) } else { (1, 100, 10) };
     let mut plain = Bench::new(Callees::Own(1), &[]);
     let mut own = Bench::new(Callees::Own(callees), &[]);

@@ -1,6 +1,5 @@
 //! `signalbox`: parses the command line, loads the configuration, starts the log and calls a plane.
 
-mod allocator;
 mod check;
 mod cli;
 mod log;

@@ -1,14 +1,12 @@
 //! Administration of security on a real node: the first administrator, tokens, commands, the audit log, calls
 //! by WAMP, backups.
 
-mod support;
-
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use support::cluster::{Cluster, free_ports, get, key_file};
-use support::http::Answer;
-use support::{Client, Node, Setup, Wire, eventually, http};
+use testkit::cluster::{Cluster, free_ports, get, key_file};
+use testkit::http::Answer;
+use testkit::{Client, Node, Setup, Wire, eventually, http};
 
 /// One request with a token.
 fn request(node: &Node, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {

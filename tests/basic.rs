@@ -1,9 +1,7 @@
 //! The basic profile on a real node: every message on every transport and serializer, across shards.
 
-mod support;
-
 use serde_json::{Value, json};
-use support::{Client, Node, Wire};
+use testkit::{Client, Node, Wire};
 
 use codec::wamp::Serializer;
 
@@ -255,7 +253,7 @@ fn a_compatible_realm_takes_what_real_clients_send() {
 #[test]
 fn a_strict_realm_wants_request_ids_in_sequence() {
     let realms = "[[realm]]\nname = \"realm1\"\ndegree = \"strict\"\n";
-    let node = Node::with(support::Setup::tables(realms));
+    let node = Node::with(testkit::Setup::tables(realms));
     let mut client = Client::join(&node, Wire::PLAIN);
     client.subscribe("com.example.a");
     client.publish("com.example.a", &json!([]));
@@ -504,7 +502,7 @@ fn a_callee_that_leaves_fails_its_calls_at_once() {
         }
         // The procedure is free again.
         let mut heir = Client::join(&node, Wire::PLAIN);
-        support::eventually("the procedure is free", || {
+        testkit::eventually("the procedure is free", || {
             (heir.ask(json!([64, 0, {}, "com.example.left"]))[0] == 65).then_some(())
         });
         let request = callers[0].request(json!([48, 0, {}, "com.example.left"]));
@@ -512,7 +510,7 @@ fn a_callee_that_leaves_fails_its_calls_at_once() {
         heir.send(&json!([70, invocation[1], {}, ["heir"]]));
         assert_eq!(callers[0].reply(request)[3], json!(["heir"]));
         hang_up(&mut heir);
-        support::eventually("the heir's procedure is gone", || {
+        testkit::eventually("the heir's procedure is gone", || {
             let answer = callers[0].ask(json!([48, 0, {}, "com.example.left"]));
             (answer[4] == "wamp.error.no_such_procedure").then_some(())
         });
@@ -552,7 +550,7 @@ fn a_caller_that_leaves_does_not_disturb_the_callee() {
 #[test]
 fn sessions_of_different_realms_do_not_meet() {
     let realms = "[[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"realm2\"\n";
-    let node = Node::with(support::Setup::tables(realms));
+    let node = Node::with(testkit::Setup::tables(realms));
     let mut here = Client::join(&node, Wire::PLAIN);
     let mut there = Client::join_realm(&node, Wire::PLAIN, "realm2");
     let ids = [here.subscribe("com.example.a"), there.subscribe("com.example.a")];

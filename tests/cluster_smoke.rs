@@ -1,14 +1,12 @@
 //! Real nodes on loopback act as one router: a realm made on one is usable on all, events and calls cross,
 //! and state survives a restart of either process.
 
-mod support;
-
 use base::ids::{Match, RealmId, RouteKind, route_id};
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use support::cluster::{Cluster, get};
-use support::{Client, Node, Setup, Wire, eventually, http};
+use testkit::cluster::{Cluster, get};
+use testkit::{Client, Node, Setup, Wire, eventually, http};
 
 const WIRE: Wire = Wire::raw(Serializer::MsgPack);
 fn put_realm(node: &Node, name: &str) {

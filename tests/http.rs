@@ -1,11 +1,9 @@
 //! Sessions by HTTP with a real node of two shards: requests come to either.
 
-mod support;
-
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use support::{Client, Node, PATIENCE, Setup, Wire};
+use testkit::{Client, Node, PATIENCE, Setup, Wire};
 
 /// A node with one more listener, and the address of that.
 fn node(listener: &str) -> (Node, SocketAddr) {

@@ -1,11 +1,9 @@
 //! Either process may die or be told to end, and clients see what was promised.
 
-mod support;
-
 use serde_json::json;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use support::{Client, Node, Setup, Wire, eventually};
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 /// Enough sessions that the kernel puts some on each shard.
 const SPREAD: usize = 8;
@@ -280,7 +278,7 @@ fn no_thread_but_its_own_runs_on_the_cpu_of_a_shard() {
             "skipped no_thread_but_its_own_runs_on_the_cpu_of_a_shard: this machine has one CPU"
         );
     };
-    let node = Node::with(support::Setup { cores: first.to_string(), ..support::Setup::default() });
+    let node = Node::with(testkit::Setup { cores: first.to_string(), ..testkit::Setup::default() });
     let (mut shards, mut of_allocator) = (0, 0);
     for pid in [node.control_pid(), node.data_pid().expect("a data plane")] {
         for thread in std::fs::read_dir(format!("/proc/{pid}/task")).expect("threads") {

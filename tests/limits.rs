@@ -1,12 +1,10 @@
 //! Every configured bound, at its edge.
 
-mod support;
-
 use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::Read;
 use std::net::TcpStream;
-use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 /// One shard, so that the node's limits are not divided.
 fn one_shard(tables: &str) -> Setup {

@@ -1,7 +1,5 @@
 //! What listeners can be told: both transports on one port, PROXY headers, IPv6, Unix-domain sockets.
 
-mod support;
-
 use codec::transport::Framing;
 use codec::wamp::Serializer;
 use serde_json::json;
@@ -9,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::PathBuf;
-use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 /// A node with one more listener, and the address of that.
 fn node(listener: &str) -> (Node, SocketAddr) {
@@ -143,7 +141,7 @@ fn unix_node(folder: &tempfile::TempDir) -> (Node, PathBuf) {
 
 /// The values of a metric, by shard.
 fn by_shard(node: &Node, name: &str) -> Vec<f64> {
-    let answer = support::http::get(node.admin().expect("the admin address"), "/metrics").expect("/metrics");
+    let answer = testkit::http::get(node.admin().expect("the admin address"), "/metrics").expect("/metrics");
     let of_name = |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'));
     let values = answer.body.lines().filter(of_name).filter_map(|line| line.rsplit_once(' '));
     values.map(|(_, value)| value.parse().expect("a number")).collect()

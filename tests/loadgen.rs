@@ -1,10 +1,8 @@
 //! The load generator against a real node.
 
-mod support;
-
 use serde_json::Value;
 use std::process::Command;
-use support::{Node, Wire};
+use testkit::{Node, Wire};
 
 #[test]
 fn a_report_has_figures_of_every_shard_and_of_the_kernel() {

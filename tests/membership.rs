@@ -1,13 +1,11 @@
 //! Three real nodes on loopback find each other, notice a death, a return and a good-bye.
 
-mod support;
-
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use support::cluster::{free_ports, get, key_file};
-use support::{Node, Setup, eventually};
+use testkit::cluster::{free_ports, get, key_file};
+use testkit::{Node, Setup, eventually};
 
 fn setup(keys: &Path, env: &str, port: u16, seed: u16) -> Setup {
     Setup::tables(&format!(

@@ -1,11 +1,9 @@
 //! The meta API on a real node of several shards, whatever shard the kernel gives a connection to.
 
-mod support;
-
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use support::{Client, Node, Wire};
+use testkit::{Client, Node, Wire};
 
 fn call(client: &mut Client, procedure: &str, args: &Value) -> Value {
     client.ask(json!([48, 0, {}, procedure, args]))[3].clone()

@@ -1,12 +1,10 @@
 //! An operator changes a node that runs: signals, a configuration that is read again, a data plane that is
 //! replaced.
 
-mod support;
-
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use support::{Client, Node, Setup, Wire, eventually};
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 /// The first two CPUs of this process; none on a machine with one.
 fn two_cpus(test: &str) -> Option<[u32; 2]> {
@@ -178,7 +176,7 @@ fn a_data_plane_of_its_own_is_ended_so_that_its_unit_starts_another() {
     };
     let (mut control, mut data) = (spawn(&["control"]), spawn(&["data"]));
     let ready = || {
-        let answer = support::http::get(node.admin()?, "/ready").ok()?;
+        let answer = testkit::http::get(node.admin()?, "/ready").ok()?;
         (answer.status == 200).then_some(())
     };
     eventually("the node is ready", ready);

@@ -1,13 +1,11 @@
 //! Clients of real nodes come back to their sessions: on every transport and serializer, on any shard, on
 //! another node.
 
-mod support;
-
 use codec::transport::{FrameKind, Framing};
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
-use support::cluster::Cluster;
-use support::{Client, Node, Setup, Wire, eventually};
+use testkit::cluster::Cluster;
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 const TOPIC: &str = "com.example.topic";
 

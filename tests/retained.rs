@@ -1,10 +1,8 @@
 //! What topics retain is there after kills and orderly stops of real nodes.
 
-mod support;
-
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use support::{Client, Node, Wire};
+use testkit::{Client, Node, Wire};
 
 /// The last number of each topic.
 type Numbers = BTreeMap<String, u64>;

@@ -1,11 +1,9 @@
 //! Rules of realms and roles on real nodes: from the configuration file, from the command line, on another
 //! node.
 
-mod support;
-
 use serde_json::{Value, json};
-use support::cluster::Cluster;
-use support::{Client, Node, Setup, Wire, eventually};
+use testkit::cluster::Cluster;
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 const REALM: &str = "com.example.ruled";
 const RULES: &str = "features_off = [\"shared_registration\"]\npayload_max = \"1KiB\"\n";

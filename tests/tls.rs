@@ -1,8 +1,6 @@
 //! TLS for clients of a real node: versions, names, certificates of clients, renewal, and those who speak
 //! something else.
 
-mod support;
-
 use codec::wamp::Serializer;
 use rcgen::date_time_ymd;
 use rustls::crypto::ring::cipher_suite;
@@ -11,8 +9,8 @@ use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, UNIX_EPOCH};
-use support::tls::{Authority, Folder, Pair, client, client_with, greet, plain_client, tunnel};
-use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
+use testkit::tls::{Authority, Folder, Pair, client, client_with, greet, plain_client, tunnel};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 const NAME: &str = "node.example";
 /// A RawSocket handshake for MessagePack.

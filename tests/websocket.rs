@@ -1,8 +1,6 @@
 //! What WebSocket adds to messages on a real node: batches of them (WAMP, advanced profile, "Message
 //! Batching").
 
-mod support;
-
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::transport::{
     Frame, FrameKind, Framer, Framing, Role, Subprotocol, batch, upgrade, write_client_frame,
@@ -11,8 +9,8 @@ use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use support::client::{decode, encode};
-use support::{Node, PATIENCE, Wire};
+use testkit::client::{decode, encode};
+use testkit::{Node, PATIENCE, Wire};
 
 /// A WebSocket connection that shows frames as they are.
 struct Raw {
@@ -215,7 +213,7 @@ fn the_bound_of_a_message_is_that_of_a_batch() {
 mod compression {
     use super::*;
     use codec::transport::deflate::{Deflater, Inflater, write_client_frame};
-    use support::Setup;
+    use testkit::Setup;
 
     /// A client that offers compression in its own words.
     struct Compressed {

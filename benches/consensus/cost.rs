@@ -1,12 +1,12 @@
 //! The cost of the core to a cluster that makes no calls to it.
 
 use crate::Size;
-use crate::loads::{Figure, LOADS, Loadgen, median};
 use crate::nodes::{acquire, leader, with_core, without_core};
-use crate::servers::{Cpus, Result};
-use crate::support::{Client, Node, Wire};
+use benchkit::loads::{Figure, LOADS, Loadgen, median};
+use benchkit::servers::{Cpus, Result};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::{Client, Node, Wire};
 
 pub fn idle(off: &[Node], on: &[Node], size: &Size) {
     let time = Duration::from_secs_f64(if size.is_full { size.seconds * 10.0 } else { size.seconds });

@@ -1,10 +1,10 @@
 //! Kills the leader again and again.
 
 use crate::nodes::{VOTERS, call, leader, with_core};
-use crate::support::{Client, Node, Wire, eventually};
 use crate::{Size, print_times};
 use serde_json::json;
 use std::time::{Duration, Instant};
+use testkit::{Client, Node, Wire, eventually};
 
 /// A trial is mostly waiting, so several clusters share the trials.
 pub fn run(size: &Size) {

@@ -13,18 +13,10 @@
 
 mod cost;
 mod failover;
-#[allow(dead_code, reason = "the ratios to a bare relay are not judged here")]
-#[path = "../support/loads.rs"]
-mod loads;
 mod nodes;
-#[allow(dead_code, reason = "these nodes start as clusters")]
-#[path = "../support/servers.rs"]
-mod servers;
 mod services;
-#[path = "../../tests/support/mod.rs"]
-mod support;
 
-use loads::Options;
+use benchkit::loads::Options;
 use std::cell::LazyCell;
 use std::time::Duration;
 
@@ -35,7 +27,7 @@ struct Size {
     seconds: f64,
 }
 
-fn main() -> servers::Result<()> {
+fn main() -> benchkit::servers::Result<()> {
     let (size, only) = options(std::env::args().skip(1).collect())?;
     let wants = |part: &str| part.contains(&only);
     if !PARTS.into_iter().any(wants) {
@@ -60,7 +52,7 @@ fn main() -> servers::Result<()> {
     Ok(())
 }
 
-fn options(mut arguments: Vec<String>) -> servers::Result<(Size, String)> {
+fn options(mut arguments: Vec<String>) -> benchkit::servers::Result<(Size, String)> {
     if !arguments.iter().any(|argument| argument == "--bench") {
         return Ok((Size { is_full: false, trials: 1, rounds: 1, seconds: 0.1 }, String::new()));
     }

@@ -1,9 +1,9 @@
 //! Clusters with and without a core, and calls to their services.
 
-use crate::servers::{Cpus, signalbox};
-use crate::support::cluster::{Cluster, get};
-use crate::support::{Client, Node, eventually};
+use benchkit::servers::{Cpus, signalbox};
 use serde_json::{Value, json};
+use testkit::cluster::{Cluster, get};
+use testkit::{Client, Node, eventually};
 
 /// Three voters. Further nodes are outside the core.
 pub fn with_core(count: usize) -> Cluster {

@@ -1,12 +1,12 @@
 //! The speed of locks and names, with sessions on all nodes.
 
-use crate::loads::median;
 use crate::nodes::{acquire, call};
-use crate::support::{Client, Node, PATIENCE, Wire, eventually};
 use crate::{Size, print_times};
+use benchkit::loads::median;
 use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
+use testkit::{Client, Node, PATIENCE, Wire, eventually};
 
 pub fn locks(nodes: &[Node], size: &Size) {
     let many = if size.is_full { 48 } else { 3 };

@@ -9,18 +9,6 @@
 //! Options: `-- --rounds N`, `-- --seconds S`. Without `--bench` it only checks that events reach the other
 //! node.
 
-#[path = "../../src/allocator.rs"]
-mod allocator;
-#[path = "../relay_limit/bare.rs"]
-mod bare;
-#[path = "../../tests/relay/cluster.rs"]
-mod cluster;
-#[path = "../relay_limit/hub.rs"]
-mod hub;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
-use cluster::Cluster;
 use model::config::Cores;
 use serde_json::Value;
 use std::error::Error;
@@ -28,6 +16,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
+use testkit::planes::Cluster;
 
 /// CPU of the first node, and of the second if they share one.
 const NEAR_CPU: u32 = 0;
@@ -104,14 +93,14 @@ fn two_nodes(place: Place) -> Cluster {
 fn smoke() -> Result<(), Box<dyn Error>> {
     let cluster = Cluster::start(2, 1, |_| {});
     cluster.wait_connected(&[0, 1]);
-    let join = |at: usize| -> Result<support::Client, Box<dyn Error>> {
-        let mut client = support::Client::connect_to(cluster.nodes[at].rawsocket, support::Wire::PLAIN)?;
+    let join = |at: usize| -> Result<testkit::Client, Box<dyn Error>> {
+        let mut client = testkit::Client::connect_to(cluster.nodes[at].rawsocket, testkit::Wire::PLAIN)?;
         client.hello("realm1");
         Ok(client)
     };
     let (mut near, mut far) = (join(0)?, join(1)?);
     far.subscribe("com.example.t");
-    support::eventually("an event crosses", || {
+    testkit::eventually("an event crosses", || {
         near.publish("com.example.t", &serde_json::json!([1]));
         (!far.arrived().is_empty()).then_some(())
     });
@@ -140,7 +129,7 @@ fn serve_bare(place: Place) -> Result<(), Box<dyn Error>> {
         [(alone, None, near_cpu), (far, None, far_cpu), (near, Some(onward), near_cpu)]
     {
         std::thread::spawn(move || {
-            if let Err(error) = bare::relay(listener, cpu, onward) {
+            if let Err(error) = benchkit::bare::relay(listener, cpu, onward) {
                 eprintln!("a relay ended: {error}");
             }
         });

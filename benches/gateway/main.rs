@@ -6,24 +6,15 @@
 //! `cargo bench --bench gateway` takes `--rounds N` and `--seconds S`; `SIGNALBOX_BIN` and `LOADGEN_BIN` name
 //! other executables. Without `--bench` it runs briefly, as a test that judges no figure.
 
-#[allow(dead_code, reason = "the standard loads are not used")]
-#[path = "../support/loads.rs"]
-mod loads;
-#[allow(dead_code, reason = "the node needs a WebSocket listener")]
-#[path = "../support/servers.rs"]
-mod servers;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
+use benchkit::loads::{Figure, Loadgen, Options, median};
+use benchkit::servers::{Cpus, Result, Server, pin};
 use codec::transport::{Frame, Framer, Framing, Role, write_message};
 use codec::wamp::{Message, Serializer, decode, encode};
-use loads::{Figure, Loadgen, Options, median};
-use servers::{Cpus, Result, Server, pin};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use support::{Client, Node, Setup, Wire, nginx};
+use testkit::{Client, Node, Setup, Wire, nginx};
 
 const CONNECTIONS: &str = "64";
 /// The length of the load generator's 128 bytes as a JSON string.
@@ -43,11 +34,11 @@ fn main() -> Result<()> {
     let setup = Setup::tables(&format!("[control]\ncpus = \"{}\"", cpus.load));
     let node = Node::with(Setup {
         cores: cpus.server.to_string(),
-        binary: servers::signalbox().canonicalize()?,
+        binary: benchkit::servers::signalbox().canonicalize()?,
         ..setup
     });
     let (address, pid) = (node.address(Wire::web(JSON)), node.data_pid().ok_or("no data plane")?);
-    let (folder, body) = (support::tls::Folder::new(), format!("[\"{}\"]", "x".repeat(TEXT_BYTES)));
+    let (folder, body) = (testkit::tls::Folder::new(), format!("[\"{}\"]", "x".repeat(TEXT_BYTES)));
     let script = folder.write("post.lua", &format!("wrk.method = 'POST'\nwrk.body = '{body}'"));
     let backend = start_nginx(cpus.load, "", &format!("return 200 '{body}';"))?;
     let upstream =

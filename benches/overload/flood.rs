@@ -3,7 +3,7 @@
 //! Publishers write one encoded block again and again. Subscribers let the kernel discard what arrives and
 //! count its bytes. So one CPU outruns the router even if this code is not optimised.
 
-use crate::servers::{Result, START_TIME};
+use benchkit::servers::{Result, START_TIME};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload, Serializer, encode};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

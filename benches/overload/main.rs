@@ -6,16 +6,10 @@
 //! and calls get through a small flood.
 
 mod flood;
-#[allow(dead_code, reason = "this bench has its own loads")]
-#[path = "../support/loads.rs"]
-mod loads;
-#[allow(dead_code, reason = "this bench has no relay")]
-#[path = "../support/servers.rs"]
-mod servers;
 
+use benchkit::loads::{Figure, Loadgen, Options, median, number};
+use benchkit::servers::{Cpus, Result, Server};
 use flood::{Flood, PAYLOAD_BYTES, Rates};
-use loads::{Figure, Loadgen, Options, median, number};
-use servers::{Cpus, Result, Server};
 use std::process::ExitCode;
 
 const PAIRS: usize = 64;
@@ -91,7 +85,7 @@ impl Bench {
 
     /// Each phase has a new node, so it inherits no backlog.
     fn phase(&self, window: Option<usize>) -> Result<Phase> {
-        let node = Server::node("signalbox", &servers::signalbox(), self.cpus)?;
+        let node = Server::node("signalbox", &benchkit::servers::signalbox(), self.cpus)?;
         let mut flood = Flood::through(node.address, self.pairs, self.topics)?;
         // Fills the buffers of the sockets.
         self.on_load_cpu(|| flood.run(window, |time| time.as_secs_f64() > self.seconds.min(0.5)))?;
@@ -121,7 +115,7 @@ impl Bench {
     /// Uses a thread of its own, because child processes would inherit its CPU and its priority.
     fn on_load_cpu(&self, publish: impl FnOnce() -> Result<Rates> + Send) -> Result<Rates> {
         let work = || -> Result<Rates> {
-            servers::pin(self.cpus.load)?;
+            benchkit::servers::pin(self.cpus.load)?;
             rustix::process::nice(self.nice)?;
             publish()
         };

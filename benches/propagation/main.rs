@@ -11,16 +11,13 @@
 //! Options: `-- --tries N`, `-- --objects N`. Without `--bench` each case runs only a few times, as a test.
 //! The nodes share the machine with this program, so it should be idle otherwise.
 
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
-use support::cluster::{Cluster, get};
-use support::{Client, Node, Wire, http};
+use testkit::cluster::{Cluster, get};
+use testkit::{Client, Node, Wire, http};
 
 /// Time between publications and between attempts to join.
 const POLL_INTERVAL: Duration = Duration::from_micros(250);

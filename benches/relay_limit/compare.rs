@@ -1,7 +1,7 @@
 //! Runs each load against each of the three servers in turn, for several rounds, and prints the medians.
 
-use crate::loads::{Figure, LOADS, Load, Loadgen, Options, median};
-use crate::servers::{Cpus, START_TIME, Server, signalbox};
+use benchkit::loads::{Figure, LOADS, Load, Loadgen, Options, median};
+use benchkit::servers::{Cpus, START_TIME, Server, signalbox};
 use std::error::Error;
 use std::io::{Read, Write};
 use std::net::TcpStream;

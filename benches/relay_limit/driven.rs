@@ -1,7 +1,7 @@
 //! The relay in place of a shard: it uses the data plane's loop, threads and rings, but not its protocols.
 
-use super::hub::Hub;
 use base::ids::{BootEpoch, ShardId, ShardSet};
+use benchkit::hub::Hub;
 use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::io::{Accepting, Features, Plan, Waker, spawn_machines};
 use dataplane::secrets::ListenerTls;

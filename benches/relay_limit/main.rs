@@ -14,15 +14,8 @@
 //! Bytes from a `both` member go to the other one of its group. There are no acknowledgements, and bytes
 //! without a receiver are dropped.
 
-mod bare;
 mod compare;
 mod driven;
-mod hub;
-#[path = "../support/loads.rs"]
-mod loads;
-#[allow(dead_code, reason = "these relays pin themselves")]
-#[path = "../support/servers.rs"]
-mod servers;
 
 use std::error::Error;
 use std::net::{SocketAddr, TcpListener};
@@ -44,13 +37,13 @@ fn run(arguments: &[String]) -> Result<(), Box<dyn Error>> {
         [serve, kind, address, cpu] if serve == "--serve" => {
             let (address, cpu): (SocketAddr, u32) = (address.parse()?, cpu.parse()?);
             match kind.as_str() {
-                "bare" => Ok(bare::relay(TcpListener::bind(address)?, cpu, None)?),
+                "bare" => Ok(benchkit::bare::relay(TcpListener::bind(address)?, cpu, None)?),
                 "driven" => Ok(driven::serve(address, cpu)?),
                 _ => Err("--serve bare|driven ADDRESS CPU".into()),
             }
         }
         // `cargo test` passes no argument; `cargo bench` passes `--bench`.
         [] => compare::smoke(),
-        _ => compare::run(&loads::Options::parse(arguments)?),
+        _ => compare::run(&benchkit::loads::Options::parse(arguments)?),
     }
 }

@@ -1,14 +1,14 @@
 //! How soon changes hold on three nodes. Times count from the request to the last node's proof, so they
 //! include the write to disk and the publications or logins that prove the change.
 
-use crate::loads::median;
 use crate::realm::{self, PASSWORD, REALM, ROOT_GROUP, USER};
-use crate::support::cluster::{Cluster, get};
-use crate::support::{Client, Node, PATIENCE, Setup, Wire, eventually};
 use crate::{Bench, Goal, Result, Size, range};
+use benchkit::loads::median;
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::cluster::{Cluster, get};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 pub fn grants(bench: &Bench) -> Result<()> {
     let Size { users, groups, grants, changes, .. } = bench.size;

@@ -4,10 +4,9 @@
 //! limits must track them all and stop few. Half send a password, which the node hashes, and half use
 //! WAMP-CRA.
 
-use crate::loads::Figure;
 use crate::realm::{self, REALM};
-use crate::support::{Node, PATIENCE, Wire};
 use crate::{Bench, Goal, Result, Size};
+use benchkit::loads::Figure;
 use codec::transport::{Framing, rawsocket, write_client_message};
 use codec::wamp::Serializer;
 use rustix::net::{AddressFamily, SocketType};
@@ -17,6 +16,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::{Node, PATIENCE, Wire};
 
 pub fn run(bench: &Bench) -> Result<()> {
     let Size { logins_per_second: rate, settling, .. } = bench.size;

@@ -13,20 +13,15 @@
 
 mod changes;
 mod flood;
-#[allow(dead_code, reason = "the goals of the loads are those of relay_limit")]
-#[path = "../support/loads.rs"]
-mod loads;
 mod realm;
-#[path = "../../tests/support/mod.rs"]
-mod support;
 mod throughput;
 
-use loads::{Loadgen, Options};
+use benchkit::loads::{Loadgen, Options};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use support::{Node, Setup, Wire};
+use testkit::{Node, Setup, Wire};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

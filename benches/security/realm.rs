@@ -1,8 +1,8 @@
 //! The secured realm that the parts use.
 
 use crate::Size;
-use crate::support::{Node, http};
 use serde_json::{Value, json};
+use testkit::{Node, http};
 
 pub const REALM: &str = "com.example.secured";
 /// A user with [`PASSWORD`]. Like all users, it belongs to [`ROOT_GROUP`] by way of nested groups.

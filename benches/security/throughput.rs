@@ -1,9 +1,9 @@
 //! Measures the cost of permissions and TLS for each message.
 
-use crate::loads::{Figure, LOADS, Load, median, number};
-use crate::support::tls::{Authority, Folder};
-use crate::support::{Node, Setup};
 use crate::{Bench, Goal, Result, Size, range, realm};
+use benchkit::loads::{Figure, LOADS, Load, median, number};
+use testkit::tls::{Authority, Folder};
+use testkit::{Node, Setup};
 
 /// A node, and the arguments that the load generator needs for it.
 type Side<'a> = (&'a Node, &'a [&'a str]);

@@ -4,22 +4,11 @@
 //! bytes without looking at them. docs/operating/loadgen.md has the options. Without `--bench`, a few
 //! messages of each load go through each server.
 
-#[path = "../relay_limit/bare.rs"]
-mod bare;
-#[path = "../relay_limit/hub.rs"]
-mod hub;
-#[allow(dead_code, reason = "this bench has its own loads")]
-#[path = "../support/loads.rs"]
-mod loads;
-#[path = "../support/peers.rs"]
-mod peers;
-#[path = "../support/servers.rs"]
-mod servers;
 mod topic;
 
-use loads::{Figure, Loadgen, Options, median};
-use peers::PEERS;
-use servers::{Cpus, Result, Server};
+use benchkit::loads::{Figure, Loadgen, Options, median};
+use benchkit::peers::PEERS;
+use benchkit::servers::{Cpus, Result, Server};
 use std::net::TcpListener;
 use std::process::ExitCode;
 
@@ -58,9 +47,9 @@ fn serve(name: &str, address: &str, cpu: &str) -> Result<()> {
     let (listener, cpu) = (TcpListener::bind(address)?, cpu.parse()?);
     // The default backlog is smaller than the number of connections that arrive at once.
     rustix::net::listen(&listener, 1_024)?;
-    servers::pin(cpu)?;
+    benchkit::servers::pin(cpu)?;
     match name {
-        "bare" => Ok(bare::relay(listener, cpu, None)?),
+        "bare" => Ok(benchkit::bare::relay(listener, cpu, None)?),
         "topic" => Ok(topic::relay(&listener)?),
         _ => Err("--serve bare|topic ADDRESS CPU".into()),
     }
@@ -89,7 +78,7 @@ impl Bench {
             );
         }
         let cpus = Cpus::allowed()?;
-        let mut servers = vec![Server::node("signalbox", &servers::signalbox(), cpus)?];
+        let mut servers = vec![Server::node("signalbox", &benchkit::servers::signalbox(), cpus)?];
         if let Some(binary) = baseline {
             servers.push(Server::node("baseline", binary.as_ref(), cpus)?);
         }

@@ -4,10 +4,6 @@
 //! connection has closed.
 #![no_main]
 
-#[path = "../../tests/shard/rig/mod.rs"]
-#[allow(dead_code, reason = "the tests use more of it")]
-mod rig;
-
 use arbitrary::{Arbitrary, Unstructured};
 use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
 use codec::wamp::{OwnedValue, Serializer};

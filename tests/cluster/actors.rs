@@ -1,18 +1,18 @@
 //! Sessions on every node that use names, locks and keys, and the check of their history.
 
 use crate::cluster::Cluster;
-use crate::history::History;
-use crate::history::Object;
-use crate::history::actor::{Act, Actor, Answer, Request};
-use crate::history::linear::Step;
 use crate::load::{ask, join};
-use crate::support::{Client, eventually_within};
+use history::History;
+use history::Object;
+use history::actor::{Act, Actor, Answer, Request};
+use history::linear::Step;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{JoinHandle, sleep, spawn};
 use std::time::{Duration, Instant};
+use testkit::{Client, eventually_within};
 
 pub struct Actors {
     shared: Arc<Shared>,

@@ -2,7 +2,6 @@
 
 use crate::net::Net;
 use crate::node::{ADMIN_PORT, CLUSTER_PORT, Node, RAWSOCKET_PORT, WEBSOCKET_PORT};
-use crate::support::eventually_within;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -10,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use testkit::eventually_within;
 
 pub struct Cluster {
     pub nodes: Vec<Node>,

@@ -3,7 +3,6 @@
 
 use crate::cluster::Cluster;
 use crate::record::{Writes, write_realms};
-use crate::support::{Client, Wire, eventually_within};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread::{JoinHandle, sleep, spawn};
 use std::time::{Duration, Instant};
+use testkit::{Client, Wire, eventually_within};
 
 /// On each node a callee, a caller of all callees, a publisher, a subscriber and a writer of realms.
 pub struct Load {

@@ -19,19 +19,12 @@
 
 mod actors;
 mod cluster;
-#[path = "../../controlplane/tests/consensus_sim/history/mod.rs"]
-mod history;
 mod lab;
 mod load;
-#[allow(dead_code, reason = "the scenarios use a part of it")]
-#[path = "../mqtt/client.rs"]
-mod mqtt_client;
 mod net;
 mod node;
 mod record;
 mod scenarios;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::process::ExitCode;
 

@@ -1,13 +1,13 @@
 //! One node in its namespace, with what can happen to its processes and its disk.
 
 use crate::net::{Namespace, must};
-use crate::support::http::{self, Answer};
 use serde_json::Value;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use testkit::http::{self, Answer};
 
 pub struct Node {
     pub index: usize,
@@ -125,7 +125,7 @@ impl Node {
     pub fn drain(&mut self) -> ExitStatus {
         let mut run = self.run.take().expect("the node runs");
         signal(run.id(), libc::SIGTERM);
-        crate::support::eventually("the node drains", || run.try_wait().expect("waited"))
+        testkit::eventually("the node drains", || run.try_wait().expect("waited"))
     }
 
     fn pids(&self) -> Vec<u32> {

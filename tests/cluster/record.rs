@@ -3,11 +3,11 @@
 use crate::cluster::Cluster;
 use crate::net::Namespace;
 use crate::node::ADMIN_PORT;
-use crate::support::http;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
+use testkit::http;
 
 /// Names of realms by what is known of the last write of each.
 #[derive(Default, Debug)]

@@ -1,14 +1,11 @@
 //! Compares features.toml with WELCOME, with the tests it names and with docs/reference/wamp-features.md; and
 //! docs/reference/mqtt-features.md with the MQTT probes.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
-use support::{Client, Node, Wire};
+use testkit::{Client, Node, Wire};
 use toml::de::{DeTable, DeValue};
 
 struct Feature {
@@ -101,7 +98,7 @@ fn the_page_of_features_is_up_to_date() {
         std::fs::write(&path, &wanted).expect("written");
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(found == wanted, "UPDATE=1 cargo test --test conformance writes docs/reference/wamp-features.md");
+    assert!(found == wanted, "UPDATE=1 cargo test --test nodes conformance:: writes wamp-features.md");
 }
 
 #[test]
@@ -119,7 +116,7 @@ const INTRODUCTION: &str = "\
 What Signalbox has of [WAMP](https://wamp-proto.org), and how to use it. WELCOME announces features under the
 names in the last column. A [realm or a role](realms.md#features) can switch some of them off.
 
-<!-- Made from tests/conformance/features.toml: UPDATE=1 cargo test --test conformance -->
+<!-- Made from tests/conformance/features.toml: UPDATE=1 cargo test --test nodes conformance:: -->
 ";
 
 const GROUPS: [(&str, &str); 4] =

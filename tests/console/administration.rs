@@ -1,12 +1,12 @@
 //! Roles, long lists and limits of the admin endpoint.
 
-use crate::endpoint::{Endpoint, column, least_query, run};
-use crate::support::cluster::Cluster;
-use crate::support::{Client, Node, PATIENCE, Setup, Wire, eventually};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use testkit::cluster::Cluster;
+use testkit::endpoint::{Endpoint, column, least_query, run};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 #[test]
 fn every_route_refuses_those_who_lack_the_right() {

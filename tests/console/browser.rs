@@ -2,15 +2,15 @@
 //!
 //! `browser.js` drives the page. It prints a line when it wants a node killed or started.
 
-use crate::stored::{LISTENER, lasting_client};
-use crate::support::cluster::{Cluster, free_ports};
-use crate::support::console::{ask, new_token, operate};
-use crate::support::{Client, Node, Wire, eventually};
+use crate::console::stored::{LISTENER, lasting_client};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use testkit::cluster::{Cluster, free_ports};
+use testkit::console::{ask, new_token, operate};
+use testkit::{Client, Node, Wire, eventually};
 
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 const PASSWORD: &str = "correct horse battery";

@@ -1,8 +1,8 @@
 //! The Grafana dashboard and the alert rules ask for series that a cluster has.
 
-use crate::support::cluster::Cluster;
-use crate::support::{eventually, http};
 use serde_json::Value;
+use testkit::cluster::Cluster;
+use testkit::{eventually, http};
 
 #[test]
 fn dashboard_and_alerts_name_only_metrics_and_labels_that_exist() {

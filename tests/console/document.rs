@@ -1,9 +1,9 @@
 //! `/openapi.json` is valid, complete and true.
 
-use crate::endpoint::{Endpoint, least_query, run};
-use crate::support::{self, Client, Node, Wire};
 use serde_json::json;
 use std::collections::BTreeSet;
+use testkit::endpoint::{Endpoint, least_query, run};
+use testkit::{Client, Node, Wire};
 
 /// Commands, and the request that does the same.
 const COMMANDS: &[(&str, &str)] = &[
@@ -94,7 +94,7 @@ fn public_validators_accept_the_document() {
     for (request, operation) in endpoint.operations() {
         assert!(ids.insert(operation["operationId"].as_str()), "{request} repeats a summary");
     }
-    support::openapi::validate(&endpoint.document.to_string());
+    testkit::openapi::validate(&endpoint.document.to_string());
 }
 
 #[test]

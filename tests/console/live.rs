@@ -1,8 +1,8 @@
 //! The console's stream of events.
 
-use crate::support::console::{Events, new_token, operate};
-use crate::support::{Client, Node, Wire, eventually, http};
 use serde_json::{Value, json};
+use testkit::console::{Events, new_token, operate};
+use testkit::{Client, Node, Wire, eventually, http};
 
 #[test]
 fn clients_that_are_no_browsers_get_the_released_start_page() {

@@ -1,8 +1,8 @@
 //! Requests with a key or a type that is wrong.
 
-use crate::support::console::{ask, operate};
-use crate::support::{Client, Node, Wire, http};
 use serde_json::{Value, json};
+use testkit::console::{ask, operate};
+use testkit::{Client, Node, Wire, http};
 
 #[test]
 fn every_route_refuses_an_unknown_key_by_name() {

@@ -1,9 +1,9 @@
 //! Web pages in a browser on the node's machine.
 
-use crate::support::{Node, PATIENCE, Setup, Wire};
 use codec::wamp::Serializer;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use testkit::{Node, PATIENCE, Setup, Wire};
 
 /// Sends bytes, and reads until one of these texts has come. Returns all that came.
 fn exchange(stream: &mut TcpStream, bytes: &[u8], ends: &[&str]) -> String {

@@ -1,9 +1,9 @@
 //! The console's lists: whole, paged, searched, and closed to those without the right.
 
-use crate::support::cluster::Cluster;
-use crate::support::console::{ask, list, new_token, operate};
-use crate::support::{Client, Node, Wire, eventually};
 use serde_json::{Value, json};
+use testkit::cluster::Cluster;
+use testkit::console::{ask, list, new_token, operate};
+use testkit::{Client, Node, Wire, eventually};
 
 const SESSIONS: &str = "sessions?realm=realm1";
 

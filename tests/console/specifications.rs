@@ -1,10 +1,10 @@
 //! API specifications as stored objects.
 
-use crate::endpoint::{Endpoint, column, run};
-use crate::support::cluster::Cluster;
-use crate::support::{Client, Node, Setup, Wire, eventually, http};
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
+use testkit::cluster::Cluster;
+use testkit::endpoint::{Endpoint, column, run};
+use testkit::{Client, Node, Setup, Wire, eventually, http};
 
 /// Answers `GET /{base}{path}` with its id.
 fn spec(id: &str, realm: &str, base: &str, paths: &[&str]) -> Value {

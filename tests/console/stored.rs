@@ -1,11 +1,11 @@
 //! Stored MQTT sessions fit their schemas.
 
-use crate::endpoint::Endpoint;
-use crate::support::{Node, PATIENCE, Setup};
 use codec::mqtt::{Connect, Packet, Version};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use testkit::endpoint::Endpoint;
+use testkit::{Node, PATIENCE, Setup};
 
 pub const LISTENER: &str = "[[listener]]\ntransport = \"mqtt\"\naddress = \"127.0.0.1:0\"";
 

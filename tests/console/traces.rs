@@ -1,10 +1,10 @@
 //! Traces of sessions: across nodes, bounded, ending by themselves, and for administrators only.
 
-use crate::endpoint::Endpoint;
-use crate::support::cluster::Cluster;
-use crate::support::console::{ask, list, new_token, operate};
-use crate::support::{Client, Node, Wire, eventually};
 use serde_json::{Value, json};
+use testkit::cluster::Cluster;
+use testkit::console::{ask, list, new_token, operate};
+use testkit::endpoint::Endpoint;
+use testkit::{Client, Node, Wire, eventually};
 
 fn start(session: u64) -> String {
     format!("POST /realms/realm1/sessions/{session}/trace")

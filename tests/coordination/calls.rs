@@ -1,15 +1,15 @@
 //! The way between sessions and the control plane: order, streams, cancelling, ends, permissions.
 
-use crate::endpoint::run;
-use crate::fixture::single;
-use crate::support::{Client, Node, Wire, eventually};
-use crate::web::Web;
+use crate::coordination::fixture::single;
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Serializer};
 use model::coordination::{INTERRUPTED, LOCK_LOST, UNAVAILABLE, UNKNOWN};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Instant;
+use testkit::endpoint::run;
+use testkit::web::Web;
+use testkit::{Client, Node, Wire, eventually};
 
 fn message(procedure: &str, args: Value, kwargs: Value) -> Value {
     json!([48, 0, { "receive_progress": true }, format!("signalbox.{procedure}"), args, kwargs])
@@ -51,7 +51,7 @@ fn await_locks(client: &mut Client, held: &[&str]) {
 fn ann_in_shop(node: &Node) -> Client {
     let realm = json!({ "uri": "shop", "users": [{ "username": "ann", "password": "long enough" }],
         "sources": [{ "usernames": "all", "cidr": "127.0.0.1/32", "authmethod": "password" }] });
-    crate::endpoint::Endpoint::of(node).done("POST /realms", realm);
+    testkit::endpoint::Endpoint::of(node).done("POST /realms", realm);
     run(node, &["realm", "secure", "shop"]).unwrap();
     Client::with_password(node.address(Wire::PLAIN), "shop", "ann", "long enough").unwrap()
 }

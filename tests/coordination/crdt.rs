@@ -1,9 +1,9 @@
 //! The `crdt` store on nodes without a consensus core.
 
-use crate::fixture::kill;
-use crate::support::cluster::Cluster;
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::kill;
 use serde_json::{Value, json};
+use testkit::cluster::Cluster;
+use testkit::{Client, Node, Wire, eventually};
 
 #[test]
 fn keys_are_written_listed_watched_and_expire_on_a_default_node() {

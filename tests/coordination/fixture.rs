@@ -1,8 +1,8 @@
 //! Real nodes on loopback that have formed a consensus core.
 
-use crate::support::cluster::{Cluster, get};
-use crate::support::{Node, Setup, eventually};
 use serde_json::Value;
+use testkit::cluster::{Cluster, get};
+use testkit::{Node, Setup, eventually};
 
 /// A node by itself that leads.
 pub fn single() -> Node {

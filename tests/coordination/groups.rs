@@ -1,11 +1,11 @@
 //! Groups on nodes without a consensus core.
 
-use crate::fixture::kill;
-use crate::support::cluster::Cluster;
-use crate::support::node::signal;
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::kill;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use testkit::cluster::Cluster;
+use testkit::node::signal;
+use testkit::{Client, Node, Wire, eventually};
 
 #[test]
 fn a_session_is_a_member_until_it_has_left_as_often_as_it_joined() {

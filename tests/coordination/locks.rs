@@ -1,9 +1,9 @@
 //! Locks and the store `raft` through WAMP sessions on several nodes.
 
-use crate::fixture::{kill, leader, three, three_with};
-use crate::support::node::signal;
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::{kill, leader, three, three_with};
 use serde_json::{Value, json};
+use testkit::node::signal;
+use testkit::{Client, Node, Wire, eventually};
 
 #[test]
 fn locked_sections_on_all_nodes_lose_no_update_and_a_watch_outside_the_core_sees_each() {

@@ -1,13 +1,13 @@
 //! Names on real nodes, and calls to them.
 
-use crate::endpoint::{Endpoint, run};
-use crate::fixture::{kill, three};
-use crate::support::cluster::Cluster;
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::{kill, three};
 use base::uri::wamp;
 use model::names::REVOKED;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
+use testkit::cluster::Cluster;
+use testkit::endpoint::{Endpoint, run};
+use testkit::{Client, Node, Wire, eventually};
 
 const SCOPES: [&str; 4] = ["local", "eventual", "consistent", "strong"];
 

@@ -1,11 +1,11 @@
 //! The consensus core as operators meet it: forming, restarts, lost nodes and bad disks.
 
-use crate::fixture::{await_voters, kill, leader, single, status, three, three_with};
-use crate::support::cluster::{Cluster, get};
-use crate::support::{Client, Node, Wire, eventually, http};
+use crate::coordination::fixture::{await_voters, kill, leader, single, status, three, three_with};
 use model::config::Config;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+use testkit::cluster::{Cluster, get};
+use testkit::{Client, Node, Wire, eventually, http};
 
 #[test]
 fn without_the_key_there_is_no_core_and_its_metrics_are_zero() {

@@ -1,12 +1,12 @@
 //! Admin routes, commands, and the examples of docs/guides/coordination.md.
 
-use crate::endpoint::{Endpoint, column, run};
-use crate::fixture::single;
-use crate::support::openapi::{self, installed};
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::single;
 use codec::wamp::Serializer;
 use serde_json::json;
 use std::process::Command;
+use testkit::endpoint::{Endpoint, column, run};
+use testkit::openapi::{self, installed};
+use testkit::{Client, Node, Wire, eventually};
 
 fn examples(node: &Node, language: &str) -> String {
     let blocks = include_str!("../../docs/guides/coordination.md").split("```");

@@ -1,9 +1,9 @@
 //! Values and conditions of the store `raft`, and the data of removed realms.
 
-use crate::endpoint::{Endpoint, column, run};
-use crate::fixture::{kill, single, three};
-use crate::support::{Client, Node, Wire, eventually};
+use crate::coordination::fixture::{kill, single, three};
 use serde_json::{Value, json};
+use testkit::endpoint::{Endpoint, column, run};
+use testkit::{Client, Node, Wire, eventually};
 
 #[test]
 fn numbers_are_kept_and_compared_exactly() {

@@ -140,7 +140,7 @@ fn the_page_of_the_configuration_is_up_to_date() {
         fs::write(root().join(path), &wanted).expect("written");
     }
     let is_same = read(path) == wanted;
-    assert!(is_same, "{path} differs from the declarations; UPDATE=1 cargo test --test documents writes it");
+    assert!(is_same, "{path} is out of date; UPDATE=1 cargo test --test nodes documents:: writes it");
 }
 
 fn section_of(table: &Table) -> String {

@@ -1,10 +1,10 @@
 //! Malformed, slow, large and too many requests.
 
-use crate::support::cluster::Cluster;
-use crate::support::{Setup, eventually};
-use crate::web::*;
 use std::io::Write;
 use std::time::{Duration, Instant};
+use testkit::cluster::Cluster;
+use testkit::web::*;
+use testkit::{Setup, eventually};
 
 #[test]
 fn nothing_is_read_after_a_request_whose_end_is_in_doubt() {

@@ -1,14 +1,14 @@
 //! Calls and publications without a specification, and the life of connections.
 
-use crate::support::client::{decode, encode};
-use crate::support::cluster::Cluster;
-use crate::support::tls::{Authority, Folder, plain_client, tunnel};
-use crate::support::{Client, Node, Setup, Wire, eventually};
-use crate::web::*;
 use codec::http::media_type;
 use codec::wamp::Serializer;
 use serde_json::json;
 use std::io::Write;
+use testkit::client::{decode, encode};
+use testkit::cluster::Cluster;
+use testkit::tls::{Authority, Folder, plain_client, tunnel};
+use testkit::web::*;
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 #[test]
 fn curl_calls_and_publishes_on_a_default_node() {

@@ -1,8 +1,8 @@
 //! Media types, charsets and sizes of bodies.
 
-use crate::support::Setup;
-use crate::web::*;
 use serde_json::json;
+use testkit::Setup;
+use testkit::web::*;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 

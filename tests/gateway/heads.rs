@@ -1,9 +1,9 @@
 //! The heads of requests and responses, for every reader of HTTP.
 
-use crate::support::{Node, eventually};
-use crate::web::*;
 use codec::http::Date;
 use std::time::UNIX_EPOCH;
+use testkit::web::*;
+use testkit::{Node, eventually};
 
 const UPGRADE: [&str; 5] = [
     "Connection: Upgrade",

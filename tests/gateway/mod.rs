@@ -2,8 +2,6 @@
 
 mod logins;
 mod specs;
-#[path = "../support/mod.rs"]
-mod support;
 
 mod bad_requests;
 mod bridge;
@@ -13,4 +11,3 @@ mod heads;
 mod rights;
 mod routes;
 mod streams;
-mod web;

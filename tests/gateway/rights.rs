@@ -1,12 +1,12 @@
 //! Requests have the rights of their own user, and web pages only those that they were given.
 
-use crate::support::tls::Folder;
-use crate::support::{Node, Setup};
-use crate::web::*;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
+use testkit::tls::Folder;
+use testkit::web::*;
+use testkit::{Node, Setup};
 
 const PUBLISH: &str = "POST /publish/com.example.news";
 

@@ -1,10 +1,10 @@
 //! The routes of specifications.
 
-use crate::support::client::{decode, encode};
-use crate::support::{Client, Node, Setup, Wire};
-use crate::web::*;
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
+use testkit::client::{decode, encode};
+use testkit::web::*;
+use testkit::{Client, Node, Setup, Wire};
 
 fn call(procedure: &str, argument: &str) -> Value {
     json!({"type": "wamp_call", "procedure": format!("com.example.{procedure}"), "args": [argument]})

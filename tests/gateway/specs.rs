@@ -1,11 +1,11 @@
 //! Specifications with the tools around them: `api check`, OpenAPI validators, a generated client, a browser.
 
-use crate::support::{Client, Node, Wire, http, openapi};
 use apispec::Spec;
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::Command;
+use testkit::{Client, Node, Wire, http, openapi};
 
 const SHOP: &str = include_str!("../../docs/reference/shop.json");
 

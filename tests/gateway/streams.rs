@@ -1,12 +1,12 @@
 //! Progressive results as server-sent events.
 
-use crate::support::cluster::free_ports;
-use crate::support::tls::Folder;
-use crate::support::{Client, Node, Setup, eventually, nginx};
-use crate::web::*;
 use serde_json::json;
 use std::net::{SocketAddr, TcpStream};
 use std::process::Child;
+use testkit::cluster::free_ports;
+use testkit::tls::Folder;
+use testkit::web::*;
+use testkit::{Client, Node, Setup, eventually, nginx};
 
 const STREAM: &[&str] = &["Accept: text/event-stream"];
 

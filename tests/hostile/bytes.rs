@@ -1,9 +1,9 @@
 //! Tables of hostile handshakes, frames and HTTP requests.
 
-use crate::mqtt;
-use crate::site::Protocol::{self, Admin, Http, Mqtt, MqttWebSocket, RawSocket, WebSocket};
-use crate::site::{Failures, Site};
-use crate::support::eventually;
+use crate::hostile::mqtt;
+use crate::hostile::site::Protocol::{self, Admin, Http, Mqtt, MqttWebSocket, RawSocket, WebSocket};
+use crate::hostile::site::{Failures, Site};
+use testkit::eventually;
 
 /// What it is, the input, and a part of the answer. The node must then close the connection.
 pub type Row = (&'static str, Vec<u8>, &'static [u8]);

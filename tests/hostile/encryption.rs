@@ -1,13 +1,13 @@
 //! Tables of hostile TLS handshakes, records and client certificates.
 
-use crate::bytes::{UPGRADE, request};
-use crate::mqtt;
-use crate::site::{Connection, Failures, NAME, Protocol, Site};
-use crate::support::tls::{Authority, Pair, client, plain_client};
+use crate::hostile::bytes::{UPGRADE, request};
+use crate::hostile::mqtt;
+use crate::hostile::site::{Connection, Failures, NAME, Protocol, Site};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection, SupportedProtocolVersion};
 use std::io::Write;
 use std::sync::Arc;
+use testkit::tls::{Authority, Pair, client, plain_client};
 
 /// A fatal alert in the clear, without its description.
 const ALERT: &[u8] = &[21, 3, 3, 0, 2, 2];

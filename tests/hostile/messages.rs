@@ -1,12 +1,12 @@
 //! A table of hostile WAMP messages, sent by every transport.
 
-use crate::bytes::{UPGRADE, request};
-use crate::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site, contains};
-use crate::support::client::encode;
+use crate::hostile::bytes::{UPGRADE, request};
+use crate::hostile::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site, contains};
 use Outcome::{Aborted, Refused, Served, TooLong, Unwelcome};
 use codec::transport::{Framing, write_client_message};
 use codec::wamp::Serializer::{self, Cbor, Json, MsgPack};
 use serde_json::{Value, json};
+use testkit::client::encode;
 
 #[derive(Clone, Copy)]
 enum Outcome {

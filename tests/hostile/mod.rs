@@ -7,8 +7,6 @@ mod encryption;
 mod messages;
 mod mqtt;
 mod site;
-#[path = "../support/mod.rs"]
-mod support;
 
 use codec::transport::{FrameKind, Framing};
 use codec::wamp::Serializer;
@@ -16,7 +14,7 @@ use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
-use support::{Client, Node, PATIENCE, Setup, Wire, eventually};
+use testkit::{Client, Node, PATIENCE, Setup, Wire, eventually};
 
 /// Two sessions that must keep working whatever others do.
 struct Witness {
@@ -206,7 +204,7 @@ fn messages_of_the_wrong_shape_abort_with_a_text_that_names_the_message() {
     for (message, named) in cases {
         for wire in [Wire::web(Serializer::Json), Wire::raw(Serializer::MsgPack), Wire::raw(Serializer::Cbor)]
         {
-            let text = expect_violation(&node, wire, &support::client::encode(wire.serializer, &message));
+            let text = expect_violation(&node, wire, &testkit::client::encode(wire.serializer, &message));
             assert!(text.contains(named), "{message}: {text}");
         }
     }
@@ -453,7 +451,7 @@ fn a_truncated_frame_ends_with_its_connection() {
     for wire in Wire::all() {
         let mut out = Vec::new();
         let message =
-            support::client::encode(wire.serializer, &json!([16, 1, {}, "com.example.witness", ["cut"]]));
+            testkit::client::encode(wire.serializer, &json!([16, 1, {}, "com.example.witness", ["cut"]]));
         let Wire { framing, serializer } = wire;
         codec::transport::write_client_frame(
             framing,

@@ -1,15 +1,15 @@
 //! Tables of hostile MQTT packets, before CONNECT and after it.
 
-use crate::Witness;
-use crate::bytes::{Row, UPGRADE};
-use crate::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site};
-use crate::support::{Node, Setup, eventually};
+use crate::hostile::Witness;
+use crate::hostile::bytes::{Row, UPGRADE};
+use crate::hostile::site::{Connection, Endpoint, Failures, MESSAGE_BYTES_MAX, Protocol, Site};
 use Outcome::{Answered, Ended};
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_PLACE_BYTES};
 use codec::transport::{Framing, write_client_message};
 use codec::wamp::Serializer;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use testkit::{Node, Setup, eventually};
 
 const PINGREQ: &[u8] = b"\xc0\0";
 const PINGRESP: u8 = 0xd0;

@@ -1,14 +1,14 @@
 //! A node with every kind of listener, and connections to them.
 
-use crate::Witness;
-use crate::support::tls::{Authority, Folder, plain_client};
-use crate::support::{Node, PATIENCE, Setup, eventually};
+use crate::hostile::Witness;
 use rustls::{ClientConfig, ClientConnection};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use testkit::tls::{Authority, Folder, plain_client};
+use testkit::{Node, PATIENCE, Setup, eventually};
 
 pub const NAME: &str = "node.example";
 pub const MESSAGE_BYTES_MAX: usize = 128 << 10;

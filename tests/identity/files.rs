@@ -1,11 +1,11 @@
 //! Security files.
 
-use crate::support::cluster::{Cluster, get};
-use crate::support::tls::Folder;
-use crate::support::{Client, Node, Setup, Wire, eventually};
-use crate::{call, login, run};
+use crate::identity::{call, login, run};
 use serde_json::json;
 use std::path::Path;
+use testkit::cluster::{Cluster, get};
+use testkit::tls::Folder;
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 /// The file that the manual shows.
 fn example() -> &'static str {

@@ -1,9 +1,6 @@
 //! Bearer tokens of an issuer on loopback.
 
-use crate::support::cluster::get;
-use crate::support::tls::{Authority, Folder};
-use crate::support::{Node, PATIENCE, eventually};
-use crate::{call, login, run};
+use crate::identity::{call, login, run};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use model::security::{jwks, token};
@@ -17,6 +14,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Instant, UNIX_EPOCH};
+use testkit::cluster::get;
+use testkit::tls::{Authority, Folder};
+use testkit::{Node, PATIENCE, eventually};
 
 fn pair(key: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[key; 32]).unwrap()

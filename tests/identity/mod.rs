@@ -3,11 +3,9 @@
 mod files;
 mod issuers;
 mod sso;
-#[path = "../support/mod.rs"]
-mod support;
 
 use serde_json::{Value, json};
-use support::{Client, Node, Wire, http};
+use testkit::{Client, Node, Wire, http};
 
 /// Runs a command of the operator, and returns what it prints.
 fn run(node: &Node, arguments: &[&str]) -> Result<String, String> {

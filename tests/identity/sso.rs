@@ -1,8 +1,8 @@
 //! Single sign-on tickets.
 
-use crate::support::Node;
-use crate::{call, login, run};
+use crate::identity::{call, login, run};
 use serde_json::json;
+use testkit::Node;
 
 /// `ann` of `sso` has a record in `one` and none in `two`; `own` has another `ann`.
 fn start() -> Node {

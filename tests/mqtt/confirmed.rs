@@ -1,13 +1,13 @@
 //! SUBACK holds on all nodes, and no subscriber holds publishers back for long.
 
-use crate::client::{Client, hello};
-use crate::fixture::{cluster, tcp};
-use crate::flow::numbered;
-use crate::rig::Rig;
-use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
+use crate::mqtt::fixture::{cluster, tcp};
 use codec::mqtt::Version::V5;
 use codec::mqtt::{Connect, Packet, Properties, Qos, Reason, Subscribe};
 use model::config::{Listener, Transport};
+use rig::Rig;
+use rig::mqtt::numbered;
+use rig::mqtt::{begin, decoded, encoded, pass, reasons, rig};
+use testkit::mqtt::{Client, hello};
 
 fn subscribe(id: u16, filters: &[&str]) -> Packet {
     let filters = filters.iter().map(|filter| ((*filter).to_owned(), Qos::One.into())).collect();

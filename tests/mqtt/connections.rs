@@ -1,17 +1,17 @@
 //! Transports, the bounds before CONNECT, and keep-alive.
 
-use crate::client::{Client, hello};
-use crate::endings::with_will;
-use crate::fixture::{node, tcp};
-use crate::rig::Rig;
-use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
+use crate::mqtt::endings::with_will;
+use crate::mqtt::fixture::{node, tcp};
 use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Connect, Message, Notice, Packet, Properties, Qos, Reason, Subscribe};
 use codec::transport::{Frame, FrameKind, Framer, Framing, Role, write_client_frame};
 use codec::wamp::Serializer::{self, MsgPack};
 use dataplane::shard::Vitals;
 use model::metrics::Counter;
+use rig::Rig;
+use rig::mqtt::{begin, decoded, encoded, pass, reasons, rig};
 use std::net::Shutdown;
+use testkit::mqtt::{Client, hello};
 
 fn subscribe() -> Packet {
     Packet::Subscribe(Subscribe {
@@ -219,7 +219,7 @@ fn connack_names_the_limits_of_the_node_and_the_realm() {
         "message_max = 4096\n[mqtt]\nreceive_max = 7\ntopic_aliases_max = 3\nkeep_alive_max = \"90s\"\nsession_expiry_max = \"0s\"\n\
          [[realm]]\nname = \"first\"\nfeatures_off = [\"event_retention\", \"pattern_based_subscription\"]",
     );
-    let (_, connack) = Client::connect_with(tcp(&node), crate::client::lasting(V5, "pump"));
+    let (_, connack) = Client::connect_with(tcp(&node), testkit::mqtt::lasting(V5, "pump"));
     let expected = Properties {
         maximum_packet_size: Some(4096),
         receive_maximum: Some(7),

@@ -1,13 +1,13 @@
 //! Wills, and connections that the router ends.
 
-use crate::client::{Client, hello};
-use crate::fixture::{node, tcp};
-use crate::logins::{PASSWORD, admitted, call, login, refusal, secured};
-use crate::support::console::operate;
-use crate::support::{self, Wire, eventually};
+use crate::mqtt::fixture::{node, tcp};
+use crate::mqtt::logins::{PASSWORD, admitted, call, login, refusal, secured};
 use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Connect, Message, Packet, Qos, Reason};
 use serde_json::{Value, json};
+use testkit::console::operate;
+use testkit::mqtt::{Client, hello};
+use testkit::{Wire, eventually};
 
 /// Adds a will whose payload is the client id.
 pub fn with_will(connect: Connect, topic: &str) -> Connect {
@@ -73,7 +73,7 @@ fn a_will_needs_a_permission_at_both_ends_of_its_connection() {
 #[test]
 fn wamp_clients_see_the_session_and_get_its_will() {
     let node = node("");
-    let mut observer = support::Client::join(&node, Wire::raw(codec::wamp::Serializer::Json));
+    let mut observer = testkit::Client::join(&node, Wire::raw(codec::wamp::Serializer::Json));
     observer.subscribe("wamp.session.on_join");
     let gone = observer.subscribe("pumps.gone");
     let client = admitted(&node, with_will(hello(codec::mqtt::Version::V31, "pump"), "pumps/gone"));

@@ -1,9 +1,9 @@
 //! Nodes with listeners for MQTT.
 #![allow(dead_code, reason = "each user takes its own part")]
 
-use crate::support::cluster::Cluster;
-use crate::support::{Node, Setup};
 use std::net::SocketAddr;
+use testkit::cluster::Cluster;
+use testkit::{Node, Setup};
 
 /// Adds an MQTT listener, and MQTT on the WebSocket one. Keys at the beginning of `tables` are those of the
 /// MQTT listener.

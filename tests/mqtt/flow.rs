@@ -1,16 +1,16 @@
 //! Messages between clean sessions: runs, order, windows and slow receivers, across shards and nodes.
 
-use crate::client::{Client, hello, lasting};
-use crate::fixture::{cluster, node, setup, tcp};
-use crate::rig::Rig;
-use crate::rigged::{begin, decoded, encoded, pass, reasons};
-use crate::support::{self, Node, Setup, Wire, eventually};
+use crate::mqtt::fixture::{cluster, node, setup, tcp};
 use codec::mqtt::Version::{V5, V31, V311};
 use codec::mqtt::{
     Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, Reason, Subscribe, Unsubscribe,
 };
 use model::config::{Listener, Transport};
+use rig::Rig;
+use rig::mqtt::{begin, decoded, encoded, number, numbered, pass, reasons};
 use serde_json::json;
+use testkit::mqtt::{Client, hello, lasting};
+use testkit::{Node, Setup, Wire, eventually};
 
 /// Small queues: publishers are held back from 96 KiB on.
 fn narrow(memory: &str, tables: &str) -> Setup {
@@ -37,18 +37,6 @@ pub fn pipeline(client: &mut Client, packets: impl IntoIterator<Item = Packet>) 
     let mut bytes = Vec::new();
     packets.into_iter().for_each(|packet| packet.write(client.version, &mut bytes).unwrap());
     client.send_bytes(&bytes);
-}
-
-/// A PUBLISH whose id and payload of at least `bytes` tell its number.
-pub fn numbered(topic: &str, qos: Qos, number: u16, bytes: usize) -> Packet {
-    Packet::Publish(Message {
-        id: number,
-        ..Message::new(topic, number.to_string() + &" ".repeat(bytes), qos)
-    })
-}
-
-pub fn number(message: &Message) -> u16 {
-    str::from_utf8(message.payload.split(|byte| *byte == b' ').next().unwrap()).unwrap().parse().unwrap()
 }
 
 pub fn next_ack(client: &mut Client) -> (Kind, u16, Reason) {
@@ -165,7 +153,7 @@ fn another_node_gets_messages_whole_and_once_and_acknowledgements_keep_their_ord
     (1..100).for_each(|n| assert_eq!(next_ack(&mut old), (Kind::Puback, n, Reason::SUCCESS)));
     (1..50).for_each(|n| assert_eq!(number(&receiver.message()), 2 * n));
 
-    let mut wamp = support::Client::join(&cluster.nodes[0], Wire::PLAIN);
+    let mut wamp = testkit::Client::join(&cluster.nodes[0], Wire::PLAIN);
     wamp.publish("far.a", &json!(["x"]));
     wamp.publish_acknowledged("far.a", &json!(["y"]));
     assert_eq!([receiver.message().qos, receiver.message().qos], [Qos::Zero, Qos::One]);
@@ -173,7 +161,7 @@ fn another_node_gets_messages_whole_and_once_and_acknowledgements_keep_their_ord
 
 #[test]
 fn a_small_window_holds_a_fast_publisher_back_on_any_node() {
-    let cluster = support::cluster::Cluster::start_with(2, &narrow("32MiB", "hold_max = \"1m\"\n"));
+    let cluster = testkit::cluster::Cluster::start_with(2, &narrow("32MiB", "hold_max = \"1m\"\n"));
     for (node, topic) in cluster.nodes.iter().zip(["near", "far"]) {
         let (mut publisher, mut receiver) = (client(node), with_window(&cluster.nodes[0], 2));
         receiver.subscribe(topic, Qos::One);

@@ -1,6 +1,6 @@
 //! The load generator speaks MQTT in all its scenarios.
 
-use crate::fixture::{node, tcp, websocket};
+use crate::mqtt::fixture::{node, tcp, websocket};
 use serde_json::Value;
 use std::process::Command;
 

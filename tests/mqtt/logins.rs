@@ -1,17 +1,17 @@
 //! Realms, users and their credentials.
 
-use crate::client::{Client, hello, lasting};
-use crate::endings::{assert_ended, with_will};
-use crate::fixture::{addresses, node, tcp, websocket};
-use crate::support::console::{list, operate};
-use crate::support::tls::{self, Authority, Folder};
-use crate::support::{self, Node, Wire, eventually};
+use crate::mqtt::endings::{assert_ended, with_will};
+use crate::mqtt::fixture::{addresses, node, tcp, websocket};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Connect, Notice, Packet, Properties, Qos, Reason};
 use ring::{digest, hmac, pbkdf2};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use testkit::console::{list, operate};
+use testkit::mqtt::{Client, hello, lasting};
+use testkit::tls::{self, Authority, Folder};
+use testkit::{Node, Wire, eventually};
 
 pub const PASSWORD: &str = "correct horse";
 const SCRAM: &str = "SCRAM-SHA-256";
@@ -177,7 +177,7 @@ fn tls_names_the_user_and_the_realm_unless_the_listener_has_one() {
     }
     let (_, connack) = Client::connect_with(tls::tunnel(tcp(&node), &config, "localhost"), login("bob", ""));
     assert_eq!(connack.reason, Reason::NOT_AUTHORIZED);
-    let connect = crate::rigged::encoded(&[Packet::Connect(Box::new(hello(V5, "")))]);
+    let connect = rig::mqtt::encoded(&[Packet::Connect(Box::new(hello(V5, "")))]);
     let session = tls::greet(tcp(&node), &config, "localhost", &connect).expect("a handshake");
     assert_eq!(session.alpn_protocol(), Some(&b"mqtt"[..]));
 }
@@ -266,7 +266,7 @@ fn procedures_decide_over_login_and_will() {
         "grants": [{"roles": ["bob"], "permissions": ["wamp.subscribe"], "uri": "gone", "match": "exact"}],
     });
     let node = secured("[[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"deciders\"", &fields);
-    let mut decider = support::Client::join_realm(&node, Wire::PLAIN, "deciders");
+    let mut decider = testkit::Client::join_realm(&node, Wire::PLAIN, "deciders");
     decider.register("authenticate");
     decider.register("authorize");
     let mut watcher = admitted(&node, login("bob", PASSWORD));
@@ -301,7 +301,7 @@ fn wills_of_strangers_count_against_the_limit_on_pending_logins() {
         let mut client = Client::open(tcp(&node), V5);
         let answer = client
             .try_send(&Packet::Connect(Box::new(stranger.clone())))
-            .and_then(|()| client.try_receive(support::PATIENCE));
+            .and_then(|()| client.try_receive(testkit::PATIENCE));
         clients.push(client);
         matches!(answer, Ok(Some(Packet::Auth(_))))
     });
@@ -422,7 +422,7 @@ fn commands_and_options_name_a_stored_user_in_any_case() {
     let mut ann = admitted(&node, login("Ann", PASSWORD));
     ann.subscribe("open", Qos::Zero);
     let mut bob =
-        support::Client::with_password(node.address(Wire::PLAIN), "realm1", "bob", PASSWORD).unwrap();
+        testkit::Client::with_password(node.address(Wire::PLAIN), "realm1", "bob", PASSWORD).unwrap();
     for option in ["exclude_authid", "eligible_authid"] {
         bob.ask(json!([16, 0, {"acknowledge": true, option: ["Zoe", "ANN"]}, "open", [option]]));
     }

@@ -1,12 +1,12 @@
 //! MQTT and WAMP clients on the same topics, and the settings of a realm for that.
 
-use crate::client::{Client, hello};
-use crate::fixture::{node, tcp};
-use crate::retained::connect;
-use crate::support::console::operate;
-use crate::support::{self, Wire, cluster::get};
+use crate::mqtt::fixture::{node, tcp};
+use crate::mqtt::retained::connect;
 use codec::mqtt::{Qos, Reason, Version};
 use serde_json::json;
+use testkit::console::operate;
+use testkit::mqtt::{Client, hello};
+use testkit::{Wire, cluster::get};
 
 #[test]
 fn wildcards_and_payload_rules_work_in_both_directions() {
@@ -14,7 +14,7 @@ fn wildcards_and_payload_rules_work_in_both_directions() {
         node("[[realm]]\nname = \"realm1\"\nmqtt_payloads = [\"json:s.\", \"cbor:s.c\", \"bytes:s.raw\"]");
     let mut device = connect(&node);
     device.subscribe("#", Qos::Zero);
-    let mut service = support::Client::join(&node, Wire::PLAIN);
+    let mut service = testkit::Client::join(&node, Wire::PLAIN);
     service.ask(json!([32, 0, {"match": "wildcard"}, "s."]));
     for (topic, payload, uri, argument) in [
         ("s/v1.2", &b" {\"t\": 1.50}\n"[..], "s.v1%2E2", json!({"t": 1.5})),
@@ -35,7 +35,7 @@ fn wildcards_and_payload_rules_work_in_both_directions() {
 #[test]
 fn wamp_clients_set_and_read_properties() {
     let node = node("");
-    let (mut device, mut service) = (connect(&node), support::Client::join(&node, Wire::PLAIN));
+    let (mut device, mut service) = (connect(&node), testkit::Client::join(&node, Wire::PLAIN));
     device.subscribe("a", Qos::Two);
     service.subscribe("a");
     let all = json!({
@@ -86,7 +86,7 @@ fn a_stored_realm_moves_its_topics_and_switches_mqtt_off() {
     );
 
     let (mut device, mut service) =
-        (connect(&node), support::Client::join_realm(&node, Wire::PLAIN, "plant"));
+        (connect(&node), testkit::Client::join_realm(&node, Wire::PLAIN, "plant"));
     device.subscribe("#", Qos::Zero);
     ["other", "iot", "iot.a.b"].into_iter().for_each(|uri| service.publish(uri, &json!([1])));
     let message = device.message();

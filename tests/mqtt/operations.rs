@@ -1,12 +1,12 @@
 //! Operators and stored sessions: commands, routes, metrics, settings, backups and bad disks.
 
-use crate::client::{Client, lasting};
-use crate::fixture::{cluster, node, tcp};
-use crate::support::console::{ask, new_token, operate};
-use crate::support::{self, Node, Wire, eventually};
+use crate::mqtt::fixture::{cluster, node, tcp};
 use codec::mqtt::{Connect, Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use testkit::console::{ask, new_token, operate};
+use testkit::mqtt::{Client, lasting};
+use testkit::{Node, Wire, eventually};
 
 const SESSIONS: &str = "/realms/realm1/mqtt_sessions";
 
@@ -16,7 +16,7 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
     let [owner, other] = &cluster.nodes[..] else { unreachable!() };
     leave_queue(owner, "hall/7", &["one", "two"]);
     let mut online = resume(other, "meter", false);
-    let _wamp = support::Client::join(other, Wire::PLAIN);
+    let _wamp = testkit::Client::join(other, Wire::PLAIN);
     let get = |path: &str| operate(other, &format!("GET {SESSIONS}{path}"), &Value::Null);
     let shown = eventually("its queue", || Some(get("/hall%2F7")).filter(|shown| shown["queued"] == 2));
     assert_eq!((&shown["state"], &shown["filters"]), (&json!("offline"), &json!(["news/#"])));
@@ -36,7 +36,7 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
     assert!(stored.contains("hall/7 realm1 - offline 1 2") && stored.contains("online"), "{stored}");
     let fields = run(other, &["session", "show", "hall/7"]);
     assert!(fields.contains("news/# (QoS 1)") && fields.contains("expires 2"), "{fields}");
-    let found = support::console::list(other, "sessions?realm=realm1&search=meter");
+    let found = testkit::console::list(other, "sessions?realm=realm1&search=meter");
     assert_eq!(found["rows"][0]["transport"]["client_id"], "meter");
 
     operate(other, "PUT /realms/shop", &json!({}));
@@ -128,14 +128,14 @@ fn config_check_warns_of_copies_without_a_cluster() {
 
 #[test]
 fn the_first_publication_after_a_restart_is_queued() {
-    let port = support::cluster::free_ports(1)[0];
+    let port = testkit::cluster::free_ports(1)[0];
     let mut node = node(&format!("[[listener]]\ntransport = \"mqtt\"\naddress = \"127.0.0.1:{port}\""));
     leave_queue(&node, "meter", &[]);
     stop(&mut node);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let connect =
-                || Client::try_connect(("127.0.0.1", port), crate::client::hello(Version::V5, "early"));
+                || Client::try_connect(("127.0.0.1", port), testkit::mqtt::hello(Version::V5, "early"));
             let (mut early, _) = eventually("the node listens", || connect().ok());
             assert_eq!(early.publish("news/a", "first", Qos::One), Reason::SUCCESS);
         });

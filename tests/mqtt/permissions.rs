@@ -1,13 +1,14 @@
 //! Grants, the authoriser, rates and rules of a realm hold for MQTT's messages and filters.
 
-use crate::client::Client;
-use crate::fixture::{node, tcp};
-use crate::flow::{next_ack, number, numbered, pipeline};
-use crate::support::console::operate;
-use crate::support::{self, Node, Wire};
+use crate::mqtt::fixture::{node, tcp};
+use crate::mqtt::flow::{next_ack, pipeline};
 use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Message, Notice, Packet, Qos, Reason, Subscribe};
+use rig::mqtt::{number, numbered};
 use serde_json::{Value, json};
+use testkit::console::operate;
+use testkit::mqtt::Client;
+use testkit::{Node, Wire};
 
 pub fn grant(prefix: &str, permissions: &[&str], deny: bool) -> Value {
     json!({ "roles": "all", "permissions": permissions, "uri": prefix, "match": "prefix", "deny": deny })
@@ -53,11 +54,11 @@ pub fn grants_and_denials_hold_within_runs_and_a_revoked_subscription_ends_the_c
 fn the_authoriser_decides_each_filter_and_message_even_of_a_client_that_has_left() {
     let node =
         secured(&[grant("decide", &["wamp.register"], false), grant("a.", &["wamp.subscribe"], false)]);
-    let mut decider = support::Client::join(&node, Wire::PLAIN);
+    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
     decider.register("decide");
     let authorizer = json!({ "authorizer": { "procedure": "decide", "roles": ["all"] } });
     operate(&node, "PUT /realms/realm1/security", &authorizer);
-    let mut watcher = support::Client::join(&node, Wire::PLAIN);
+    let mut watcher = testkit::Client::join(&node, Wire::PLAIN);
     watcher.subscribe("a.yes");
     let mut decide = |uri: &str, action: &str, verdict: Value| {
         let call = decider.invocation();

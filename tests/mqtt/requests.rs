@@ -1,13 +1,13 @@
 //! WAMP procedures answer MQTT requests.
 
-use crate::client::Client;
-use crate::fixture::{cluster, node};
-use crate::permissions::{grant, secured};
-use crate::retained::connect;
-use crate::support::console::operate;
-use crate::support::{self, Wire, eventually};
+use crate::mqtt::fixture::{cluster, node};
+use crate::mqtt::permissions::{grant, secured};
+use crate::mqtt::retained::connect;
 use codec::mqtt::{Message, Qos, Reason};
 use serde_json::{Value, json};
+use testkit::console::operate;
+use testkit::mqtt::Client;
+use testkit::{Wire, eventually};
 
 fn request(topic: &str, payload: &str, qos: Qos) -> Message {
     let mut message = Message::new(topic, payload, qos);
@@ -16,7 +16,7 @@ fn request(topic: &str, payload: &str, qos: Qos) -> Message {
     message
 }
 
-fn answer(callee: &mut support::Client, result: Value) -> Value {
+fn answer(callee: &mut testkit::Client, result: Value) -> Value {
     let call = callee.invocation();
     callee.send(&json!([70, call[1], {}, [result]]));
     call[4].clone()
@@ -31,7 +31,7 @@ fn error(device: &mut Client) -> String {
 #[test]
 fn results_errors_and_time_outs_come_from_a_callee_on_another_node() {
     let cluster = cluster(2, "[[realm]]\nname = \"realm1\"\nmqtt_payloads = [\"arguments:math.\"]");
-    let [mut near, mut callee] = [0, 1].map(|at| support::Client::join(&cluster.nodes[at], Wire::PLAIN));
+    let [mut near, mut callee] = [0, 1].map(|at| testkit::Client::join(&cluster.nodes[at], Wire::PLAIN));
     callee.register("math.add");
     eventually("the procedure is known", || {
         (near.ask_error(json!([48, 0, {"timeout": 50}, "math.add"])) == "wamp.error.timeout").then_some(())
@@ -65,7 +65,7 @@ fn results_errors_and_time_outs_come_from_a_callee_on_another_node() {
 fn subscribers_get_requests_whether_or_not_a_procedure_does() {
     let node = node("");
     let (mut device, mut responder) = (connect(&node), connect(&node));
-    let mut callee = support::Client::join(&node, Wire::PLAIN);
+    let mut callee = testkit::Client::join(&node, Wire::PLAIN);
     callee.register("ask.both");
     responder.subscribe("#", Qos::Zero);
     for topic in ["ask/mqtt", "wamp/session/count", "ask/both"] {
@@ -83,7 +83,7 @@ fn a_request_needs_the_right_to_call_and_its_response_reaches_no_forbidden_topic
         grant("open", &["wamp.call"], false),
     ]);
     let (mut device, mut other) = (connect(&node), connect(&node));
-    let mut callee = support::Client::join(&node, Wire::PLAIN);
+    let mut callee = testkit::Client::join(&node, Wire::PLAIN);
     callee.ask(json!([64, 0, {"match": "prefix"}, "open"]));
     callee.register("closed");
     other.subscribe("#", Qos::Zero);
@@ -94,7 +94,7 @@ fn a_request_needs_the_right_to_call_and_its_response_reaches_no_forbidden_topic
     assert_eq!(answer(&mut callee, json!("granted")), json!(["\0QQ=="]));
     assert_eq!(device.message().payload, b"granted");
 
-    let mut decider = support::Client::join(&node, Wire::PLAIN);
+    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
     decider.register("decide");
     operate(
         &node,

@@ -1,15 +1,15 @@
 //! Retained messages: many, long ones, across shards, nodes and restarts.
 
-use crate::client::{Client, hello, lasting};
-use crate::fixture::{cluster, node, tcp};
 use crate::flow::{next_ack, pipeline};
-use crate::names::{random_filter, random_topic};
+use crate::mqtt::fixture::{cluster, node, tcp};
 use crate::rig::{Rig, Store};
 use crate::rigged;
-use crate::support::{self, Node, Wire, eventually};
 use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Subscribe, Version, matches};
+use rig::mqtt::names::{random_filter, random_topic};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::mqtt::{Client, hello, lasting};
+use testkit::{Node, Wire, eventually};
 
 pub fn connect(node: &Node) -> Client {
     Client::connect(tcp(node), Version::V5, "")
@@ -134,8 +134,8 @@ fn long_and_cleared_messages_reach_other_nodes_and_survive_a_kill() {
     let first = &mut cluster.nodes[0];
     let data = first.data_pid().unwrap();
     first.kill_control();
-    support::node::signal(data, libc::SIGKILL);
-    support::node::await_end(data);
+    testkit::node::signal(data, libc::SIGKILL);
+    testkit::node::await_end(data);
     first.start_control();
     first.wait_ready();
     assert!(has_all(first));
@@ -163,7 +163,7 @@ fn a_subscriber_on_another_node_ends_with_the_last_value() {
 #[test]
 fn both_protocols_share_what_is_retained_until_it_expires() {
     let node = node("");
-    let (mut device, mut service) = (connect(&node), support::Client::join(&node, Wire::PLAIN));
+    let (mut device, mut service) = (connect(&node), testkit::Client::join(&node, Wire::PLAIN));
     service.ask(json!([16, 0, {"retain": true, "acknowledge": true}, "a.wamp", ["on"]]));
     assert!(matches!(&read(&mut device, "a/#")[..], [it] if it.payload == b"on" && it.qos == Qos::One));
     retain(&mut device, "a/mqtt", "A");
@@ -215,7 +215,7 @@ fn retained_messages_precede_live_ones() {
 #[test]
 fn an_event_without_payload_is_no_retained_message() {
     let node = node("");
-    let (mut device, mut service) = (connect(&node), support::Client::join(&node, Wire::PLAIN));
+    let (mut device, mut service) = (connect(&node), testkit::Client::join(&node, Wire::PLAIN));
     retain(&mut device, "a/b", "on");
     service.ask(json!([16, 0, {"retain": true, "acknowledge": true}, "a.b"]));
     service.ask(json!([16, 0, {"retain": true, "acknowledge": true}, "a.c", [""]]));

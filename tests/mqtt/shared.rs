@@ -1,16 +1,15 @@
 //! Shared subscriptions.
 
-mod placed;
-
-use crate::client::{Client, hello, lasting};
-use crate::fixture::{cluster, node, tcp};
-use crate::flow::{next_ack, number, numbered, pipeline};
-use crate::permissions::{grant, secured};
-use crate::support::console::operate;
-use crate::support::{self, Node, Wire, eventually};
+use crate::mqtt::fixture::{cluster, node, tcp};
+use crate::mqtt::flow::{next_ack, pipeline};
+use crate::mqtt::permissions::{grant, secured};
 use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Connect, Qos, Reason, Version};
+use rig::mqtt::{number, numbered};
 use serde_json::json;
+use testkit::console::operate;
+use testkit::mqtt::{Client, hello, lasting};
+use testkit::{Node, Wire, eventually};
 
 const GROUP: &str = "$share/g/a/+";
 
@@ -94,7 +93,7 @@ fn members_outlive_a_control_plane_and_a_node_that_shuts_down_hands_their_messag
 #[test]
 fn wamp_publications_are_shared_and_keep_to_their_audience() {
     let node = node("");
-    let mut publisher = support::Client::join(&node, Wire::PLAIN);
+    let mut publisher = testkit::Client::join(&node, Wire::PLAIN);
     let first = member(&node, hello(V5, ""));
     let eligible = publisher.ask(json!([48, 0, {}, "wamp.session.list"]))[3][0].clone();
     let mut members = [first, member(&node, hello(V311, "")), member(&node, lasting(V5, "c"))];
@@ -188,8 +187,8 @@ fn a_group_with_an_expiry_keeps_messages_for_a_new_client_id_through_a_kill() {
     publish(&node, 500, 16 << 10);
     let data = node.data_pid().unwrap();
     node.kill_control();
-    support::node::signal(data, libc::SIGKILL);
-    support::node::await_end(data);
+    testkit::node::signal(data, libc::SIGKILL);
+    testkit::node::await_end(data);
     node.start_control();
     let mut idler = member(&node, hello(V5, "idler"));
     idler.unacknowledged();

@@ -1,14 +1,14 @@
 //! One connection for each client id.
 
-use crate::client::{Client, hello};
-use crate::endings::with_will;
-use crate::fixture::{cluster, node, tcp};
-use crate::rigged::{begin, decoded, encoded, pass, reasons, rig};
-use crate::support::eventually;
+use crate::mqtt::endings::with_will;
+use crate::mqtt::fixture::{cluster, node, tcp};
 use codec::mqtt::Version::V5;
 use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Reason, Subscribe};
 use dataplane::shard::Vitals;
+use rig::mqtt::{begin, decoded, encoded, pass, reasons, rig};
 use std::time::Duration;
+use testkit::eventually;
+use testkit::mqtt::{Client, hello};
 
 const CONNECTED: &[Reason] = &[Reason::SUCCESS];
 const TAKEN_OVER: &[Reason] = &[Reason::SUCCESS, Reason::SESSION_TAKEN_OVER];

@@ -1,10 +1,10 @@
 //! Publications with more to them than a topic and a payload, between nodes.
 
-use super::cluster::Cluster;
 use super::{Wire, join, publish_until_known};
 use codec::wamp::Serializer;
 use model::metrics::Counter;
 use serde_json::{Value, json};
+use testkit::planes::Cluster;
 
 const TOPIC: &str = "com.example.special";
 

@@ -1,11 +1,7 @@
 //! Calls and events between real data planes over loopback.
 
-mod cluster;
 mod events;
-#[path = "../support/mod.rs"]
-mod support;
 
-use cluster::{Cluster, Node, terms};
 use codec::transport::Framing;
 use codec::wamp::Serializer;
 use model::config::Config;
@@ -16,8 +12,9 @@ use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
-use support::client::Ended;
-use support::{Client, PATIENCE, Wire, eventually};
+use testkit::client::Ended;
+use testkit::planes::{Cluster, Node, terms};
+use testkit::{Client, PATIENCE, Wire, eventually};
 
 fn join(node: &Node, wire: Wire) -> Client {
     let address = if wire.framing == Framing::RawSocket { node.rawsocket } else { node.websocket };
@@ -399,7 +396,7 @@ fn a_certificate_of_another_authority_makes_no_node() {
 
 #[test]
 fn pem_files_that_do_not_fit_are_refused() {
-    use cluster::{OTHER_KEY, OWN_AUTHORITY, OWN_CERTIFICATE, OWN_KEY};
+    use testkit::planes::{OTHER_KEY, OWN_AUTHORITY, OWN_CERTIFICATE, OWN_KEY};
     let refused = |certificate, key, authority| {
         dataplane::shard::TlsConfig::new(certificate, key, authority).err().map(|error| error.to_string())
     };

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the data folder that tests/releases/main.rs opens: one of every kind of stored thing, and a backup of it.
+# Makes the data folder that tests/releases/mod.rs opens: one of every kind of stored thing, and a backup of it.
 # Run it once for each release, with that release's executable:
 #
 #   tests/releases/fill.sh EXECUTABLE tests/releases/VERSION.tar.gz

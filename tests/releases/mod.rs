@@ -2,14 +2,11 @@
 //!
 //! Sessions and their messages expire, so the node runs with its clock set back to when the archive was made.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use support::{Client, Node, Setup, Wire, eventually, http};
+use testkit::{Client, Node, Setup, Wire, eventually, http};
 
 const SHOP: &str = "com.example.shop";
 

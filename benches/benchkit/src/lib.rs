@@ -1,10 +1,10 @@
-//! Shared by the benchmarks: shards without a kernel, client messages, and measuring.
-#![allow(dead_code, reason = "each bench uses its own part")]
+//! Shared by the benchmarks: servers and loads to put on them, bare relays to compare with, and CPU time.
+//!
+//! Shards without a kernel are in `rig::bench`.
 
+pub mod bare;
 pub mod cpu_time;
-mod shards;
-
-#[path = "../../src/allocator.rs"]
-mod allocator;
-pub use allocator::start_background_thread;
-pub use shards::*;
+pub mod hub;
+pub mod loads;
+pub mod peers;
+pub mod servers;

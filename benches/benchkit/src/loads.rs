@@ -109,8 +109,8 @@ pub struct Loadgen {
 impl Loadgen {
     /// The executable that `LOADGEN_BIN` names, or else the one built with the bench.
     pub fn on(cpu: u32) -> Self {
-        let built = env!("CARGO_BIN_EXE_loadgen").into();
-        Self { path: std::env::var_os(LOADGEN_BIN).map_or(built, PathBuf::from), cpu }
+        let built = testkit::built::loadgen;
+        Self { path: std::env::var_os(LOADGEN_BIN).map_or_else(built, PathBuf::from), cpu }
     }
 
     /// Runs a load with the defaults (128 bytes, RawSocket, MessagePack) and returns the report.

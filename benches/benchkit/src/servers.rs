@@ -120,7 +120,7 @@ impl Drop for Server {
 
 /// The executable that `SIGNALBOX_BIN` names, or else the one built with the bench.
 pub fn signalbox() -> PathBuf {
-    std::env::var_os("SIGNALBOX_BIN").map_or(env!("CARGO_BIN_EXE_signalbox").into(), PathBuf::from)
+    std::env::var_os("SIGNALBOX_BIN").map_or_else(testkit::built::signalbox, PathBuf::from)
 }
 
 /// Pins the calling thread.

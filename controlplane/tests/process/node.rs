@@ -1,7 +1,6 @@
 //! The control plane against a scripted data plane over a real socket, and its admin endpoint.
 
-mod support;
-
+use crate::support::{Checked, Control, DataPlane, config, eventually, http};
 use base::ids::{Match, RealmId, RouteKind, ShardId};
 use controlplane::boot::{Boot, BootError, run};
 use controlplane::io::child::Stop;
@@ -11,7 +10,6 @@ use model::process::Process;
 use model::rules::{Bound, Rules};
 use model::uplink::{Claim, Down, LINK_PROTOCOL_MIN, RetainedTopic, Up};
 use serde_json::json;
-use support::{Checked, Control, DataPlane, config, eventually, http};
 use tokio::sync::watch;
 
 fn routed(uri: &str) -> Claim {

@@ -1,14 +1,12 @@
 //! The control plane as the keeper of a data plane, which here is a shell that notes its pid and sleeps.
 
-mod support;
-
+use crate::support::{Control, DataPlane, config, eventually};
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
 use controlplane::io::child::Stop;
 use model::process::Process;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::path::{Path, PathBuf};
 use store::lock::{DATA_LOCK, Lock};
-use support::{Control, DataPlane, config, eventually};
 use tokio::sync::watch;
 
 struct Shell {

@@ -5,10 +5,7 @@
 //! exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs one
 //! case, for a profiler.
 
-#[path = "steps/mqtt.rs"]
 mod mqtt;
-#[path = "support/shards.rs"]
-mod shards;
 
 use base::ids::{BootEpoch, RealmId};
 use codec::wamp::message::code;
@@ -17,7 +14,7 @@ use dataplane::feed::{FeedDown, RealmPolicy};
 use dataplane::shard::{ConnId, Machine, Shard};
 use model::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use mqtt::{Load, QOS_0, QOS_1, WILD};
-use shards::{ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
+use rig::bench::{self, ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
 use std::process::{Command, ExitCode};
@@ -152,7 +149,7 @@ struct Node {
 impl Node {
     fn new(subscribers: u32) -> Self {
         let now = Instant::now();
-        let mut node = Self { shard: shards::shard(config(0, 1, BootEpoch(1)), now), now };
+        let mut node = Self { shard: bench::shard(config(0, 1, BootEpoch(1)), now), now };
         let request = |code| frame(|out| encode::id_dict_uri(SERIALIZER, out, code, 1, &[], URI));
         for slot in 0..=subscribers {
             let mut bytes = connect(&mut node.shard, now, ConnId { slot, generation: 1 }, &[]);

@@ -1,6 +1,5 @@
 //! The cases whose clients speak MQTT 5.
 
-use crate::shards::{self, config};
 use crate::{Node, Step};
 use base::ids::BootEpoch;
 use codec::mqtt::{
@@ -9,6 +8,7 @@ use codec::mqtt::{
 use dataplane::shard::{ConnId, Machine};
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
+use rig::bench::{self, config};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
@@ -64,7 +64,7 @@ impl Load {
     fn node(self) -> Node {
         let (now, mut config) = (Instant::now(), config(0, 1, BootEpoch(1)));
         config.listeners[0] = Listener::of(Transport::Mqtt);
-        let mut node = Node { shard: shards::shard(config, now), now };
+        let mut node = Node { shard: bench::shard(config, now), now };
         for slot in 0..=self.subscribers {
             assert!(node.shard.accept(
                 now,

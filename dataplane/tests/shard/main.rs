@@ -1,5 +1,7 @@
 //! Shards driven by hand: histories that depend on what arrives in one piece, and on what does not arrive.
 
+extern crate rig;
+
 mod backlog;
 mod bursts;
 mod calls;
@@ -17,18 +19,20 @@ mod logins;
 mod long_batches;
 mod meta;
 mod meta_order;
+mod mqtt;
 mod nodes;
 mod payloads;
 mod permissions;
 mod places;
 mod registrations;
+mod relay_sim;
 mod resumption;
 mod retained;
-mod rig;
 mod rules;
 mod searches;
 mod sequence;
 mod sharded;
+mod sim;
 mod slow;
 mod switches;
 

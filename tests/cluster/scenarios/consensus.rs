@@ -6,8 +6,8 @@ use crate::actors::{Actors, call, session};
 use crate::cluster::Cluster;
 use crate::lab::Lab;
 use crate::load::await_service;
-use crate::support::{Client, eventually_within};
 use serde_json::{Value, json};
+use testkit::{Client, eventually_within};
 
 pub fn deaths(lab: &Lab) {
     let (mut cluster, actors) = start(lab);

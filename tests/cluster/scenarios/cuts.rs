@@ -4,10 +4,10 @@ use super::{DETECTION_MAX, EQUAL_MAX, FLOW, HEAL_MAX, check_slowest, check_whole
 use crate::cluster::Cluster;
 use crate::lab::Lab;
 use crate::load::{Load, ask, await_service, join};
-use crate::support::{Client, eventually_within};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::{Client, eventually_within};
 
 /// Both sides serve and write; afterwards they agree.
 pub fn clean(lab: &Lab) {

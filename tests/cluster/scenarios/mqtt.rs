@@ -4,9 +4,9 @@ use super::cuts::cut_off;
 use super::{DETECTION_MAX, HEAL_MAX};
 use crate::cluster::START_MAX;
 use crate::lab::Lab;
-use crate::mqtt_client::{Client, lasting};
-use crate::support::eventually_within;
 use codec::mqtt::{Qos, Reason, Version};
+use testkit::eventually_within;
+use testkit::mqtt::{Client, lasting};
 
 /// The node with the session and its connection is cut off. The majority goes on with the copy, the minority
 /// refuses lasting sessions, and after the healing only the newer connection is left.

@@ -3,10 +3,10 @@
 use super::{DETECTION_MAX, EQUAL_MAX, FLOW, HEAL_MAX, check_slowest, check_whole};
 use crate::lab::Lab;
 use crate::load::{Load, ask, await_service, join, procedure};
-use crate::support::eventually_within;
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::eventually_within;
 
 pub fn short(lab: &Lab) {
     let cluster = lab.cluster(3);

@@ -4,9 +4,9 @@ use super::cuts::cut_off;
 use super::{DETECTION_MAX, EQUAL_MAX, HEAL_MAX};
 use crate::cluster::Cluster;
 use crate::lab::Lab;
-use crate::support::{Client, eventually_within};
 use serde_json::json;
 use std::time::{Duration, Instant};
+use testkit::{Client, eventually_within};
 
 /// The node that is cut off revokes a grant and disables a user, whom the others change later. After the
 /// healing both hold on all nodes, for live sessions and for new ones.

@@ -5,9 +5,9 @@ use crate::cluster::Cluster;
 use crate::lab::Lab;
 use crate::load::{Load, await_service};
 use crate::record::{self, Writes};
-use crate::support::eventually_within;
 use std::process::Command;
 use std::time::Instant;
+use testkit::eventually_within;
 
 pub fn steady(lab: &Lab) {
     let cluster = lab.cluster(3);

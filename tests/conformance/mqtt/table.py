@@ -54,7 +54,7 @@ def main():
     if "UPDATE" in os.environ:
         PAGE.write_text(render(page, probes))
     elif page != render(page, probes):
-        sys.exit("UPDATE=1 cargo test --test conformance writes docs/reference/mqtt-features.md")
+        sys.exit("UPDATE=1 cargo test --test nodes conformance:: writes docs/reference/mqtt-features.md")
 
 
 main()

@@ -2,10 +2,10 @@
 
 use super::server::{Act, Server, by_path};
 use super::{run, signal_bridge, start};
-use crate::support::{Node, eventually};
-use crate::web::{ANN, BOB, Web, admin, ask, load, secured_with, user};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testkit::web::{ANN, BOB, Web, admin, ask, load, secured_with, user};
+use testkit::{Node, eventually};
 
 /// A path that forwards GET and POST, with further keys of the action.
 fn forwarding(server: &Server, mut action: Value) -> Value {

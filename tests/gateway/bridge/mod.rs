@@ -7,8 +7,8 @@ mod server;
 mod services;
 mod webhooks;
 
-use crate::support::{Client, Node, Setup, Wire, eventually};
 use serde_json::{Value, json};
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 const BAD_GATEWAY: &str = "signalbox.error.bad_gateway";
 

@@ -2,12 +2,12 @@
 
 use super::server::{Server, by_path};
 use super::{bridge_pid, edit, fetch, reload, service, signal_bridge, start};
-use crate::support::tls::Folder;
-use crate::support::{Client, Node, Setup, Wire, eventually};
 use model::config::Config;
 use rustix::process::Signal;
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
+use testkit::tls::Folder;
+use testkit::{Client, Node, Setup, Wire, eventually};
 
 #[test]
 fn the_bridge_runs_while_it_is_needed_and_only_callers_notice_its_death() {

@@ -2,11 +2,11 @@
 
 use super::server::{Act, Server, by_path};
 use super::{assert_refused, fetch, reload, service, start};
-use crate::support::tls::{Authority, Folder};
 use controlplane::bridge::reach::is_public;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use testkit::tls::{Authority, Folder};
 
 const HOSTS: &str = "[bridge]\nhosts = ['a.test=127.0.0.1', 'b.test=127.0.0.1']\n";
 

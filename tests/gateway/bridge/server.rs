@@ -1,6 +1,5 @@
 //! An HTTP server on loopback that records its requests.
 
-use crate::support::eventually;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -8,6 +7,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::thread;
+use testkit::eventually;
 
 pub struct Server {
     pub port: u16,

@@ -2,13 +2,13 @@
 
 use super::server::{Act, Server, answer, by_path};
 use super::{BAD_GATEWAY, assert_refused, call, fetch, service, start};
-use crate::support::tls::Folder;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use testkit::tls::Folder;
 
 #[test]
 fn keywords_become_path_query_body_and_headers_on_one_connection() {

@@ -2,9 +2,6 @@
 
 use super::server::{Act, Seen, Server, answer, by_path};
 use super::{reload, run, signal_bridge, start};
-use crate::support::cluster::Cluster;
-use crate::support::tls::Folder;
-use crate::support::{Client, Node, Wire, eventually, http};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::hmac;
 use rustix::process::Signal;
@@ -12,6 +9,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use testkit::cluster::Cluster;
+use testkit::tls::Folder;
+use testkit::{Client, Node, Wire, eventually, http};
 
 fn webhook(name: &str, url: &str, keys: &str) -> String {
     format!(

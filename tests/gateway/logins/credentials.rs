@@ -1,12 +1,12 @@
 //! Passwords, tickets and API keys.
 
 use super::*;
-use crate::support::{PATIENCE, Setup};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use model::security::opaque;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use testkit::{PATIENCE, Setup};
 
 /// Returns a function that repeats one request on one connection, and tells the status.
 fn repeating(node: &Node, path: &str, header: &str) -> impl FnMut() -> u16 + use<> {

@@ -5,11 +5,11 @@ mod oauth;
 mod oidc;
 mod real_provider;
 
-use crate::support::cluster::Cluster;
-use crate::support::{Node, Wire, eventually, http};
 use codec::transport::Framing;
 use serde_json::{Value, json};
 use std::process::Command;
+use testkit::cluster::Cluster;
+use testkit::{Node, Wire, eventually, http};
 
 const ANN: &str = "ann:correct horse";
 const SHOP: &str = "shop:a+secret/100%";

@@ -1,7 +1,7 @@
 //! The OAuth2 server.
 
 use super::*;
-use crate::support::{Client, Setup};
+use testkit::{Client, Setup};
 
 const PASSWORD: &str = "grant_type=password&username=Ann&password=correct+horse";
 const INVALID_GRANT: (u16, &str) = (400, "invalid_grant");
@@ -127,7 +127,7 @@ fn oauthlib_gets_tokens_and_pyjwt_verifies_them() {
 fn a_wave_of_clients_gets_tokens() {
     let node = start();
     let form = "grant_type=client_credentials&client_id=other&client_secret=other+secret";
-    let mut clients: Vec<_> = (0..600).map(|_| crate::web::Web::to(&node)).collect();
+    let mut clients: Vec<_> = (0..600).map(|_| testkit::web::Web::to(&node)).collect();
     for client in &mut clients {
         client.send("POST /oauth2/oauth/token", &["Content-Type: application/x-www-form-urlencoded"], form);
     }

@@ -1,10 +1,10 @@
 //! OpenID Connect with npm's `oidc-provider`, and curl as the browser.
 
 use super::*;
-use crate::support::openapi::installed;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use tempfile::NamedTempFile;
+use testkit::openapi::installed;
 
 /// It works only if it is form-encoded.
 const SECRET: &str = "a+secret/of the router=%";

@@ -1,14 +1,14 @@
 //! A data plane whose control plane is away or stands still.
 
 use super::{begin, clean, expect, resume};
-use crate::client::{Client, lasting};
-use crate::fixture::{node, tcp};
-use crate::support::node::signal;
-use crate::support::{self, Wire};
+use crate::mqtt::fixture::{node, tcp};
 use codec::mqtt::{Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::json;
 use std::io::Write;
 use std::time::Duration;
+use testkit::Wire;
+use testkit::mqtt::{Client, lasting};
+use testkit::node::signal;
 
 #[test]
 fn only_steps_that_need_the_disk_wait_for_the_control_plane() {
@@ -28,7 +28,7 @@ fn only_steps_that_need_the_disk_wait_for_the_control_plane() {
     publisher.send(&Packet::Publish(Message { id: 9, ..Message::new("a", "waits", Qos::One) }));
     publisher.publish("a", "live", Qos::Zero);
     expect(&mut meter, &["live"]);
-    let mut wamp = support::Client::join(&node, Wire::all().next().unwrap());
+    let mut wamp = testkit::Client::join(&node, Wire::all().next().unwrap());
     assert_eq!(wamp.ask_error(json!([16, 0, {"acknowledge": true}, "a", [1]])), "wamp.error.unavailable");
     for client in [&mut meter, &mut publisher] {
         client.ping();
@@ -55,7 +55,7 @@ fn a_control_plane_that_stands_still_pauses_only_those_who_deposit() {
     assert!(!rest.is_empty(), "the node has read everything");
     assert_eq!(other.publish("b", "free", Qos::One), Reason::SUCCESS);
     signal(node.control_pid(), libc::SIGCONT);
-    publisher.stream.set_write_timeout(Some(support::PATIENCE)).unwrap();
+    publisher.stream.set_write_timeout(Some(testkit::PATIENCE)).unwrap();
     publisher.send_bytes(rest);
     (1..=FLOOD).for_each(|id| assert_eq!(publisher.wait_for_ack(Kind::Puback, id), Reason::SUCCESS));
 }

@@ -2,10 +2,10 @@
 
 use super::load::Load;
 use super::{kill, restart};
-use crate::support::cluster::{Cluster, free_ports};
-use crate::support::{Node, Setup, eventually};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
+use testkit::cluster::{Cluster, free_ports};
+use testkit::{Node, Setup, eventually};
 
 #[test]
 fn one_node_loses_and_doubles_none_of_100_000_messages() {

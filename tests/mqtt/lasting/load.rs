@@ -3,7 +3,6 @@
 //! A client keeps across connections only what MQTT asks it to keep: its open packets. Subscribers check each
 //! message as it comes: none is missing or out of order, and none with QoS 2 comes twice.
 
-use crate::client::{Client, lasting};
 use codec::mqtt::{Ack, Kind, Message, Packet, Properties, Qos, Reason, Version};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -11,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
+use testkit::mqtt::{Client, lasting};
 
 #[derive(Default)]
 pub struct Load {

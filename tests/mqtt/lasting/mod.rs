@@ -9,11 +9,11 @@ mod restarts;
 mod rights;
 mod wills;
 
-use crate::client::{Client, lasting};
-use crate::fixture::tcp;
-use crate::support::node::{await_end, signal};
-use crate::support::{Node, eventually};
+use crate::mqtt::fixture::tcp;
 use codec::mqtt::{Connect, Message, Qos, Reason, Version};
+use testkit::mqtt::{Client, lasting};
+use testkit::node::{await_end, signal};
+use testkit::{Node, eventually};
 
 /// Connects, again while the node says that it is unavailable. Returns whether the session was present.
 #[track_caller]

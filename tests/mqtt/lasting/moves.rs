@@ -1,11 +1,11 @@
 //! Sessions in a cluster that loses nodes and disks.
 
 use super::{begin, clean, expect, kill, publish, resume};
-use crate::client::{Client, lasting};
-use crate::fixture::{cluster, tcp};
-use crate::support::cluster::get;
-use crate::support::{Node, eventually};
+use crate::mqtt::fixture::{cluster, tcp};
 use codec::mqtt::{Message, Qos, Reason, Version};
+use testkit::cluster::get;
+use testkit::mqtt::{Client, lasting};
+use testkit::{Node, eventually};
 
 #[test]
 fn a_session_follows_its_client_and_waits_for_its_dead_node() {

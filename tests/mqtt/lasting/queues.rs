@@ -1,13 +1,13 @@
 //! The bounds of a queue, and the pace at which it is sent.
 
 use super::{attach, begin, clean, expect, publish, resume, settle, text};
-use crate::client::{Client, lasting};
-use crate::fixture::{node, tcp};
-use crate::support::{self, Node, Wire};
+use crate::mqtt::fixture::{node, tcp};
 use codec::mqtt::{Kind, Message, Packet, Qos, Reason, Subscribe, Version};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use testkit::mqtt::{Client, lasting};
+use testkit::{Node, Wire};
 
 const DROPPED: &str = "signalbox_mqtt_queue_dropped_total";
 
@@ -38,10 +38,10 @@ fn a_full_queue_refuses_publishers_of_each_protocol() {
     let mut old = Client::connect(tcp(&node), Version::V311, "old");
     old.send(&Packet::Publish(message("refused")));
     assert!(
-        old.try_receive(support::PATIENCE).is_err(),
+        old.try_receive(testkit::PATIENCE).is_err(),
         "MQTT 3 can only be told by the end of its connection"
     );
-    let mut wamp = support::Client::join(&node, Wire::all().next().unwrap());
+    let mut wamp = testkit::Client::join(&node, Wire::all().next().unwrap());
     assert_eq!(wamp.ask_error(json!([16, 0, {"acknowledge": true}, "a", [1]])), "wamp.error.unavailable");
     let mut meter = resume(&node, "meter");
     expect(&mut meter, &["1", "2"]);

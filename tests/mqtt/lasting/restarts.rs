@@ -1,18 +1,18 @@
 //! One node that is killed or stopped between the steps of a session.
 
 use super::{attach, begin, clean, expect, kill, publish, restart, resume, settle, text};
-use crate::client::{Client, hello, lasting};
-use crate::fixture::{node, websocket};
-use crate::support::{self, Wire, http};
+use crate::mqtt::fixture::{node, websocket};
 use codec::mqtt::{Connect, Kind, Message, Notice, Packet, Properties, Qos, Reason, Version};
 use serde_json::json;
+use testkit::mqtt::{Client, hello, lasting};
+use testkit::{Wire, http};
 
 #[test]
 fn stored_filters_hold_before_the_first_publisher_of_any_protocol() {
     let mut node = node("");
     begin(&node, "meter", "a/#").disconnect();
     restart(&mut node);
-    let mut wamp = support::Client::join(&node, Wire::all().next().unwrap());
+    let mut wamp = testkit::Client::join(&node, Wire::all().next().unwrap());
     wamp.publish("a.unacknowledged", &json!([0]));
     wamp.ask(json!([16, 0, {"acknowledge": true, "eligible_authrole": ["boss"]}, "a.restricted", [0]]));
     wamp.publish_acknowledged("a.wamp", &json!([1]));

@@ -1,14 +1,14 @@
 //! Stored sessions in a realm with users and grants.
 
 use super::{attach, begin, expect, publish};
-use crate::client::{Client, lasting};
-use crate::fixture::{node, tcp};
-use crate::logins::call;
-use crate::permissions::{grant, secured};
-use crate::support::console::operate;
-use crate::support::{self, Node, Wire, eventually};
+use crate::mqtt::fixture::{node, tcp};
+use crate::mqtt::logins::call;
+use crate::mqtt::permissions::{grant, secured};
 use codec::mqtt::{Connect, Packet, Qos, Reason, Version};
 use serde_json::json;
+use testkit::console::operate;
+use testkit::mqtt::{Client, lasting};
+use testkit::{Node, Wire, eventually};
 
 #[test]
 fn a_session_is_its_users_and_gets_only_what_todays_grants_allow() {
@@ -47,7 +47,7 @@ fn a_failing_authoriser_refuses_the_connection_and_keeps_the_queue() {
     ]);
     begin(&node, "meter", "a/+").disconnect();
     publish(&node, "a/b", &["queued"]);
-    let mut decider = support::Client::join(&node, Wire::PLAIN);
+    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
     decider.register("decide");
     operate(&node, "PUT /realms/realm1/grants", &reading);
     let authorizer = json!({ "authorizer": { "procedure": "decide", "roles": ["all"] } });

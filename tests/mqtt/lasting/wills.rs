@@ -1,11 +1,11 @@
 //! Wills of lasting sessions, and wills for them.
 
 use super::{attach, begin, expect, publish, restart, resume, text};
-use crate::client::{hello, lasting};
-use crate::fixture::{cluster, node};
-use crate::flow::pipeline;
+use crate::mqtt::fixture::{cluster, node};
+use crate::mqtt::flow::pipeline;
 use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
 use std::time::{Duration, Instant};
+use testkit::mqtt::{hello, lasting};
 
 /// The will's payload is the client id.
 fn with_will(connect: Connect, delay_s: u32) -> Connect {

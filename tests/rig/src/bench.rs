@@ -85,6 +85,7 @@ pub fn connect_with(
 }
 
 /// Passes received bytes to the shard and handles its sends. Returns the connection that was sent to last.
+#[inline]
 pub fn receive(shard: &mut Shard, now: Instant, conn: ConnId, bytes: &mut [u8]) -> Option<ConnId> {
     shard.receive(now, conn, bytes);
     let mut last = None;
@@ -139,6 +140,7 @@ impl Numbered {
     }
 
     /// The messages, numbered from `first`.
+    #[inline]
     pub fn number(&mut self, first: u64) -> &mut [u8] {
         for (id, at) in (first..).zip(&self.ids) {
             self.bytes[*at..at + 8].copy_from_slice(&id.to_be_bytes());

@@ -1,9 +1,13 @@
 //! Shards with a driver that moves bytes when it is told to: connections, queues between shards, what is
 //! between nodes, and time. The control plane is reduced to telling nodes of each other.
 
+pub mod bench;
+pub mod client;
+pub mod mqtt;
 pub mod node;
-mod shards;
-mod wires;
+pub mod seeds;
+pub mod shards;
+pub mod wires;
 
 use base::ids::{RouteKind, SnapshotVersion};
 use dataplane::auth::Auth;

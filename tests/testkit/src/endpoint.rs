@@ -1,6 +1,6 @@
 //! A client of the admin endpoint that holds every answer against the node's own OpenAPI document.
 
-use crate::support::{Node, http};
+use crate::{Node, http};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 

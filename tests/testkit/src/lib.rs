@@ -1,14 +1,18 @@
-//! Real nodes and blocking WAMP clients for the integration tests.
-#![allow(dead_code, unused_imports, reason = "each test binary uses its own part")]
+//! Real nodes and blocking clients for tests and benchmarks.
 
+pub mod built;
 pub mod client;
 pub mod cluster;
 pub mod console;
+pub mod endpoint;
 pub mod http;
+pub mod mqtt;
 pub mod nginx;
 pub mod node;
 pub mod openapi;
+pub mod planes;
 pub mod tls;
+pub mod web;
 
 pub use client::{Client, Wire};
 pub use node::{Node, Setup};

@@ -4,17 +4,13 @@ use codec::mqtt::{
     Ack, Connack, Connect, Frame, Kind, Message, Notice, Options, PACKET_BYTES_MAX, Packet, Properties, Qos,
     Reason, Subscribe, Unsubscribe, Version,
 };
+pub use rig::mqtt::hello;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// The CONNECT of a clean session.
-pub fn hello(version: Version, client_id: &str) -> Connect {
-    Connect { version, client_id: client_id.into(), clean_start: true, ..Connect::default() }
-}
 
 /// The CONNECT of a session that outlives its connection.
 pub fn lasting(version: Version, client_id: &str) -> Connect {

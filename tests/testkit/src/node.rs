@@ -33,7 +33,7 @@ impl Default for Setup {
         let cpus = dataplane::cpus::allowed().expect("the affinity of this process");
         let cores = cpus.iter().take(2).map(u32::to_string).collect::<Vec<_>>().join(",");
         let [listener, websocket, admin, tables] = [const { String::new() }; 4];
-        let binary = env!("CARGO_BIN_EXE_signalbox").into();
+        let binary = super::built::signalbox();
         Self { cores, listener, websocket, admin, tables, environment: vec![], binary }
     }
 }

@@ -1,7 +1,7 @@
 //! Public tools for OpenAPI documents. `tests/interop/run.sh install` installs them.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Checks a document with two independent validators, one in Python and one in JavaScript.
@@ -29,7 +29,7 @@ pub fn with_generated_client(document: &str, script: &str, arguments: &[&str]) {
 
 /// A path, absolute or below target/interop. Reports the skip when it is missing.
 pub fn installed(tool: &str) -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("interop").join(tool);
+    let path = super::built::target().join("interop").join(tool);
     if !path.exists() {
         let _ = writeln!(std::io::stderr(), "skipped {tool}: it is not installed");
         return None;

@@ -122,7 +122,7 @@ impl Cluster {
             state[at].stats = vec![None; self.nodes[at].shards];
             feed(&state[at], &FeedDown::Stats);
         }
-        crate::support::eventually("the shards report", || {
+        crate::eventually("the shards report", || {
             self.shared.state.lock().expect("unpoisoned")[at].stats.iter().cloned().collect()
         })
     }
@@ -133,7 +133,7 @@ impl Cluster {
         for at in alive {
             let own = self.nodes[*at].shards;
             let wanted = own * (alive.len() - 1) + shards - own;
-            crate::support::eventually("the relays are connected", || {
+            crate::eventually("the relays are connected", || {
                 (self.gauge(*at, Gauge::RelayConnections) >= wanted as u64).then_some(())
             });
         }
@@ -226,18 +226,18 @@ fn tls(config: &Config) -> TlsConfig {
     TlsConfig::new(certificate, key, authority).expect("good files")
 }
 
-pub const OWN_CERTIFICATE: &[u8] = include_bytes!("tls/own-node.pem");
-pub const OWN_KEY: &[u8] = include_bytes!("tls/own-node.key");
-pub const OWN_AUTHORITY: &[u8] = include_bytes!("tls/own-authority.pem");
-pub const OTHER_CERTIFICATE: &[u8] = include_bytes!("tls/other-node.pem");
-pub const OTHER_KEY: &[u8] = include_bytes!("tls/other-node.key");
-pub const OTHER_AUTHORITY: &[u8] = include_bytes!("tls/other-authority.pem");
+pub const OWN_CERTIFICATE: &[u8] = include_bytes!("../tls/own-node.pem");
+pub const OWN_KEY: &[u8] = include_bytes!("../tls/own-node.key");
+pub const OWN_AUTHORITY: &[u8] = include_bytes!("../tls/own-authority.pem");
+pub const OTHER_CERTIFICATE: &[u8] = include_bytes!("../tls/other-node.pem");
+pub const OTHER_KEY: &[u8] = include_bytes!("../tls/other-node.key");
+pub const OTHER_AUTHORITY: &[u8] = include_bytes!("../tls/other-authority.pem");
 /// Certificates with one extended key usage, and their keys.
 const SERVER_ONLY: (&[u8], &[u8]) =
-    (include_bytes!("tls/server-only.pem"), include_bytes!("tls/server-only.key"));
+    (include_bytes!("../tls/server-only.pem"), include_bytes!("../tls/server-only.key"));
 const CLIENT_ONLY: (&[u8], &[u8]) =
-    (include_bytes!("tls/client-only.pem"), include_bytes!("tls/client-only.key"));
-const USAGES_AUTHORITY: &[u8] = include_bytes!("tls/usages-authority.pem");
+    (include_bytes!("../tls/client-only.pem"), include_bytes!("../tls/client-only.key"));
+const USAGES_AUTHORITY: &[u8] = include_bytes!("../tls/usages-authority.pem");
 
 fn snapshot(epoch: BootEpoch, shards: usize) -> Snapshot<bytes::Bytes> {
     let strict = Realm { strict: true, ..Realm::new("strict", Anonymous::Anybody) };

@@ -27,6 +27,12 @@ pub struct Pair {
     pub key: String,
 }
 
+impl Default for Authority {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Authority {
     pub fn new() -> Self {
         let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
@@ -192,6 +198,12 @@ fn pump(mut near: TcpStream, mut far: TcpStream, mut tls: ClientConnection) -> i
 
 /// A folder for certificates that goes away with the test.
 pub struct Folder(tempfile::TempDir);
+
+impl Default for Folder {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl Folder {
     pub fn new() -> Self {

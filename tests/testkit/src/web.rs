@@ -1,7 +1,7 @@
 //! An HTTP client on one connection, curl, and nodes with callees and specifications.
 
-use crate::support::tls::Folder;
-use crate::support::{Client, Node, PATIENCE, Setup, Wire, http};
+use crate::tls::Folder;
+use crate::{Client, Node, PATIENCE, Setup, Wire, http};
 use codec::wamp::Serializer;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};

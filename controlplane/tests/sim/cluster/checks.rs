@@ -1,9 +1,9 @@
 //! What must hold at each moment, and once the faults are gone.
 
-use crate::data::{Routes, Rules};
-use crate::site::{Process, Site};
-use crate::world::World;
-use crate::{oracle, removals};
+use crate::cluster::data::{Routes, Rules};
+use crate::cluster::site::{Process, Site};
+use crate::cluster::world::World;
+use crate::cluster::{oracle, removals};
 use base::ids::RouteKind;
 use cluster::swim::identity::Identity;
 use model::share::Share;

@@ -1,8 +1,8 @@
 //! What is done to the sites: by operators, by clients of their data planes, and by bad luck.
 
-use crate::data::Data;
-use crate::oracle;
-use crate::world::{World, ms};
+use crate::cluster::data::Data;
+use crate::cluster::oracle;
+use crate::cluster::world::{World, ms};
 use base::ids::{Match, RealmId, RouteKind};
 use cluster::routes::claims::RouteKey;
 use controlplane::node::UplinkId;

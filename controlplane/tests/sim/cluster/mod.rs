@@ -5,7 +5,7 @@
 //! everything must become equal and stay so.
 //!
 //! A failing seed is printed and replays exactly: `CLUSTER_SIM_SEEDS=7..8 cargo test -p controlplane --test
-//! cluster_sim`.
+//! sim cluster::`.
 
 mod checks;
 mod data;

@@ -1,7 +1,7 @@
 //! One site: a disk, a clock, a data plane and, unless it has crashed, a whole control plane.
 
-use crate::data::Data;
-use crate::oracle;
+use crate::cluster::data::Data;
+use crate::cluster::oracle;
 use base::ids::{NodeId, SnapshotVersion};
 use cluster::Coordinator;
 use cluster::routes::publisher::Policy;

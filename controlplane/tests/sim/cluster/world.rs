@@ -1,10 +1,10 @@
 //! The sites, time, and what is done to them.
 
-use crate::checks::Baseline;
-use crate::network::{Datagram, Link, Network};
-use crate::oracle::{self, Oracle, Write};
-use crate::removals::Removals;
-use crate::site::{Site, address};
+use crate::cluster::checks::Baseline;
+use crate::cluster::network::{Datagram, Link, Network};
+use crate::cluster::oracle::{self, Oracle, Write};
+use crate::cluster::removals::Removals;
+use crate::cluster::site::{Site, address};
 use base::ids::{BootEpoch, NodeId};
 use bytes::Bytes;
 use cluster::links::Channel;

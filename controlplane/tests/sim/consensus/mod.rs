@@ -2,7 +2,6 @@
 
 mod crdt;
 mod groups;
-mod history;
 mod names;
 mod raft_core;
 mod services;

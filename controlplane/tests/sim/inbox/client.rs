@@ -1,8 +1,8 @@
 //! A client that follows MQTT's rules for QoS 1 and 2, moves between nodes, and checks all that it receives.
 
-use crate::cluster::{Cluster, Connection, arrivals};
-use crate::script::{CLOSE, GROUP, deposit, open, text};
-use crate::shard::Event;
+use crate::inbox::cluster::{Cluster, Connection, arrivals};
+use crate::inbox::script::{CLOSE, GROUP, deposit, open, text};
+use crate::inbox::shard::Event;
 use model::inbox::{Delivery, Deposit, Down, Open, Request, Share};
 use std::collections::{BTreeMap, BTreeSet};
 

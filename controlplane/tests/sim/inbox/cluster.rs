@@ -1,6 +1,6 @@
 //! Nodes, links and disks. Everything in transit is delayed at random, and lost with its process or link.
 
-use crate::shard::Shard;
+use crate::inbox::shard::Shard;
 use base::ids::{NodeId, ShardId};
 use base::pipe::Pipe;
 use fastrand::Rng;

@@ -1,7 +1,7 @@
 //! Nodes that leave or are forgotten.
 
-use crate::cluster::Cluster;
-use crate::script::{open, settings};
+use crate::inbox::cluster::Cluster;
+use crate::inbox::script::{open, settings};
 use model::inbox::Reason;
 use mqtt_store::{Inbox, Settings};
 

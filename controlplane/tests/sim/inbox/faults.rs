@@ -1,9 +1,9 @@
 //! Random faults under load. Nothing acknowledged is lost, QoS 2 is never doubled, each publisher's order
 //! holds, and at the end everything is freed.
 
-use crate::client::{Client, SHARED};
-use crate::cluster::{Cluster, Disk, STEP_MS};
-use crate::script::{GROUP, REALM, filter, settings};
+use crate::inbox::client::{Client, SHARED};
+use crate::inbox::cluster::{Cluster, Disk, STEP_MS};
+use crate::inbox::script::{GROUP, REALM, filter, settings};
 use model::inbox::{Filter, Request, client_key};
 use mqtt_store::Inbox;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Stored records and frames: those of version 1 open, and damaged ones stop nothing.
 
-use crate::cluster::{Cluster, Disk};
-use crate::script::{open, settings};
+use crate::inbox::cluster::{Cluster, Disk};
+use crate::inbox::script::{open, settings};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 /// A node that was killed with every kind of record: session "a" is connected, has a will, the open QoS 2 id

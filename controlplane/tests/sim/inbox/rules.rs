@@ -1,7 +1,7 @@
 //! One rule of lasting sessions at a time.
 
-use crate::cluster::Cluster;
-use crate::script::{GROUP, REALM, body, deposit, filter, open, settings};
+use crate::inbox::cluster::Cluster;
+use crate::inbox::script::{GROUP, REALM, body, deposit, filter, open, settings};
 use model::inbox::{Delivery, Deposit, Filter, Open, Reason, Request, Share, Will, client_key};
 use mqtt_store::{Settings, WhenFull};
 use std::time::Duration;

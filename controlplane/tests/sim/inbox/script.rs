@@ -1,7 +1,7 @@
 //! Steps for tests that act one at a time.
 
-use crate::cluster::{Cluster, Connection};
-use crate::shard::Event;
+use crate::inbox::cluster::{Cluster, Connection};
+use crate::inbox::shard::Event;
 use base::ids::{Match, RealmId};
 use model::inbox::{Body, Delivery, Deposit, Down, Filter, Open, Opened, Reason, Request};
 use mqtt_store::Settings;

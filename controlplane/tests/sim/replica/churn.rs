@@ -1,7 +1,7 @@
 //! Endless deletions with the default grace period. Two a second against a bound of 8,000 are what a thousand
 //! are against the default bound.
 
-use crate::world::{open_bounded, sent};
+use crate::replica::world::{open_bounded, sent};
 use base::ids::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

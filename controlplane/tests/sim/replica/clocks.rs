@@ -1,7 +1,7 @@
 //! Clocks that run ahead for a while: what was written under them reaches everybody as soon as they are
 //! right, and nothing written later loses against it.
 
-use crate::world::{open_with, sent};
+use crate::replica::world::{open_with, sent};
 use base::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! Nothing that was deleted comes back, nothing that was acknowledged is lost but with the only disk that had
 //! it, horizons never fall, and in the end no deletion is left.
 
-use crate::world::{open_bounded, sent};
+use crate::replica::world::{open_bounded, sent};
 use base::ids::NodeId;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

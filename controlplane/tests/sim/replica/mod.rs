@@ -2,7 +2,7 @@
 //! full cuts, crashes, wiped and restored stores, clocks that jump. Then all faults are lifted and the nodes
 //! must agree, with no acknowledged write lost and nothing there that nobody wrote.
 //!
-//! A failing seed is printed. `REPLICA_SIM_SEED=7 cargo test -p controlplane --test replica_sim` runs one
+//! A failing seed is printed. `REPLICA_SIM_SEED=7 cargo test -p controlplane --test sim replica::` runs one
 //! seed, `REPLICA_SIM_SEEDS=10000` many.
 
 mod churn;

@@ -1,11 +1,9 @@
 //! Whole shards under seeded scripts of valid, misplaced and damaged packets. `MQTT_SEEDS` sets how many.
 
-pub mod script;
-
-use crate::client::hello;
-use crate::codec::samples::Samples;
+use super::samples::Samples;
 use codec::mqtt::*;
-use script::{CLIENTS, OPEN, PACKET, RUN};
+use rig::mqtt::hello;
+use rig::mqtt::script::{self, CLIENTS, OPEN, PACKET, RUN};
 
 const TOPICS: [&str; 4] = ["a", "a/b", "b", "$c"];
 const FILTERS: [&str; 7] = ["a", "a/+", "#", "$c", "$share/g/#", "$share/g/a", "$oshare/g/+"];

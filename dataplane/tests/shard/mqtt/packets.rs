@@ -1,13 +1,10 @@
 //! The codec alone: against `mqtt-protocol-core`, under damage, and with each kind of bad packet.
 
-mod laws;
-pub mod samples;
-
+use super::samples::Samples;
 use codec::mqtt::Version::{V5, V31, V311};
 use codec::mqtt::*;
-use laws::{check, read};
 use mqtt_protocol_core::mqtt::packet::{self as library, v3_1_1, v5_0};
-use samples::Samples;
+use rig::mqtt::laws::{check, read};
 
 const SEEDS: u64 = 4_000;
 

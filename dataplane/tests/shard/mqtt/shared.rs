@@ -1,13 +1,13 @@
 //! Groups on shards without IO, where a test decides the place of each client and what is under way.
 
-use crate::client::hello;
-use crate::flow::{number, numbered};
-use crate::fuzzed::script::settle;
-use crate::rig::Rig;
 use codec::mqtt::Version::V5;
 use codec::mqtt::*;
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
+use rig::Rig;
+use rig::mqtt::hello;
+use rig::mqtt::script::settle;
+use rig::mqtt::{number, numbered};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

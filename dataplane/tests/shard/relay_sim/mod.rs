@@ -5,20 +5,12 @@
 //! any byte and nodes die: every call is still answered exactly once, order holds, and nothing is left
 //! behind.
 //!
-//! `RELAY_SEEDS=from..to cargo test --test relay_sim` hunts; a failing seed is named and replays exactly.
+//! `RELAY_SEEDS=from..to cargo test -p dataplane --test shard relay_sim::` hunts.
+//! A failing seed is named and replays exactly.
 
-#[path = "../sim/client.rs"]
-mod client;
-#[path = "../shard/rig/node.rs"]
-mod node;
-#[path = "../sim/seeds.rs"]
-mod seeds;
-#[path = "../shard/rig/shards.rs"]
-mod shards;
-#[path = "../shard/rig/wires.rs"]
-mod wires;
 mod world;
 
+use rig::seeds;
 use world::{Faults, World};
 
 fn run(seed: u64) -> world::Tally {

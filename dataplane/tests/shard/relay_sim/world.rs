@@ -1,9 +1,5 @@
 //! Nodes, clients and the schedule that moves bytes between them.
 
-use crate::client::{Client, Mark, Request};
-use crate::node::{self, Node};
-use crate::shards::conn_of;
-use crate::wires::{Wire, Wires};
 use base::ids::{Match, SnapshotVersion};
 use base::uri;
 use codec::transport::Framing;
@@ -13,6 +9,10 @@ use dataplane::shard::{ConnId, Flow, Machine, Output, SendBuf, ShardConfig};
 use model::config::{SlowPolicy, SlowReceiver};
 use model::metrics::Counter;
 use model::snapshot::{Anonymous, Realm, Source};
+use rig::client::{Client, Mark, Request};
+use rig::node::{self, Node};
+use rig::shards::conn_of;
+use rig::wires::{Wire, Wires};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

@@ -6,15 +6,13 @@
 //! subscriptions, order holds. Checked at the end, when everything has come to rest: nothing was lost or sent
 //! twice, and what the shards hold is nothing.
 //!
-//! `SIM_SEEDS=from..to cargo test --test sim` hunts; a failing seed is named and replays exactly.
+//! `SIM_SEEDS=from..to cargo test -p dataplane --test shard sim::` hunts.
+//! A failing seed is named and replays exactly.
 
-mod client;
 mod control;
-mod seeds;
-#[path = "../shard/rig/shards.rs"]
-mod shards;
 mod world;
 
+use rig::seeds;
 use world::World;
 
 fn run(seed: u64) -> world::Tally {

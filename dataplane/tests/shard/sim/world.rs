@@ -1,8 +1,6 @@
 //! Shards, clients and the schedule that moves bytes between them.
 
-use crate::client::{Client, Mark, Request};
-use crate::control::Control;
-use crate::shards::{self, Mesh, conn_of};
+use crate::sim::control::Control;
 use base::ids::{BootEpoch, Match};
 use base::uri;
 use codec::transport::Framing;
@@ -11,6 +9,8 @@ use dataplane::feed::{FeedDown, FeedUp, SharedSnapshot};
 use dataplane::shard::{ConnId, Flow, Machine, Output, SendBuf, Shard, ShardConfig, Vitals};
 use model::config::{SlowPolicy, SlowReceiver};
 use model::metrics::Gauge;
+use rig::client::{Client, Mark, Request};
+use rig::shards::{self, Mesh, conn_of};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,7 +1,11 @@
 //! MQTT 5 clients of shards without IO, for tests that control time and the order of events.
 
-use crate::rig::Rig;
-use codec::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Reason, Version};
+pub mod laws;
+pub mod names;
+pub mod script;
+
+use crate::Rig;
+use codec::mqtt::{Connect, Frame, Message, PACKET_BYTES_MAX, Packet, Qos, Reason, Version};
 use model::config::{Listener, Transport};
 use std::time::Duration;
 
@@ -14,6 +18,23 @@ pub fn rig(shards: &[usize]) -> Rig {
             Listener { mqtt: true, origins, ..Listener::of(Transport::Auto) },
         ];
     })
+}
+
+/// The CONNECT of a clean session.
+pub fn hello(version: Version, client_id: &str) -> Connect {
+    Connect { version, client_id: client_id.into(), clean_start: true, ..Connect::default() }
+}
+
+/// A PUBLISH whose id and payload of at least `bytes` tell its number.
+pub fn numbered(topic: &str, qos: Qos, number: u16, bytes: usize) -> Packet {
+    Packet::Publish(Message {
+        id: number,
+        ..Message::new(topic, number.to_string() + &" ".repeat(bytes), qos)
+    })
+}
+
+pub fn number(message: &Message) -> u16 {
+    str::from_utf8(message.payload.split(|byte| *byte == b' ').next().unwrap()).unwrap().parse().unwrap()
 }
 
 pub fn encoded(packets: &[Packet]) -> Vec<u8> {

@@ -5,7 +5,7 @@
 //! script = setup u8 │ step ...      step = action u8 │ client u8 │ length u8 │ bytes
 //! ```
 
-use crate::rig::Rig;
+use crate::Rig;
 use codec::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Version};
 use dataplane::shard::ShardConfig;
 use model::config::{Listener, Transport};

@@ -1,4 +1,4 @@
-use crate::services::net::{Caller, NODES, Net, OUTSIDE, REALM};
+use crate::consensus::services::net::{Caller, NODES, Net, OUTSIDE, REALM};
 use serde_json::{Value, json};
 
 #[test]

@@ -1,7 +1,7 @@
 //! The checker itself is checked: by known histories, and against trying every order.
 
-use crate::history::linear::Step::{Is, IsNot, Set, Swap};
-use crate::history::linear::{Cell, Operation, Step, check};
+use history::linear::Step::{Is, IsNot, Set, Swap};
+use history::linear::{Cell, Operation, Step, check};
 use std::time::Duration;
 
 fn operation((step, start, end): (Step, u64, Option<u64>)) -> Operation {

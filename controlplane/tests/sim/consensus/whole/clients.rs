@@ -1,10 +1,10 @@
 //! The sessions on all nodes. Stands in for the data planes.
 
 use super::Bug;
-use crate::history::actor::{Act, Actor, Answer};
-use crate::history::linear::Step;
-use crate::history::{History, Object};
 use coordination::{Call, Coordination, Output};
+use history::actor::{Act, Actor, Answer};
+use history::linear::Step;
+use history::{History, Object};
 use model::security::order::Reply;
 use serde_json::Value;
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@
 //! everything released, and every node must serve and have the same state.
 //!
 //! To replay a seed or hunt with many: `CONSENSUS_SIM_SEEDS=7..8 cargo test --release -p controlplane
-//! --test consensus_sim whole::clusters`.
+//! --test sim consensus::whole::clusters`.
 
 mod checker;
 mod clients;

@@ -3,10 +3,10 @@
 use super::Bug;
 use super::faults::{Fault, heal, revive};
 use super::world::World;
-use crate::history::actor::Act;
-use crate::history::linear::Step;
-use crate::history::{History, Object};
 use consensus::{Role, StateMachine, Status};
+use history::actor::Act;
+use history::linear::Step;
+use history::{History, Object};
 use std::time::Duration;
 
 /// Several rounds of faults that overlap.

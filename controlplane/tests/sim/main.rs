@@ -1,0 +1,6 @@
+//! The control plane's machines without IO, under seeded faults.
+
+mod cluster;
+mod consensus;
+mod inbox;
+mod replica;

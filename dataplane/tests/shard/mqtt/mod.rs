@@ -1,0 +1,8 @@
+//! MQTT without IO: packets, names, and clients of shards.
+
+mod fuzzed;
+mod names;
+mod packets;
+mod pipes;
+mod samples;
+mod shared;
