@@ -1,9 +1,9 @@
 //! What waits for other nodes is part of a shard's memory: a node that does not keep up takes no more than
 //! its part of it, and nothing from the others.
 
-use super::rig::Rig;
 use super::{HELLO, connect, frames, messages};
 use model::metrics::{Counter, Gauge};
+use rig::Rig;
 
 /// A shard's memory.
 const MEMORY: u64 = 1 << 20;

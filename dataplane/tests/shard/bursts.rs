@@ -1,11 +1,11 @@
 //! Messages that come together have the effect that they have one by one.
 
-use super::rig::Rig;
 use super::{frames, join, messages};
 use codec::transport::{Framing, rawsocket, upgrade, write_client_message};
 use codec::wamp::{OwnedValue, Serializer};
 use fastrand::Rng;
 use model::metrics::Counter;
+use rig::Rig;
 use serde_json::{Value, json};
 
 const SERIALIZERS: [Serializer; 3] = [Serializer::Json, Serializer::MsgPack, Serializer::Cbor];

@@ -2,10 +2,10 @@
 //! peers on one shard, on two, and on two nodes.
 
 use super::places::{self, PLACES, Place, REALMS};
-use super::rig::Rig;
 use super::{connect, frames, hello, messages};
 use base::ids::{Match, RealmId, RouteKind, route_id};
 use dataplane::feed::FeedDown;
+use rig::Rig;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Clients that ask and answer, in every place.
 
 use super::places::Place;
-use super::rig::Rig;
 use super::{connect, frames, messages};
 use dataplane::shard::ShardConfig;
 use model::metrics::Gauge;
+use rig::Rig;
 use serde_json::{Value, json};
 
 /// Clients that ask and answer, by name.

@@ -1,7 +1,6 @@
 //! Procedures decide over logins and permissions, from the client's shard, another one or another node.
 
 use super::logins::{asks, hears, hello, joe, log_in_at, put};
-use super::rig::Rig;
 use super::{connect, frames};
 use base::ids::Match;
 use model::metrics::Counter;
@@ -9,6 +8,7 @@ use model::security::{
     Authenticator, Authorizer, Decider, Grant, Method, Permission, PermissionSet, RealmSecurity, Resource,
     Roles, SecurityChange,
 };
+use rig::Rig;
 use serde_json::{Value, json};
 use std::time::Duration;
 

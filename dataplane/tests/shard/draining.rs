@@ -5,10 +5,10 @@
 use super::clients::World;
 use super::connect;
 use super::places::{PLACES, everywhere};
-use super::rig::Rig;
 use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
 use codec::wamp::Serializer;
 use dataplane::feed::FeedDown;
+use rig::Rig;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -145,9 +145,8 @@ fn many_connections_whose_time_comes_at_once_share_the_turns() {
     };
     let links: Vec<usize> = (0..PEERS).map(join).collect();
     rig.run();
-    let count = |rig: &mut Rig, is: fn(&super::rig::Link) -> bool| {
-        links.iter().filter(|at| is(&rig.links[**at])).count()
-    };
+    let count =
+        |rig: &mut Rig, is: fn(&rig::Link) -> bool| links.iter().filter(|at| is(&rig.links[**at])).count();
     rig.links.iter_mut().for_each(|link| link.got.clear());
     rig.pass(Duration::from_secs(11));
     rig.run();

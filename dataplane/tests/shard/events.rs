@@ -2,9 +2,9 @@
 //! peers on one shard, on two, and on two nodes.
 
 use super::places::{PLACES, Place, REALMS};
-use super::rig::Rig;
 use super::{connect, event, frames, hello, messages, session};
 use base::ids::{Match, RealmId, RouteKind, route_id};
+use rig::Rig;
 
 /// Announces everything.
 const ABLE: &str = r#"{"publisher":{"features":{"payload_passthru_mode":true}},

@@ -1,9 +1,9 @@
 //! A caller and callees that may share a registration, on shards of one node or of two.
 
 use super::places::{self, PLACES, Place, REALMS};
-use super::rig::Rig;
 use super::{connect, frames, hello, messages};
 use base::ids::{Match, RealmId, RouteKind, route_id};
+use rig::Rig;
 use serde_json::Value;
 
 /// Announces everything.

@@ -2,14 +2,14 @@
 //! two, and on two nodes.
 
 use super::places::{PLACES, Place, REALMS, everywhere};
-use super::rig::node::snapshot;
-use super::rig::{Rig, realm, source};
 use super::{frames, join, messages};
 use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
 use dataplane::feed::FeedDown;
 use model::history::History;
 use model::metrics::{Counter, Gauge};
 use model::snapshot::Delta;
+use rig::node::snapshot;
+use rig::{Rig, realm, source};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,13 +4,13 @@ mod requests;
 mod storm;
 
 use crate::places::everywhere;
-use crate::rig::Rig;
 use crate::{HELLO, connect, frames, messages};
 use dataplane::feed::FeedDown;
 use dataplane::shard::{HttpConfig, ShardConfig};
 use model::config::Config;
 use model::metrics::Gauge;
 use model::noise::Entropy;
+use rig::Rig;
 use std::time::Duration;
 
 /// The rig's WebSocket listener, which serves HTTP too.

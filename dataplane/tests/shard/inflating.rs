@@ -1,11 +1,11 @@
 //! What compressed messages unfold to, whoever sends them, is bounded in a turn (RFC 7692).
 
-use super::rig::Rig;
 use codec::transport::deflate::{Deflater, write_client_frame};
 use codec::transport::upgrade;
 use codec::wamp::Serializer;
 use model::config::Compression;
 use model::metrics::Counter;
+use rig::Rig;
 use std::time::Duration;
 
 const WEBSOCKET: usize = 1;

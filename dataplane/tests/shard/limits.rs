@@ -1,10 +1,10 @@
 //! Limits by address, user and realm hold for the node, whichever shards the clients are on.
 
 use super::logins::{asks, hears, hello, joe, log_in_at, put};
-use super::rig::Rig;
 use super::{RAWSOCKET, frames, join};
 use model::metrics::Counter;
 use model::security::{Method, RealmLimits, RealmSecurity, SecurityChange, User};
+use rig::Rig;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Users log in, and their sessions follow what becomes of them.
 
-use super::rig::Rig;
-use super::rig::node::LOGINS_MS;
 use super::{connect, frames, messages};
 use base::ids::Match;
 use base64::Engine;
@@ -13,6 +11,8 @@ use model::security::{
     Grant, Method, Permission, PermissionSet, RealmSecurity, Resource, Roles, SecurityChange, User,
     VerifyingKey,
 };
+use rig::Rig;
+use rig::node::LOGINS_MS;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::time::Duration;

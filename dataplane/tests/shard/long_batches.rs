@@ -1,9 +1,9 @@
 //! With a batched subprotocol, `listener.message_max` applies to each message of a batch.
 
 use super::HELLO;
-use super::rig::Rig;
 use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
 use codec::wamp::Serializer;
+use rig::Rig;
 use serde_json::json;
 
 const WEBSOCKET: usize = 1;

@@ -1,7 +1,5 @@
 //! Shards driven by hand: histories that depend on what arrives in one piece, and on what does not arrive.
 
-extern crate rig;
-
 mod backlog;
 mod bursts;
 mod calls;

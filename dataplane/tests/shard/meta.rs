@@ -581,7 +581,7 @@ fn a_realm_that_is_removed_loses_its_sessions_slice_by_slice() {
     let mut world = World::new(&super::places::PLACES[0], "realm1");
     let all: Vec<usize> = (0..100).map(|_| world.join(false)).collect();
     let delta = |version, put: bool| {
-        let realm = super::rig::realm("realm1");
+        let realm = rig::realm("realm1");
         let (put, removed) = if put { (vec![realm], vec![]) } else { (vec![], vec![realm.id]) };
         FeedDown::Delta(std::sync::Arc::new(Delta {
             version: SnapshotVersion(version),

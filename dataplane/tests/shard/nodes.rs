@@ -3,14 +3,14 @@
 //! Whether a shard knows a route of another node is asked with REGISTER: it is refused while a node that
 //! lives has it.
 
-use crate::rig::node::snapshot;
-use crate::rig::{Rig, realm, source};
 use crate::{HELLO, connect, frames, messages};
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
 use dataplane::feed::FeedDown;
 use model::metrics::Counter;
 use model::snapshot::{Route, Source};
 use model::uplink::{Peer, RouteChange};
+use rig::node::snapshot;
+use rig::{Rig, realm, source};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,11 +3,11 @@
 //! peers on one shard, on two, and on two nodes.
 
 use super::places::everywhere;
-use super::rig::Rig;
 use super::{HELLO, RAWSOCKET, connect, connect_with, frames, hello, messages, session};
 use base::limits::{DEPTH_MAX, LOGIN_MESSAGE_BYTES_MAX, REQUEST_DEPTH_MAX};
 use codec::transport::rawsocket::{self, Handshake};
 use codec::wamp::{Serializer, transcode};
+use rig::Rig;
 
 const ROLES: &str = r#"{"publisher":{"features":{"payload_transparency":true}},"subscriber":{},
     "caller":{"features":{"payload_transparency":true}},"callee":{"features":{"payload_transparency":true}}}"#;

@@ -1,7 +1,6 @@
 //! Permissions: each history with both peers on one shard, on two, and on two nodes.
 
 use super::places::{PLACES, Place, REALMS, everywhere, named};
-use super::rig::{Rig, realm};
 use super::{connect, frames, messages};
 use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
 use base::uri::matches;
@@ -12,6 +11,7 @@ use model::security::{
     Access, Coverage, Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles,
 };
 use model::snapshot::Delta;
+use rig::{Rig, realm};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,6 @@ mod chaos;
 mod nodes;
 
 use super::places::{PLACES, Place, everywhere};
-use super::rig::Rig;
 use super::switches::{both, off, put_on};
 use super::{connect, connect_with, frames, messages};
 use dataplane::feed::FeedDown;
@@ -14,6 +13,7 @@ use dataplane::shard::ShardConfig;
 use model::features::{Feature, FeatureSet};
 use model::metrics::Gauge;
 use model::rules::Bounds;
+use rig::Rig;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 //! two, and on two nodes.
 
 use super::places::{PLACES, Place, REALMS, everywhere};
-use super::rig::{Rig, Store};
 use super::{event, frames, join, messages};
 use dataplane::feed::FeedDown;
 use model::metrics::Gauge;
+use rig::{Rig, Store};
 use std::time::Duration;
 
 const ROLES: &str = r#"{"publisher":{},"subscriber":{}}"#;

@@ -2,8 +2,8 @@
 //! specification's.
 
 use super::places::{PLACES, Place, everywhere};
-use super::rig::Rig;
 use super::{connect, frames, hello, messages};
+use rig::Rig;
 use serde_json::{Value, json};
 
 const ROLES: &str = r#"{"caller":{},"callee":{},"publisher":{},"subscriber":{}}"#;

@@ -2,8 +2,8 @@
 //! on one shard, on two, and on two nodes.
 
 use super::places::{PLACES, Place, REALMS, everywhere};
-use super::rig::Rig;
 use super::{frames, join, messages};
+use rig::Rig;
 use std::collections::BTreeSet;
 
 const ROLES: &str = r#"{"publisher":{},"subscriber":{}}"#;

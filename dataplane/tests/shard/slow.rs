@@ -3,12 +3,12 @@
 
 use super::clients::World;
 use super::places::{PLACES, everywhere};
-use super::rig::Rig;
 use super::{HELLO, connect, frames, messages};
 use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
 use codec::wamp::Serializer;
 use dataplane::shard::{Acknowledged, ShardConfig, Vitals};
 use model::metrics::Counter;
+use rig::Rig;
 use serde_json::{Value, json};
 use std::time::Duration;
 

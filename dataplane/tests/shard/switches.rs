@@ -5,12 +5,12 @@ mod chaos;
 
 use super::clients::World;
 use super::places::{PLACES, Place, REALMS, everywhere};
-use super::rig::{self, Rig};
 use base::ids::SnapshotVersion;
 use dataplane::feed::FeedDown;
 use model::features::{FEATURES, Feature, FeatureSet};
 use model::rules::{ANONYMOUS, BOUNDS, Bound, Bounds, RoleRules, Rules};
 use model::snapshot::Delta;
+use rig::Rig;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

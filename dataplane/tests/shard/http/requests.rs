@@ -2,7 +2,7 @@
 
 use super::{HTTP, Transport, answers, ask, request, serving};
 use crate::HELLO;
-use crate::rig::Rig;
+use rig::Rig;
 use std::time::Duration;
 
 /// The status of each answer to what a new connection sends, and whether it is kept.

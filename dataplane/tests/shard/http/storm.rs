@@ -2,9 +2,9 @@
 //! connections are whole, and when they are gone so is everything.
 
 use super::{HTTP, Transport, answers, request, serving};
-use crate::rig::Rig;
 use crate::{HELLO, connect, frames};
 use model::metrics::Gauge;
+use rig::Rig;
 use std::time::Duration;
 
 const STEPS: usize = 400;
