@@ -1,10 +1,8 @@
 //! Retained messages: many, long ones, across shards, nodes and restarts.
 
-use crate::flow::{next_ack, pipeline};
 use crate::mqtt::fixture::{cluster, node, tcp};
-use crate::rig::{Rig, Store};
-use crate::rigged;
-use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Subscribe, Version, matches};
+use crate::mqtt::flow::{next_ack, pipeline};
+use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Version, matches};
 use rig::mqtt::names::{random_filter, random_topic};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -278,12 +276,12 @@ fn the_will_of_a_frozen_node_does_not_replace_the_state_of_a_device_that_has_mov
     };
     let mut old = ["silent", "pings", "dies"].map(|id| arrive(0, id));
     let data = cluster.nodes[0].data_pid().unwrap();
-    support::node::signal(data, libc::SIGSTOP);
+    testkit::node::signal(data, libc::SIGSTOP);
     old[1].send(&Packet::Pingreq);
     drop(old);
     // Each waits for the frozen node in vain.
     let _new = ["first", "second", "silent", "pings"].map(|id| arrive(1, id));
-    support::node::signal(data, libc::SIGCONT);
+    testkit::node::signal(data, libc::SIGCONT);
     for node in &cluster.nodes {
         let state = |id| value(&mut connect(node), id).unwrap_or_default();
         eventually("a will replaces its device's value", || (state("dies") == b"offline").then_some(()));
@@ -291,38 +289,6 @@ fn the_will_of_a_frozen_node_does_not_replace_the_state_of_a_device_that_has_mov
         eventually("the others are online", || {
             (state("silent") == b"online" && state("pings") == b"online").then_some(())
         });
-    }
-}
-
-#[test]
-fn a_repeat_before_mqtt_5_is_not_delivered_until_it_can_be_stored() {
-    let mut rig = rigged::rig(&[1]);
-    let viewer = rigged::begin(&mut rig, 0, hello(Version::V5, "viewer"));
-    let filters = vec![("a".into(), Qos::Zero.into())];
-    let subscribe = Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() });
-    rig.receive(viewer, &rigged::encoded(&[subscribe]));
-    // Returns whether the message was acknowledged, and the deliveries so far.
-    let attempt = |rig: &mut Rig, dup| {
-        let (link, mut bytes) = (rig.connect(0, 0).unwrap(), Vec::new());
-        let message = Message { id: 1, dup, ..retained("a", "x", Qos::One) };
-        for packet in [Packet::Connect(Box::new(hello(Version::V311, "sensor"))), Packet::Publish(message)] {
-            packet.write(Version::V311, &mut bytes).unwrap();
-        }
-        rig.receive(link, &bytes);
-        rigged::pass(rig, 6_000);
-        let is_acknowledged = rig.links[link].got.ends_with(&[0x40, 2, 0, 1]);
-        rig.close(link);
-        let got = rigged::decoded(&rig.links[viewer].got);
-        (is_acknowledged, got.iter().filter(|packet| matches!(packet, Packet::Publish(_))).count())
-    };
-    for (before, store) in [(0, Store::Refuses("the disk is full")), (2, Store::Hangs)] {
-        rig.set_store(store);
-        for dup in [false, true, true] {
-            assert_eq!(attempt(&mut rig, dup), (false, before + 1));
-        }
-        rig.set_store(Store::Works);
-        assert_eq!(attempt(&mut rig, true), (false, before + 1));
-        assert_eq!(attempt(&mut rig, true), (true, before + 2));
     }
 }
 

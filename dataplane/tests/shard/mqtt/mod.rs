@@ -4,5 +4,6 @@ mod fuzzed;
 mod names;
 mod packets;
 mod pipes;
+mod retained;
 mod samples;
 mod shared;
