@@ -4,10 +4,10 @@
 //! finding therefore says where the problem lies.
 
 use cluster::discovery::kubernetes::Api;
-use controlplane::tls::{AdminTls, Validity};
 use dataplane::cpus::{self, Placement};
 use dataplane::io::Features;
 use dataplane::secrets::{ListenerTls, SecretError, Secrets};
+use local::tls::{AdminTls, Validity};
 use model::config::{Config, Discovery};
 use model::process::chain;
 use rustix::fs::{Access, access};

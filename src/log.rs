@@ -1,8 +1,9 @@
 //! The log of both processes: one line per event on standard error, as text or JSON. The level and format can
 //! change at run time.
 
+use cli::print_message;
 use model::config::{self, Config};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tracing::{Event, Subscriber};
@@ -61,11 +62,6 @@ impl Log {
             print_message(reason);
         }
     }
-}
-
-/// Prints a line for the operator to standard error, and ignores errors.
-pub fn print_message(text: &str) {
-    let _ = writeln!(io::stderr(), "signalbox: {text}");
 }
 
 impl<S> FormatEvent<S, DefaultFields> for Lines

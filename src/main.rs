@@ -1,161 +1,41 @@
-//! `signalbox`: parses the command line, loads the configuration, starts the log and calls a plane.
+//! `signalbox`: starts the log and the plane that the command line asks for.
 
 mod check;
-mod cli;
 mod log;
-mod manual;
 mod quota;
 mod signals;
 
 use check::Fault;
-use clap::Parser;
-use cli::{
-    BackupCommand, Cli, ClusterCommand, Command, ConfigCommand, Options, RealmCommand, RestartCommand,
-    SessionCommand, StoreCommand, TlsCommand,
-};
-use controlplane::admin::commands;
+use cli::{Options, Task, print_message};
 use controlplane::boot::DataLaunch;
-use controlplane::io::object_files::ObjectFiles;
-use controlplane::io::security_files::FileError;
 use dataplane::cpus;
-use log::{Log, print_message};
+use local::object_files::ObjectFiles;
+use local::security_files::FileError;
+use log::Log;
 use model::config::{Config, Cores};
 use model::process::{Failure, Process, Starter, chain, status};
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    match cli.call() {
-        Ok(code) => code,
-        Err(error) => {
-            error.to_string().lines().for_each(print_message);
-            ExitCode::from(status::BAD_CONFIG)
-        }
-    }
+    cli::run(perform)
 }
 
-impl Cli {
-    fn call(self) -> Result<ExitCode, cli::Error> {
-        let options = self.options;
-        match self.command.unwrap_or(Command::Run) {
-            Command::Run => serve(&options, |config, process| {
-                let data = DataLaunch::own(options.of_data_plane())?;
-                controlplane::run(config, Some(data), process)
-            }),
-            Command::Control => serve(&options, |config, process| controlplane::run(config, None, process)),
-            Command::Data => serve(&options, |config, process| {
-                log_quota(&config);
-                dataplane::run(config, process)
-            }),
-            Command::Bridge => serve(&options, controlplane::bridge::process::run),
-            Command::Config { command: ConfigCommand::Check { file, elsewhere } } => {
-                check_file(&Options { config: file.or(options.config), ..options }, elsewhere)
-            }
-            Command::Config { command: ConfigCommand::Default } => {
-                Ok(commands::print(model::config::default_text()))
-            }
-            Command::Status => Ok(commands::status(&options.load()?)),
-            Command::Top { interval, count } => {
-                Ok(commands::top(&options.load()?, Duration::from_secs(interval), count))
-            }
-            Command::Reload => Ok(commands::reload(&options.load()?)),
-            Command::Tls { command: TlsCommand::Reload } => Ok(commands::tls_reload(&options.load()?)),
-            Command::Restart { command: RestartCommand::Data } => {
-                Ok(commands::restart_data(&options.load()?))
-            }
-            Command::Realm { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    RealmCommand::Add(realm) => commands::realm_add(&config, realm.into()),
-                    RealmCommand::List { json } => commands::realm_list(&config, json),
-                    RealmCommand::Show { name, json } => {
-                        commands::order(&config, &cli::realm_show(&name, json))
-                    }
-                    RealmCommand::Secure { name, methods, off } => {
-                        commands::order(&config, &cli::realm_secure(&name, &methods, off))
-                    }
-                    RealmCommand::Setting(setting) => commands::order(&config, &setting.order()),
-                    RealmCommand::Load { files } => commands::realm_load(&config, &files),
-                    RealmCommand::Remove { name } => commands::realm_remove(&config, &name),
-                })
-            }
-            Command::Api { command } => command.run(&options),
-            Command::User { command } => order(&options, command.order()),
-            Command::Group { command } => order(&options, command.order()),
-            Command::Coordination(command) => order(&options, Ok(command.order())),
-            Command::Source { command } => order(&options, command.order()),
-            Command::Grant { command } => order(&options, command.order()),
-            Command::ApiKey { command } => order(&options, command.order()),
-            Command::Ticket { command } => order(&options, command.order()),
-            Command::Token { command } => order(&options, command.order()),
-            Command::Webhook { command } => order(&options, Ok(command.order())),
-            Command::Session { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    SessionCommand::List { filter, stored, json } => {
-                        let words = filter.words();
-                        let list =
-                            if stored { commands::stored_session_list } else { commands::session_list };
-                        list(&config, filter.realm, &words, json)
-                    }
-                    SessionCommand::Show(session) => commands::order(&config, &session.show()),
-                    SessionCommand::Remove(session) => commands::order(&config, &session.remove()),
-                    SessionCommand::Kill { id, filter } => {
-                        let mut words = filter.words();
-                        words.extend(id.map(|id| ("session".to_owned(), id.into())));
-                        commands::session_kill(&config, filter.realm, &words)
-                    }
-                })
-            }
-            Command::Backup { command } => Ok(match command {
-                BackupCommand::Create { file } => commands::backup::create(&options.load()?, file.as_deref()),
-                BackupCommand::Verify { file } => commands::backup::verify(&file),
-                BackupCommand::Restore { file, consensus, mqtt } => {
-                    commands::backup::restore(&options.load()?, &file, consensus, mqtt)
-                }
-            }),
-            Command::Store { command: StoreCommand::Reset } => Ok(commands::store_reset(&options.load()?)),
-            Command::Cluster { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    ClusterCommand::Members => commands::members(&config),
-                    ClusterCommand::Status => commands::cluster_status(&config),
-                    ClusterCommand::Conflicts => commands::conflicts(&config),
-                    ClusterCommand::Join { target } => commands::join(&config, &target),
-                    ClusterCommand::Leave => commands::leave(&config),
-                    ClusterCommand::Forget { node } => commands::forget(&config, node),
-                })
-            }
-            Command::Consensus { command } => Ok(command.run(&options.load()?)),
-            Command::Version => Ok(commands::print(format!("signalbox {}\n", env!("CARGO_PKG_VERSION")))),
-            Command::Completions { shell } => exit_code(manual::print_completions(shell)),
-            Command::Manual { folder } => exit_code(
-                manual::write_pages(&folder)
-                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", folder.display()))),
-            ),
-        }
+fn perform(task: Task, options: &Options) -> Result<ExitCode, cli::Error> {
+    match task {
+        Task::Node => serve(options, |config, process| {
+            let data = DataLaunch::own(options.of_data_plane())?;
+            controlplane::run(config, Some(data), process)
+        }),
+        Task::Control => serve(options, |config, process| controlplane::run(config, None, process)),
+        Task::Data => serve(options, |config, process| {
+            log_quota(&config);
+            dataplane::run(config, process)
+        }),
+        Task::Bridge => serve(options, bridge::process::run),
+        Task::Check { elsewhere } => check_file(options, elsewhere),
     }
-}
-
-fn order(options: &Options, wanted: io::Result<commands::Wanted>) -> Result<ExitCode, cli::Error> {
-    let config = options.load()?;
-    match wanted {
-        Ok(wanted) => Ok(commands::order(&config, &wanted)),
-        Err(error) => exit_code(Err(error)),
-    }
-}
-
-fn exit_code(result: io::Result<()>) -> Result<ExitCode, cli::Error> {
-    Ok(match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_message(&error.to_string());
-            ExitCode::from(status::FAILED)
-        }
-    })
 }
 
 fn serve(
@@ -227,7 +107,7 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
     check::certificate_warnings(&config).for_each(|text| print_message(&format!("warning: {text}")));
     // The node's environment may have secrets that this one lacks.
-    if let Err(reason) = controlplane::bridge::plan::check(&config.outbound) {
+    if let Err(reason) = bridge::plan::check(&config.outbound) {
         print_message(&format!("warning: the bridge would not start here: {reason}"));
     }
     let mut failed = false;

@@ -5,29 +5,31 @@
 //!                                                            exit ◀─ drain ◀─ signal ◀─┘
 //! ```
 
-use crate::admin::audit::AuditLog;
-use crate::admin::first::{FirstAdmin, GivenTokenError};
-use crate::admin::orders::Orders;
-use crate::admin::{Admin, files, operator_token};
-use crate::bridge::{self, supervisor::BridgeSupervisor};
-use crate::control_plane::{ControlPlane, RelayAddress};
-use crate::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program, take_hang_ups};
-use crate::io::driver::{Driver, Handle, wall_us};
-use crate::io::front::Front;
-use crate::io::inbox::InboxHandle;
-use crate::io::membership::{self, MembershipError};
-use crate::io::object_files::ObjectFiles;
-use crate::io::packet::Listener;
-use crate::io::placement::{self, control_cpus, shard_cpus};
-use crate::io::security_files::FileError;
-use crate::io::{coordination, inbox, issuers, ports, uplink};
-use crate::node::LocalNode;
-use crate::reload::{Facts, Reload};
-use crate::tls::AdminTls;
+use admin::audit::AuditLog;
+use admin::first::{FirstAdmin, GivenTokenError};
+use admin::orders::Orders;
+use admin::{Admin, files, operator_token};
 use base::ids::{NodeId, SnapshotVersion};
 use cluster::Coordinator;
 use cluster::links::Channel;
 use cluster::routes::publisher::Policy;
+use drivers::control_plane::{ControlPlane, RelayAddress};
+use drivers::io::bridge::BridgeSupervisor;
+use drivers::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program};
+use drivers::io::driver::{Driver, Handle};
+use drivers::io::front::Front;
+use drivers::io::inbox::InboxHandle;
+use drivers::io::membership::{self, MembershipError};
+use drivers::io::packet::Listener;
+use drivers::io::placement::{self, control_cpus, shard_cpus};
+use drivers::io::{coordination, inbox, issuers, ports, uplink};
+use drivers::node::LocalNode;
+use drivers::reload::{Facts, Reload};
+use local::clock::wall_us;
+use local::object_files::ObjectFiles;
+use local::security_files::FileError;
+use local::signals::take_hang_ups;
+use local::tls::AdminTls;
 use model::config::Config;
 use model::process::{Failure, Process, status};
 use model::tls::TlsFileError;
@@ -272,7 +274,8 @@ async fn serve(
     let origins = config.admin.origins.as_slice().into();
     let serves = Arc::clone(&process.serves);
     let parts = (handle.clone(), store.clone(), files::loader(orders.clone()));
-    let (reload, drain_max) = Reload::new(process, config, parts, admin_tls, Arc::clone(&facts));
+    let (reload, drain_max) =
+        Reload::new(process, config, parts, bridge::plan::check, admin_tls, Arc::clone(&facts));
     let keys = issuers::start(&mut driver, handle.clone(), &data_dir);
     tokio::spawn(driver.run());
     let (failure, mut failed) = oneshot::channel();

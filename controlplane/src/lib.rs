@@ -1,28 +1,13 @@
 //! The control plane: realms, routes, snapshots, membership and the admin endpoint. It runs as its own
 //! process and never handles requests of clients.
 //!
-//! ```text
-//! data plane ◀─ uplink ─▶ io::driver ▶ ControlPlane ┬ LocalNode: realms, data plane, routes ─▶ snapshots
-//! operators ◀─── HTTP ──▶ admin ────────▲           └ Coordinator: membership, claims, objects ─▶ store
-//! other nodes ◀─ UDP, links ────────────┘
-//! ```
-//! `control_plane` and `node` are sans-IO, like the crates that they put together: events and `now` go in,
-//! outputs come out. All machines are driven alike: `timeout` handles expired timers and is called at
-//! `deadline`, and `poll` gives the next output until there is none. The planes never name each other's
-//! crates: they meet in [`model::uplink`].
+//! This crate only starts and stops the parts: [`drivers`], [`admin`] on top of them, and the child
+//! processes. The planes never name each other's crates: they meet in [`model::uplink`].
 
-pub mod admin;
-pub mod banner;
 pub mod boot;
-pub mod bridge;
-pub mod control_plane;
-pub mod io;
-pub mod node;
-pub mod reload;
-pub mod tls;
 
 use crate::boot::{Boot, DataLaunch};
-use crate::io::child::Stop;
+use drivers::io::child::Stop;
 use model::config::Config;
 use model::process::{Failure, Process};
 use tokio::sync::watch;

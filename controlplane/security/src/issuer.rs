@@ -2,7 +2,7 @@
 
 use crate::data::Data;
 use crate::refusal::Refusal;
-use hyper::Uri;
+use http::Uri;
 use model::security::{VerifyingKey, jwks};
 use serde_json::{Value, json};
 use std::net::IpAddr;

@@ -3,7 +3,7 @@
 use crate::support::{Checked, Control, DataPlane, config, eventually, http};
 use base::ids::{Match, RealmId, RouteKind, ShardId};
 use controlplane::boot::{Boot, BootError, run};
-use controlplane::io::child::Stop;
+use drivers::io::child::Stop;
 use model::features::Feature;
 use model::metrics::{COUNTERS, Counter, GAUGES};
 use model::process::Process;

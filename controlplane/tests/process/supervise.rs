@@ -2,7 +2,7 @@
 
 use crate::support::{Control, DataPlane, config, eventually};
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
-use controlplane::io::child::Stop;
+use drivers::io::child::Stop;
 use model::process::Process;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use base::ids::{BootEpoch, SnapshotVersion};
 use controlplane::boot::{Boot, BootError, DataLaunch, run};
-use controlplane::io::child::Stop;
+use drivers::io::child::Stop;
 use memmap2::Mmap;
 use model::config::Config;
 use model::process::Process;

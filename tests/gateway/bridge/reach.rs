@@ -2,7 +2,7 @@
 
 use super::server::{Act, Server, by_path};
 use super::{assert_refused, fetch, reload, service, start};
-use controlplane::bridge::reach::is_public;
+use http_client::reach::is_public;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -5,21 +5,13 @@
 //! look-up, because Kubernetes changes it.
 
 use crate::swim::SEEDS_MAX;
-use axum::body::{Body, Bytes, to_bytes};
-use axum::http::{Request, StatusCode, header};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Method, StatusCode, header};
+use http_client::{Connection, Request, Tls};
 use serde::Deserialize;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// Why the endpoints are not known.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +23,7 @@ pub enum ApiError {
     #[error("{} has no certificate of an authority", path.display())]
     Authority { path: PathBuf },
     #[error("KUBERNETES_SERVICE_HOST {host:?} is no host")]
-    Host { host: String, source: InvalidDnsNameError },
+    Host { host: String },
     #[error("cannot reach the API of Kubernetes at {host}:{port}: {source}")]
     Connect { host: String, port: u16, source: io::Error },
     #[error("the API of Kubernetes does not speak HTTP: {0}")]
@@ -128,35 +120,23 @@ impl Api {
     }
 
     /// One part of the list: the first one, or what the part before said of the `rest`.
-    async fn fetch(&self, rest: &str) -> Result<Bytes, ApiError> {
+    async fn fetch(&self, rest: &str) -> Result<Vec<u8>, ApiError> {
         let tls = self.tls()?;
         let token = self.read(&self.token)?;
-        let bare = self.host.trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(bare.clone())
-            .map_err(|source| ApiError::Host { host: self.host.clone(), source })?;
-        let failed = |source| ApiError::Connect { host: self.host.clone(), port: self.port, source };
-        let stream = TcpStream::connect((bare.as_str(), self.port)).await.map_err(failed)?;
-        let stream = tls.connect(name, stream).await.map_err(failed)?;
-        let http = |error: hyper::Error| ApiError::Http(error.to_string());
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(http)?;
-        let request = self.request(token.trim(), rest)?;
-        let exchange = async {
-            let response = sender.send_request(request).await.map_err(http)?;
-            self.check(response.status())?;
-            to_bytes(Body::new(response.into_body()), ANSWER_BYTES_MAX).await.map_err(|_| ApiError::Body)
-        };
-        let driven = async {
-            // When the connection ends, the exchange does as well.
-            let _ = connection.await;
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            body = exchange => body,
-            never = driven => match never {},
+        if !Tls::is_host(&self.host) {
+            return Err(ApiError::Host { host: self.host.clone() });
         }
+        let failed = |source| ApiError::Connect { host: self.host.clone(), port: self.port, source };
+        let stream =
+            TcpStream::connect((self.host.trim_matches(['[', ']']), self.port)).await.map_err(failed)?;
+        let mut connection = Connection::open(stream, &self.host, Some(&tls)).await.map_err(failed)?;
+        let response = connection.send(self.request(token.trim(), rest)?).await;
+        let response = response.map_err(|error| ApiError::Http(error.to_string()))?;
+        self.check(response.status)?;
+        response.body.read(ANSWER_BYTES_MAX).await.map_err(|_| ApiError::Body)
     }
 
-    fn request(&self, token: &str, rest: &str) -> Result<Request<Body>, ApiError> {
+    fn request(&self, token: &str, rest: &str) -> Result<Request, ApiError> {
         let mut path = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices\
              ?labelSelector=kubernetes.io%2Fservice-name%3D{}&limit=100",
@@ -166,12 +146,10 @@ impl Api {
             path.push_str("&continue=");
             rest.bytes().for_each(|byte| push_escaped(&mut path, byte));
         }
-        let request = Request::get(path)
-            .header(header::HOST, format!("{}:{}", self.host, self.port))
+        let request = http_client::request(Method::GET, &format!("{}:{}", self.host, self.port), &path)
             .header(header::AUTHORIZATION, format!("Bearer {token}"))
-            .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, concat!("signalbox/", env!("CARGO_PKG_VERSION")));
-        request.body(Body::empty()).map_err(|error| ApiError::Http(error.to_string()))
+            .header(header::ACCEPT, "application/json");
+        request.body(Default::default()).map_err(|error| ApiError::Http(error.to_string()))
     }
 
     fn check(&self, status: StatusCode) -> Result<(), ApiError> {
@@ -186,18 +164,9 @@ impl Api {
         }
     }
 
-    fn tls(&self) -> Result<TlsConnector, ApiError> {
-        let missing = || ApiError::Authority { path: self.authorities.clone() };
-        let pem = self.read(&self.authorities)?;
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-            roots.add(certificate.map_err(|_| missing())?).map_err(|_| missing())?;
-        }
-        if roots.is_empty() {
-            return Err(missing());
-        }
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        Ok(TlsConnector::from(Arc::new(config)))
+    fn tls(&self) -> Result<Tls, ApiError> {
+        let tls = Tls::with_authorities(self.read(&self.authorities)?.as_bytes());
+        tls.ok_or_else(|| ApiError::Authority { path: self.authorities.clone() })
     }
 
     fn read(&self, path: &PathBuf) -> Result<String, ApiError> {

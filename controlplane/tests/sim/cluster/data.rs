@@ -3,7 +3,7 @@
 use base::ids::{BootEpoch, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
 use cluster::routes::claims::RouteKey;
 use cluster::routes::snapshot::SnapshotInput;
-use controlplane::node::UplinkId;
+use drivers::node::UplinkId;
 use model::security::{RealmSecurity, SecurityChange, User};
 use model::share::{Invoke, Share};
 use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, Up};

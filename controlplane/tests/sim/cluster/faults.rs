@@ -5,7 +5,7 @@ use crate::cluster::oracle;
 use crate::cluster::world::{World, ms};
 use base::ids::{Match, RealmId, RouteKind};
 use cluster::routes::claims::RouteKey;
-use controlplane::node::UplinkId;
+use drivers::node::UplinkId;
 use model::config::RealmConfig;
 use model::history::History;
 use model::security::order::{Asker, Order};

@@ -1,0 +1,182 @@
+//! Finds out who sends a request to the admin endpoint, and holds that against the [`Need`] of the route.
+//!
+//! The node's own operator has a token too: the file `operator.token`, new at each start, which only the
+//! owner of the data folder can read.
+
+use crate::audit::Entry;
+use crate::pages::fail;
+use crate::{Admin, Client, guard, passwords, tokens};
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use local::clock::wall_us;
+use model::security::order::{ADMIN_REALM, Asker};
+use security::names::ANONYMOUS;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// The credentials that a route needs: see [`Need::describe`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Need {
+    Nothing,
+    Read,
+    /// The handler must keep the administrator of one realm to that realm.
+    ReadRealm,
+    Change,
+    /// The handler or procedure must check role and realm.
+    Token,
+    Operator,
+}
+
+impl Need {
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Nothing => "Needs no token.",
+            Self::Read => "Needs a token for all realms, or `admin.open`.",
+            Self::ReadRealm => "Needs a token, or `admin.open`.",
+            Self::Change => "Needs a token for all realms, or `admin.open` and a local client.",
+            Self::Token => "Needs a token.",
+            Self::Operator => "Needs a token for all realms.",
+        }
+    }
+
+    /// Whether `admin.open` admits requests without a token.
+    pub const fn may_be_open(self) -> bool {
+        matches!(self, Self::Read | Self::ReadRealm | Self::Change)
+    }
+}
+
+/// Middleware: lets the request pass with an [`Asker`], or refuses it.
+pub(super) async fn check(
+    State((admin, need)): State<(Admin, Need)>,
+    Extension(client): Extension<Client>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let asker = match asker(&admin, client, request.headers()).await {
+        Ok(asker) => asker,
+        Err(refused) => return refused,
+    };
+    let refusal = match &asker {
+        Some(asker) => refusal_of_asker(asker, need, &request),
+        None if !need.may_be_open() || !admin.is_open => return needs_token(),
+        None if need != Need::Change => guard::check_read(&admin.facts, &admin.origins, request.headers())
+            .err()
+            .map(|error| error.to_string()),
+        None => {
+            guard::check_change(&admin.facts, client, request.headers()).err().map(|error| error.to_string())
+        }
+    };
+    let asker = asker.unwrap_or_else(|| {
+        let (realm, authid, origin) = (ADMIN_REALM.to_owned(), ANONYMOUS.to_owned(), client.0.to_string());
+        Asker { realm, authid, origin, is_operator: true, is_viewer: need != Need::Change }
+    });
+    // Procedures leave their own lines.
+    let is_refused_change = refusal.is_some() && !request.method().is_safe();
+    let entry = (need == Need::Change || is_refused_change).then(|| {
+        let who = (asker.realm.as_str(), asker.authid.as_str(), asker.origin.as_str());
+        Entry::new(who, request.method().as_str(), vec![without_secret(request.uri().path()).into()])
+    });
+    let response = match refusal {
+        Some(refusal) => fail(StatusCode::FORBIDDEN, refusal),
+        None => {
+            request.extensions_mut().insert(asker);
+            next.run(request).await
+        }
+    };
+    if let Some(entry) = entry {
+        let status = response.status();
+        let outcome = if status.is_success() { Ok(()) } else { Err(status.as_str()) };
+        admin.orders.audit.write(wall_us() / 1_000, entry, outcome).await;
+    }
+    response
+}
+
+/// A token or API key may stand in place of its name.
+fn without_secret(path: &str) -> &str {
+    let start = path.rsplit_once('/').map(|(start, _)| start);
+    start.filter(|start| *start == "/tokens" || start.ends_with("/api_keys")).unwrap_or(path)
+}
+
+fn refusal_of_asker(asker: &Asker, need: Need, request: &Request) -> Option<String> {
+    let (changes, headers) = (!request.method().is_safe(), request.headers());
+    let refusal = match need {
+        _ if changes && headers.contains_key(ORIGIN) && !is_own_page(headers) => {
+            "requests of web pages are refused"
+        }
+        Need::Token | Need::ReadRealm => return None,
+        _ if !asker.is_operator => "this is for administrators of all realms",
+        _ if changes && asker.is_viewer => "you may read only",
+        _ => return None,
+    };
+    Some(refusal.to_owned())
+}
+
+/// Whether a page of this endpoint sends the request with a bearer token. A password does not count, because
+/// browsers add it by themselves.
+fn is_own_page(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let is_bearer = text(AUTHORIZATION.as_str()).to_ascii_lowercase().starts_with("bearer ");
+    let is_host =
+        text(ORIGIN.as_str()).split_once("://").is_some_and(|(_, host)| host == text(HOST.as_str()));
+    is_bearer && (is_host || text("sec-fetch-site") == "same-origin")
+}
+
+/// None: the request names nobody.
+pub(super) async fn asker(
+    admin: &Admin,
+    client: Client,
+    headers: &HeaderMap,
+) -> Result<Option<Asker>, Response> {
+    let Some(header) = headers.get(AUTHORIZATION) else { return Ok(None) };
+    let (scheme, rest) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
+    let (origin, rest) = (client.0.to_string(), rest.trim());
+    let found = match scheme.to_ascii_lowercase().as_str() {
+        "bearer" if tokens::hash(rest) == admin.operator => {
+            let (realm, authid) = (ADMIN_REALM.to_owned(), "operator".to_owned());
+            Some(Asker { realm, authid, is_operator: true, ..Asker::default() })
+        }
+        "bearer" => tokens::find(&admin.orders.handle, rest).await,
+        "basic" => passwords::find(admin, client.0.ip(), rest).await,
+        _ => return Err(unauthorized("the scheme of Authorization must be Bearer or Basic")),
+    };
+    let found =
+        found.ok_or_else(|| unauthorized("the token or password is wrong, has expired or was revoked"));
+    found.map(|asker| Some(Asker { origin, ..asker }))
+}
+
+/// Whether the request that [`check`] has let pass named somebody.
+pub(super) fn is_named(asker: &Asker) -> bool {
+    // No user can have this name.
+    asker.authid != ANONYMOUS
+}
+
+/// The answer to a request that needs a token and has none.
+pub(super) fn needs_token() -> Response {
+    unauthorized(NEEDS_TOKEN)
+}
+
+fn unauthorized(text: &str) -> Response {
+    let mut response = fail(StatusCode::UNAUTHORIZED, text);
+    response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    response
+}
+
+/// Writes a secret to a file that only the owner can read. An older file is replaced.
+pub fn write_secret(path: &Path, secret: &str) -> io::Result<()> {
+    let begun = path.with_extension("new");
+    match std::fs::remove_file(&begun) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut file: File = File::options().write(true).create_new(true).mode(0o600).open(&begun)?;
+    writeln!(file, "{secret}").and_then(|()| file.sync_all())?;
+    std::fs::rename(&begun, path)
+}
+
+const NEEDS_TOKEN: &str = "this needs a token: Authorization: Bearer TOKEN";

@@ -1,0 +1,124 @@
+//! Loads the realms of security files, each by the procedure `realm.load`.
+
+use crate::access::Need;
+use crate::fingerprints::Fingerprints;
+use crate::leftovers;
+use crate::orders::{Orders, invalid, own_order, value};
+use crate::pages::{Answer, fail, stopping};
+use crate::route::Route;
+use crate::routes::refusal;
+use crate::{Admin, apis, read_bounded};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use drivers::reload::LoadFiles;
+use local::object_files::Leftovers;
+use local::security_files::BYTES_MAX;
+use model::config::RealmConfig;
+use model::security::order::{Asker, Order, Reply};
+use security::files::{self, Declared};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tracing::info;
+
+/// Loads the files of the configuration.
+pub fn loader(orders: Orders) -> LoadFiles {
+    Arc::new(move |files, configured| {
+        let orders = orders.clone();
+        Box::pin(async move {
+            let loaded = async {
+                let leftovers = apply(&orders, files.realms, &configured, files.removes_missing).await?;
+                apis::load_configured(&orders, files.apis, &configured).await.map(|()| leftovers)
+            };
+            loaded.await.map_err(|reply| match reply {
+                Reply::Failed { text, .. } | Reply::Done { result: text } => text,
+            })
+        })
+    })
+}
+
+async fn apply(
+    orders: &Orders,
+    mut declared: Vec<Declared>,
+    configured: &[RealmConfig],
+    removes_missing: bool,
+) -> Result<Leftovers, Reply> {
+    load_configured(orders, &declared, configured).await?;
+    let items = declared.iter_mut().map(|one| (one.uri().to_owned(), std::mem::take(&mut one.items)));
+    let leftovers = leftovers::settle(orders, items.collect(), removes_missing).await?;
+    // A role takes its grants with it, though the files may now mean them for an inherited role.
+    if removes_missing && leftovers.count > 0 {
+        load_configured(orders, &declared, configured).await?;
+    }
+    Ok(leftovers)
+}
+
+async fn load_configured(
+    orders: &Orders,
+    declared: &[Declared],
+    configured: &[RealmConfig],
+) -> Result<(), Reply> {
+    if declared.is_empty() {
+        return Ok(());
+    }
+    orders.joined().await;
+    let mut fingerprints = Fingerprints::read(&orders.data_dir);
+    let (realms, mut changed) = (declared.len(), 0);
+    for one in declared {
+        let is_configured = configured.iter().any(|realm| realm.name == one.uri());
+        let realm = fingerprints.without_known(&orders.handle, one).await;
+        let kwargs = json!({ "configured": is_configured }).to_string();
+        changed += load(orders, one, Order { kwargs, ..own_order("realm.load", &json!([realm])) }).await?;
+        fingerprints.note(&orders.handle, one).await;
+    }
+    fingerprints.write().await;
+    info!(realms, changed, "loaded the security files");
+    Ok(())
+}
+
+/// Returns the number of objects that were changed.
+async fn load(orders: &Orders, one: &Declared, order: Order) -> Result<u64, Reply> {
+    match orders.perform_long(order).await {
+        Reply::Failed { uri, text } => Err(Reply::Failed { uri, text: format!("{}: {text}", one.place) }),
+        done => Ok(value(done)?["changed"].as_u64().unwrap_or(0)),
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("POST /security", post, "Load a security file")
+            .needs(Need::Operator)
+            .takes("[SecurityInput]")
+            .answers("{realms: integer, changed: integer}"),
+    ]
+}
+
+/// `POST /security`: the body is a security file in JSON.
+pub(super) async fn post(
+    State(admin): State<Admin>,
+    Extension(asker): Extension<Asker>,
+    body: Body,
+) -> Answer {
+    let busy = |_| fail(StatusCode::TOO_MANY_REQUESTS, "another file is being loaded; try again later");
+    let turn = admin.loading.try_lock_owned().map_err(busy)?;
+    let (bytes, orders) = (read_bounded(body, BYTES_MAX).await?, admin.orders);
+    // It goes on when the client leaves, so that no half of a file stays.
+    let loaded = tokio::spawn(async move {
+        let _turn = turn;
+        let checked = tokio::task::spawn_blocking(move || {
+            let realms =
+                model::security::file::from_json(&bytes).map_err(|error| format!("the file: {error}"))?;
+            files::check(Declared::all("the file", realms), &[], u32::MAX)
+        });
+        let declared = checked.await.map_err(|error| invalid(error.to_string()))?.map_err(invalid)?;
+        orders.joined().await;
+        let mut changed = 0;
+        for one in &declared {
+            let order = Order { asker: asker.clone(), ..own_order("realm.load", &json!([one.realm])) };
+            changed += load(&orders, one, order).await?;
+        }
+        Ok::<Value, Reply>(json!({ "realms": declared.len(), "changed": changed }))
+    });
+    loaded.await.map_err(|_| stopping())?.map(Json).map_err(refusal)
+}

@@ -1,0 +1,183 @@
+//! The read-only pages.
+
+use crate::access::Need;
+use crate::route::Route;
+use crate::{Admin, Facts, changes, console, livez, metrics, realms};
+use axum::Json;
+use axum::extract::State;
+use axum::http::header::{CONTENT_TYPE, VARY};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use drivers::io::driver::View;
+use drivers::io::{placement, proc};
+use drivers::node::DataPlane;
+use model::metrics::Gauge;
+use serde_json::{Value, json};
+use std::sync::atomic::Ordering::Relaxed;
+use store::db::Store;
+
+/// What most pages answer with.
+pub type Answer = Result<Json<Value>, Response>;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /", index, "Show the start page").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /ping", ping, "Ping the node").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /ready", ready, "Check readiness").needs(Need::Nothing).answers_as("text/plain"),
+        Route::handled("GET /livez", livez::livez, "Check health")
+            .needs(Need::Nothing)
+            .answers_as("text/plain"),
+        Route::handled("GET /metrics", metrics, "Show metrics").needs(Need::Read).answers_as("text/plain"),
+        Route::handled("GET /status", status, "Show the status").needs(Need::Read).answers("Status"),
+    ]
+}
+
+/// Browsers get the console.
+pub async fn index(headers: HeaderMap) -> impl IntoResponse {
+    let text = "Signalbox. See /ping, /ready, /metrics, /status, /realms and /cluster.\n";
+    let page = if console::page::is_wanted(&headers) { console::page::index() } else { text.into_response() };
+    ([(VARY, "Accept")], page)
+}
+
+pub async fn ping() -> &'static str {
+    "pong"
+}
+
+/// 200 while clients are served, 503 with the reason while they are not. A second line reports a wrong clock.
+pub async fn ready(State(admin): State<Admin>) -> Response {
+    let ready = |view: &View<'_>| {
+        let clocks = view.control_plane.cluster().clocks();
+        view.control_plane
+            .ready()
+            .map(|()| if clocks.differ() { format!("ready\n{clocks}\n") } else { "ready\n".into() })
+    };
+    match admin.handle.view(ready).await {
+        Some(Ok(text)) => text.into_response(),
+        Some(Err(reason)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+        None => stopping(),
+    }
+}
+
+pub async fn metrics(State(admin): State<Admin>) -> Result<impl IntoResponse, Response> {
+    let (store, facts) = (admin.store.clone(), admin.facts.clone());
+    let cluster = match &admin.membership {
+        Some(membership) => membership.view().await,
+        None => None,
+    };
+    let core = admin.coordination.report().await.ok_or_else(stopping)?;
+    let inbox = admin.orders.inbox.report().await.ok_or_else(stopping)?;
+    let text = admin
+        .handle
+        .view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core, &inbox))
+        .await;
+    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text.ok_or_else(stopping)?))
+}
+
+pub async fn status(State(admin): State<Admin>) -> Answer {
+    let (store, facts) = (admin.store.clone(), admin.facts.clone());
+    let status = admin.handle.view(move |view| render(view, &store, &facts)).await;
+    let mut status = status.ok_or_else(stopping)?;
+    status["warnings"] = json!(admin.reload.warnings());
+    status["needs_restart"] = changes::needs_restart(&admin.reload.pending());
+    Ok(Json(status))
+}
+
+/// An error as JSON. Its code is the one that procedures use for this status.
+pub fn fail(status: StatusCode, error: impl ToString) -> Response {
+    let code = match status {
+        StatusCode::BAD_REQUEST => "invalid_argument".to_owned(),
+        StatusCode::UNAUTHORIZED => "not_authenticated".to_owned(),
+        StatusCode::FORBIDDEN => "not_authorized".to_owned(),
+        StatusCode::PAYLOAD_TOO_LARGE => "payload_size_exceeded".to_owned(),
+        StatusCode::SERVICE_UNAVAILABLE => "unavailable".to_owned(),
+        _ => status.canonical_reason().unwrap_or_default().to_lowercase().replace(' ', "_"),
+    };
+    let message = error.to_string();
+    (status, Json(json!({ "code": code, "message": message, "error": message }))).into_response()
+}
+
+pub fn stopping() -> Response {
+    fail(StatusCode::SERVICE_UNAVAILABLE, "the control plane is stopping")
+}
+
+fn render(view: &View<'_>, store: &Store, facts: &Facts) -> Value {
+    let node = view.node;
+    let registry = node.registry();
+    let publisher = node.publisher();
+    let counts = publisher.counts();
+    json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "ready": view.control_plane.ready().is_ok(),
+        "not_ready_because": view.control_plane.ready().err().map(|reason| reason.to_string()),
+        "uptime_seconds": view.now.saturating_duration_since(facts.started).as_secs(),
+        "data_dir": facts.data_dir,
+        "control_plane": {
+            "pid": facts.pid,
+            "cpus": placement::allowed().unwrap_or_default(),
+            "supervises": facts.supervise,
+            "memory_bytes": proc::memory_bytes(facts.pid),
+            "admin": facts.address.to_string(),
+        },
+        "data_plane": node.data_plane().map(|data| data_plane(view, data)),
+        "realms": realms::rows(view, realms::listed(view).take(REALMS_SHOWN_MAX)),
+        "realms_total": node.catalog().counted(),
+        "sessions": registry.sessions_len(),
+        "routes": registry.routes_len(),
+        "claims": {
+            "epoch": registry.epoch().map(|epoch| format!("{:016x}", epoch.0)),
+            "folded": registry.claims_folded(),
+            "settled": registry.is_settled(),
+            "received": registry.counts().claims,
+            "resyncs": registry.counts().resyncs,
+        },
+        "snapshot": {
+            "version": publisher.last().0,
+            "taken": publisher.taken_version().map(|version| version.0),
+            "full": counts.full,
+            "deltas": counts.deltas,
+            "refused": counts.refused,
+            "bytes": view.builds.bytes_last,
+            "build_seconds": view.builds.time_last.as_secs_f64(),
+        },
+        "store": store_status(store),
+    })
+}
+
+fn data_plane(view: &View<'_>, data: &DataPlane) -> Value {
+    let gauge = |gauge: Gauge| -> Vec<_> {
+        let values = data.stats.iter().flatten();
+        values.map(|stats| stats.gauges.get(gauge as usize).copied().unwrap_or(0)).collect()
+    };
+    json!({
+        "pid": data.pid,
+        "version": data.version,
+        "epoch": format!("{:016x}", data.epoch.0),
+        "linked_seconds": view.now.saturating_duration_since(data.linked_at).as_secs(),
+        "draining": data.draining,
+        "memory_bytes": proc::memory_bytes(data.pid),
+        "listeners": data.listeners.iter()
+            .map(|(transport, address)| json!({ "transport": transport, "address": address }))
+            .collect::<Vec<_>>(),
+        "shards": data.shards,
+        "cpus": data.stats.iter().map(|stats| stats.as_ref().map(|stats| stats.cpu)).collect::<Vec<_>>(),
+        "connections": gauge(Gauge::Connections).iter().sum::<u64>(),
+        "sessions": gauge(Gauge::Sessions),
+        "queued_bytes": gauge(Gauge::QueuedBytes).iter().sum::<u64>(),
+    })
+}
+
+fn store_status(store: &Store) -> Value {
+    let stats = store.stats();
+    json!({
+        "node": uuid::Uuid::from_bytes(store.actor().node).to_string(),
+        "epoch": format!("{:016x}", store.actor().epoch),
+        "poisoned": stats.poisoned.load(Relaxed),
+        "commits": stats.commits.load(Relaxed),
+        "corrupt_records": stats.corrupt.load(Relaxed),
+        "map_bytes": stats.map_bytes.load(Relaxed),
+        "used_bytes": stats.used_bytes.load(Relaxed),
+    })
+}
+
+/// Realms listed in `/status`; `/realms` lists all.
+const REALMS_SHOWN_MAX: usize = 1_000;

@@ -1,0 +1,181 @@
+//! Bearer tokens of the admin endpoint.
+//!
+//! A token is a user of the administration realm without credentials, so it is stored, replicated, disabled
+//! and deleted like one. Its `meta` has the hash of the token, its role and its end. A token is 244 random
+//! bits, so a quick hash is enough, and nobody can guess one.
+//!
+//! `NAME.SECRET`, where the user is `token:NAME`.
+
+use crate::orders::{Given, invalid, own_order, unknown, value};
+use crate::route::{Passed, Route};
+use axum::{Extension, Json};
+use base::labels;
+use base::time::iso_8601;
+use base::uri::wamp;
+use blake3::Hash;
+use drivers::io::driver::Handle;
+use local::clock::wall_us;
+use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
+use security::administrators::{self, TOKEN_PREFIX};
+use serde_json::{Value, json};
+
+labels! {
+    /// What a token allows.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Role {
+        Administrator = "administrator",
+        /// Reading only.
+        Viewer = "viewer",
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::handled("GET /me", me, "Show the caller")
+            .answers("{name: string, role: Role, realm: string|null}"),
+        Route::calls("GET /tokens", "token.list", Passed::Keywords, "List tokens").paged().answers(
+            "[{name: string, role: Role, realm: string|null, expires: string|null, enabled: boolean}]",
+        ),
+        Route::calls("POST /tokens", "token.create", Passed::Keywords, "Create a token")
+            .takes("{name: string, role?: Role, realm?: string, expires_in?: integer}")
+            .answers("{name: string, role: Role, realm: string|null, expires: string|null, token: string}"),
+        Route::calls("DELETE /tokens/{name}", "token.revoke", Passed::Nothing, "Revoke a token"),
+    ]
+}
+
+pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
+    match order.procedure.as_str() {
+        "token.create" => create(handle, &Given::of_operator(order, 0)?).await,
+        "token.list" => list(handle, &Given::of_operator(order, 0)?).await,
+        "token.revoke" => {
+            let given = Given::of_operator(order, 1)?;
+            let user = user_of(given.text(0, "the name of the token")?);
+            ask(handle, &given.asker, "user.delete", json!([ADMIN_REALM, user])).await
+        }
+        other => Err(unknown(other)),
+    }
+}
+
+/// Keywords: `name`, `role`, `realm` and `expires_in` (seconds). Only this answer shows the token.
+async fn create(handle: &Handle, given: &Given) -> Result<Value, Reply> {
+    let name = given.named_text("name")?.ok_or_else(|| invalid("a token needs a name"))?;
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
+        return Err(invalid(format!("the name of a token is 1 to {NAME_BYTES_MAX} of 0-9, a-z, - and _")));
+    }
+    let role = given.named_text("role")?.unwrap_or(Role::Administrator.name());
+    let role = Role::ALL.into_iter().find(|known| known.name() == role);
+    let role = role.ok_or_else(|| invalid("the role of a token is administrator or viewer"))?;
+    let expires_ms = given
+        .named_number("expires_in")?
+        .map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
+    let realm = given.named_text("realm")?;
+    if let Some(realm) = realm {
+        check_realm(handle, realm).await?;
+    }
+    let secret = random();
+    let mut meta = json!({ "role": role.name(), "realm": realm, "expires_ms": expires_ms });
+    meta[hash_key(realm)] = hash(&secret).to_hex().as_str().into();
+    let user = json!({ "username": user_of(name), "meta": meta });
+    ask(handle, &given.asker, "user.add", json!([ADMIN_REALM, user])).await?;
+    let expires = expires_ms.map(iso_8601);
+    let token = format!("{name}.{secret}");
+    Ok(json!({ "name": name, "role": role.name(), "realm": realm, "expires": expires, "token": token }))
+}
+
+async fn check_realm(handle: &Handle, realm: &str) -> Result<(), Reply> {
+    if realm == ADMIN_REALM {
+        return Err(invalid("leave the realm out to get a token for all realms"));
+    }
+    value(handle.order(own_order("realm.get", &json!([realm]))).await).map(drop)
+}
+
+async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
+    let page = given.page()?;
+    let show = |(name, user): (&str, Value)| {
+        let meta = &user["meta"];
+        json!({
+            "name": name, "role": meta["role"], "realm": meta["realm"], "enabled": user["enabled"],
+            "expires": meta["expires_ms"].as_u64().map(iso_8601),
+        })
+    };
+    let listed = handle.view(move |view| {
+        let tokens = administrators::tokens(view.control_plane.security().directory());
+        page.select(tokens.map(|(name, user)| (name, (name, user.show())))).map(show).collect()
+    });
+    listed.await.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))
+}
+
+async fn me(Extension(asker): Extension<Asker>) -> Json<Value> {
+    let role = if asker.is_viewer { Role::Viewer } else { Role::Administrator };
+    let realm = (!asker.is_operator).then_some(asker.realm);
+    Json(json!({ "name": asker.authid, "role": role.name(), "realm": realm }))
+}
+
+/// Whoever has this token.
+pub async fn find(handle: &Handle, token: &str) -> Option<Asker> {
+    let (name, secret) = token.split_once('.')?;
+    if name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
+        return None;
+    }
+    let reader = Asker { realm: ADMIN_REALM.to_owned(), is_operator: true, ..Asker::default() };
+    let user = ask(handle, &reader, "user.get", json!([ADMIN_REALM, user_of(name)])).await.ok()?;
+    let meta = &user["meta"];
+    let realm = meta["realm"].as_str();
+    // Hashes are compared in constant time.
+    let is_it = Hash::from_hex(meta[hash_key(realm)].as_str()?).ok()? == hash(secret);
+    let is_over = meta["expires_ms"].as_u64().is_some_and(|end| end <= now_ms());
+    let is_viewer = meta["role"] != Role::Administrator.name();
+    (is_it && !is_over && user["enabled"] == true).then(|| Asker {
+        authid: user_of(name),
+        realm: realm.unwrap_or(ADMIN_REALM).to_owned(),
+        is_operator: realm.is_none(),
+        is_viewer,
+        ..reader
+    })
+}
+
+/// The key of the hash in `meta`. Earlier releases would accept the token of one realm for all realms, so
+/// they must not find its hash.
+const fn hash_key(realm: Option<&str>) -> &'static str {
+    if realm.is_some() { "realm_token" } else { "token" }
+}
+
+/// 244 random bits as text.
+pub fn random() -> String {
+    format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
+}
+
+pub fn hash(secret: &str) -> Hash {
+    blake3::hash(secret.as_bytes())
+}
+
+async fn ask(handle: &Handle, asker: &Asker, procedure: &str, args: Value) -> Result<Value, Reply> {
+    let (args, kwargs) = (args.to_string(), "{}".to_owned());
+    let order = Order { asker: asker.clone(), procedure: procedure.to_owned(), args, kwargs };
+    value(handle.order(order).await).map_err(|reply| match reply {
+        Reply::Failed { uri, .. } if uri == "signalbox.error.not_found" => {
+            Reply::failed(&uri, "there is no such token")
+        }
+        Reply::Failed { uri, .. } if uri == "signalbox.error.already_exists" => {
+            Reply::failed(&uri, "there is a token of this name; revoke it first")
+        }
+        Reply::Failed { uri, .. } if uri == wamp::NO_SUCH_REALM => {
+            Reply::failed(&uri, "the administration realm is not there yet; try again in a moment")
+        }
+        other => other,
+    })
+}
+
+fn user_of(name: &str) -> String {
+    format!("{TOKEN_PREFIX}{name}")
+}
+
+const fn is_plain(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'-' | b'_')
+}
+
+fn now_ms() -> u64 {
+    wall_us() / 1_000
+}
+
+const NAME_BYTES_MAX: usize = 64;

@@ -1,0 +1,206 @@
+//! Connects callers with [`Coordination`]: sessions by the uplink, operators by the admin endpoint.
+//!
+//! ```text
+//! driver, Front::call ─▶ pass_in ─▶ Coordination ─▶ pass_out ─▶ driver, Front::call
+//!                           └────── Switchboard ───────┘
+//! ```
+//! Each direction has a task and keeps its order, so neither waits for the other. Both work in batches.
+
+mod switchboard;
+
+pub use switchboard::Source;
+
+use crate::control_plane::ControlPlane;
+use crate::io::coordination::CoordinationHandle;
+use crate::io::driver::{Driver, Handle, sleep_until};
+use crate::io::front::switchboard::{Step, Switchboard};
+use crate::io::news::News;
+use crate::node::UplinkId;
+use base::ids::{SHARDS_MAX, ShardId, ShardSet};
+use coordination::{Call, Coordination, Output};
+use local::clock::wall_us;
+use model::coordination::{BATCH_BYTES_MAX, BUSY, CALLS_MAX, Request, UNAVAILABLE, UNKNOWN, decode};
+use model::security::order::Reply;
+use model::uplink::Collector;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+#[derive(Clone)]
+pub struct Front {
+    switchboard: Arc<Mutex<Switchboard>>,
+    /// Wakes [`Front::pass_in`].
+    changed: Arc<Notify>,
+}
+
+/// The driver's end.
+pub struct Entrance {
+    front: Front,
+    batches: Collector<ShardId>,
+    /// The uplink whose parts are in `batches`.
+    uplink: Option<UplinkId>,
+    news_at: Option<Instant>,
+    stalled: ShardSet,
+}
+
+/// Cancels an operator's call when its future is dropped.
+struct Waiting<'a>(&'a Front, u64);
+
+impl Front {
+    pub fn start(
+        driver: &mut Driver,
+        handle: Handle,
+        coordination: CoordinationHandle,
+        outputs: mpsc::Receiver<Output>,
+    ) -> Self {
+        let switchboard = Arc::new(Mutex::new(Switchboard::new(Instant::now())));
+        let front = Self { switchboard, changed: Arc::default() };
+        let batches = Collector::new(SHARDS_MAX, BATCH_BYTES_MAX);
+        let stalled = ShardSet::default();
+        driver.entrance =
+            Some(Entrance { front: front.clone(), batches, uplink: None, news_at: None, stalled });
+        tokio::spawn(front.clone().pass_in(coordination));
+        tokio::spawn(front.clone().pass_out(handle, outputs));
+        front
+    }
+
+    /// Performs an operator's call.
+    pub async fn call(&self, call: Call) -> Reply {
+        if self.lock().backlog() >= CALLS_MAX {
+            return Reply::failed(BUSY, "too many such calls are under way");
+        }
+        let (reply, answer) = oneshot::channel();
+        let _waiting = Waiting(self, self.change(|board| board.call(call, reply)));
+        answer.await.unwrap_or_else(|_| Reply::failed(UNKNOWN, "the control plane is stopping"))
+    }
+
+    async fn pass_in(self, coordination: CoordinationHandle) {
+        loop {
+            let steps = self.lock().take_steps(Instant::now());
+            if steps.is_empty() {
+                let deadline = self.lock().deadline();
+                tokio::select! {
+                    () = self.changed.notified() => {}
+                    () = sleep_until(deadline) => {}
+                }
+            } else if !coordination.tell(|machine, now| perform(machine, now, steps)).await {
+                return;
+            }
+        }
+    }
+
+    async fn pass_out(self, handle: Handle, mut outputs: mpsc::Receiver<Output>) {
+        let mut taken = Vec::new();
+        while outputs.recv_many(&mut taken, OUTPUTS_MAX).await > 0 {
+            for output in &mut taken {
+                if let Output::PutEntries(entries) = output {
+                    let entries = std::mem::take(entries);
+                    handle.run(|driver| driver.control_plane.put_entries(entries)).await;
+                }
+            }
+            let frames = self.lock().deliver(taken.drain(..));
+            if let Some((uplink, frames)) = frames {
+                tokio::select! {
+                    biased;
+                    _ = handle.send_frames(Some(uplink), frames) => {}
+                    () = self.hung() => {
+                        handle.run(move |driver| give_up(driver, uplink)).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Resolves once the data plane hangs, after a while at the earliest.
+    async fn hung(&self) {
+        loop {
+            tokio::time::sleep(HUNG_CHECK).await;
+            if self.lock().is_hung() {
+                return;
+            }
+        }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Switchboard) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.changed.notify_one();
+        result
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Switchboard> {
+        self.switchboard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entrance {
+    /// Takes a part of a batch.
+    ///
+    /// # Errors
+    /// The data plane breaks the protocol.
+    pub fn take(&mut self, source: Source, shard: ShardId, bytes: Vec<u8>, more: bool) -> Result<(), String> {
+        if self.uplink.replace(source.uplink) != Some(source.uplink) {
+            self.batches.clear();
+            self.front.change(|board| board.link(Instant::now(), source));
+        }
+        let batch = self.batches.take(shard, bytes, more).map_err(|error| error.to_string())?;
+        let Some(batch) = batch else { return Ok(()) };
+        let requests = decode::<Request>(&batch)?;
+        self.front.change(|board| board.take(shard, requests))
+    }
+
+    /// While the machine is far behind, changes stay in the control plane, where they replace each other.
+    pub fn pass_news(&mut self, control_plane: &mut ControlPlane) {
+        let stalled = control_plane.node().data_plane().map(|data| data.liveness.stalled).unwrap_or_default();
+        if std::mem::replace(&mut self.stalled, stalled) != stalled {
+            self.front.change(|board| board.stalled(Instant::now(), stalled));
+        }
+        let has_room = self.front.lock().backlog() < NEWS_BACKLOG_MAX;
+        if has_room && let Some(news) = News::take(control_plane, &mut self.news_at) {
+            self.front.change(|board| board.news(news));
+        }
+    }
+
+    pub fn closed(&mut self, now: Instant, uplink: UplinkId) {
+        if self.uplink == Some(uplink) {
+            self.front.change(|board| board.unlink(now));
+        }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.change(|board| board.abandon(self.1));
+    }
+}
+
+/// Closes the full uplink of a data plane that hangs. Waiting for it would stop this node's part in the core.
+fn give_up(driver: &mut Driver, uplink: UplinkId) {
+    let (now, reason) = (Instant::now(), "the data plane hangs and takes no answers".to_owned());
+    if let Some(entrance) = &mut driver.entrance {
+        entrance.closed(now, uplink);
+    }
+    driver.control_plane.violation(now, wall_us() / 1_000, uplink, reason);
+}
+
+fn perform(machine: &mut Coordination, now: Instant, steps: Vec<Step>) {
+    for step in steps {
+        match step {
+            Step::Call(id, call) => machine.call(now, id, call),
+            Step::Refuse(id, reply) => machine.answer(now, id, reply),
+            Step::Ping(id) if machine.is_synced() => {
+                machine.answer(now, id, Reply::Done { result: "null".into() })
+            }
+            Step::Ping(id) => machine.answer(now, id, Reply::failed(UNAVAILABLE, "the core is not reached")),
+            Step::News(news) => news.tell(machine, now),
+            Step::Ended(realm, session) => machine.session_ended(now, &realm, session),
+            Step::Hung(sessions) => machine.sessions_hung(now, &sessions),
+            Step::DataPlane(epoch, sessions) => machine.data_plane(now, epoch, sessions),
+        }
+    }
+}
+
+/// Waiting steps beyond which no news are added.
+const NEWS_BACKLOG_MAX: usize = 8_192;
+/// Outputs that are sent together.
+const OUTPUTS_MAX: usize = 512;
+const HUNG_CHECK: Duration = Duration::from_secs(1);

@@ -1,0 +1,133 @@
+//! `signalbox backup`: create asks the running node, verify and restore work on files.
+
+use crate::commands::orders::{Show, Wanted, perform};
+use crate::commands::{OperatorError, report, show_bytes};
+use base::ids::NodeId;
+use consensus::{Consensus, Settings};
+use coordination::State;
+use local::clock::wall_us;
+use model::config::Config;
+use model::process::chain;
+use mqtt_store::Inbox;
+use serde_json::json;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Instant, SystemTime};
+use store::db::backup::{self, BackupError, Summary};
+use store::db::consensus_log::{self, Rows, read_backup};
+use store::db::inbox_file;
+use store::db::table_file::{self, Records};
+
+/// `file`: where to put it; none: it stays in the node's folder for backups.
+pub fn create(config: &Config, file: Option<&Path>) -> ExitCode {
+    let create = || {
+        let (args, kwargs) = (json!([]), json!({}));
+        let wanted = Wanted { procedure: "backup.create", args, kwargs, show: Show::Fields, json: false };
+        let made = perform(config, &wanted)?;
+        let made = Path::new(made["file"].as_str().unwrap_or_default()).to_owned();
+        let Some(file) = file else { return describe(&made) };
+        let moved = move_file(&made, file);
+        let error = |error| format!("{}: {error}; the backup is {}", file.display(), made.display());
+        moved.map_err(|source| OperatorError::Refused(error(source)))?;
+        describe(file)
+    };
+    report(create())
+}
+
+pub fn verify(file: &Path) -> ExitCode {
+    report(describe(file))
+}
+
+/// `with_core`: the node becomes the only voter of a core with the state of the backup.
+/// `with_mqtt`: it gets the backup's MQTT sessions.
+pub fn restore(config: &Config, file: &Path, with_core: bool, with_mqtt: bool) -> ExitCode {
+    let restore = || {
+        let mut tables = Vec::new();
+        if with_core {
+            tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
+        }
+        if with_mqtt {
+            tables.push((inbox_file::NAMES, read_sessions(file)?));
+        }
+        backup::restore(file, &tables, &config.data_dir, SystemTime::now()).map_err(refused)
+    };
+    report(restore().map(|(summary, aside)| {
+        let mut text = format!("restored: {}", show(&summary));
+        if let Some(aside) = aside {
+            text += &format!("the store that was there is now {}\n", aside.display());
+        }
+        if !with_core && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
+            text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
+        }
+        if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
+            text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n";
+        }
+        text
+    }))
+}
+
+fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
+    let core = read_core(file, &backup::verify(file).map_err(refused)?)?;
+    core.revive(wall_us() / 1_000).ok_or_else(|| {
+        let advice = "take the backup of a voter or standby";
+        OperatorError::Refused(format!("{} has no consensus log; {advice}", file.display()))
+    })
+}
+
+/// Checks the consensus log of a backup, which may be empty.
+fn read_core(file: &Path, summary: &Summary) -> Result<Consensus<State>, OperatorError> {
+    let rows = read_backup(file).map_err(|error| OperatorError::Refused(chain(&error)))?;
+    let (now, node) = (Instant::now(), NodeId(summary.node.into_bytes()));
+    let seed = uuid::Uuid::new_v4().as_u64_pair().0;
+    let core = Consensus::new(now, node, Settings::default(), seed, rows, State::default());
+    if core.status(now).counters.replicas_discarded > 0 {
+        return Err(OperatorError::Refused(format!("the consensus log in {} is damaged", file.display())));
+    }
+    Ok(core)
+}
+
+/// Checks the MQTT sessions of a backup.
+fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
+    let records = table_file::read_backup(file, inbox_file::NAMES);
+    let mut records = records.map_err(|error| OperatorError::Refused(chain(&error)))?;
+    if inbox_file::drop_damaged(&mut records) > 0 {
+        return Err(OperatorError::Refused(format!("MQTT sessions in {} are damaged", file.display())));
+    }
+    Ok(records)
+}
+
+/// Counts the MQTT sessions that the backup's node owned.
+fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> {
+    let (node, records) =
+        (NodeId(summary.node.into_bytes()), inbox_file::without_checksums(read_sessions(file)?));
+    Ok(Inbox::new(wall_us() / 1_000, node, 0, mqtt_store::Settings::default(), records).status().owned)
+}
+
+fn describe(file: &Path) -> Result<String, OperatorError> {
+    let summary = backup::verify(file).map_err(refused)?;
+    let log = if read_core(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
+    let sessions = match count_sessions(file, &summary)? {
+        0 => String::new(),
+        count => format!("MQTT sessions: {count}\n"),
+    };
+    Ok(format!("{}: {}{log}{sessions}", file.display(), show(&summary)))
+}
+
+fn show(summary: &Summary) -> String {
+    format!("{} objects of node {}, {}\n", summary.objects, summary.node, show_bytes(summary.bytes))
+}
+
+fn refused(error: BackupError) -> OperatorError {
+    OperatorError::Refused(chain(&error))
+}
+
+/// Also to another disk. Nothing is written over.
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    let mut new = File::options().write(true).create_new(true).mode(0o600).open(to)?;
+    io::copy(&mut File::open(from)?, &mut new)?;
+    new.sync_all()?;
+    std::fs::remove_file(from)
+}

@@ -1,0 +1,205 @@
+//! Commands that call a procedure of the node, and what they print.
+
+use crate::commands::{OperatorError, call, report, table};
+use base::time::iso_8601;
+use model::config::Config;
+use security::grant::mqtt_advice;
+use security::page::PAGE_MAX;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+/// A procedure to call, and how to show its result.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Wanted {
+    pub procedure: &'static str,
+    pub args: Value,
+    pub kwargs: Value,
+    pub show: Show,
+    /// Print the result as JSON instead.
+    pub json: bool,
+}
+
+/// How to show a result as text.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Show {
+    /// Only that it is done.
+    Done(String),
+    /// A list of objects: titles and keys.
+    Table(&'static [(&'static str, &'static str)]),
+    /// Such a list in a field, beside `more` and `after`.
+    Page(&'static str, &'static [(&'static str, &'static str)]),
+    /// An object, a line for each field.
+    Fields,
+    /// The same for a stored MQTT session.
+    StoredSession,
+    /// One field of it.
+    Field(&'static str),
+    /// A page with `items` and `next`.
+    Sorted(&'static [(&'static str, &'static str)]),
+    /// The command fails unless `flag` is set. It prints `field`, if any, for scripts: as text or JSON.
+    If { flag: &'static str, field: Option<&'static str>, otherwise: &'static str },
+}
+
+pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
+    report(perform_all(config, wanted).and_then(|result| match wanted.show {
+        Show::If { flag, otherwise, .. } if result[flag] != true => {
+            Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
+        }
+        _ => Ok(wanted.text(&result) + &misspelt(wanted) + &without_effect(config, wanted)),
+    }))
+}
+
+/// As [`perform`], with all pages of a list.
+pub(super) fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
+    let mut all = perform(config, wanted)?;
+    let mut next = wanted.clone();
+    while let Some(rows) = all.as_array_mut().filter(|rows| rows.len().is_multiple_of(PAGE_MAX))
+        && let Some(last) = rows.last().and_then(|row| PAGE_KEYS.iter().find_map(|key| row.get(key)))
+        && next.kwargs["after"] != *last
+    {
+        next.kwargs["after"] = last.clone();
+        if let Value::Array(page) = perform(config, &next)? {
+            rows.extend(page);
+        }
+    }
+    Ok(all)
+}
+
+/// A warning after a grant whose URI is written as an MQTT topic.
+fn misspelt(wanted: &Wanted) -> String {
+    let uri = wanted.args[1]["uri"].as_str().filter(|_| wanted.procedure == "grant.create" && !wanted.json);
+    let is_of_topics = |name: &Value| name == "wamp.publish" || name == "wamp.subscribe";
+    let has_topics = wanted.args[1]["permissions"].as_array().is_some_and(|all| all.iter().any(is_of_topics));
+    let advice = uri.filter(|_| has_topics).and_then(mqtt_advice);
+    advice
+        .map_or_else(String::new, |advice| format!("warning: / and + are plain characters here; {advice}\n"))
+}
+
+/// What to say after a grant for a realm in which everything is allowed.
+fn without_effect(config: &Config, wanted: &Wanted) -> String {
+    if wanted.procedure != "grant.create" || wanted.json {
+        return String::new();
+    }
+    let realm = &wanted.args[0];
+    let question = Wanted { procedure: "realm.security.is_enabled", args: json!([realm]), ..wanted.clone() };
+    if !matches!(perform(config, &question), Ok(Value::Bool(false))) {
+        return String::new();
+    }
+    let realm = cell(realm);
+    format!("not in force: realm {realm} allows everything until `signalbox realm secure {realm}`\n")
+}
+
+pub(super) fn perform(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
+    let procedure = format!("signalbox.{}", wanted.procedure);
+    let body = json!({ "procedure": procedure, "args": wanted.args, "kwargs": wanted.kwargs });
+    call(config, "POST", "/call", Some(&body))
+}
+
+impl Wanted {
+    fn text(&self, result: &Value) -> String {
+        if self.json {
+            return format!("{result:#}\n");
+        }
+        match &self.show {
+            Show::Done(text) => format!("{text}\n"),
+            Show::Table(columns) => table(columns, result),
+            Show::Page(key, columns) if result["more"] == true => {
+                format!("{}more with --after {}\n", table(columns, &result[key]), result["after"])
+            }
+            Show::Page(key, columns) => table(columns, &result[key]),
+            Show::Field(key) => format!("{}\n", cell(&result[key])),
+            Show::Sorted(columns) => {
+                let rows = result["items"].as_array().into_iter().flatten();
+                let shown =
+                    |row: &Value| Value::from_iter(columns.iter().map(|(_, key)| (*key, literal(&row[key]))));
+                let page = table(columns, &rows.map(shown).collect());
+                match &result["next"] {
+                    Value::Null => page,
+                    next => format!("{page}more with --after {next}\n"),
+                }
+            }
+            Show::If { flag, field: None, .. } => format!("{flag}\n"),
+            Show::If { field: Some(key), .. } => match &result[key] {
+                Value::String(text) => format!("{text}\n"),
+                value => format!("{value}\n"),
+            },
+            Show::Fields => fields(result),
+            Show::StoredSession => fields(&readable_session(result)),
+        }
+    }
+}
+
+fn fields(object: &Value) -> String {
+    let fields = object.as_object().into_iter().flatten();
+    fields.map(|(key, value)| format!("{key:<20} {}\n", cell(value))).collect()
+}
+
+/// A stored session with its end as a date, and each filter with its QoS.
+fn readable_session(session: &Value) -> Value {
+    let mut shown = session.as_object().cloned().unwrap_or_default();
+    shown.retain(|key, _| key != "expires_ms" && key != "filter_qos");
+    shown.insert("expires".to_owned(), session["expires_ms"].as_u64().map(iso_8601).into());
+    let filters = session["filters"].as_array().into_iter().flatten().enumerate();
+    let filters = filters.map(|(at, text)| format!("{} (QoS {})", cell(text), session["filter_qos"][at]));
+    shown.insert("filters".to_owned(), filters.collect());
+    shown.into()
+}
+
+/// An application's value for a table: JSON, unless it is harmless text.
+fn literal(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) if !text.contains(char::is_control) => text.clone(),
+        value => value.to_string(),
+    }
+}
+
+/// A value as people read it.
+pub(super) fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::Bool(flag) => if *flag { "yes" } else { "no" }.to_owned(),
+        // Clients choose their ids and filters, and must not steer the operator's terminal.
+        Value::String(text) if text.contains(char::is_control) => format!("{text:?}"),
+        Value::String(text) => text.clone(),
+        Value::Array(list) if list.is_empty() => "-".to_owned(),
+        Value::Array(list) => list.iter().map(cell).collect::<Vec<_>>().join(", "),
+        Value::Object(fields) => match (fields.get("uri"), fields.get("match")) {
+            // A resource of a grant.
+            (Some(Value::String(uri)), _) if uri.is_empty() => "any".to_owned(),
+            (Some(Value::String(uri)), Some(Value::String(policy))) if policy != "exact" => {
+                format!("{uri} ({policy})")
+            }
+            (Some(Value::String(uri)), _) => uri.clone(),
+            _ if fields.is_empty() => "-".to_owned(),
+            _ => value.to_string(),
+        },
+        Value::Number(_) => value.to_string(),
+    }
+}
+
+/// A list is sorted by the first of these keys that its entries have.
+const PAGE_KEYS: [&str; 4] = ["id", "username", "name", "uri"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_read_well() {
+        let grants = json!([{ "roles": ["staff", "ann"], "deny": false, "permissions": ["wamp.call"],
+            "resources": [{ "uri": "com.a.", "match": "prefix" }, { "uri": "", "match": "prefix" }] }]);
+        let columns = &[("ROLES", "roles"), ("DENY", "deny"), ("ON", "resources"), ("META", "meta")];
+        let wanted = Wanted {
+            procedure: "a",
+            args: json!([]),
+            kwargs: json!({}),
+            show: Show::Table(columns),
+            json: false,
+        };
+        let expected = "ROLES       DENY  ON                    META\n\
+            staff, ann  no    com.a. (prefix), any  -\n";
+        assert_eq!(wanted.text(&grants), expected);
+        assert_eq!(Wanted { json: true, ..wanted }.text(&json!([1])), "[\n  1\n]\n");
+    }
+}

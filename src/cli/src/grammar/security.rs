@@ -1,0 +1,557 @@
+//! The command line's part about users, groups, sources, grants, sessions, tickets and tokens, and the orders
+//! that the commands become.
+
+use super::Secret;
+use crate::commands::{Show, Wanted};
+use clap::{Args, Subcommand, ValueEnum};
+use serde_json::{Map, Value, json};
+use std::io;
+
+/// Options of commands about one realm.
+#[derive(Debug, Args)]
+pub struct InRealm {
+    /// The realm that the command is about
+    #[arg(short, long, default_value = "realm1")]
+    realm: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Add a user; without other options, the password is asked for
+    Add {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+        /// Make it a member of a group. May be given more than once
+        #[arg(short, long = "group", value_name = "GROUP")]
+        groups: Vec<String>,
+        /// An Ed25519 public key for cryptosign, 64 hexadecimal digits. May be given more than once
+        #[arg(long = "key", value_name = "HEX")]
+        keys: Vec<String>,
+        #[command(flatten)]
+        password: Secret,
+    },
+    /// List the users of a realm
+    List(InRealm),
+    /// Show a user
+    Show {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Set the password of a user
+    Password {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+        #[command(flatten)]
+        password: Secret,
+    },
+    /// Let a disabled user log in again
+    Enable {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// End the sessions of a user, and let it log in no more
+    Disable {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Make a user a member of groups
+    Join {
+        name: String,
+        #[arg(required = true)]
+        groups: Vec<String>,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Take a user out of groups
+    Leave {
+        name: String,
+        #[arg(required = true)]
+        groups: Vec<String>,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Delete a user with its grants and sources
+    Remove {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum GroupCommand {
+    /// Add a group
+    Add {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+        /// Give it everything that another group has. May be given more than once
+        #[arg(short, long = "group", value_name = "GROUP")]
+        groups: Vec<String>,
+    },
+    /// List the groups of a realm
+    List(InRealm),
+    /// Delete a group with its grants
+    Remove {
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SourceCommand {
+    /// Let a user, or all, log in by a method from a network; other ways then need a source too
+    Add {
+        /// A user, "all" or "anonymous"
+        user: String,
+        /// Such as 10.0.0.0/8
+        cidr: String,
+        /// Such as wampcra or trust
+        method: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// List the sources of a realm
+    List(InRealm),
+    /// Remove the sources of a user for a network
+    Remove {
+        user: String,
+        cidr: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum GrantCommand {
+    /// Allow a user, a group or all to do something
+    Add(GrantArgs),
+    /// List the grants of a realm
+    List(InRealm),
+    /// Take a grant back; name it as it was added
+    Remove(GrantArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct GrantArgs {
+    /// A user, a group, "all" or "anonymous"
+    role: String,
+    /// Such as call, or subscribe,publish; "all" is everything about messages
+    #[arg(value_delimiter = ',', required = true)]
+    permissions: Vec<String>,
+    /// A procedure or topic, or "any"
+    uri: String,
+    /// How the URI is compared
+    #[arg(long = "match", value_enum, default_value_t = Compare::Exact)]
+    compare: Compare,
+    /// Forbid it, whatever else allows it
+    #[arg(long)]
+    deny: bool,
+    #[command(flatten)]
+    at: InRealm,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Compare {
+    Exact,
+    Prefix,
+    Wildcard,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SessionCommand {
+    /// List the sessions of the whole cluster
+    List {
+        #[command(flatten)]
+        filter: SessionFilter,
+        /// List the lasting sessions of MQTT clients instead, connected or not, with their queues
+        #[arg(long, conflicts_with = "address")]
+        stored: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// End sessions of the whole cluster
+    Kill {
+        /// The id of a session
+        #[arg(required_unless_present_any = ["user", "address"], conflicts_with_all = ["user", "address"])]
+        #[arg(value_parser = session_id)]
+        id: Option<u64>,
+        #[command(flatten)]
+        filter: SessionFilter,
+    },
+    /// Show the stored session of an MQTT client
+    Show(StoredSession),
+    /// Delete the stored session of an MQTT client with its queue, and disconnect the client
+    Remove(StoredSession),
+}
+
+#[derive(Debug, Args)]
+pub struct StoredSession {
+    client_id: String,
+    /// Needed if several users have this client id; "" for anonymous clients
+    #[arg(long)]
+    user: Option<String>,
+    #[command(flatten)]
+    at: InRealm,
+}
+
+#[derive(Debug, Args)]
+pub struct SessionFilter {
+    /// Only of this realm
+    #[arg(short, long)]
+    pub realm: Option<String>,
+    /// Only of this user
+    #[arg(short, long)]
+    pub user: Option<String>,
+    /// Only from this address or network
+    #[arg(short, long, value_name = "CIDR", conflicts_with = "user")]
+    pub address: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ApiKeyCommand {
+    /// Make a key with which HTTP requests log in as a user, and print it
+    Add {
+        user: String,
+        /// Letters, digits, - and _
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+        /// Days until it is void; without it, never
+        #[arg(long, value_name = "DAYS")]
+        days: Option<u32>,
+    },
+    /// List the API keys of a user
+    List {
+        user: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+    /// Make an API key void
+    Remove {
+        user: String,
+        name: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TicketCommand {
+    /// Print a ticket, with which a user can log in instead of a password
+    Issue {
+        user: String,
+        #[command(flatten)]
+        at: InRealm,
+        /// Hours until it is void; without it, 30 days
+        #[arg(long, value_name = "HOURS")]
+        hours: Option<u32>,
+        /// For a user of an SSO realm: valid in all realms that are linked to it
+        #[arg(long)]
+        sso: bool,
+    },
+    /// Make all tickets of a user void
+    Revoke {
+        user: String,
+        #[command(flatten)]
+        at: InRealm,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Make a bearer token for the admin endpoint and print it
+    Add {
+        /// 0-9, a-z, - and _
+        name: String,
+        #[arg(long, value_enum, default_value_t = TokenRole::Administrator)]
+        role: TokenRole,
+        /// Limit the token to this realm
+        #[arg(long)]
+        realm: Option<String>,
+        /// Days until it is void; without it, it stays valid until it is removed
+        #[arg(long, value_name = "DAYS")]
+        days: Option<u32>,
+    },
+    /// List the tokens, without their secrets
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make a token void
+    Remove { name: String },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum TokenRole {
+    Administrator,
+    /// Reading only
+    Viewer,
+}
+
+/// A command as an order to the node.
+pub type Ordered = io::Result<Wanted>;
+
+impl InRealm {
+    pub(super) fn order(self, procedure: &'static str, args: &[Value], show: Show) -> Wanted {
+        let mut all = vec![Value::from(self.realm)];
+        all.extend_from_slice(args);
+        Wanted { procedure, args: all.into(), kwargs: json!({}), show, json: self.json }
+    }
+
+    fn done(self, procedure: &'static str, args: &[Value], text: String) -> Wanted {
+        self.order(procedure, args, Show::Done(text))
+    }
+}
+
+impl UserCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add { name, at, groups, keys, password } => {
+                let has_keys = !keys.is_empty();
+                let mut user = json!({ "username": name, "groups": groups, "authorized_keys": keys });
+                if let Some(password) = password.read_unless(has_keys)? {
+                    user["password"] = password.into();
+                }
+                let text = format!("user {name} added to realm {}", at.realm);
+                at.done("user.add", &[user], text)
+            }
+            Self::List(at) => at.order("user.list", &[], Show::Table(USERS)),
+            Self::Show { name, at } => at.order("user.get", &[name.into()], Show::Fields),
+            Self::Password { name, at, password } => {
+                let password = password.read_unless(false)?;
+                let text = format!("the password of {name} is changed");
+                at.done("user.change_password", &[name.into(), password.into()], text)
+            }
+            Self::Enable { name, at } => {
+                let text = format!("user {name} may log in");
+                at.done("user.enable", &[name.into()], text)
+            }
+            Self::Disable { name, at } => {
+                let text = format!("user {name} is disabled");
+                at.done("user.disable", &[name.into()], text)
+            }
+            Self::Join { name, groups, at } => {
+                let text = format!("user {name} is a member of {}", groups.join(", "));
+                at.done("user.add_groups", &[name.into(), groups.into()], text)
+            }
+            Self::Leave { name, groups, at } => {
+                let text = format!("user {name} is no member of {}", groups.join(", "));
+                at.done("user.remove_groups", &[name.into(), groups.into()], text)
+            }
+            Self::Remove { name, at } => {
+                let text = format!("user {name} removed");
+                at.done("user.delete", &[name.into()], text)
+            }
+        })
+    }
+}
+
+impl GroupCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add { name, at, groups } => {
+                let group = json!({ "name": name, "groups": groups });
+                let text = format!("group {name} added to realm {}", at.realm);
+                at.done("group.add", &[group], text)
+            }
+            Self::List(at) => {
+                at.order("group.list", &[], Show::Table(&[("GROUP", "name"), ("HAS", "groups")]))
+            }
+            Self::Remove { name, at } => {
+                let text = format!("group {name} removed");
+                at.done("group.delete", &[name.into()], text)
+            }
+        })
+    }
+}
+
+impl SourceCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add { user, cidr, method, at } => {
+                let text = format!("{user} may log in by {method} from {cidr}");
+                let source = json!({ "usernames": [user], "cidr": cidr, "authmethod": method });
+                at.done("source.add", &[source], text)
+            }
+            Self::List(at) => at.order("source.list", &[], Show::Table(SOURCES)),
+            Self::Remove { user, cidr, at } => {
+                let text = format!("sources of {user} at {cidr} removed");
+                at.done("source.delete", &[user.into(), cidr.into()], text)
+            }
+        })
+    }
+}
+
+impl GrantCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add(grant) => {
+                let text = if grant.deny { "forbidden" } else { "granted" };
+                grant.order("grant.create", text)
+            }
+            Self::List(at) => at.order("realm.grants", &[], Show::Table(GRANTS)),
+            Self::Remove(grant) => grant.order("grant.revoke", "revoked"),
+        })
+    }
+}
+
+impl GrantArgs {
+    fn order(self, procedure: &'static str, text: &str) -> Wanted {
+        let long = |name: &String| if name.contains('.') { name.clone() } else { format!("wamp.{name}") };
+        let permissions: Vec<String> = match &self.permissions[..] {
+            [all] if all == "all" => MESSAGES.iter().map(|name| format!("wamp.{name}")).collect(),
+            names => names.iter().map(long).collect(),
+        };
+        let compare = match self.compare {
+            Compare::Exact => "exact",
+            Compare::Prefix => "prefix",
+            Compare::Wildcard => "wildcard",
+        };
+        let grant = json!({
+            "roles": [self.role], "permissions": permissions,
+            "uri": self.uri, "match": compare, "deny": self.deny,
+        });
+        self.at.done(procedure, &[grant], text.to_owned())
+    }
+}
+
+fn session_id(text: &str) -> Result<u64, &'static str> {
+    text.parse()
+        .or(Err("a session id is a number, which `signalbox session list` shows beside the client id; \
+        `signalbox session remove` takes the client id of a lasting session"))
+}
+
+impl StoredSession {
+    pub fn show(self) -> Wanted {
+        self.order("mqtt_session.get", Show::StoredSession)
+    }
+
+    pub fn remove(self) -> Wanted {
+        let text = format!("removed the session of {}", self.client_id);
+        self.order("mqtt_session.delete", Show::Done(text))
+    }
+
+    fn order(self, procedure: &'static str, show: Show) -> Wanted {
+        Wanted {
+            kwargs: json!({ "user": self.user }),
+            ..self.at.order(procedure, &[self.client_id.into()], show)
+        }
+    }
+}
+
+impl SessionFilter {
+    pub fn words(&self) -> Map<String, Value> {
+        let words = [("user", &self.user), ("address", &self.address)];
+        let words =
+            words.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?.into())));
+        words.collect()
+    }
+}
+
+impl ApiKeyCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Add { user, name, at, days } => {
+                let key = json!({ "name": name, "expires_in": days.map(|days| u64::from(days) * 86_400) });
+                at.order("user.api_key.add", &[user.into(), key], Show::Field("key"))
+            }
+            Self::List { user, at } => {
+                let columns = &[("NAME", "name"), ("CREATED", "created"), ("EXPIRES", "expires")];
+                at.order("user.api_key.list", &[user.into()], Show::Table(columns))
+            }
+            Self::Remove { user, name, at } => {
+                let text = format!("API key {name} of {user} is void");
+                at.done("user.api_key.delete", &[user.into(), name.into()], text)
+            }
+        })
+    }
+}
+
+impl TicketCommand {
+    pub fn order(self) -> Ordered {
+        Ok(match self {
+            Self::Issue { user, at, hours, sso } => {
+                let seconds = hours.map(|hours| u64::from(hours) * 3_600);
+                let words = json!({ "expiry_time_secs": seconds, "allow_sso": sso });
+                let order = at.order("ticket.issue", &[user.into()], Show::Field("ticket"));
+                Wanted { kwargs: words, ..order }
+            }
+            Self::Revoke { user, at } => {
+                let text = format!("all tickets of {user} are void");
+                at.done("ticket.revoke_all", &[user.into()], text)
+            }
+        })
+    }
+}
+
+impl TokenCommand {
+    pub fn order(self) -> Ordered {
+        let order = |procedure, args: Value, kwargs: Value, show, json| {
+            Ok(Wanted { procedure, args, kwargs, show, json })
+        };
+        match self {
+            Self::Add { name, role, realm, days } => {
+                let role = match role {
+                    TokenRole::Administrator => "administrator",
+                    TokenRole::Viewer => "viewer",
+                };
+                let expires_in = days.map(|days| u64::from(days) * 86_400);
+                let words = json!({ "name": name, "role": role, "realm": realm, "expires_in": expires_in });
+                order("token.create", json!([]), words, Show::Field("token"), false)
+            }
+            Self::List { json } => order("token.list", json!([]), json!({}), Show::Table(TOKENS), json),
+            Self::Remove { name } => {
+                let text = format!("token {name} is void");
+                order("token.revoke", json!([name]), json!({}), Show::Done(text), false)
+            }
+        }
+    }
+}
+
+/// `signalbox realm show`
+pub fn realm_show(name: &str, json: bool) -> Wanted {
+    Wanted { procedure: "realm.get", args: json!([name]), kwargs: json!({}), show: Show::Fields, json }
+}
+
+/// `signalbox realm secure`
+pub fn realm_secure(name: &str, methods: &[String], off: bool) -> Wanted {
+    let mut settings = json!({ "security_enabled": !off });
+    if !methods.is_empty() {
+        settings["authmethods"] = methods.into();
+    }
+    let text = if off { "everything is allowed in" } else { "grants decide what sessions may do in" };
+    let show = Show::Done(format!("{text} realm {name}"));
+    Wanted { procedure: "realm.update", args: json!([name, settings]), kwargs: json!({}), show, json: false }
+}
+
+const USERS: &[(&str, &str)] = &[
+    ("USER", "username"),
+    ("ENABLED", "enabled"),
+    ("GROUPS", "groups"),
+    ("PASSWORD", "has_password"),
+    ("KEYS", "has_authorized_keys"),
+];
+const SOURCES: &[(&str, &str)] = &[("USERS", "usernames"), ("NETWORK", "cidr"), ("METHOD", "authmethod")];
+const GRANTS: &[(&str, &str)] =
+    &[("ROLES", "roles"), ("DENY", "deny"), ("PERMISSIONS", "permissions"), ("RESOURCES", "resources")];
+const TOKENS: &[(&str, &str)] = &[
+    ("TOKEN", "name"),
+    ("ROLE", "role"),
+    ("EXPIRES", "expires"),
+    ("ENABLED", "enabled"),
+    ("REALM", "realm"),
+];
+const MESSAGES: [&str; 7] =
+    ["call", "cancel", "publish", "register", "subscribe", "unregister", "unsubscribe"];

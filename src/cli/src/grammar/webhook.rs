@@ -1,0 +1,81 @@
+//! `signalbox webhook`
+
+use crate::commands::{Show, Wanted};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+#[derive(Debug, Subcommand)]
+pub enum WebhookCommand {
+    /// List the webhooks of this node with their counters
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the events that this node could not deliver, oldest first
+    Failed {
+        #[command(flatten)]
+        selection: Selection,
+        /// Print JSON, with each attempt
+        #[arg(long)]
+        json: bool,
+    },
+    /// Send failed events again; without a filter, all of them
+    Resend(Selection),
+}
+
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// The name of the webhook
+    name: String,
+    /// Only the event with this id
+    #[arg(long)]
+    id: Option<u64>,
+    /// Only events after this id
+    #[arg(long, value_name = "ID")]
+    after: Option<u64>,
+    /// Only events from this time on, such as 2026-11-21T14:40:00Z
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only events up to this time
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Only events whose last attempt got this HTTP status
+    #[arg(long)]
+    status: Option<u16>,
+}
+
+impl WebhookCommand {
+    pub fn order(self) -> Wanted {
+        let (procedure, (args, kwargs), show, json) = match self {
+            Self::List { json } => {
+                ("webhook.list", (json!([]), json!({})), Show::Page("webhooks", WEBHOOKS), json)
+            }
+            Self::Failed { selection, json } => {
+                ("webhook.failed.list", selection.arguments(), Show::Page("failed", FAILED), json)
+            }
+            Self::Resend(selection) => ("webhook.resend", selection.arguments(), Show::Fields, false),
+        };
+        Wanted { procedure, args, kwargs, show, json }
+    }
+}
+
+impl Selection {
+    fn arguments(self) -> (Value, Value) {
+        let Self { name, id, after, since, until, status } = self;
+        (json!([name]), json!({ "id": id, "after": after, "since": since, "until": until, "status": status }))
+    }
+}
+
+const WEBHOOKS: &[(&str, &str)] = &[
+    ("NAME", "name"),
+    ("REALM", "realm"),
+    ("TOPIC", "topic"),
+    ("TARGET", "target"),
+    ("STATE", "state"),
+    ("QUEUED", "queued"),
+    ("DELIVERED", "delivered"),
+    ("FAILED", "failed"),
+    ("DROPPED", "dropped"),
+];
+const FAILED: &[(&str, &str)] = &[("ID", "id"), ("TIME", "time"), ("TOPIC", "topic"), ("ERROR", "error")];
