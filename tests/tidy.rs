@@ -58,12 +58,23 @@ fn the_planes_do_not_depend_on_each_other() {
     }
 }
 
+/// A change in one of these rebuilds none of the others, nor the drivers.
+#[test]
+fn only_start_up_code_depends_on_admin_bridge_or_commands() {
+    for member in members().iter().filter(|member| ![".", "controlplane"].contains(&member.as_str())) {
+        let mut wrong = dependencies_of(member);
+        wrong.retain(|name| ["admin", "bridge", "cli", "controlplane"].contains(&name.as_str()));
+        assert!(wrong.is_empty(), "{member} depends on {wrong:?}");
+    }
+}
+
 /// In these crates every file can be read with those below it alone.
 #[test]
 fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
     let is_layered = |member: &&String| {
-        member.starts_with("common") || ["store", "cluster"].contains(&name_of(member).as_str())
+        let names = ["store", "cluster", "bridge", "http-client", "local"];
+        member.starts_with("common") || names.contains(&name_of(member).as_str())
     };
     for member in members().iter().filter(is_layered) {
         assert_eq!(circles(imports(&sources, member)), Imports::new(), "in {member}");
@@ -73,7 +84,7 @@ fn no_files_import_each_other_in_a_circle() {
 #[test]
 fn no_modules_of_the_control_plane_import_each_other_in_a_circle() {
     let part = |module: &String| module.split("::").take(2).collect::<Vec<_>>().join("::");
-    let mut files = imports(&sources(), "controlplane");
+    let mut files = imports(&sources(), "controlplane/drivers");
     let mut parts = Imports::new();
     for (file, imports) in &files {
         let others = imports.iter().map(part).filter(|other| *other != part(file));

@@ -134,7 +134,7 @@ impl BootError {
     }
 }
 
-/// What a control plane is started from.
+/// The inputs of a control plane.
 #[derive(Debug)]
 pub struct Boot {
     pub config: Config,

@@ -103,7 +103,7 @@ fn three_nodes_on_one_machine_start_as_the_manual_says() {
 #[test]
 fn every_metric_that_the_documents_name_exists() {
     let mut sources = read("common/model/src/metrics.rs");
-    for folder in ["controlplane/src/admin", "controlplane/src/admin/metrics"] {
+    for folder in ["controlplane/admin/src", "controlplane/admin/src/metrics"] {
         for entry in fs::read_dir(root().join(folder)).into_iter().flatten().flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rs") {
                 sources += &fs::read_to_string(entry.path()).expect("a source");

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What a route takes besides its path.
+/// The arguments of a route besides its path.
 pub(super) struct Expected {
     /// None: the query becomes keywords, which the procedure checks.
     query: Option<Vec<&'static str>>,

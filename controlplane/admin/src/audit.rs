@@ -21,7 +21,7 @@ use tracing::error;
 #[derive(Clone, Debug)]
 pub struct AuditLog(Arc<Mutex<Writer>>);
 
-/// What somebody wants to change, without its outcome.
+/// A requested change, without its outcome.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Entry {
     fields: Map<String, Value>,

@@ -244,7 +244,7 @@ fn row(status: &MemberStatus) -> Value {
     row
 }
 
-/// What a node says of itself.
+/// A node's description of itself.
 fn identity(identity: &Identity, state: State) -> Value {
     let about = &identity.about;
     json!({

@@ -84,7 +84,7 @@ pub(super) fn unknown_key(subject: &str, key: &str, known: &[&str]) -> String {
     format!("{subject} has no key \"{key:.64}\"; it takes {known}")
 }
 
-/// What a value of the wrong type should have been. Procedures check ranges and choices.
+/// The expected type, if the value has another. Procedures check ranges and choices.
 fn expected(schema: &Value, value: &Value) -> Option<&'static str> {
     if let Some(name) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
         let (_, shape) = SHAPES.iter().find(|(known, _)| *known == name)?;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
 use store::db::Store;
 
-/// What most pages answer with.
+/// The result of most handlers.
 pub type Answer = Result<Json<Value>, Response>;
 
 pub(super) fn routes() -> Vec<Route> {

@@ -112,7 +112,7 @@ async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
     Ok(json!({ "sessions": sessions, "more": rest.more, "partial": rest.partial, "after": rest.after }))
 }
 
-/// What a search has left out.
+/// The part that a search has left out.
 struct Rest {
     more: bool,
     partial: bool,

@@ -20,7 +20,7 @@ use security::administrators::{self, TOKEN_PREFIX};
 use serde_json::{Value, json};
 
 labels! {
-    /// What a token allows.
+    /// The rights of a token.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Role {
         Administrator = "administrator",

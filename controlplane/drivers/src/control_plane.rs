@@ -89,7 +89,7 @@ struct DataPlaneState {
     is_complete_sent: bool,
     /// Retained topics to send before the first snapshot, because clients may connect after it.
     unsent: usize,
-    /// The filters of lasting MQTT sessions, which go before it too, are not sent yet.
+    /// The filters of persistent MQTT sessions, which go before it too, are not sent yet.
     lacks_filters: bool,
 }
 
@@ -212,7 +212,7 @@ impl ControlPlane {
         }
     }
 
-    /// Keeps clients out of the linked data plane while it lacks the filters of lasting MQTT sessions.
+    /// Keeps clients out of the linked data plane while it lacks the filters of persistent MQTT sessions.
     pub fn await_filters(&mut self, lacks_filters: bool) {
         self.data.lacks_filters = lacks_filters;
         self.hold();
@@ -311,7 +311,7 @@ impl ControlPlane {
         Some(Output::Node(output))
     }
 
-    // What is known.
+    // Queries.
 
     pub fn node(&self) -> &LocalNode {
         &self.node

@@ -169,12 +169,12 @@ impl Reload {
         self.pending.borrow().clone()
     }
 
-    /// What new connections of the admin endpoint are encrypted with.
+    /// The TLS settings for new connections of the admin endpoint.
     pub fn admin_tls(&self) -> Option<Arc<ServerConfig>> {
         self.admin_tls.borrow().server.clone()
     }
 
-    /// What of the configuration operators should know.
+    /// Warnings about the configuration, for operators.
     pub fn warnings(&self) -> Vec<Warning> {
         let mut all = self.warnings.borrow().clone();
         all.extend(self.certificate_warnings());

@@ -63,7 +63,7 @@ impl Connection {
         self.0.send_request(request.map(Full::new)).await.map(Response::new)
     }
 
-    /// Sends on a connection that was idle. `None`: its server has closed it, and the request may be repeated.
+    /// Sends on an idle connection. `None`: its server has closed it, and the request may be repeated.
     pub(crate) async fn send_again(&mut self, request: Request) -> Result<Option<Response>, SendError> {
         if self.0.ready().await.is_err() {
             return Ok(None);

@@ -19,7 +19,7 @@ use store::lock::ADMIN_FINGERPRINTS;
 use tokio_rustls::rustls::ServerConfig;
 use tracing::warn;
 
-/// What the admin endpoint encrypts with.
+/// The TLS settings of the admin endpoint.
 #[derive(Clone, Default, Debug)]
 pub struct AdminTls {
     /// `None`: it does not encrypt.

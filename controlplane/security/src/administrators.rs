@@ -19,7 +19,7 @@ pub fn realm() -> Value {
         "groups": [{ "name": "administrators" }, { "name": "viewers" }],
         "users": [{ "username": USER, "groups": ["administrators"] }],
         "grants": [
-            // What is granted for any URI does not count for the router's own procedures.
+            // A grant for any URI does not cover the router's own procedures.
             { "roles": ["administrators"], "permissions": EVERYTHING, "resources": [
                 { "uri": "any" },
                 { "uri": "signalbox.", "match": "prefix" },

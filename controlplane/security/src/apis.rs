@@ -3,7 +3,7 @@
 use crate::password::Secrets;
 use crate::plan::{Call, Context, Plan, Put, Write, shown};
 use crate::refusal::Refusal;
-use crate::territory::trespass;
+use crate::route_overlap::overlapping_route;
 use apispec::Spec;
 use serde_json::{Value, json};
 use store::api::{Api, Apis};
@@ -44,7 +44,7 @@ fn put(context: Context<'_>, call: &Call, mode: Put) -> Result<Plan, Refusal> {
     }
     check_room(apis, call, &api)?;
     if !call.asker.is_operator
-        && let Some(route) = trespass(spec, apis.specs().map(AsRef::as_ref))
+        && let Some(route) = overlapping_route(spec, apis.specs().map(AsRef::as_ref))
     {
         return Err(Refusal::not_authorized(format!(
             "the path {route:?} overlaps one that other realms use"

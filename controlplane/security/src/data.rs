@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use std::ops::RangeInclusive;
 
 pub struct Data {
-    /// What it describes, for errors.
+    /// The kind of object, for errors.
     what: &'static str,
     fields: Map<String, Value>,
 }

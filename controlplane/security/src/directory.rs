@@ -37,7 +37,7 @@ pub struct Directory {
     apis: Apis,
 }
 
-/// What belongs to one realm, by name.
+/// The objects of one realm, by name.
 #[derive(Default, Debug)]
 pub struct Members {
     /// The stored realm says that it has settings. It is closed while they are missing.
@@ -57,7 +57,7 @@ pub struct Members {
     pub role_grants: Index,
 }
 
-/// What a stored object has changed.
+/// The part of a realm that a stored object has changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Touched {
     pub realm: String,
@@ -269,16 +269,16 @@ impl Directory {
 
     pub fn authenticator(&self, realm: &str) -> Option<Authenticator> {
         let stored = self.inherited(realm, |settings| settings.authenticator.clone())?;
-        Some(Authenticator { decider: self.decider(realm, stored.decider)?, ..stored })
+        Some(Authenticator { decider: self.complete(realm, stored.decider)?, ..stored })
     }
 
     pub fn authorizer(&self, realm: &str) -> Option<Authorizer> {
         let stored = self.inherited(realm, |settings| settings.authorizer.clone())?;
-        Some(Authorizer { decider: self.decider(realm, stored.decider)?, ..stored })
+        Some(Authorizer { decider: self.complete(realm, stored.decider)?, ..stored })
     }
 
-    /// Completes a stored decider for a realm. That of the administrators inherits none.
-    fn decider(&self, realm: &str, mut decider: Decider) -> Option<Decider> {
+    /// Completes a stored authenticator or authorizer. The administrators' realm inherits none.
+    fn complete(&self, realm: &str, mut decider: Decider) -> Option<Decider> {
         if decider.realm.is_empty() {
             realm.clone_into(&mut decider.realm);
         }
@@ -372,7 +372,7 @@ impl Directory {
         })
     }
 
-    /// What holds for a role and resource in a realm, with what it inherits.
+    /// The rule for a role and resource in a realm, including inherited grants.
     pub fn rule(&self, realm: &str, role: String, resource: Resource) -> Rule {
         let mut key =
             StoredGrant { role, resource, denies: true, permissions: PermissionSet(0), meta: String::new() };
@@ -399,7 +399,7 @@ impl Directory {
         roles
     }
 
-    /// What the grants of a realm allow a user, even if they are not in force. Only its roles are looked at.
+    /// A user's access by the grants of a realm, even if they are not in force. Only its roles count.
     pub fn access(&self, realm: &str, user: &str, groups: &[String]) -> Access {
         let roles = self.roles(realm, user, groups);
         let known = roles.iter().filter(|role| *role != ANONYMOUS).filter_map(|role| self.group(realm, role));

@@ -1,4 +1,4 @@
-//! What the data plane is told of the [`Directory`]. Sans-IO.
+//! Sends the [`Directory`] and its changes to the data plane. Sans-IO.
 //!
 //! ```text
 //! linked ─▶ Begin, all realms, users and APIs, End ─▶ changes, in batches, each with a Confirm behind it
@@ -21,12 +21,12 @@ pub struct Feed {
     knows_apis: bool,
     /// And patches; otherwise a realm is sent whole when anything in it changes.
     knows_patches: bool,
-    /// What of the complete set is sent next; none: it was sent.
+    /// The next part of the complete set; none: all was sent.
     next_of_all: Option<Step>,
     /// The batch under way, and its number.
     batch: Batch,
     number: u64,
-    /// What changes meanwhile, and when it is sent.
+    /// Changes made meanwhile, and when they are sent.
     later: Batch,
     later_at: Option<Instant>,
     confirmed: u64,

@@ -24,7 +24,7 @@ pub struct Declared {
     /// File and realm, for errors.
     pub place: String,
     pub realm: Value,
-    /// What the files put into this realm; [`check`] fills it in.
+    /// The objects that the files put into this realm; [`check`] fills it in.
     pub items: BTreeSet<Item>,
 }
 

@@ -1,6 +1,6 @@
 //! Grants as they are stored, asked for and shown.
 //!
-//! What one role may do with one resource is an object, and so is what it may not do. Its key is `"{realm}
+//! Each role and resource has one object for its grants and one for its denials. Its key is `"{realm}
 //! {hash}"`, made from these. Fields: `role`, `uri`, `match`, `deny`, `meta`; `permission/NAME` is there or
 //! not.
 //!

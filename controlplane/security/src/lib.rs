@@ -1,4 +1,4 @@
-//! Who may use a realm, and for what: carries out orders, stores what they change, and keeps the data plane
+//! Users and permissions of realms: carries out orders, stores their changes, and keeps the data plane
 //! informed. Sans-IO.
 //!
 //! ```text
@@ -13,10 +13,9 @@ pub mod access;
 pub mod administrators;
 mod api_keys;
 mod apis;
-pub mod barred;
 mod data;
-mod deciders;
 pub mod directory;
+mod dynamic_auth;
 pub mod feed;
 pub mod files;
 pub mod grant;
@@ -35,11 +34,12 @@ pub mod procedures;
 pub mod provider;
 pub mod realms;
 pub mod refusal;
+pub mod revoked;
 mod roles;
+mod route_overlap;
 pub mod settings;
 mod slots;
 pub mod source;
-mod territory;
 pub mod ticket;
 pub mod user;
 pub mod users;
@@ -141,7 +141,7 @@ impl Security {
             self.feed.touch_api(now, &object.key);
             return self.directory.apis_mut().follow(object);
         }
-        let accounts = barred::Accounts::before(&self.directory, object);
+        let accounts = revoked::Accounts::before(&self.directory, object);
         let touched = self.directory.follow(object)?;
         self.removed.extend(accounts.barred(&self.directory).map(|(realm, user)| (realm, Some(user))));
         self.settings_version += u64::from(object.kind == Kind::Security);
@@ -166,7 +166,7 @@ impl Security {
         let name = &object.key;
         if let Some(bytes) = object.resolved().and_then(|value| value.bytes) {
             self.leaving.remove(name);
-            self.removed.push((name.clone(), Some(barred::ANONYMOUS.to_owned())));
+            self.removed.push((name.clone(), Some(revoked::ANONYMOUS.to_owned())));
             if self.directory.secure(name, realm::is_secured(&bytes)) {
                 self.feed.await_realm(now, name);
             }
@@ -302,7 +302,7 @@ impl Security {
         let removed: BTreeMap<_, _> = removed.map(|realm| (realm.key.as_str(), realm.last())).collect();
         let is_left = |object: &&Object| {
             let realm = object.key.split(' ').next().unwrap_or_default();
-            // What is newer belongs to a realm that is being made again.
+            // A newer object belongs to a realm that is being made again.
             let is_older = removed.get(realm).is_some_and(|removed| object.last() < *removed);
             object.kind.is_document() && is_older && !object.is_tombstone()
         };

@@ -27,7 +27,7 @@ pub enum Job {
     Random,
 }
 
-/// What a stored user has when its password is given again.
+/// A stored user's credential, for comparing when its password is given again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Renewal {
     /// Kept if the password and its options are the same.
@@ -178,7 +178,7 @@ impl Secrets {
         !self.wanted.is_empty()
     }
 
-    /// What is to be done before the order can be planned again.
+    /// The jobs to run before the order can be planned again.
     pub fn take_wanted(&mut self) -> BTreeMap<String, Job> {
         std::mem::take(&mut self.wanted)
     }

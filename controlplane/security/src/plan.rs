@@ -15,7 +15,7 @@ use store::document::{Fields, Patch};
 use store::record::KEY_BYTES_MAX;
 use store::value::Kind;
 
-/// What an order does with an object that may be there.
+/// How an order treats an object that may already exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Put {
     Add,
@@ -24,7 +24,7 @@ pub enum Put {
     Load,
 }
 
-/// What is known when an order is planned.
+/// The inputs for planning an order.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     pub directory: &'a Directory,
@@ -62,7 +62,7 @@ pub struct Plan {
     pub answer: Answer,
 }
 
-/// What an order has written so far, over what is stored.
+/// An order's writes so far, layered over the stored objects.
 pub struct Draft<'a> {
     pub context: Context<'a>,
     pub writes: BTreeMap<(Kind, String), Option<Patch>>,

@@ -33,7 +33,7 @@ pub struct Provider {
     pub cookie_same_site: String,
 }
 
-/// What a provider says about a user who has logged in. Sources that it has not given are null.
+/// A provider's claims about a user who has logged in. Sources that it has not given are null.
 pub struct Identity<'p> {
     provider: &'p Provider,
     subject: String,

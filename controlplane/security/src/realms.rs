@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::roles::grants_of;
 use crate::settings::Settings;
 use crate::user::show_meta;
-use crate::{administrators, deciders, groups, users};
+use crate::{administrators, dynamic_auth, groups, users};
 use base::limits::URI_BYTES_MAX;
 use model::config::RealmConfig;
 use model::security::order::ADMIN_REALM;
@@ -85,7 +85,7 @@ fn put(
     mut data: Data,
     is_new: bool,
 ) -> Result<(), Refusal> {
-    // What only the read form or only Bondy has.
+    // Fields that only the read form or only Bondy has.
     for name in ["security_status", "public_keys", "private_keys", "encryption_keys", "info"] {
         data.take(name);
     }
@@ -275,8 +275,9 @@ fn show(directory: &Directory, realm: &str) -> Value {
     shown["allow_connections"] = json!(directory.allows_connections(realm));
     shown["authmethods"] = directory.methods(realm).iter().map(|method| method.name()).collect();
     shown["password_opts"] = directory.passwords(realm).show();
-    shown["authenticator"] = directory.authenticator(realm).as_ref().map(deciders::show_authenticator).into();
-    shown["authorizer"] = directory.authorizer(realm).as_ref().map(deciders::show_authorizer).into();
+    shown["authenticator"] =
+        directory.authenticator(realm).as_ref().map(dynamic_auth::show_authenticator).into();
+    shown["authorizer"] = directory.authorizer(realm).as_ref().map(dynamic_auth::show_authorizer).into();
     let issuers = directory.issuers(realm).into_iter().map(|issuer| {
         let mut shown = issuer.show();
         shown["key_ids"] = directory.keys_of(&issuer).map(|key| key.id).collect();

@@ -8,7 +8,7 @@
 //! `limit/NAME` are numbers.
 
 use crate::data::Data;
-use crate::deciders::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
+use crate::dynamic_auth::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
 use crate::issuer::Issuer;
 use crate::oauth::OAuthOptions;
 use crate::password::{PASSWORD_BYTES_MAX, PasswordOptions};

@@ -166,7 +166,7 @@ impl Node {
         self.ask(procedure, args.clone()).unwrap_or_else(|error| panic!("{procedure} {args}: {error:?}"))
     }
 
-    /// What the data plane has of a realm.
+    /// The data plane's copy of a realm.
     fn realm(&self, name: &str) -> Option<&RealmSecurity> {
         let realms = self.told.iter().rev().find_map(|change| match change {
             SecurityChange::Realm(realm) if realm.realm == name => Some(Some(&**realm)),

@@ -116,7 +116,7 @@ impl StoredUser {
         secrets: &mut Secrets,
     ) -> Result<(), Refusal> {
         let user = &mut self.user;
-        // What only the read form has.
+        // Fields that only the read form has.
         ["has_password", "has_authorized_keys"].iter().for_each(|name| _ = data.take(name));
         if let Some(enabled) = data.flag("enabled")? {
             user.is_disabled = !enabled;

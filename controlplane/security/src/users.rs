@@ -280,7 +280,7 @@ pub fn remove_groups(context: Context<'_>, call: &Call, _: &mut Secrets) -> Resu
     })
 }
 
-/// What a user may do: its own grants, those of its groups and those of all.
+/// A user's permissions: its own grants, those of its groups and those of all.
 pub fn grants(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
     let (name, user) = find(context, call)?;
     grants_of(context, call, Some((&name, &user.user.groups)))

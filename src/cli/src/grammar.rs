@@ -282,7 +282,7 @@ pub enum BackupCommand {
         /// other node has them
         #[arg(long)]
         consensus: bool,
-        /// Restore lasting MQTT sessions too. Messages that were queued then are delivered again
+        /// Restore persistent MQTT sessions too. Messages that were queued then are delivered again
         #[arg(long)]
         mqtt: bool,
     },

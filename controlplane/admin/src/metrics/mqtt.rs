@@ -1,4 +1,4 @@
-//! Metrics of lasting MQTT sessions. All count this node's share, so they add up over a cluster.
+//! Metrics of persistent MQTT sessions. All count this node's share, so they add up over a cluster.
 
 use crate::metrics::{Text, flush_times};
 use drivers::io::inbox::Report;
@@ -6,7 +6,11 @@ use mqtt_store::Counters;
 use prometheus::proto::MetricType;
 
 pub fn render(text: &mut Text, Report { status, disk }: &Report) {
-    text.head("signalbox_mqtt_stored_sessions", MetricType::GAUGE, "Lasting sessions that this node owns.");
+    text.head(
+        "signalbox_mqtt_stored_sessions",
+        MetricType::GAUGE,
+        "Persistent sessions that this node owns.",
+    );
     text.sample(&[("state", "online")], status.connected);
     text.sample(&[("state", "offline")], status.owned.saturating_sub(status.connected));
     for (name, help, value) in [
@@ -27,7 +31,7 @@ pub fn render(text: &mut Text, Report { status, disk }: &Report) {
 
 fn counters(text: &mut Text, counts: &Counters) {
     for (name, help, count) in [
-        ("signalbox_mqtt_deposited_total", "Publications stored for lasting sessions.", counts.deposited),
+        ("signalbox_mqtt_deposited_total", "Publications stored for persistent sessions.", counts.deposited),
         ("signalbox_mqtt_delivered_total", "Messages delivered from queues.", counts.delivered),
         ("signalbox_mqtt_quota_refusals_total", "Requests refused for lack of room.", counts.refused),
         ("signalbox_mqtt_sessions_expired_total", "Sessions that have expired.", counts.sessions_expired),

@@ -24,7 +24,7 @@ pub struct Asked {
     pub order: Order,
 }
 
-/// Who waits for the answer.
+/// The caller that waits for the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Asking {
     uplink: UplinkId,

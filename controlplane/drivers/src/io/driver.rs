@@ -4,8 +4,8 @@
 use crate::control_plane::{ControlPlane, Output};
 use crate::io::calls::Calls;
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
-use crate::io::front::{Entrance, Source};
-use crate::io::inbox::Door;
+use crate::io::front::{CallIntake, Source};
+use crate::io::inbox::InboxFeed;
 use crate::io::links::LinkEvent;
 use crate::io::store_tasks::{self, Work};
 use crate::io::uplink::{Connection, Packet};
@@ -128,9 +128,9 @@ pub struct Driver {
     workers: Arc<Semaphore>,
     pub(super) calls: Calls,
     /// Takes the calls of names, locks, groups and stores.
-    pub(super) entrance: Option<Entrance>,
-    /// Takes the packets of lasting MQTT sessions.
-    pub(super) inbox: Option<Door>,
+    pub(super) intake: Option<CallIntake>,
+    /// Takes the packets of persistent MQTT sessions.
+    pub(super) inbox: Option<InboxFeed>,
     builds: Builds,
     /// The caller that waits until everything is stored; true: the data plane has ended, and its last frames
     /// must still be read.
@@ -204,8 +204,8 @@ impl Handle {
     pub async fn configure(&self, config: Config, stored: Vec<Object>) -> Option<Result<(), RealmError>> {
         self.run(move |driver| {
             driver.control_plane.node_mut().configure(Instant::now(), &config, &stored)?;
-            if let Some(door) = &driver.inbox {
-                door.configure(&config);
+            if let Some(feed) = &driver.inbox {
+                feed.configure(&config);
             }
             Ok(())
         })
@@ -273,7 +273,7 @@ impl Driver {
             orders: HashMap::new(),
             workers: Arc::new(Semaphore::new(WORKERS)),
             calls: Calls::default(),
-            entrance: None,
+            intake: None,
             inbox: None,
             builds: Builds::default(),
             settling: None,
@@ -288,8 +288,8 @@ impl Driver {
         loop {
             self.drain_outputs();
             self.inform_inbox();
-            if let Some(entrance) = &mut self.entrance {
-                entrance.pass_news(&mut self.control_plane);
+            if let Some(intake) = &mut self.intake {
+                intake.pass_news(&mut self.control_plane);
             }
             self.publish_state();
             self.settle();
@@ -325,15 +325,15 @@ impl Driver {
             }
             Event::Frame(uplink, Up::Coordination { shard, bytes, more }) => {
                 let data = self.control_plane.node().data_plane().filter(|data| data.uplink == uplink);
-                let Some((data, entrance)) = data.zip(self.entrance.as_mut()) else { return };
+                let Some((data, intake)) = data.zip(self.intake.as_mut()) else { return };
                 let source = Source { uplink, epoch: data.epoch, shards: data.shards.into() };
-                if let Err(reason) = entrance.take(source, shard, bytes, more) {
+                if let Err(reason) = intake.take(source, shard, bytes, more) {
                     self.control_plane.violation(now, wall_ms, uplink, reason);
                 }
             }
             Event::Frame(uplink, Up::Inbox { shard, packet }) => {
-                if let Some(door) = &self.inbox {
-                    door.take(uplink, shard, packet);
+                if let Some(feed) = &self.inbox {
+                    feed.take(uplink, shard, packet);
                 }
             }
             Event::Frame(uplink, mut frame) => {
@@ -349,8 +349,8 @@ impl Driver {
             Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
             Event::Closed(uplink) => {
                 self.calls.clear();
-                if let Some(entrance) = &mut self.entrance {
-                    entrance.closed(now, uplink);
+                if let Some(intake) = &mut self.intake {
+                    intake.closed(now, uplink);
                 }
                 self.connections.remove(&uplink);
                 self.control_plane.closed(now, wall_ms, uplink);
@@ -364,8 +364,8 @@ impl Driver {
     }
 
     fn inform_inbox(&mut self) {
-        if let Some(door) = &mut self.inbox {
-            door.follow(&mut self.control_plane);
+        if let Some(feed) = &mut self.inbox {
+            feed.follow(&mut self.control_plane);
         }
     }
 

@@ -2,18 +2,18 @@
 //!
 //! ```text
 //! driver, Front::call ─▶ pass_in ─▶ Coordination ─▶ pass_out ─▶ driver, Front::call
-//!                           └────── Switchboard ───────┘
+//!                           └─────── CallTable ────────┘
 //! ```
 //! Each direction has a task and keeps its order, so neither waits for the other. Both work in batches.
 
-mod switchboard;
+mod call_table;
 
-pub use switchboard::Source;
+pub use call_table::Source;
 
 use crate::control_plane::ControlPlane;
 use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Driver, Handle, sleep_until};
-use crate::io::front::switchboard::{Step, Switchboard};
+use crate::io::front::call_table::{CallTable, Step};
 use crate::io::news::News;
 use crate::node::UplinkId;
 use base::ids::{SHARDS_MAX, ShardId, ShardSet};
@@ -28,13 +28,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 #[derive(Clone)]
 pub struct Front {
-    switchboard: Arc<Mutex<Switchboard>>,
+    call_table: Arc<Mutex<CallTable>>,
     /// Wakes [`Front::pass_in`].
     changed: Arc<Notify>,
 }
 
 /// The driver's end.
-pub struct Entrance {
+pub struct CallIntake {
     front: Front,
     batches: Collector<ShardId>,
     /// The uplink whose parts are in `batches`.
@@ -53,12 +53,12 @@ impl Front {
         coordination: CoordinationHandle,
         outputs: mpsc::Receiver<Output>,
     ) -> Self {
-        let switchboard = Arc::new(Mutex::new(Switchboard::new(Instant::now())));
-        let front = Self { switchboard, changed: Arc::default() };
+        let call_table = Arc::new(Mutex::new(CallTable::new(Instant::now())));
+        let front = Self { call_table, changed: Arc::default() };
         let batches = Collector::new(SHARDS_MAX, BATCH_BYTES_MAX);
         let stalled = ShardSet::default();
-        driver.entrance =
-            Some(Entrance { front: front.clone(), batches, uplink: None, news_at: None, stalled });
+        driver.intake =
+            Some(CallIntake { front: front.clone(), batches, uplink: None, news_at: None, stalled });
         tokio::spawn(front.clone().pass_in(coordination));
         tokio::spawn(front.clone().pass_out(handle, outputs));
         front
@@ -70,7 +70,7 @@ impl Front {
             return Reply::failed(BUSY, "too many such calls are under way");
         }
         let (reply, answer) = oneshot::channel();
-        let _waiting = Waiting(self, self.change(|board| board.call(call, reply)));
+        let _waiting = Waiting(self, self.change(|table| table.call(call, reply)));
         answer.await.unwrap_or_else(|_| Reply::failed(UNKNOWN, "the control plane is stopping"))
     }
 
@@ -121,18 +121,18 @@ impl Front {
         }
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Switchboard) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut CallTable) -> T) -> T {
         let result = change(&mut self.lock());
         self.changed.notify_one();
         result
     }
 
-    fn lock(&self) -> MutexGuard<'_, Switchboard> {
-        self.switchboard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, CallTable> {
+        self.call_table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Entrance {
+impl CallIntake {
     /// Takes a part of a batch.
     ///
     /// # Errors
@@ -140,44 +140,44 @@ impl Entrance {
     pub fn take(&mut self, source: Source, shard: ShardId, bytes: Vec<u8>, more: bool) -> Result<(), String> {
         if self.uplink.replace(source.uplink) != Some(source.uplink) {
             self.batches.clear();
-            self.front.change(|board| board.link(Instant::now(), source));
+            self.front.change(|table| table.link(Instant::now(), source));
         }
         let batch = self.batches.take(shard, bytes, more).map_err(|error| error.to_string())?;
         let Some(batch) = batch else { return Ok(()) };
         let requests = decode::<Request>(&batch)?;
-        self.front.change(|board| board.take(shard, requests))
+        self.front.change(|table| table.take(shard, requests))
     }
 
     /// While the machine is far behind, changes stay in the control plane, where they replace each other.
     pub fn pass_news(&mut self, control_plane: &mut ControlPlane) {
         let stalled = control_plane.node().data_plane().map(|data| data.liveness.stalled).unwrap_or_default();
         if std::mem::replace(&mut self.stalled, stalled) != stalled {
-            self.front.change(|board| board.stalled(Instant::now(), stalled));
+            self.front.change(|table| table.stalled(Instant::now(), stalled));
         }
         let has_room = self.front.lock().backlog() < NEWS_BACKLOG_MAX;
         if has_room && let Some(news) = News::take(control_plane, &mut self.news_at) {
-            self.front.change(|board| board.news(news));
+            self.front.change(|table| table.news(news));
         }
     }
 
     pub fn closed(&mut self, now: Instant, uplink: UplinkId) {
         if self.uplink == Some(uplink) {
-            self.front.change(|board| board.unlink(now));
+            self.front.change(|table| table.unlink(now));
         }
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.change(|board| board.abandon(self.1));
+        self.0.change(|table| table.abandon(self.1));
     }
 }
 
 /// Closes the full uplink of a data plane that hangs. Waiting for it would stop this node's part in the core.
 fn give_up(driver: &mut Driver, uplink: UplinkId) {
     let (now, reason) = (Instant::now(), "the data plane hangs and takes no answers".to_owned());
-    if let Some(entrance) = &mut driver.entrance {
-        entrance.closed(now, uplink);
+    if let Some(intake) = &mut driver.intake {
+        intake.closed(now, uplink);
     }
     driver.control_plane.violation(now, wall_us() / 1_000, uplink, reason);
 }

@@ -1,5 +1,5 @@
-//! The task that owns the [`Inbox`] of lasting MQTT sessions. The driver uses a [`Door`], other tasks an
-//! [`InboxHandle`].
+//! The task that owns the [`Inbox`] of persistent MQTT sessions. The driver uses an [`InboxFeed`], other
+//! tasks an [`InboxHandle`].
 //!
 //! ```text
 //! shards ◀─ pipes ─▶ Inbox ◀─ pipes ─▶ other nodes
@@ -10,12 +10,12 @@
 //! never waits for a receiver: outputs stay in the machine while their pipe is full.
 
 mod clock;
-mod door;
+mod feed;
 mod handle;
 mod nodes;
 mod shards;
 
-pub use door::Door;
+pub use feed::InboxFeed;
 pub use handle::{InboxHandle, Kept, Report};
 
 use crate::io::cluster_events::ClusterEvents;
@@ -72,7 +72,7 @@ pub fn start(
     };
     spawn_vital("the task of MQTT sessions", task.run());
     let inbox = InboxHandle { inputs: sender };
-    driver.inbox = Some(Door::new(inbox.clone()));
+    driver.inbox = Some(InboxFeed::new(inbox.clone()));
     inbox
 }
 

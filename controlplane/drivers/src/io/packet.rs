@@ -74,7 +74,7 @@ impl Packets {
         Self::new(fd)
     }
 
-    /// Who connected, or whom we are connected to.
+    /// The credentials of the process at the other end.
     pub fn peer(&self) -> io::Result<UCred> {
         Ok(socket_peercred(self.0.get_ref())?)
     }

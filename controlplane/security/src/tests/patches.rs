@@ -1,4 +1,4 @@
-//! What the data plane is sent when a part of a realm changes.
+//! The updates that the data plane gets when a part of a realm changes.
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn deciders_are_inherited_cleared_and_removed() {
+fn dynamic_auth_settings_are_inherited_cleared_and_removed() {
     let mut node = Node::new();
     let login = json!({"procedure": "com.login"});
     node.done("realm.create", json!([{"uri": "proto", "is_prototype": true, "authenticator": login}]));
@@ -30,7 +30,7 @@ fn deciders_are_inherited_cleared_and_removed() {
 }
 
 #[test]
-fn bad_deciders_and_limits_are_refused() {
+fn bad_dynamic_auth_settings_and_limits_are_refused() {
     let mut node = Node::new();
     let procedures = ["wamp.session.get", "signalbox.ping", "bondy.ping", "a b", ""];
     let procedures = procedures.map(|procedure| json!({"authenticator": {"procedure": procedure}}));

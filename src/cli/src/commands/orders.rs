@@ -75,7 +75,7 @@ fn misspelt(wanted: &Wanted) -> String {
         .map_or_else(String::new, |advice| format!("warning: / and + are plain characters here; {advice}\n"))
 }
 
-/// What to say after a grant for a realm in which everything is allowed.
+/// The note to print after a grant for a realm in which everything is allowed.
 fn without_effect(config: &Config, wanted: &Wanted) -> String {
     if wanted.procedure != "grant.create" || wanted.json {
         return String::new();

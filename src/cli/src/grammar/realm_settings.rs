@@ -9,7 +9,7 @@ pub enum SettingCommand {
     /// Have a procedure decide over the logins of users that the realm does not store
     Authenticator {
         #[command(flatten)]
-        decider: DeciderArgs,
+        procedure: ProcedureArgs,
         /// Methods that it decides, such as ticket,wampcra; without it, ticket
         #[arg(long, value_name = "METHODS", value_delimiter = ',', conflicts_with = "off")]
         methods: Vec<String>,
@@ -17,7 +17,7 @@ pub enum SettingCommand {
     /// Have a procedure decide over requests that no grant allows and no denial forbids
     Authorizer {
         #[command(flatten)]
-        decider: DeciderArgs,
+        procedure: ProcedureArgs,
         /// Groups whose requests it decides, or "all"
         #[arg(long, value_delimiter = ',', required_unless_present = "off", conflicts_with = "off")]
         roles: Vec<String>,
@@ -33,7 +33,7 @@ pub enum SettingCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct DeciderArgs {
+pub struct ProcedureArgs {
     /// The realm
     name: String,
     #[arg(required_unless_present = "off")]
@@ -81,10 +81,10 @@ pub struct LimitArgs {
 impl SettingCommand {
     pub fn order(self) -> Wanted {
         match self {
-            Self::Authenticator { decider, methods } => {
-                decider.order("authenticator", "authmethods", &methods)
+            Self::Authenticator { procedure, methods } => {
+                procedure.order("authenticator", "authmethods", &methods)
             }
-            Self::Authorizer { decider, roles } => decider.order("authorizer", "roles", &roles),
+            Self::Authorizer { procedure, roles } => procedure.order("authorizer", "roles", &roles),
             Self::ClearDecisions { name } => {
                 done("realm.decisions.clear", json!([name]), format!("decisions of realm {name} cleared"))
             }
@@ -107,13 +107,13 @@ impl SettingCommand {
     }
 }
 
-impl DeciderArgs {
+impl ProcedureArgs {
     fn order(self, field: &str, list: &str, names: &[String]) -> Wanted {
-        let decider = json!({
+        let setting = json!({
             "procedure": self.procedure, "realm": self.in_realm, list: names,
             "timeout_ms": self.timeout_ms, "cache_ms": self.cache_ms,
         });
-        update(&self.name, field, (!self.off).then_some(decider))
+        update(&self.name, field, (!self.off).then_some(setting))
     }
 }
 

@@ -173,7 +173,7 @@ pub enum SessionCommand {
     List {
         #[command(flatten)]
         filter: SessionFilter,
-        /// List the lasting sessions of MQTT clients instead, connected or not, with their queues
+        /// List the persistent sessions of MQTT clients instead, connected or not, with their queues
         #[arg(long, conflicts_with = "address")]
         stored: bool,
         /// Print JSON
@@ -430,7 +430,7 @@ impl GrantArgs {
 fn session_id(text: &str) -> Result<u64, &'static str> {
     text.parse()
         .or(Err("a session id is a number, which `signalbox session list` shows beside the client id; \
-        `signalbox session remove` takes the client id of a lasting session"))
+        `signalbox session remove` takes the client id of a persistent session"))
 }
 
 impl StoredSession {

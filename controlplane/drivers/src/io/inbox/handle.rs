@@ -1,4 +1,4 @@
-//! Access to the lasting MQTT sessions for other tasks.
+//! Access to the persistent MQTT sessions for other tasks.
 
 use crate::io::disk::DiskStats;
 use crate::io::inbox::{Input, Task};
@@ -18,7 +18,7 @@ pub struct InboxHandle {
     pub(super) inputs: mpsc::UnboundedSender<Input>,
 }
 
-/// The state of the lasting sessions on this node, for operators.
+/// The state of the persistent sessions on this node, for operators.
 pub struct Report {
     pub status: Status,
     pub disk: DiskStats,

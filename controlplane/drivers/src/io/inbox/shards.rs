@@ -20,11 +20,11 @@ pub struct Shards {
     waits_since: Option<u64>,
     pub joined_at: Option<u64>,
     /// Bounded by the windows of the pipes.
-    errands: mpsc::UnboundedSender<(UplinkId, Errand)>,
+    jobs: mpsc::UnboundedSender<(UplinkId, Job)>,
 }
 
 /// Work that may have to wait for the driver.
-enum Errand {
+enum Job {
     Send(VecDeque<Down>),
     AdmitClients,
     Close(String),
@@ -32,9 +32,9 @@ enum Errand {
 
 impl Shards {
     pub fn new(handle: Handle) -> Self {
-        let (errands, queued) = mpsc::unbounded_channel();
-        tokio::spawn(run_errands(handle, queued));
-        Self { uplink: None, pipes: Vec::new(), waits_since: None, joined_at: None, errands }
+        let (jobs, queued) = mpsc::unbounded_channel();
+        tokio::spawn(run_jobs(handle, queued));
+        Self { uplink: None, pipes: Vec::new(), waits_since: None, joined_at: None, jobs }
     }
 
     /// Replaces the uplink. `data`: the new one, if any, and its number of shards.
@@ -47,7 +47,7 @@ impl Shards {
         (self.uplink, self.waits_since) = (Some(uplink), Some(now));
         self.pipes.resize_with(shards.into(), Pipe::default);
         let greeting = |shard| Down::Inbox { shard: ShardId(shard), packet: Pipe::GREETING.into() };
-        self.ask(Errand::Send((0..shards).map(greeting).collect()));
+        self.ask(Job::Send((0..shards).map(greeting).collect()));
     }
 
     pub fn take(&mut self, machine: &mut Inbox, now: u64, shard: ShardId, packet: &[u8]) {
@@ -60,7 +60,7 @@ impl Shards {
             Ok(())
         };
         if let Err(error) = read() {
-            self.ask(Errand::Close(error.to_string()));
+            self.ask(Job::Close(error.to_string()));
             self.link(machine, now, None);
         }
     }
@@ -81,7 +81,7 @@ impl Shards {
             );
         }
         if !frames.is_empty() {
-            self.ask(Errand::Send(frames));
+            self.ask(Job::Send(frames));
         }
     }
 
@@ -94,30 +94,30 @@ impl Shards {
             if now < deadline {
                 return;
             }
-            warn!("clients are admitted before the filters of lasting MQTT sessions are in force");
+            warn!("clients are admitted before the filters of persistent MQTT sessions are in force");
         }
         self.waits_since = None;
-        self.ask(Errand::AdmitClients);
+        self.ask(Job::AdmitClients);
     }
 
     pub fn deadline(&self) -> Option<u64> {
         Some(self.waits_since?.max(self.joined_at?) + FILTERS_WAIT_MS)
     }
 
-    fn ask(&self, errand: Errand) {
+    fn ask(&self, job: Job) {
         if let Some(uplink) = self.uplink {
             // Fails only while the control plane stops.
-            let _ = self.errands.send((uplink, errand));
+            let _ = self.jobs.send((uplink, job));
         }
     }
 }
 
-async fn run_errands(handle: Handle, mut errands: mpsc::UnboundedReceiver<(UplinkId, Errand)>) {
-    while let Some((uplink, errand)) = errands.recv().await {
-        match errand {
-            Errand::Send(frames) => _ = handle.send_frames(Some(uplink), frames).await,
-            Errand::Close(reason) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
-            Errand::AdmitClients => {
+async fn run_jobs(handle: Handle, mut jobs: mpsc::UnboundedReceiver<(UplinkId, Job)>) {
+    while let Some((uplink, job)) = jobs.recv().await {
+        match job {
+            Job::Send(frames) => _ = handle.send_frames(Some(uplink), frames).await,
+            Job::Close(reason) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
+            Job::AdmitClients => {
                 let admitted = handle.run(move |driver| {
                     if driver.control_plane.node().data_plane().is_some_and(|data| data.uplink == uplink) {
                         driver.control_plane.await_filters(false);

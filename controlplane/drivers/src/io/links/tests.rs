@@ -207,7 +207,7 @@ async fn a_peer_that_takes_nothing_costs_a_bounded_queue() {
     let (a, mut b) = pair().await;
     let body = Bytes::from(vec![1; FRAME_BYTES_MAX / 4]);
     let mut queued = 0u64;
-    // What is queued, what the sockets hold, and what waits for its taker is bounded, so this ends.
+    // The send queue, the socket buffers and the receive queue are bounded, so this ends.
     while a.peers.counts().channels[Channel::Exchange.index()].full_out.load(Relaxed) < 20 {
         if a.peers.send(node(2), Channel::Exchange, body.clone()) {
             queued += 1;

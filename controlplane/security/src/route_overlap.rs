@@ -7,19 +7,19 @@ use apispec::Spec;
 use std::collections::BTreeMap;
 
 /// The beginnings of the paths that some routes match, each with a route.
-struct Territory<'a>(BTreeMap<String, &'a str>);
+struct Prefixes<'a>(BTreeMap<String, &'a str>);
 
 /// A route of `spec` that may share requests with another realm, or with the router's own paths.
-pub fn trespass<'a>(spec: &'a Spec, all: impl Iterator<Item = &'a Spec>) -> Option<&'a str> {
+pub fn overlapping_route<'a>(spec: &'a Spec, all: impl Iterator<Item = &'a Spec>) -> Option<&'a str> {
     let patterns = |spec: &'a Spec| spec.routes.iter().map(|route| route.pattern.as_str());
     let foreign = all.filter(|other| other.realm != spec.realm && may_share_host(&other.host, &spec.host));
     let (own, foreign) =
-        (Territory::of(patterns(spec)), Territory::of(foreign.flat_map(patterns).chain(BUILT_IN)));
+        (Prefixes::of(patterns(spec)), Prefixes::of(foreign.flat_map(patterns).chain(BUILT_IN)));
     let covering = own.0.iter().find_map(|(start, route)| foreign.below(start).map(|_| *route));
     covering.or_else(|| foreign.0.keys().find_map(|start| own.below(start)))
 }
 
-impl<'a> Territory<'a> {
+impl<'a> Prefixes<'a> {
     fn of(patterns: impl Iterator<Item = &'a str>) -> Self {
         Self(patterns.map(|pattern| (beginning(pattern), pattern)).collect())
     }

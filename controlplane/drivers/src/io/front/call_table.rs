@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 #[derive(Default)]
-pub struct Switchboard {
+pub struct CallTable {
     link: Option<Link>,
     /// Sessions that no shard has named by this time count as ended.
     ends_at: Option<Instant>,
@@ -64,7 +64,7 @@ struct Link {
     ids: HashMap<(ShardId, u64), u64>,
 }
 
-impl Switchboard {
+impl CallTable {
     pub fn new(now: Instant) -> Self {
         Self { ends_at: Some(now + ABSENCE_MAX), ..Self::default() }
     }

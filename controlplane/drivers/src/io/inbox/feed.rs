@@ -1,4 +1,4 @@
-//! The driver's end: tells the task of uplinks, their packets, settings, and deleted realms and barred users.
+//! The driver's end: passes uplinks, their packets, settings, deleted realms and revoked users to the task.
 
 use crate::control_plane::ControlPlane;
 use crate::io::inbox::{InboxHandle, settings};
@@ -6,17 +6,17 @@ use crate::node::UplinkId;
 use base::ids::{RealmId, ShardId};
 use model::config::Config;
 use model::snapshot::Anonymous;
-use security::barred::{ANONYMOUS, allows_anonymous};
+use security::revoked::{ANONYMOUS, allows_anonymous};
 use std::collections::BTreeSet;
 
-pub struct Door {
+pub struct InboxFeed {
     inbox: InboxHandle,
     /// The uplink that the task knows.
     uplink: Option<UplinkId>,
     has_joined: bool,
 }
 
-impl Door {
+impl InboxFeed {
     pub(super) fn new(inbox: InboxHandle) -> Self {
         Self { inbox, uplink: None, has_joined: false }
     }

@@ -1,4 +1,4 @@
-//! Who loses the right to log in by a stored change, so that their stored MQTT sessions end.
+//! Finds the users whose login a stored change revokes, so that their persistent MQTT sessions end.
 
 use crate::directory::Directory;
 use model::security::Method;
