@@ -2,8 +2,9 @@
 
 use crate::auth::values::Request;
 use crate::feed::{FeedDown, FeedUp};
-use crate::shard::{ConnId, Dial, Flow, Origin, Output, SendBuf, SendKey, Vitals};
+use crate::shard::{Dial, Flow, Origin, Output, SendBuf, SendKey, Vitals};
 use base::ids::{ShardId, ShardSet};
+use identity::ConnId;
 use model::metrics::Metrics;
 use std::io;
 use std::time::{Duration, Instant};

@@ -66,8 +66,7 @@ impl Terms {
     }
 }
 
-/// The connection that an answer came from, so that back-pressure can reach it ([`crate::shard`]'s
-/// `pushback`).
+/// The connection that an answer came from, so that back-pressure can reach it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Feeder {
     /// The router itself, or another source that cannot be paused.

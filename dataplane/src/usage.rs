@@ -10,7 +10,6 @@ use base::ids::RealmId;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use std::hash::BuildHasher;
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
@@ -37,7 +36,7 @@ struct Stripe {
 /// The thing that is counted.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Subject {
-    /// The connections of a [`network`].
+    /// The connections of a [network](identity::network).
     Connections(u128),
     /// Those of them that have not logged in.
     Logins(u128),
@@ -112,14 +111,6 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         self.counter.places.fetch_sub(1, Relaxed);
-    }
-}
-
-/// Identifies the addresses of one client: an IPv4 address, or a network of 2^64 IPv6 addresses.
-pub(crate) fn network(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits() >> 64 | 1 << 127,
     }
 }
 

@@ -11,8 +11,8 @@
 //! - Tokens and keys cannot be guessed. Their failures have a bucket that applies to failures only.
 
 use super::expiring::Expiring;
-use crate::usage::network;
 use foldhash::fast::RandomState;
+use identity::network;
 use model::config::Logins;
 use std::hash::BuildHasher;
 use std::net::IpAddr;

@@ -1,12 +1,13 @@
 //! WAMP-CRA: the client signs a challenge with its password, or with a key derived from it.
 
+use super::PROVIDER;
 use super::principal::Salting;
 use super::values::Hello;
-use super::{PROVIDER, USER};
-use crate::shard::core::clock::iso_8601;
+use base::time::iso_8601;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::USER;
 use model::security::Method;
 use ring::hmac;
 use subtle::ConstantTimeEq;

@@ -11,12 +11,11 @@
 use super::cryptosign::{self, hex};
 use super::principal::Principal;
 use super::scram::{Dialect, Exchange};
-use super::standing::Evidence;
-use super::values::{
-    Admitted, AdmittedUser, Challenge, Decision, GroupSource, Hello, Outcome, Proof, Question, Refusal, Task,
-};
+use super::values::{Admitted, Challenge, Decision, Hello, Outcome, Proof, Question, Refusal, Task};
 use super::{Auth, LIMITED, Now, cra, is_name, made_up, sources};
 use codec::wamp::{OwnedValue, Serializer};
+use identity::Evidence;
+use identity::{AdmittedUser, GroupSource};
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
 use model::security::{Decider, Method, RealmSecurity, certificate};
 use ring::{digest, hmac};

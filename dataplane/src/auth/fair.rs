@@ -1,6 +1,6 @@
 //! A queue in which addresses take turns, so that a crowd at one address does not delay the others.
 
-use crate::usage::network;
+use identity::network;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Logins: who may have a session. Sans-IO; the thread that runs it is [`crate::io::logins`].
+//! Logins: who may have a session. Sans-IO; the data plane runs it on a thread of its own.
 //!
 //! ```text
 //! control plane ─ realms, users ─▶ directory
@@ -31,7 +31,6 @@ pub mod values;
 
 pub use hashing::Hashing;
 
-use crate::shard::values::identity::NAME_BYTES_MAX;
 use attempts::{Attempt, Attempts};
 use base::ids::ShardId;
 use base::log_limiter::LogLimiter;
@@ -39,6 +38,7 @@ use codec::wamp::{OwnedValue, Serializer};
 use directory::{Directory, Usual};
 use dynamic::{Principals, Stage};
 use hashing::{Costly, Purpose, Verified};
+use identity::{AdmittedUser, Evidence, GroupSource, NAME_BYTES_MAX, role_of};
 use model::config::Logins;
 use model::noise::Entropy;
 use model::security::credential::Kdf;
@@ -48,16 +48,13 @@ use model::security::{Credential, Method, RealmSecurity, SecurityChange, User, c
 use principal::Salting;
 use ring::hmac;
 use scram::{Dialect, Exchange};
-use standing::Evidence;
 use std::cell::RefCell;
 use std::time::Instant;
 use values::{
-    Admitted, AdmittedUser, Answer, Challenge, Client, GroupSource, Hello, Outcome, Password, Proof, Refusal,
-    Request, Step, Task, UserChanges,
+    Admitted, Answer, Challenge, Client, Hello, Outcome, Password, Proof, Refusal, Request, Step, Task,
+    UserChanges,
 };
 
-/// The role of a user without groups.
-const USER: &str = "user";
 /// How passwords are stored where no user has one yet.
 const USUAL_KDF: Kdf = Kdf::Pbkdf2 { iterations: 10_000 };
 /// Longest password that is hashed, in bytes.
@@ -474,7 +471,7 @@ fn made_up(secret: &[u8; 32], hello: &Hello, usual: Usual, method: Method) -> Cr
 
 /// Gives a session to a user who has proved to be it.
 fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, OwnedValue)>) -> Outcome {
-    let evidence = Evidence::of_user(hello, method, &user);
+    let evidence = Evidence::of_user(hello.pubkey, method, &user);
     let User { name: authid, mut groups, meta, .. } = user;
     let (mut source, mut all_groups) = (GroupSource::Record, Vec::new());
     if let Some(role) = &hello.authrole {
@@ -503,9 +500,4 @@ fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, 
         is_stored: true,
     };
     Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
-}
-
-/// The role that stands for these groups.
-pub fn role_of(groups: &[String]) -> &str {
-    groups.first().map_or(USER, String::as_str)
 }

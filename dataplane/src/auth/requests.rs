@@ -1,16 +1,16 @@
 //! Logins of HTTP requests and MQTT clients, which bring their proof along and cannot be challenged.
 
 use super::hashing::{Costly, Purpose};
-use super::standing::Evidence;
 use super::tokens::expiring;
 use super::values::{Answer, Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
 use super::{Auth, Now, PASSWORD_BYTES_MAX, Reaction, admit, is_name, sources};
-use crate::shard::ConnId;
 use base::ids::ShardId;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use codec::transport::Credentials;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::ConnId;
+use identity::Evidence;
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
 use model::security::{Method, opaque};
 

@@ -1,60 +1,9 @@
 //! Whether the login of a live session would still succeed. Shards ask when its user or its realm changes.
 
 use super::sources;
-use super::values::Hello;
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use codec::wamp::{OwnedValue, Serializer};
-use model::security::token::Claims;
-use model::security::{Credential, Method, RealmSecurity, User};
-use ring::digest;
+use identity::{Evidence, Revocation, fingerprint};
+use model::security::{Method, RealmSecurity};
 use std::net::IpAddr;
-
-/// What a session has proved its user with. Numbers are fingerprints, which tell no secret.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub enum Evidence {
-    /// A certificate, or an address that is trusted.
-    #[default]
-    Name,
-    Password(u64),
-    PublicKey(u64),
-    ApiKey(u64),
-    /// A ticket or an access token of this cluster.
-    Ticket {
-        issued_ms: u64,
-        is_access_token: bool,
-        key_id: Option<u64>,
-    },
-    Token {
-        issuer: u64,
-        key_id: Option<u64>,
-    },
-    Authenticator,
-}
-
-/// Why a session ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Revocation {
-    #[error("the user was disabled or deleted")]
-    User,
-    #[error("the realm no longer admits this client without a login")]
-    Anonymous,
-    #[error("the client's certificate is no longer accepted")]
-    Certificate,
-    #[error("the realm admits nobody")]
-    Closed,
-    #[error("the realm no longer allows this login")]
-    Method,
-    #[error("the password, key or token of this login was replaced or revoked")]
-    Secret,
-}
-
-impl Revocation {
-    /// Whether the client's stored MQTT session ends too. Otherwise its user may come back for it.
-    pub const fn ends_stored_session(self) -> bool {
-        matches!(self, Self::User | Self::Anonymous | Self::Certificate)
-    }
-}
 
 /// A login as far as the rules of a realm look at it.
 pub struct Login<'a> {
@@ -62,53 +11,6 @@ pub struct Login<'a> {
     pub user: (&'a str, &'a [String]),
     pub ip: Option<IpAddr>,
     pub evidence: &'a Evidence,
-}
-
-impl Evidence {
-    /// That of a stored user who has passed this method without a token or API key.
-    pub(super) fn of_user(hello: &Hello, method: Method, user: &User) -> Self {
-        match (method, hello.pubkey, &user.password) {
-            (Method::Cryptosign, Some(key), _) => Self::PublicKey(fingerprint(key)),
-            (Method::Tls | Method::Trust, ..) | (.., None) => Self::Name,
-            (.., Some(password)) => Self::Password(of_password(password)),
-        }
-    }
-
-    pub(super) fn of_api_key(digest: &str) -> Self {
-        Self::ApiKey(fingerprint(digest))
-    }
-
-    /// That of a verified ticket or token.
-    pub(super) fn of_token(text: &str, claims: &Claims) -> Self {
-        let header = text.split('.').next().and_then(|header| BASE64_URL_SAFE_NO_PAD.decode(header).ok());
-        let header = header.and_then(|header| OwnedValue::decode(Serializer::Json, &header).ok());
-        let key_id = header.as_ref().and_then(|header| header.get("kid")?.as_str()).map(fingerprint);
-        match claims.issuer.as_str() {
-            "" => Self::Ticket {
-                issued_ms: claims.issued_ms,
-                is_access_token: !claims.client.is_empty(),
-                key_id,
-            },
-            issuer => Self::Token { issuer: fingerprint(issuer), key_id },
-        }
-    }
-
-    /// Checks it against the new record of the stored user with the session's name.
-    pub fn check_user(&self, user: &User) -> Result<(), Revocation> {
-        let is_valid = match *self {
-            _ if user.is_disabled => return Err(Revocation::User),
-            // An authenticator cannot give a session the name of a stored user.
-            Self::Authenticator => return Err(Revocation::Method),
-            Self::Name | Self::Token { .. } => true,
-            Self::Password(own) => user.password.as_ref().is_some_and(|it| of_password(it) == own),
-            Self::PublicKey(own) => user.authorized_keys.iter().any(|key| fingerprint(key) == own),
-            Self::ApiKey(own) => user.api_keys.iter().any(|key| fingerprint(&key.digest) == own),
-            Self::Ticket { issued_ms, .. } => {
-                issued_ms >= user.tickets_since_ms && !user.revoked_tickets.contains(&issued_ms)
-            }
-        };
-        if is_valid { Ok(()) } else { Err(Revocation::Secret) }
-    }
 }
 
 impl Login<'_> {
@@ -157,13 +59,4 @@ pub(super) fn login_rules(security: &RealmSecurity) -> RealmSecurity {
         authenticator: security.authenticator.clone(),
         ..RealmSecurity::default()
     }
-}
-
-fn of_password(credential: &Credential) -> u64 {
-    fingerprint(credential.scram_keys().stored)
-}
-
-fn fingerprint(bytes: impl AsRef<[u8]>) -> u64 {
-    let digest = digest::digest(&digest::SHA256, bytes.as_ref());
-    u64::from_le_bytes(*digest.as_ref().first_chunk().expect("SHA-256 gives 32 bytes"))
 }

@@ -1,11 +1,11 @@
 use super::values::Client;
 use super::*;
-use crate::shard::ConnId;
 use crate::shard::rights::RealmRights;
-use crate::shard::values::identity::Identity;
 use base::ids::Match;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use identity::ConnId;
+use identity::Identity;
 use model::config::Logins;
 use model::security::credential::Secret;
 use model::security::token::{self, Claims};

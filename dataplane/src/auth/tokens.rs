@@ -1,8 +1,9 @@
 //! Logins by a ticket of this cluster or a token of another issuer.
 
-use super::standing::Evidence;
-use super::values::{GroupSource, Hello, Outcome, Presented, Refusal, Step};
+use super::values::{Hello, Outcome, Presented, Refusal, Step};
 use super::{Auth, Now, admit, is_name, sources};
+use identity::Evidence;
+use identity::GroupSource;
 use model::security::token::{self, Claims};
 use model::security::{Method, RealmSecurity, User, VerifyingKey, folded};
 

@@ -1,10 +1,11 @@
 //! What shards and logins tell each other.
 
-use super::standing::Evidence;
-use crate::shard::ConnId;
 use base::ids::{RealmId, ShardId};
 use codec::transport::Credentials;
 use codec::wamp::OwnedValue;
+use identity::AdmittedUser;
+use identity::ConnId;
+use identity::Evidence;
 use model::security::{Decider, Method, RealmSecurity, User};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -209,37 +210,6 @@ pub struct Admitted {
     pub user: Option<AdmittedUser>,
     /// `WELCOME.Details.authextra`.
     pub authextra: Vec<(String, OwnedValue)>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AdmittedUser {
-    pub authid: String,
-    pub authrole: String,
-    pub method: Method,
-    pub provider: &'static str,
-    pub groups: Arc<[String]>,
-    /// If the client chose one of its groups: all of them, whose denials still count. Else empty.
-    pub all_groups: Arc<[String]>,
-    pub source: GroupSource,
-    /// When the session ends, in milliseconds since 1970-01-01 UTC.
-    pub expires_ms: Option<u64>,
-    /// The `extra` of an authenticator in MessagePack, for the authoriser; else empty.
-    pub extra: Box<[u8]>,
-    pub evidence: Evidence,
-    /// The authid is a user name like those of stored users: it is in lower case, and named in any case.
-    pub is_stored: bool,
-}
-
-/// Where the groups of a session come from.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum GroupSource {
-    /// The user's record.
-    #[default]
-    Record,
-    /// The client chose one of them.
-    Chosen,
-    /// A token or an authenticator.
-    Token,
 }
 
 /// Why somebody may not log in.

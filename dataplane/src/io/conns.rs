@@ -7,7 +7,8 @@
 use crate::io::kernel_tls::Records;
 use crate::io::ring::{SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::io::token::{GENERATIONS, Op, Token};
-use crate::shard::{ConnId, SendBuf};
+use crate::shard::SendBuf;
+use identity::ConnId;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 #[derive(Default)]

@@ -1,11 +1,13 @@
 //! The configuration of a shard, and the parts of it that a running shard can change.
 
 use crate::secrets::{ListenerTls, Secrets};
-use crate::shard::tls::TlsConfig;
+use crate::shard::core::config::RouterConfig;
+use crate::shard::relay::RelayConfig;
 use crate::usage::Usage;
 use base::ids::{BootEpoch, ShardId};
 use model::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
-use model::noise::{Entropy, Terms};
+use model::noise::Entropy;
+use model::resume::ResumeToken;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -76,6 +78,58 @@ impl ShardConfig {
         }
     }
 
+    /// The part that the router needs.
+    pub(crate) fn for_router(&self) -> RouterConfig {
+        let Self { shard, shards, cpu, epoch, memory_max, seed, .. } = *self;
+        let (limits, slow_receiver) = (self.limits.clone(), self.slow_receiver.clone());
+        let (login_timeout, group_expiry) = (self.timeouts.login, self.mqtt.group_expiry);
+        RouterConfig {
+            shard,
+            shards,
+            cpu,
+            epoch,
+            limits,
+            slow_receiver,
+            login_timeout,
+            group_expiry,
+            memory_max,
+            seed,
+        }
+    }
+
+    /// Applies those settings that can change at runtime: see [`model::config::Applies::Now`].
+    pub(crate) fn renew(&mut self, Renewal { config, tls, .. }: &Renewal) {
+        self.limits.clone_from(&config.limits);
+        self.timeouts.clone_from(&config.timeouts);
+        self.memory_max = config.memory.max / self.shards as u64;
+        self.resume.renew(&config.resume, self.shards);
+        self.gateway = config.gateway_in_use();
+        // Connected clients rely on these two.
+        let Mqtt { receive_max, topic_aliases_max, .. } = self.mqtt;
+        self.mqtt = Mqtt { receive_max, topic_aliases_max, ..config.mqtt_in_use() };
+        if let Some(http) = &mut self.http {
+            http.settings.clone_from(&config.http);
+        }
+        for (index, (own, new)) in self.listeners.iter_mut().zip(&config.listeners).enumerate() {
+            // Other changes of a listener require a restart, which applies all of them.
+            if (own.transport, own.address, &own.socket) == (new.transport, new.address, &new.socket) {
+                own.connections_max = new.connections_max;
+                own.origins.clone_from(&new.origins);
+                self.tls.renew(index, tls);
+            }
+        }
+        // The file was checked with its own limits; those of the running listeners may be greater.
+        let message_max =
+            self.listeners.iter().map(|listener| listener.message_max).max().unwrap_or_default();
+        self.slow_receiver.clone_from(&config.slow_receiver);
+        self.slow_receiver.queue_max = self.slow_receiver.queue_max.max(message_max.saturating_mul(2));
+        self.slow_receiver.reply_reserve = self.slow_receiver.reply_reserve.max(message_max);
+    }
+
+    pub(crate) fn resume_token(&mut self) -> ResumeToken {
+        ResumeToken::new(&self.resume.entropy.draw(), self.shard, self.epoch)
+    }
+
     /// The first slot that the driver may use; lower ones belong to HTTP transports and hosted sessions.
     pub fn first_slot(&self) -> u32 {
         self.hosted_slots().end
@@ -96,21 +150,6 @@ pub struct Renewal {
     pub config: Config,
     pub secrets: Option<Secrets>,
     pub tls: ListenerTls,
-}
-
-/// The configuration of a shard's connections to other nodes.
-#[derive(Clone, Debug)]
-pub struct RelayConfig {
-    /// Values on which the other nodes must agree.
-    pub terms: Terms,
-    /// Number of connections to each other node, at least one.
-    pub connections: usize,
-    /// Maximum number of bytes queued for one other node.
-    pub queue_max: usize,
-    /// `None` if relay connections are not encrypted.
-    pub tls: Option<TlsConfig>,
-    /// Used by this shard only.
-    pub entropy: Entropy,
 }
 
 /// The configuration of a shard that serves HTTP clients.

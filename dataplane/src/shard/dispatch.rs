@@ -6,10 +6,11 @@ use crate::shard::conn::Phase;
 use crate::shard::conn::away::Carrier;
 use crate::shard::conn::handshake::Opened;
 use crate::shard::conn::http_side::Http;
-use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::Tick;
 use crate::shard::dealer::lost::LostCalls;
 use crate::shard::meta::gather::Asker;
+use crate::shard::output::{Flow, Output};
+use crate::shard::pushback::memory::Memory;
 use crate::shard::relay::Loss;
 use crate::shard::relay::carry::unpack;
 use crate::shard::relay::circuit::Role;
@@ -22,6 +23,7 @@ use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
 use base::uri::wamp;
 use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, deflate};
 use codec::wamp::BURST_MAX;
+use identity::ConnId;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
 
@@ -264,7 +266,7 @@ impl Shard {
         let can_be_cut = conn.inflates_alone() && !framing.is_batched();
         let listener = usize::from(conn.listener);
         let is_member = matches!(conn.phase, Phase::Open | Phase::Carrying | Phase::Leaving);
-        let message_max = cx.core.config.listeners[listener].message_max as usize;
+        let message_max = cx.clients.config.listeners[listener].message_max as usize;
         let message_bytes_max = match (is_member, can_be_cut) {
             (true, true) => message_max,
             (true, false) => deflate::refusable_bytes_max(message_max as u32) as usize,
@@ -302,8 +304,7 @@ impl Shard {
     #[cold]
     fn too_large(&mut self, slot: u32, beginning: &[u8]) {
         let cx = self.cx();
-        let conn = cx.clients.at(slot);
-        let message_max = cx.core.config.listeners[usize::from(conn.listener)].message_max as usize;
+        let (conn, message_max) = (cx.clients.peek(slot), cx.clients.listener(slot).message_max as usize);
         let beginning = &beginning[..beginning.len().min(BEGINNING_BYTES_MAX)];
         match conn.phase {
             Phase::Open => self.sessions.refuse_too_large(slot, beginning, message_max),
@@ -339,7 +340,7 @@ impl Shard {
             };
             let cx = self.cx();
             if flow == Flow::Continue && cx.clients.get(id).is_some() {
-                cx.core.outputs.push_back(Output::ResumeReads(id));
+                cx.clients.outputs.push_back(Output::ResumeReads(id));
             }
         }
     }
@@ -568,7 +569,8 @@ impl Shard {
             self.transports.ended(&mut self.sessions, &ended);
             self.gateway.ended(&mut self.sessions, &ended);
         }
-        self.sessions.router.finish_drain();
+        let has_clients = self.cx().clients.len > 0;
+        self.sessions.router.finish_drain(has_clients);
         self.resume();
     }
 
@@ -603,11 +605,11 @@ impl Shard {
                 let conn = self.cx().clients.at(id.slot);
                 conn.paused = false;
                 match conn.transport_kind() {
-                    None => self.cx().core.outputs.push_back(Output::ResumeReads(id)),
+                    None => self.cx().clients.outputs.push_back(Output::ResumeReads(id)),
                     Some(_) => self.transports.resume(&mut self.sessions, id.slot),
                 }
             } else if cx.relay.unpause(id, cx.core.now) {
-                cx.core.outputs.push_back(Output::ResumeReads(id));
+                cx.clients.outputs.push_back(Output::ResumeReads(id));
             }
         }
     }

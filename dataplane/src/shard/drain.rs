@@ -9,6 +9,7 @@ use crate::shard::http::Transports;
 use crate::shard::resume::Resumption;
 use crate::shard::wamp::Sessions;
 use base::uri::wamp;
+use std::time::Duration;
 
 /// Estimated cost of checking a slot, and of ending the connection in it.
 const LOOK_NS: usize = 300;
@@ -35,9 +36,8 @@ impl Drain {
     }
 
     /// Starts draining. New connections are refused from now on.
-    pub fn begin(&mut self, core: &mut Core) {
+    pub fn begin(&mut self, core: &mut Core, wait: Duration) {
         if !std::mem::replace(&mut core.draining, true) {
-            let wait = core.config.timeouts.drain.max(TICK);
             self.0 = Some(Progress { next: 0, until: core.tick + ticks(wait) });
         }
     }

@@ -26,15 +26,19 @@ pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod meta;
 pub(crate) mod mqtt;
+pub(crate) mod output;
 pub(crate) mod pushback;
 pub(crate) mod relay;
 pub(crate) mod resume;
 pub(crate) mod rights;
 pub(crate) mod router;
 pub(crate) mod routes;
+pub(crate) mod rules;
 pub(crate) mod session;
+pub(crate) mod sessions;
 pub(crate) mod tls;
 pub(crate) mod upkeep;
+pub(crate) mod uplink;
 pub(crate) mod values;
 pub(crate) mod wamp;
 
@@ -42,26 +46,28 @@ use crate::auth::values::Request;
 use crate::feed::{FeedDown, FeedUp};
 pub use crate::machine::Machine;
 use crate::mesh::Batch;
-pub use crate::shard::config::{HttpConfig, RelayConfig, Renewal, ResumeConfig, ShardConfig};
+pub use crate::shard::config::{HttpConfig, Renewal, ResumeConfig, ShardConfig};
 use crate::shard::conn::conns::Conns;
 pub use crate::shard::conn::vitals::{Acknowledged, Vitals};
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::context::Context;
-use crate::shard::core::Core;
-pub use crate::shard::core::origin::Origin;
-pub use crate::shard::core::output::{ConnId, Dial, Flow, Output};
 pub use crate::shard::core::pool::{Segment, SendBuf};
 use crate::shard::drain::Drain;
 use crate::shard::gateway::Gateway;
 use crate::shard::http::Transports;
 use crate::shard::jobs::{Job, JobRotation};
+pub use crate::shard::output::{Flow, Output};
+pub use crate::shard::relay::RelayConfig;
+pub use crate::shard::relay::output::Dial;
+pub use crate::shard::relay::tls::{TlsConfig, TlsError};
 use crate::shard::resume::Resumption;
 use crate::shard::router::Router;
 pub use crate::shard::tls::offload::SendKey;
-pub use crate::shard::tls::{TlsConfig, TlsError};
 use crate::shard::upkeep::Upkeep;
 use crate::shard::wamp::Sessions;
 use base::ids::{ShardId, ShardSet};
+pub use identity::ConnId;
+pub use identity::Origin;
 use model::metrics::{Counter, Gauge, Metrics};
 use std::io;
 use std::time::{Duration, Instant};
@@ -81,11 +87,11 @@ pub struct Shard {
 }
 
 impl Shard {
-    pub fn new(config: ShardConfig, now: Instant) -> Self {
-        let core = Core::new(config, now);
+    pub fn new(mut config: ShardConfig, now: Instant) -> Self {
+        let router = Router::new(config.for_router(), config.relay.take(), Conns::new(config), now);
         Self {
             resumption: Resumption::default(),
-            sessions: Sessions::new(Router::new(core)),
+            sessions: Sessions::new(router),
             transports: Transports::default(),
             gateway: Gateway::default(),
             upkeep: Upkeep::default(),
@@ -138,11 +144,19 @@ impl Shard {
 
     /// Hands the metrics to the uplink thread.
     fn report(&mut self) {
-        self.sessions.router.report(&[
+        let Sessions { router, mqtt, .. } = &mut self.sessions;
+        let clients = &router.cx.clients;
+        router.report(&[
+            (Gauge::Connections, (clients.len - clients.seated) as u64),
+            (Gauge::Sessions, u64::from(clients.sessions)),
+            (Gauge::SessionsDetached, clients.detached as u64),
+            (Gauge::DetachedBytes, clients.kept_bytes as u64),
+            (Gauge::QueuedBytes, clients.queued_bytes as u64),
+            (Gauge::CompressionBytes, clients.context_bytes as u64),
             (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
             (Gauge::GatewayConnections, self.gateway.len() as u64),
-            (Gauge::MqttConnections, self.sessions.mqtt.client_ids.len() as u64),
+            (Gauge::MqttConnections, mqtt.client_ids.len() as u64),
             (Gauge::SnapshotVersion, self.upkeep.version.0),
         ]);
     }
@@ -156,7 +170,7 @@ impl Machine for Shard {
     fn accept(&mut self, now: Instant, conn: ConnId, listener: usize, origin: Origin) -> bool {
         let cx = self.cx();
         cx.core.set_now(now);
-        if listener == cx.core.config.listeners.len() {
+        if listener == cx.clients.config.listeners.len() {
             return cx.relay.accept(&mut cx.core, conn, origin);
         }
         if cx.core.draining {
@@ -385,7 +399,7 @@ impl Machine for Shard {
                 router.broker.take_stored(&mut router.cx, &numbers, refusal.as_deref());
             }
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
-            FeedDown::Apis(table) => router.cx.core.apis = table,
+            FeedDown::Apis(table) => router.cx.clients.apis = table,
             FeedDown::Login(answer) if self.gateway.endpoints.checks_for(answer.conn) => {
                 self.gateway.password_checked(&mut self.sessions, *answer);
             }
@@ -405,7 +419,7 @@ impl Machine for Shard {
                 self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
             }
             FeedDown::Answer { number, .. } if self.sessions.rotations.has_ordered(number) => {
-                self.sessions.rotations.release(&mut self.sessions.router.cx.core, number);
+                self.sessions.rotations.release(&mut self.sessions.router.cx.clients, number);
             }
             FeedDown::Answer { number, reply } => self.sessions.order_answered(number, &reply),
             FeedDown::Ask { number, order } => {
@@ -418,7 +432,7 @@ impl Machine for Shard {
             FeedDown::Renewal(renewal) => self.sessions.renew(&renewal),
             FeedDown::Stats => self.report(),
             FeedDown::Drain => {
-                self.drain.begin(&mut router.cx.core);
+                self.drain.begin(&mut router.cx.core, router.cx.clients.config.timeouts.drain);
                 self.continue_drain();
             }
         }
@@ -448,7 +462,7 @@ impl Machine for Shard {
     }
 
     fn take_login(&mut self) -> Option<Request> {
-        self.cx().core.logins.pop_front()
+        self.cx().clients.login_requests.pop_front()
     }
 
     /// The next thing to do. Cheap when there is none.
@@ -456,11 +470,11 @@ impl Machine for Shard {
     fn poll(&mut self) -> Option<Output> {
         loop {
             let cx = &mut self.sessions.router.cx;
-            if let Some(output) = cx.core.outputs.pop_front() {
+            if let Some(output) = cx.clients.outputs.pop_front() {
                 return Some(output);
             }
             if let Some(output) = cx.relay.poll(&mut cx.core) {
-                return Some(output);
+                return Some(output.into());
             }
             if !cx.relay.losses.is_empty() {
                 self.end_input();

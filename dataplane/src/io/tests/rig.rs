@@ -3,8 +3,9 @@
 use crate::feed::{FeedDown, FeedUp};
 use crate::io::probe::Features;
 use crate::machine::Machine;
-use crate::shard::{ConnId, Flow, Origin, Output, Segment, SendBuf, ShardConfig};
+use crate::shard::{Flow, Origin, Output, Segment, SendBuf, ShardConfig};
 use base::ids::{ShardId, ShardSet};
+use identity::ConnId;
 use model::config::{Config, Listener, Transport};
 use model::metrics::Metrics;
 use std::collections::{HashMap, VecDeque};

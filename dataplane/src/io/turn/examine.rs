@@ -5,7 +5,7 @@
 use super::Turn;
 use crate::io::vitals::vitals_of;
 use crate::machine::Machine;
-use crate::shard::ConnId;
+use identity::ConnId;
 
 impl<M: Machine> Turn<M> {
     pub(super) fn examine(&mut self, id: ConnId) {

@@ -331,7 +331,7 @@ mod tests {
         let now = Instant::now();
         let mut shard = shard_with(now, 1, 2);
         lane(&mut shard, now);
-        let (cx, broker) = (&mut shard.sessions.router.cx, &mut shard.sessions.router.broker);
+        let (cx, broker) = (&mut shard.cx, &mut shard.broker);
         let node = cx.core.nodes.live().iter().next().expect("a node");
         for slot in 0..4 {
             let owner = Owner { shard: ShardId(0), slot, session: 1 };

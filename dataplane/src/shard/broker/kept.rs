@@ -2,8 +2,8 @@
 
 use crate::shard::values::Published;
 use crate::shard::values::extra::{self, Extra, take};
-use crate::shard::values::identity::UserName;
 use codec::wamp::{Payload, Serializer};
+use identity::UserName;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 

@@ -397,7 +397,7 @@ mod tests {
     const BOUNDS: Bounds = Bounds { topics: 100, bytes: 1 << 20, event_bytes: 1 << 16 };
     const ANYBODY: Recipient<'static> = Recipient {
         session: 5,
-        user: crate::shard::values::identity::UserName { authid: "5", is_stored: false },
+        user: identity::UserName { authid: "5", is_stored: false },
         authrole: "anonymous",
     };
 

@@ -7,8 +7,8 @@ use crate::shard::broker::Broker;
 use crate::shard::broker::kept::{Kept, Recipient};
 use crate::shard::broker::replay::published;
 use crate::shard::context::{Clients, Context};
-use crate::shard::values::identity::UserName;
 use base::ids::Match;
+use identity::UserName;
 use model::metrics::Counter;
 
 /// Limits on the retained events that a shard sends to one subscriber; the rest is left out.

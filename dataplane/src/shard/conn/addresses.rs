@@ -3,8 +3,8 @@
 use crate::shard::conn::Conn;
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
 use crate::usage::{Place, Subject};
+use identity::Origin;
 use model::metrics::Counter;
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ impl Conns {
     /// Whether a connection that was just accepted may stay. Behind a proxy, the client's address is counted
     /// when it comes with the first bytes.
     pub(crate) fn admit_peer(&mut self, core: &mut Core, conn: &Conn) -> bool {
-        let listener = conn.listener_config(core);
+        let listener = &self.config.listeners[usize::from(conn.listener)];
         match conn.origin {
             origin if !listener.proxy_protocol && super::forwarded::is_proxy(listener, origin) => true,
             origin if !listener.proxy_protocol => self.admit_address(core, conn.id.slot, origin),
@@ -39,7 +39,7 @@ impl Conns {
         let Some(network) = origin.network() else { return true };
         let limits = &core.config.limits;
         let take = |subject, max: u32, refusal| {
-            let place = (max > 0).then(|| core.config.usage.take(core.now, subject));
+            let place = (max > 0).then(|| self.config.usage.take(core.now, subject));
             if place.as_ref().is_some_and(|place| place.exceeds(max)) { Err(refusal) } else { Ok(place) }
         };
         let connection = take(

@@ -6,11 +6,12 @@ use crate::shard::conn::encryption::seal;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::conn::queues::{Queued, Queues};
 use crate::shard::core::Core;
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::SendBuf;
 use crate::shard::core::timers::Tick;
+use crate::shard::output::Output;
 use base::ids::ShardId;
 use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
+use identity::ConnId;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
 
@@ -81,7 +82,7 @@ impl Queues<'_> {
 
     /// Bytes of events that can be kept for a session, in addition to `queued` bytes.
     pub fn kept_room(&self, queued: usize) -> usize {
-        let own = self.core.config.resume.buffer_max.saturating_sub(queued);
+        let own = self.config.resume.buffer_max.saturating_sub(queued);
         own.min(self.core.kept_bytes_max().saturating_sub(*self.kept_bytes))
     }
 
@@ -95,7 +96,7 @@ impl Queues<'_> {
         self.count_kept(conn);
         if self.kept_room(conn.out.bytes()) < bytes {
             // Frees a quarter at once, so that the queue is not scanned for every event.
-            let bytes_max = self.core.config.resume.buffer_max / 4 * 3;
+            let bytes_max = self.config.resume.buffer_max / 4 * 3;
             self.drop_kept(conn, bytes_max.saturating_sub(bytes));
         }
         if self.kept_room(conn.out.bytes()) < bytes {
@@ -159,7 +160,7 @@ impl Conns {
         }
         match (sending, says) {
             (true, _) => {}
-            (false, true) => core.outputs.push_back(Output::Send(id)),
+            (false, true) => self.outputs.push_back(Output::Send(id)),
             (false, false) => self.park(core, slot),
         }
     }
@@ -173,8 +174,8 @@ impl Conns {
         (away.parked, away.sending) = (true, false);
         self.queued_bytes -=
             away.last.clear(&mut core.pool) + std::mem::take(&mut conn.sending_bytes) as usize;
-        core.outputs.retain(|output| *output != Output::Send(id));
-        core.outputs.push_back(Output::Park(id));
+        self.outputs.retain(|output| *output != Output::Send(id));
+        self.outputs.push_back(Output::Park(id));
     }
 
     /// `Shard::take_send` for a connection that its session has left.
@@ -200,7 +201,7 @@ impl Conns {
         let says = state.away.as_ref().is_some_and(|away| !away.last.is_empty());
         self.queued_bytes -= std::mem::take(&mut state.sending_bytes) as usize;
         if ok && says {
-            core.outputs.push_back(Output::Send(conn));
+            self.outputs.push_back(Output::Send(conn));
         } else {
             self.park(core, conn.slot);
         }

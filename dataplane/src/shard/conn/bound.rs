@@ -27,17 +27,18 @@ impl Conns {
     pub(crate) fn logged_in(&mut self, core: &Core, slot: u32, phase: Phase) {
         self.at(slot).phase = phase;
         self.uncount_login(slot);
-        self.set_deadline(core, slot, core.config.timeouts.ping_interval);
-        self.bound_messages(core, slot);
+        self.set_deadline(core, slot, self.config.timeouts.ping_interval);
+        self.bound_messages(slot);
     }
 
     /// Sets the maximum message length from now on, even while the framer is in use.
-    pub(crate) fn bound_messages(&mut self, core: &Core, slot: u32) {
+    pub(crate) fn bound_messages(&mut self, slot: u32) {
+        let listener_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
         // Only sessions get an error for messages that are too long.
         let skips = matches!(conn.phase, Phase::Open | Phase::Carrying);
         let message_max = match skips || conn.phase == Phase::Echo {
-            true => conn.listener_config(core).message_max as usize,
+            true => listener_max,
             false => LOGIN_MESSAGE_BYTES_MAX,
         };
         let bound = MessageBound { message_max, skips };

@@ -158,7 +158,7 @@ impl Conn {
 impl Conns {
     /// Compression that a listener can currently accept.
     pub(crate) fn deflate_accepts(&self, core: &Core, listener: usize) -> Option<deflate::Accepts> {
-        let context_takeover = match core.config.listeners[listener].compression {
+        let context_takeover = match self.config.listeners[listener].compression {
             Compression::Off => return None,
             Compression::NoTakeover => false,
             Compression::Takeover => self.has_room_for_context(core),
@@ -175,7 +175,7 @@ impl Conns {
     pub(crate) fn set_up_compression(&mut self, core: &mut Core, slot: u32, params: Option<Params>) {
         let Some(params) = params else { return };
         let listener = usize::from(self.at(slot).listener);
-        let listener = &core.config.listeners[listener];
+        let listener = &self.config.listeners[listener];
         let (level, window_bits) = (listener.compression_level, params.server_window_bits());
         let key = Key { level, window_bits, is_thorough: listener.echo };
         if listener.compression == Compression::Takeover && !self.has_room_for_context(core) {

@@ -1,6 +1,8 @@
 //! The connections of a shard by slot, and the functions that queue messages to them.
 
+use crate::auth::values::Request;
 use crate::mesh::Owner;
+use crate::shard::config::ShardConfig;
 use crate::shard::conn::addresses::Addresses;
 use crate::shard::conn::bound::MessageBound;
 use crate::shard::conn::delivery::Scratch;
@@ -14,21 +16,32 @@ use crate::shard::conn::refusals::Refusals;
 use crate::shard::conn::vitals::Watch;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
-use crate::shard::core::output::ConnId;
 use crate::shard::core::pool::SendBuf;
 use crate::shard::core::timers::{Tick, Timers, ticks};
+use crate::shard::output::Output;
 use crate::shard::session::Session;
+use apispec::Table;
 use base::ids::ShardId;
 use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::ConnId;
+use model::config::Listener;
 use model::metrics::Counter;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Conns {
+    pub config: ShardConfig,
+    /// The routes of all API specifications.
+    pub apis: Arc<Table>,
+    /// Requests to the driver.
+    pub outputs: VecDeque<Output>,
+    /// Requests for the logins thread.
+    pub login_requests: VecDeque<Request>,
     pub slots: Vec<Option<Box<Conn>>>,
     /// The slot of each session, for look-ups by id and for listing in pages.
     pub ids: BTreeMap<u64, u32>,
@@ -83,8 +96,45 @@ pub(crate) struct Conns {
 }
 
 impl Conns {
-    pub fn new(listeners: usize) -> Self {
-        Self { by_listener: vec![0; listeners], ..Self::default() }
+    pub fn new(config: ShardConfig) -> Self {
+        Self {
+            by_listener: vec![0; config.listeners.len()],
+            config,
+            apis: Arc::default(),
+            outputs: VecDeque::default(),
+            login_requests: VecDeque::default(),
+            slots: Vec::default(),
+            ids: BTreeMap::default(),
+            users: BTreeSet::default(),
+            sessions: 0,
+            len: 0,
+            logins: 0,
+            login_places: 0,
+            addresses: Addresses::default(),
+            credentials: BTreeMap::default(),
+            queued_bytes: 0,
+            context_bytes: 0,
+            kept_bytes: 0,
+            ready: Ready::default(),
+            paused: Vec::default(),
+            overflowed: Vec::default(),
+            timers: Timers::default(),
+            due: Vec::default(),
+            scratch: Scratch::default(),
+            post: Post::default(),
+            stragglers: Vec::default(),
+            watches: BTreeMap::default(),
+            refusals: Refusals::default(),
+            pipelines: Pipelines::default(),
+            long_batches: BTreeMap::default(),
+            waiting: VecDeque::default(),
+            is_put_off: false,
+            new_bound: None,
+            seated: 0,
+            detached: 0,
+            resumed_transports: Vec::default(),
+            ended_transports: Vec::default(),
+        }
     }
 
     /// The connection, unless it has ended.
@@ -100,6 +150,17 @@ impl Conns {
     #[inline]
     pub fn at(&mut self, slot: u32) -> &mut Conn {
         self.slots[slot as usize].as_mut().expect("the slot is occupied")
+    }
+
+    #[inline]
+    pub fn peek(&self, slot: u32) -> &Conn {
+        self.slots[slot as usize].as_ref().expect("the slot is occupied")
+    }
+
+    /// The configuration of the listener that accepted a connection.
+    #[inline]
+    pub fn listener(&self, slot: u32) -> &Listener {
+        &self.config.listeners[usize::from(self.peek(slot).listener)]
     }
 
     #[inline]
@@ -154,6 +215,7 @@ impl Conns {
     ) -> (&'a mut [Option<Box<Conn>>], &'a mut Scratch, Queues<'a>) {
         let queues = Queues {
             core,
+            config: &self.config,
             ready: &mut self.ready,
             overflowed: &mut self.overflowed,
             queued_bytes: &mut self.queued_bytes,
@@ -270,7 +332,7 @@ impl Conns {
         *place = Some(Box::new(conn));
         self.len += 1;
         self.logins += 1;
-        self.set_deadline(core, slot, core.config.timeouts.login);
+        self.set_deadline(core, slot, self.config.timeouts.login);
     }
 
     /// Takes everything queued to a connection for the driver. `None` if no client has this slot.

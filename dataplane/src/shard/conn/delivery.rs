@@ -11,6 +11,7 @@ use crate::shard::conn::queues::{Class, Queued, Queues};
 use crate::shard::core::Core;
 use crate::shard::core::pool::Pool;
 use crate::shard::values::Event;
+use crate::shard::values::TRUST;
 use crate::shard::values::extra::Extra;
 use base::limits::DEFLATE_BYTES_MIN;
 use bytes::Bytes;
@@ -51,10 +52,6 @@ struct FrameVariant {
 
 /// An event has two forms: without and with the trust level.
 const FORMS: usize = 2;
-/// Trust level of every publication (WAMP, advanced profile, "Publication Trust Levels"); nothing raises it
-/// yet.
-pub(crate) const TRUST: (&str, Field<'static>) = ("trustlevel", Field::UInt(0));
-
 /// Estimated cost of transcoding a byte and of queuing an event to one receiver.
 const TRANSCODE_NS: usize = 10;
 pub(super) const RECEIVER_NS: usize = 50;

@@ -42,8 +42,8 @@ impl Conns {
                 Err(error) => return self.close(core, slot, error.close_code()),
             };
             core.metrics.count(Counter::MessagesReceived);
+            let message_max = self.listener(slot).message_max as usize;
             let conn = self.at(slot);
-            let message_max = conn.listener_config(core).message_max as usize;
             // The serializer determines whether messages are text or binary.
             conn.serializer = if framer.is_text() { Serializer::Json } else { Serializer::Cbor };
             if is_compressed {

@@ -4,10 +4,11 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::{Conn, Phase, mqtt};
 use crate::shard::core::Core;
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
+use crate::shard::output::Output;
 use crate::shard::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
+use identity::ConnId;
 use std::time::Duration;
 
 /// Output that is encrypted at once; the rest follows when this was sent.
@@ -76,8 +77,8 @@ impl Conns {
 
     /// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
     pub(crate) fn begin_tls(&mut self, core: &Core, conn: &mut Conn) -> bool {
-        let Some(config) = core.config.tls.of(usize::from(conn.listener)) else { return true };
-        let for_kernel = conn.listener_config(core).tls_kernel;
+        let Some(config) = self.config.tls.of(usize::from(conn.listener)) else { return true };
+        let for_kernel = self.config.listeners[usize::from(conn.listener)].tls_kernel;
         let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
         match tls {
             Ok(tls) => {
@@ -105,7 +106,7 @@ impl Conns {
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return true;
         }
-        let bytes = match conn.listener_config(core).proxy_protocol && !conn.proxy_header_read {
+        let bytes = match !conn.proxy_header_read && self.listener(slot).proxy_protocol {
             true => match self.read_proxy_header(core, slot, bytes) {
                 Some(rest) => rest,
                 None => return true,
@@ -128,13 +129,14 @@ impl Conns {
             }
             Err(_) => return false,
         }
-        if was_greeting && tls.wants_offload() {
-            core.outputs.push_back(Output::OffloadTls(id));
-        }
+        let wants_offload = was_greeting && tls.wants_offload();
         // Bytes after the last record must not extend the deadline.
         if is_ended && !was_ended {
             conn.end_tls();
             self.set_deadline(core, slot, END_TIME);
+        }
+        if wants_offload {
+            self.outputs.push_back(Output::OffloadTls(id));
         }
         if self.at(slot).wants_send() {
             self.mark_dirty(slot);

@@ -2,11 +2,12 @@
 //!
 //! A proxy sends the requests of many clients on one connection, so its origin is the current request's.
 
+use crate::shard::conn::Conn;
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
 use codec::transport::forwarded;
 use codec::transport::proxy::Source;
+use identity::Origin;
 use model::config::Listener;
 use model::security::Network;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,9 +16,9 @@ impl Conns {
     /// Sets the origin of a connection by the head of a request, if a trusted proxy has sent it. Returns
     /// whether one has.
     #[inline]
-    pub(crate) fn follow_proxy(&mut self, core: &Core, slot: u32, head: &[u8]) -> bool {
-        let conn = self.at(slot);
-        let (listener, origin) = (conn.listener_config(core), conn.origin);
+    pub(crate) fn follow_proxy(&mut self, slot: u32, head: &[u8]) -> bool {
+        let Conn { listener, origin, .. } = *self.peek(slot);
+        let listener = &self.config.listeners[usize::from(listener)];
         if listener.trusted_proxies.is_empty() {
             return false;
         }
@@ -36,7 +37,7 @@ impl Conns {
 
     /// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
     pub(crate) fn admit_forwarded(&mut self, core: &mut Core, slot: u32, head: &[u8]) -> bool {
-        let is_forwarded = self.follow_proxy(core, slot, head);
+        let is_forwarded = self.follow_proxy(slot, head);
         let origin = self.at(slot).origin;
         !is_forwarded || self.admit_address(core, slot, origin)
     }
@@ -52,7 +53,7 @@ impl Conns {
     pub(crate) fn admit_unless_proxy(&mut self, core: &mut Core, slot: u32) -> bool {
         let conn = self.at(slot);
         let origin = conn.origin;
-        is_proxy(conn.listener_config(core), origin) || self.admit_address(core, slot, origin)
+        is_proxy(self.listener(slot), origin) || self.admit_address(core, slot, origin)
     }
 }
 

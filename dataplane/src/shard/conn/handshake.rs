@@ -5,13 +5,13 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::http_side::is_for_gateway;
 use crate::shard::conn::mqtt::CONNECT;
 use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
 use crate::shard::core::text::shorten;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
 use codec::http;
 use codec::transport::proxy::{self, Source};
 use codec::transport::{Credentials, Framer, Framing, Role, rawsocket, upgrade};
 use codec::wamp::Serializer;
+use identity::Origin;
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
 use std::borrow::Cow;
@@ -36,8 +36,8 @@ pub(crate) enum Opened<'b> {
 impl Conns {
     /// Handles bytes received before the transport handshake is complete.
     pub(crate) fn open<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+        let &Listener { transport, proxy_protocol, mqtt, .. } = self.listener(slot);
         let conn = self.at(slot);
-        let &Listener { transport, proxy_protocol, mqtt, .. } = conn.listener_config(core);
         let bytes = match proxy_protocol && !conn.proxy_header_read {
             true => match self.read_proxy_header(core, slot, bytes) {
                 Some(rest) => rest,
@@ -78,7 +78,7 @@ impl Conns {
         (conn.phase, conn.http) = (Phase::Opening, None);
         self.forget_forwarded(slot);
         self.logins += 1;
-        self.set_deadline(core, slot, core.config.timeouts.login);
+        self.set_deadline(core, slot, self.config.timeouts.login);
         self.addresses.closed(slot);
         if self.logins > core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32)
             || !self.admit_unless_proxy(core, slot)
@@ -129,8 +129,8 @@ impl Conns {
     }
 
     fn open_rawsocket<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+        let message_bytes_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
-        let message_bytes_max = conn.listener_config(core).message_max as usize;
         let taken = (4 - conn.handshake.len()).min(bytes.len());
         conn.handshake.extend_from_slice(&bytes[..taken]);
         let first = conn.handshake.first().copied().unwrap_or(0x7f);
@@ -176,10 +176,10 @@ impl Conns {
             self.refuse_upgrade(core, slot, upgrade::UpgradeError::Malformed("too many empty lines"), &[]);
             return Opened::Nothing;
         }
-        if is_for_gateway(core, &core.config.listeners[listener], &head) {
+        if is_for_gateway(self, &self.config.listeners[listener], &head) {
             return Opened::Gateway([&head, &bytes[taken..]].concat());
         }
-        if core.config.listeners[listener].http {
+        if self.config.listeners[listener].http {
             match http::is_request(&head) {
                 None => {
                     self.at(slot).handshake = head;
@@ -190,7 +190,7 @@ impl Conns {
             }
         }
         let deflate = self.deflate_accepts(core, listener);
-        let Listener { path, echo, origins, mqtt, .. } = &core.config.listeners[listener];
+        let Listener { path, echo, origins, mqtt, .. } = &self.config.listeners[listener];
         let accepts =
             upgrade::Accepts { path, is_echo: *echo, has_mqtt: *mqtt, deflate, origins: Some(origins) };
         match upgrade::parse_request(&head, accepts) {
@@ -199,7 +199,7 @@ impl Conns {
             }
             Ok(None) => self.at(slot).handshake = head,
             Err(error) => {
-                self.follow_proxy(core, slot, &head);
+                self.follow_proxy(slot, &head);
                 self.refuse_upgrade(core, slot, error, &head);
             }
             Ok(Some(_)) if !self.admit_forwarded(core, slot, &head) => self.close(core, slot, 1008),
@@ -214,7 +214,7 @@ impl Conns {
                     self.begin_mqtt(slot, true);
                     return Opened::Rest(&mut bytes[rest..]);
                 }
-                self.keep_credentials(core, slot, request.credentials);
+                self.keep_credentials(slot, request.credentials);
                 let spoken = request.subprotocol.unwrap_or(Serializer::Json.into());
                 self.set_framing(slot, spoken.framing(), spoken.serializer);
                 self.set_up_compression(core, slot, request.deflate);
@@ -228,8 +228,8 @@ impl Conns {
     }
 
     /// Keeps the credentials of a request for its login, unless a foreign page made the browser send them.
-    pub(crate) fn keep_credentials(&mut self, core: &Core, slot: u32, sent: Option<Box<Credentials>>) {
-        let listener = self.at(slot).listener_config(core);
+    pub(crate) fn keep_credentials(&mut self, slot: u32, sent: Option<Box<Credentials>>) {
+        let listener = self.listener(slot);
         if let Some(credentials) = sent.filter(|sent| sent.are_trusted(|origin| listener.names(origin))) {
             self.credentials.insert(slot, credentials);
         }

@@ -1,11 +1,11 @@
 //! HTTP state of a connection, which either receives requests or is a transport made of them.
 
 use crate::shard::conn::Conn;
-use crate::shard::core::Core;
-use crate::shard::core::output::ConnId;
+use crate::shard::conn::conns::Conns;
 use codec::http::{Kind, is_transport_path, requested_path};
 use codec::mqtt::upgrade::offers_mqtt;
 use codec::transport::upgrade::MQTT_PATH;
+use identity::ConnId;
 use model::config::Listener;
 
 /// The paths that the gateway serves without a specification.
@@ -106,10 +106,10 @@ pub(crate) fn is_wamp_path(listener: &Listener, path: &str) -> bool {
 }
 
 /// Whether the request that begins with `bytes` is known to be one for the gateway.
-pub(crate) fn is_for_gateway(core: &Core, listener: &Listener, bytes: &[u8]) -> bool {
+pub(crate) fn is_for_gateway(clients: &Conns, listener: &Listener, bytes: &[u8]) -> bool {
     requested_path(bytes).filter(|path| !listener.echo && !is_wamp_path(listener, path)).is_some_and(|path| {
         let is_direct = path.starts_with(CALL_PATH) || path.starts_with(PUBLISH_PATH);
-        (is_direct && core.config.gateway.direct || !core.apis.is_empty())
+        (is_direct && clients.config.gateway.direct || !clients.apis.is_empty())
             && !(listener.mqtt && offers_mqtt(bytes))
     })
 }

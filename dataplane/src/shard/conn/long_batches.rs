@@ -14,7 +14,7 @@ impl Conns {
         piece: &mut &[u8],
     ) -> Option<BatchPart> {
         let conn = self.at(slot);
-        let new = LongBatch::new(conn.serializer, conn.listener_config(core).message_max as usize);
+        let new = LongBatch::new(conn.serializer, self.listener(slot).message_max as usize);
         let batch = self.long_batches.entry(slot).or_insert(new);
         core.partial_bytes -= batch.buffered_bytes();
         let part = batch.next(piece);

@@ -20,6 +20,7 @@ pub(crate) mod pipelines;
 pub(crate) mod queues;
 pub(crate) mod ready;
 pub(crate) mod refusals;
+pub(crate) mod table;
 pub(crate) mod vitals;
 pub(crate) mod waiting;
 
@@ -29,16 +30,14 @@ use crate::shard::conn::dropping::Dropped;
 use crate::shard::conn::http_side::Http;
 use crate::shard::conn::mqtt::MqttConn;
 use crate::shard::conn::outbound::Outbound;
-use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
-use crate::shard::core::output::ConnId;
 use crate::shard::core::timers::Tick;
 use crate::shard::session::Session;
 use crate::shard::session::joining::LoggingIn;
 use crate::shard::tls::client::ClientTls;
 use codec::transport::{FrameKind, Framer, Framing, write_header};
 use codec::wamp::Serializer;
-use model::config::Listener;
+use identity::ConnId;
+use identity::Origin;
 
 /// Where a connection is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -198,11 +197,6 @@ impl Conn {
     /// Counts lost events; the next event that is queued reports them.
     pub fn add_losses(&mut self, events: u64) {
         self.dropped = self.dropped.saturating_add(u32::try_from(events).unwrap_or(u32::MAX));
-    }
-
-    /// The configuration of the listener that accepted the connection.
-    pub fn listener_config<'c>(&self, core: &'c Core) -> &'c Listener {
-        &core.config.listeners[usize::from(self.listener)]
     }
 
     /// Appends a control frame of the transport in the form in which it is queued.

@@ -1,27 +1,20 @@
-//! The queue of bytes to one connection.
+//! The queue of frames to one client.
 //!
-//! Frames are appended to a growing buffer; large events are shared between receivers instead of copied. The
-//! queue does not record frame boundaries: to drop events it parses the frames again, which is possible
+//! The queue does not record frame boundaries: to drop events it parses the frames again, which is possible
 //! because they were all encoded here.
 
 use crate::shard::conn::dropping::{
     Dropped, Form, drop_events, first_event, front, is_message, with_losses, without_events,
 };
-use crate::shard::core::pool::{POOL_BUFFER_BYTES_MAX, Pool, Segment, SendBuf};
+use crate::shard::core::pool::{Pool, Segment, SendBuf};
+use crate::shard::core::queue::SendQueue;
 use bytes::{Buf, Bytes};
 use codec::transport::{Framing, batch, is_compressed, walk_own_frame, write_message};
-
-/// A buffer of at least this length takes no further frames, so that queued bytes are not copied again and
-/// again to make room. With one more burst, a buffer stays small enough for the pool.
-const FULL_BYTES: usize = POOL_BUFFER_BYTES_MAX / 4;
 
 /// Bytes queued for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Outbound {
-    /// Shared frames and full buffers that precede `tail`.
-    head: Vec<Segment>,
-    tail: Vec<u8>,
-    bytes: usize,
+    queue: SendQueue,
     /// Leading bytes that are not frames: the answer to a transport handshake.
     unframed: usize,
     /// The queue is known to contain no events, so it need not be searched for any.
@@ -31,49 +24,18 @@ pub(crate) struct Outbound {
 impl Outbound {
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.queue.bytes
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.bytes == 0
+        self.queue.is_empty()
     }
 
     /// Appends complete frames written by `write`. Returns their length.
     #[inline]
     pub fn append(&mut self, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) -> usize {
-        if self.tail.is_empty() || self.tail.len() >= FULL_BYTES {
-            self.begin_buffer(pool);
-        }
-        let before = self.tail.len();
-        write(&mut self.tail);
-        let len = self.tail.len() - before;
-        self.bytes += len;
-        len
-    }
-
-    /// Moves the tail behind the head, so that something else can follow it.
-    fn close_tail(&mut self) {
-        if !self.tail.is_empty() {
-            self.head.push(Segment::Owned(std::mem::take(&mut self.tail)));
-        }
-    }
-
-    /// Takes the memory for the head from the pool.
-    fn begin_head(&mut self, pool: &mut Pool) {
-        if self.head.capacity() == 0 {
-            self.head = pool.send_buf().segments;
-        }
-    }
-
-    fn begin_buffer(&mut self, pool: &mut Pool) {
-        if !self.tail.is_empty() {
-            self.begin_head(pool);
-            self.close_tail();
-        }
-        if self.tail.capacity() == 0 {
-            self.tail = pool.buffer();
-        }
+        self.queue.append(pool, write)
     }
 
     /// Appends the answer to a handshake, which precedes all frames.
@@ -83,7 +45,7 @@ impl Outbound {
 
     /// As [`Outbound::append_unframed`], for bytes that `write` appends.
     pub fn write_unframed(&mut self, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) -> usize {
-        debug_assert_eq!(self.bytes, self.unframed, "the answer to a handshake comes first");
+        debug_assert_eq!(self.queue.bytes, self.unframed, "the answer to a handshake comes first");
         let bytes = self.append(pool, write);
         self.unframed += bytes;
         bytes
@@ -92,12 +54,12 @@ impl Outbound {
     /// Puts a complete frame before all others. Returns its length.
     pub fn put_first(&mut self, frame: Vec<u8>) -> usize {
         let bytes = frame.len();
-        self.bytes += bytes;
-        if self.unframed > 0 && self.head.is_empty() {
-            self.close_tail();
+        self.queue.bytes += bytes;
+        if self.unframed > 0 && self.queue.head.is_empty() {
+            self.queue.close_tail();
         }
         // The answer to a handshake stays first.
-        self.head.insert(usize::from(self.unframed > 0), Segment::Owned(frame));
+        self.queue.head.insert(usize::from(self.unframed > 0), Segment::Owned(frame));
         bytes
     }
 
@@ -109,52 +71,42 @@ impl Outbound {
 
     /// Appends complete frames of events that are shared with other receivers.
     pub fn append_shared(&mut self, pool: &mut Pool, frame: Bytes) {
-        self.begin_head(pool);
-        self.close_tail();
-        self.bytes += frame.len();
-        self.head.push(Segment::Shared(frame));
+        self.queue.append_shared(pool, frame);
     }
 
     /// Appends the contents of another queue. Neither may contain the answer to a handshake.
-    pub fn append_all(&mut self, mut other: Self) {
-        self.close_tail();
-        other.close_tail();
-        self.head.append(&mut other.head);
-        self.bytes += other.bytes;
+    pub fn append_all(&mut self, other: Self) {
+        self.queue.append_all(other.queue);
         self.has_no_events &= other.has_no_events;
     }
 
     /// Keeps the first frames, at least `bytes_min` bytes, and returns the rest, if any.
     pub fn split(&mut self, bytes_min: usize) -> Option<Self> {
         let mut bytes = 0;
-        let whole = self.head.iter().position(|segment| {
+        let whole = self.queue.head.iter().position(|segment| {
             bytes += segment.as_slice().len();
             bytes >= bytes_min
         })?;
-        if bytes == self.bytes {
+        if bytes == self.queue.bytes {
             return None;
         }
         let rest = Self {
-            head: self.head.split_off(whole + 1),
-            tail: std::mem::take(&mut self.tail),
-            bytes: self.bytes - bytes,
+            queue: SendQueue {
+                head: self.queue.head.split_off(whole + 1),
+                tail: std::mem::take(&mut self.queue.tail),
+                bytes: self.queue.bytes - bytes,
+            },
             unframed: self.unframed.saturating_sub(bytes),
             has_no_events: self.has_no_events,
         };
-        self.bytes = bytes;
+        self.queue.bytes = bytes;
         Some(rest)
     }
 
     /// Takes everything queued for the driver.
     pub fn take(&mut self, pool: &mut Pool) -> SendBuf {
-        self.begin_head(pool);
-        let mut buf = SendBuf { segments: std::mem::take(&mut self.head) };
-        if !self.tail.is_empty() {
-            buf.segments.push(Segment::Owned(std::mem::take(&mut self.tail)));
-        }
-        self.bytes = 0;
         self.unframed = 0;
-        buf
+        self.queue.take(pool)
     }
 
     /// As [`Outbound::take`], but replaces each run of frames by what `rewrite` appends for it; shared frames
@@ -227,7 +179,7 @@ impl Outbound {
             taken.extend_from_slice(&bytes[..front]);
             front
         };
-        let cut = self.head.iter_mut().position(|segment| {
+        let cut = self.queue.head.iter_mut().position(|segment| {
             let front = take(segment.as_slice());
             let is_cut = front < segment.as_slice().len();
             match segment {
@@ -237,23 +189,21 @@ impl Outbound {
             }
             is_cut
         });
-        self.head.drain(..cut.unwrap_or(self.head.len()));
+        self.queue.head.drain(..cut.unwrap_or(self.queue.head.len()));
         if cut.is_none() {
-            self.tail.drain(..take(&self.tail));
+            self.queue.tail.drain(..take(&self.queue.tail));
         }
-        self.bytes -= taken.len();
-        if self.head.is_empty() {
-            self.head = Vec::new();
+        self.queue.bytes -= taken.len();
+        if self.queue.head.is_empty() {
+            self.queue.head = Vec::new();
         }
         taken
     }
 
     /// Empties the queue. Returns the number of bytes dropped.
     pub fn clear(&mut self, pool: &mut Pool) -> usize {
-        self.head = Vec::new();
-        pool.put_back(std::mem::take(&mut self.tail));
         self.unframed = 0;
-        std::mem::take(&mut self.bytes)
+        self.queue.clear(pool)
     }
 
     /// Drops the oldest events until at most `bytes_max` bytes or no events are left. Replies and control
@@ -263,9 +213,9 @@ impl Outbound {
         if self.has_no_events {
             return dropped;
         }
-        let mut excess = self.bytes.saturating_sub(bytes_max);
+        let mut excess = self.queue.bytes.saturating_sub(bytes_max);
         let mut unframed = self.unframed;
-        self.head.retain_mut(|segment| match segment {
+        self.queue.head.retain_mut(|segment| match segment {
             Segment::Shared(frames) => {
                 while excess > 0 && !frames.is_empty() {
                     let bytes = walk_own_frame(form.0, frames).map_or(frames.len(), |(bytes, _)| bytes);
@@ -284,7 +234,7 @@ impl Outbound {
             _ => true,
         });
         if excess > 0 {
-            drop_events(&mut self.tail, unframed, form, &mut excess, &mut dropped);
+            drop_events(&mut self.queue.tail, unframed, form, &mut excess, &mut dropped);
         }
         self.has_no_events = excess > 0;
         self.recount();
@@ -294,13 +244,13 @@ impl Outbound {
     /// Drops the events that `keep` refuses, see [`without_events`]. The queue has no handshake and is not
     /// batched.
     pub fn retain_events(&mut self, form: Form, mut keep: impl FnMut(u64, Option<&str>) -> bool) {
-        self.close_tail();
-        for segment in &mut self.head {
+        self.queue.close_tail();
+        for segment in &mut self.queue.head {
             if let Some(kept) = without_events(form, segment.as_slice(), &mut keep) {
                 *segment = Segment::Owned(kept);
             }
         }
-        self.head.retain(|segment| !segment.as_slice().is_empty());
+        self.queue.head.retain(|segment| !segment.as_slice().is_empty());
         self.recount();
     }
 
@@ -316,7 +266,7 @@ impl Outbound {
             Some(is_told)
         };
         let mut told = None;
-        for segment in &mut self.head {
+        for segment in &mut self.queue.head {
             told = match segment {
                 Segment::Owned(bytes) => tell(bytes, std::mem::take(&mut unframed)),
                 // Compressed events are not searched.
@@ -334,14 +284,14 @@ impl Outbound {
                 break;
             }
         }
-        let told = told.or_else(|| tell(&mut self.tail, unframed));
+        let told = told.or_else(|| tell(&mut self.queue.tail, unframed));
         self.recount();
         told.unwrap_or(false)
     }
 
     fn recount(&mut self) {
-        self.bytes =
-            self.head.iter().map(|segment| segment.as_slice().len()).sum::<usize>() + self.tail.len();
+        self.queue.bytes = self.queue.head.iter().map(|segment| segment.as_slice().len()).sum::<usize>()
+            + self.queue.tail.len();
     }
 }
 

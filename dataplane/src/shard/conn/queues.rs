@@ -1,14 +1,16 @@
 //! Queues messages within the limits for slow receivers, closes connections, and checks the node's limits.
 
+use crate::shard::config::ShardConfig;
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::ready::Ready;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
-use crate::shard::core::output::{ConnId, Output};
+use crate::shard::output::Output;
 use base::limits::LOGIN_PLACE_BYTES;
 use bytes::Bytes;
 use codec::transport::{FrameKind, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame, write_message};
 use codec::wamp::Serializer;
+use identity::ConnId;
 use model::config::SlowPolicy;
 use model::metrics::Counter;
 use std::time::Duration;
@@ -45,6 +47,7 @@ pub(crate) enum Queued {
 /// The state that queuing changes, borrowed separately from the connections.
 pub(crate) struct Queues<'a> {
     pub core: &'a mut Core,
+    pub config: &'a ShardConfig,
     pub ready: &'a mut Ready,
     pub overflowed: &'a mut Vec<ConnId>,
     pub queued_bytes: &'a mut usize,
@@ -225,7 +228,7 @@ impl Conns {
         self.login_places -= u32::from(conn.login_places);
         self.context_bytes -= conn.context_bytes();
         if conn.transport_kind().is_none() && !conn.is_hosted() {
-            core.outputs.push_back(Output::Close(conn.id));
+            self.outputs.push_back(Output::Close(conn.id));
         }
         self.ended_transports.extend(conn.http_end(false));
     }
@@ -269,9 +272,9 @@ impl Conns {
     /// Why this shard can accept no further connection on a listener, if one of its limits is reached.
     pub fn has_no_room(&self, core: &Core, listener: usize) -> Option<&'static str> {
         let share = |max: u32| max.div_ceil(core.config.shards as u32);
-        if self.by_listener.iter().sum::<u32>() >= share(core.config.descriptors) {
+        if self.by_listener.iter().sum::<u32>() >= share(self.config.descriptors) {
             Some("the process has reached its limit of open files: raise it (ulimit -n, LimitNOFILE=)")
-        } else if self.by_listener[listener] >= share(core.config.listeners[listener].connections_max) {
+        } else if self.by_listener[listener] >= share(self.config.listeners[listener].connections_max) {
             Some("the listener has reached its limit of connections")
         } else if self.logins + self.login_places >= share(core.config.limits.logins_pending_max) {
             Some("too many logins are pending")

@@ -5,12 +5,12 @@
 
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
 use crate::shard::core::text::{shorten, shown};
-use crate::shard::session::joining::Claimed;
+use crate::shard::sessions::{Claimed, Refusal};
 use base::log_limiter::LogLimiter;
 use codec::http::Problem;
 use codec::transport::upgrade::UpgradeError;
+use identity::Origin;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -22,18 +22,6 @@ pub(crate) struct Refusals {
     log_limiter: LogLimiter<2>,
     /// The latest first.
     recent: VecDeque<Refusal>,
-}
-
-/// Equal refusals are one entry, so a client that tries again and again displaces no others.
-#[derive(Debug)]
-pub(crate) struct Refusal {
-    pub client: Origin,
-    pub claimed: Claimed,
-    pub reason: String,
-    pub times: u64,
-    /// The time of the last one, and its number in this shard.
-    pub at_ms: u64,
-    pub number: u64,
 }
 
 impl Refusals {

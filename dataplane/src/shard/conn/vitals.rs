@@ -16,9 +16,10 @@
 use crate::shard::conn::conns::Conns;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::{Tick, ticks};
+use crate::shard::output::Output;
 use codec::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
+use identity::ConnId;
 use model::metrics::Counter;
 use std::time::Duration;
 
@@ -94,8 +95,8 @@ impl Conn {
 impl Conns {
     /// Handles the timer of a connection with a session: after a long silence, pings or examines it.
     pub(crate) fn check_idle(&mut self, core: &mut Core, id: ConnId) {
-        let interval = ticks(core.config.timeouts.ping_interval);
-        let timeout = ticks(core.config.timeouts.ping_timeout);
+        let interval = ticks(self.config.timeouts.ping_interval);
+        let timeout = ticks(self.config.timeouts.ping_timeout);
         let tick = core.tick;
         let conn = self.at(id.slot);
         let idle: Tick = tick - conn.last_heard;
@@ -112,7 +113,7 @@ impl Conns {
         } else {
             if conn.answers_pings() || conn.held_bytes() > 0 || conn.unacknowledged {
                 core.budget.spend(EXAMINE_NS);
-                core.outputs.push_back(Output::Examine(id));
+                self.outputs.push_back(Output::Examine(id));
             } else {
                 self.watches.remove(&id.slot);
             }
@@ -133,7 +134,7 @@ impl Conns {
     }
 
     fn is_alive(&mut self, core: &mut Core, id: ConnId, vitals: Vitals) -> bool {
-        let time = core.config.timeouts.ping_timeout;
+        let time = self.config.timeouts.ping_timeout;
         let (stall_time, tick) = (time.max(STALL_TIME_MIN), core.tick);
         let conn = self.at(id.slot);
         let (pings, held) = (conn.answers_pings(), conn.held_bytes());
@@ -179,7 +180,7 @@ impl Conns {
 
     /// Whether the peer is dead, judging by what the kernel knows.
     pub fn is_dead(&mut self, core: &mut Core, id: ConnId, vitals: Vitals) -> bool {
-        let timeouts = &core.config.timeouts;
+        let timeouts = &self.config.timeouts;
         let patience = ticks(timeouts.ping_interval) + ticks(timeouts.ping_timeout);
         let conn = self.at(id.slot);
         if core.tick - conn.last_heard < patience || conn.answers_pings() && !conn.pinged {

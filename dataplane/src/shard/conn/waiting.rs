@@ -4,7 +4,7 @@
 
 use crate::shard::conn::conns::Conns;
 use crate::shard::core::Core;
-use crate::shard::core::output::ConnId;
+use identity::ConnId;
 use model::metrics::Counter;
 use std::time::Instant;
 

@@ -11,10 +11,10 @@
 pub(crate) mod locks;
 pub(crate) mod subjects;
 
-use crate::feed::FeedUp;
 use crate::mesh::Caller;
 use crate::shard::coordination::locks::{Lock, LockCall, Locks};
 use crate::shard::coordination::subjects::Subjects;
+use crate::shard::uplink::FeedUp;
 use base::ids::ShardId;
 use model::coordination::{BATCH_BYTES, BUSY, CALLS_MAX, Request, UNAVAILABLE};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

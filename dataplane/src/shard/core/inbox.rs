@@ -3,7 +3,7 @@
 //! Invariants: while an uplink lives, messages keep their order and none is lost. Nothing that was sent for
 //! one uplink travels on the next.
 
-use crate::feed::{FeedUp, InboxNews};
+use crate::shard::uplink::{FeedUp, InboxNews};
 use base::ids::ShardId;
 use base::pipe::{Pipe, PipeError};
 use serde::Serialize;

@@ -1,40 +1,36 @@
 //! State that all parts of a shard use: configuration, time, random numbers, metrics, the turn's budget, and
-//! the queues to the driver, the other shards and the control plane.
+//! the queues to the other shards and the control plane.
 
 pub(crate) mod claims;
 pub(crate) mod clock;
+pub(crate) mod config;
 pub(crate) mod inbox;
 pub(crate) mod lines;
 pub(crate) mod neighbours;
 pub(crate) mod nodes;
-pub(crate) mod origin;
-pub(crate) mod output;
 pub(crate) mod pool;
+pub(crate) mod queue;
 pub(crate) mod slots;
 pub(crate) mod text;
 pub(crate) mod timers;
 
-use crate::auth::values::Request;
-use crate::feed::FeedUp;
 use crate::mesh::{Batch, Feeder};
-use crate::shard::config::ShardConfig;
 use crate::shard::core::claims::Claims;
 use crate::shard::core::clock::Clock;
+use crate::shard::core::config::RouterConfig;
 use crate::shard::core::lines::Lines;
 use crate::shard::core::neighbours::Neighbours;
 use crate::shard::core::nodes::Nodes;
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::Pool;
 use crate::shard::core::timers::{TICK, Tick};
 use crate::shard::jobs::{Budget, LONG_PAUSE};
-use apispec::Table;
+use crate::shard::uplink::FeedUp;
 use base::ids::{ID_MAX, ShardId, ShardSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use identity::ConnId;
 use model::metrics::{Counter, Gauge, Metrics};
-use model::resume::ResumeToken;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Fraction of a shard's memory available for events of detached sessions.
@@ -42,7 +38,7 @@ const KEPT_MEMORY_PART: u64 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Core {
-    pub config: ShardConfig,
+    pub config: RouterConfig,
     pub me: ShardId,
     pub now: Instant,
     /// `now` in timer ticks.
@@ -56,19 +52,13 @@ pub(crate) struct Core {
     pub long_input_at: Instant,
     /// Buffers for output.
     pub pool: Pool,
-    /// Requests to the driver.
-    pub outputs: VecDeque<Output>,
     pub neighbours: Neighbours,
     /// The other nodes of the cluster.
     pub nodes: Nodes,
-    /// The routes of all API specifications.
-    pub apis: Arc<Table>,
     /// Changes for the control plane.
     pub claims: Claims,
     pub reports: VecDeque<FeedUp>,
     pub lines: Lines,
-    /// Requests of clients that are logging in.
-    pub logins: VecDeque<Request>,
     /// The connection whose message is being handled, or that caused it.
     pub feeder: Feeder,
     /// Connections whose queued replies exceed the limit, each with the connection that sent one of them.
@@ -83,7 +73,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub fn new(config: ShardConfig, now: Instant) -> Self {
+    pub fn new(config: RouterConfig, now: Instant) -> Self {
         Self {
             me: config.shard,
             now,
@@ -94,14 +84,11 @@ impl Core {
             budget: Budget::new(),
             long_input_at: now,
             pool: Pool::default(),
-            outputs: VecDeque::new(),
             neighbours: Neighbours::new(config.shards),
             nodes: Nodes::default(),
-            apis: Arc::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),
             lines: Lines::default(),
-            logins: VecDeque::new(),
             feeder: Feeder::Nobody,
             crowded: Vec::new(),
             partial_bytes: 0,
@@ -193,10 +180,6 @@ impl Core {
     #[inline]
     pub fn feeder_of(&self, id: ConnId) -> Feeder {
         Feeder::Here { shard: self.me, slot: id.slot, generation: id.generation }
-    }
-
-    pub fn resume_token(&mut self) -> ResumeToken {
-        ResumeToken::new(&self.config.resume.entropy.draw(), self.me, self.config.epoch)
     }
 
     /// Sets the gauges and reports all metrics to the uplink thread.

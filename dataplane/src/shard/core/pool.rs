@@ -5,7 +5,7 @@ use codec::transport::Spares;
 use std::collections::VecDeque;
 
 /// Bytes to send on one connection, in order. The driver owns them while the kernel reads them and returns
-/// them to [`crate::shard::Shard::sent`].
+/// them to the shard afterwards.
 #[derive(Debug, Default)]
 pub struct SendBuf {
     /// Not empty when taken from a shard.

@@ -1,6 +1,6 @@
 //! A sparse map from slots to values, and a pool of slots.
 
-use crate::shard::core::output::ConnId;
+use identity::ConnId;
 
 /// An empty slot costs one pointer.
 #[derive(Debug)]

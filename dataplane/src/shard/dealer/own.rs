@@ -3,10 +3,10 @@
 use crate::mesh::{Caller, Owner, Terms};
 use crate::shard::context::{Clients, Context};
 use crate::shard::dealer::Dealer;
-use crate::shard::values::identity::Disclosed;
 use crate::shard::values::{Answer, Answering, Calling, Route};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Disclosed;
 use model::config::Outbound;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

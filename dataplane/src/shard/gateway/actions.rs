@@ -55,7 +55,7 @@ impl Exchange<'_> {
             Action::Call(wamp) => return self.run_wamp(&request, operation, Verb::Call, wamp),
             Action::Publish(wamp) => return self.run_wamp(&request, operation, Verb::Publish, wamp),
             Action::Endpoint(endpoint) => {
-                let time = self.core().config.gateway.timeout;
+                let time = self.clients().config.gateway.timeout;
                 (self.endpoints.begin(self.sessions, token, &request, endpoint), time)
             }
             Action::Forward(forward) => {
@@ -90,8 +90,9 @@ impl Exchange<'_> {
 
     /// `part`: what errors call it.
     pub fn read_form(&mut self, part: &str, bytes: &[u8], charset: Charset) -> Result<Form, Failure> {
+        let fields_max = self.clients().config.gateway.form_fields_max as usize;
         let core = self.core();
-        let form = Form::read(bytes, charset, core.config.gateway.form_fields_max as usize);
+        let form = Form::read(bytes, charset, fields_max);
         let form = form.map_err(|error| Failure::of_form(part, error))?;
         core.budget.spend(bytes.len() * DECODE_NS + form.field_count() * FIELD_NS);
         Ok(form)
@@ -142,12 +143,10 @@ impl Exchange<'_> {
         }
         let cx = &mut self.sessions.router.cx;
         // Forms and expressions can make a payload longer than its body.
-        if request.payload.bytes_len()
-            > cx.clients.at(self.slot).listener_config(&cx.core).message_max as usize
-        {
+        if request.payload.bytes_len() > cx.clients.listener(self.slot).message_max as usize {
             return Err(Problem::TooLarge.into());
         }
-        self.state.style.patience = if time.is_zero() { cx.core.config.gateway.timeout } else { time };
+        self.state.style.patience = if time.is_zero() { cx.clients.config.gateway.timeout } else { time };
         self.state.style.is_endless =
             self.state.style.streams && Procedure::of(request.uri).is_some_and(Procedure::is_stream);
         if !self.sessions.submit(self.session_slot(), &hosted::Request { options: &options, ..*request }) {

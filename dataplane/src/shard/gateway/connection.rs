@@ -1,8 +1,8 @@
 //! The life of a connection: reading requests, holding pipelined ones, deadlines and closing.
 
+use crate::shard::conn::conns::Conns;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::core::Core;
-use crate::shard::core::output::Output;
 use crate::shard::core::slots::SlotPool;
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::gateway::endpoints::Endpoints;
@@ -10,6 +10,7 @@ use crate::shard::gateway::forward::Forwards;
 use crate::shard::gateway::login::Login;
 use crate::shard::gateway::outcome::{Failure, Token};
 use crate::shard::gateway::respond::Style;
+use crate::shard::output::Output;
 use crate::shard::wamp::Sessions;
 use apispec::{Operation, Values};
 use base::uri::wamp;
@@ -87,6 +88,10 @@ pub(super) struct Exchange<'g> {
 }
 
 impl Exchange<'_> {
+    pub fn clients(&mut self) -> &mut Conns {
+        &mut self.sessions.router.cx.clients
+    }
+
     pub fn core(&mut self) -> &mut Core {
         &mut self.sessions.router.cx.core
     }
@@ -131,7 +136,7 @@ impl Exchange<'_> {
         }
         if self.state.held.len() <= HELD_BYTES_MAX && std::mem::take(&mut self.state.is_paused) {
             let id = self.conn().id;
-            self.core().outputs.push_back(Output::ResumeReads(id));
+            self.clients().outputs.push_back(Output::ResumeReads(id));
         }
     }
 
@@ -181,7 +186,7 @@ impl Exchange<'_> {
         let bytes_max = self.core().config.limits.http_head_max as usize;
         let Some(head) = self.state.reader.head_in_place(bytes, bytes_max)? else {
             if was_idle && !self.state.reader.is_idle() {
-                let time = self.core().config.timeouts.login;
+                let time = self.clients().config.timeouts.login;
                 self.wait(Step::Head, time);
             }
             return Ok(false);

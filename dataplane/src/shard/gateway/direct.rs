@@ -90,7 +90,7 @@ impl Exchange<'_> {
         let payload = Payload { args: args.as_deref(), kwargs: kwargs.as_deref() };
         let retain = direct.retain.then_some(("retain", Field::Bool(true)));
         let request = hosted::Request { verb, uri: &direct.uri, options: retain.as_slice(), payload };
-        let time_max = self.core().config.gateway.timeout;
+        let time_max = self.clients().config.gateway.timeout;
         self.submit(head, &request, direct.timeout.min(time_max)).map_err(|failure| {
             if failure.code != INVALID_BODY {
                 return failure;

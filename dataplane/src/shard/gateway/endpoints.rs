@@ -9,8 +9,6 @@
 use crate::auth::values::{self as auth, Answer, Hello, Password, Presented, Refusal, Step, TICKETS_SINCE};
 use crate::feed::FeedUp;
 use crate::shard::core::Core;
-use crate::shard::core::origin::Origin;
-use crate::shard::core::output::ConnId;
 use crate::shard::gateway::Gateway;
 use crate::shard::gateway::incoming::Incoming;
 use crate::shard::gateway::outcome::{Outcome, Token};
@@ -20,6 +18,8 @@ use crate::shard::wamp::authenticating::client;
 use apispec::{Endpoint, Form, parse_form};
 use base::limits::LOGIN_PLACE_BYTES;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::ConnId;
+use identity::Origin;
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,9 +95,10 @@ impl Endpoints {
             let hello =
                 Hello { realm, authid: Some(name), client: client(conn.origin, None), ..Hello::default() };
             self.checks.insert((slot, conn.id.generation), (number, keyword));
-            cx.core.logins.push_back(auth::Request {
+            let conn = conn.id;
+            cx.clients.login_requests.push_back(auth::Request {
                 shard,
-                conn: conn.id,
+                conn,
                 step: Step::Verify(Box::new(hello), password),
             });
         } else if parked.procedure.starts_with("oauth2.") {

@@ -1,6 +1,5 @@
 //! The action that passes a request on to another server, as a call of the router to the bridge.
 
-use crate::shard::core::origin::Origin;
 use crate::shard::dealer::own::BridgeAnswer;
 use crate::shard::gateway::Gateway;
 use crate::shard::gateway::connection::{Exchange, Step};
@@ -13,6 +12,7 @@ use base::ids::RealmId;
 use base::uri::wamp;
 use codec::http::Problem;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Origin;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl Forwards {
         };
         let cx = &mut sessions.router.cx;
         cx.core.budget.spend(REQUEST_NS + args.len());
-        if cx.core.config.listeners.iter().all(|listener| args.len() > listener.message_max as usize) {
+        if cx.clients.config.listeners.iter().all(|listener| args.len() > listener.message_max as usize) {
             return Some(Outcome::Failed(Problem::TooLarge.into()));
         }
         let realm = cx.routes.realm_of(RealmId::of(&request.route.realm));
@@ -68,7 +68,7 @@ impl Exchange<'_> {
         self.sessions
             .submit(self.session_slot(), &Request { verb: Verb::Call, uri: &uri, options: &[], payload });
         self.state.permit = Some(route.spec.clone());
-        let time = self.core().config.gateway.timeout;
+        let time = self.clients().config.gateway.timeout;
         self.wait(Step::Authorizing, time);
         Ok(false)
     }

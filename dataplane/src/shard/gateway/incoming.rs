@@ -1,11 +1,11 @@
 //! A request to a route of a specification, as its expressions see it.
 
-use crate::shard::core::origin::Origin;
 use crate::shard::gateway::connection::Exchange;
 use crate::shard::gateway::login::{Member, after_scheme};
 use apispec::{Context, Input, Route, parse_form};
 use codec::http::Request;
 use codec::wamp::OwnedValue;
+use identity::Origin;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;

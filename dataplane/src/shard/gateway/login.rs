@@ -1,13 +1,13 @@
 //! The credentials of a request, and the session that a connection keeps for them.
 
 use crate::auth::values::Presented;
-use crate::shard::core::origin::Origin;
-use crate::shard::core::output::ConnId;
 use crate::shard::gateway::connection::{Exchange, Step};
 use crate::shard::gateway::outcome::Failure;
 use crate::shard::gateway::respond::Style;
-use crate::shard::values::identity::Identity;
 use crate::shard::wamp::hosted::Visitor;
+use identity::ConnId;
+use identity::Identity;
+use identity::Origin;
 
 use apispec::Security;
 use base::uri::wamp;
@@ -137,7 +137,7 @@ impl Exchange<'_> {
     ) -> Result<bool, Failure> {
         let origin = self.conn().origin;
         let cx = &self.sessions.router.cx;
-        let (config, now) = (&cx.core.config, cx.core.now);
+        let (config, now) = (&cx.clients.config, cx.core.now);
         let realm = realm.unwrap_or(&config.gateway.realm);
         let is_new_request = self.state.step == Step::Head;
         let is_foreign_page = self.state.style.is_foreign_page;
@@ -192,7 +192,7 @@ impl Exchange<'_> {
         let session =
             cx.clients.slots[login.session.slot as usize].as_ref().and_then(|conn| conn.session.as_ref());
         let Some((session, member)) = session.zip(login.member.as_ref()) else { return false };
-        cx.core.now < login.since + cx.core.config.gateway.recheck
+        cx.core.now < login.since + cx.clients.config.gateway.recheck
             && Rc::ptr_eq(&session.identity, &member.identity)
             && cx.routes.realms[session.realm as usize].rights.version == member.policy
     }
@@ -215,7 +215,7 @@ impl Exchange<'_> {
         if let Some(login) = self.state.login.take()
             && self.sessions.close_hosted(login.session)
         {
-            let first = self.core().config.hosted_slots().start;
+            let first = self.clients().config.hosted_slots().start;
             self.session_slots.give_back(login.session.slot - first);
         }
     }

@@ -100,7 +100,7 @@ impl Gateway {
     /// Cleans up after the end of a connection or of its session.
     #[cold]
     pub fn ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
-        let slots = sessions.router.cx.core.config.hosted_slots();
+        let slots = sessions.router.cx.clients.config.hosted_slots();
         if !slots.contains(&ended.id.slot) {
             self.remove(sessions, ended.id.slot);
         } else if !ended.keeps_slot {

@@ -290,7 +290,7 @@ impl Exchange<'_> {
 
     /// Waits so long for the next result, but only until a keep-alive is due.
     fn wait_in_stream(&mut self, time: Duration) {
-        let interval = self.core().config.gateway.ping_interval;
+        let interval = self.clients().config.gateway.ping_interval;
         self.wait(Step::Streaming, time.min(interval));
     }
 
@@ -316,7 +316,7 @@ impl Exchange<'_> {
     fn end_response(&mut self) {
         self.state.operation = None;
         let stays = self.state.style.manner.keep_alive && !self.core().draining;
-        let time = self.core().config.gateway.keep_alive;
+        let time = self.clients().config.gateway.keep_alive;
         self.wait(if stays { Step::Head } else { Step::Closing }, time);
     }
 }

@@ -32,11 +32,11 @@ impl Exchange<'_> {
         whole: Option<Cow<'b, [u8]>>,
         rest: &mut &'b [u8],
     ) -> Result<(), Failure> {
-        self.sessions.router.cx.clients.follow_proxy(&self.sessions.router.cx.core, self.slot, head);
+        self.sessions.router.cx.clients.follow_proxy(self.slot, head);
         let mut room = HeaderRoom::default();
         let head = Request::parse(head, &mut room)?;
         let cx = &mut self.sessions.router.cx;
-        let listener = cx.clients.at(self.slot).listener_config(&cx.core);
+        let listener = cx.clients.listener(self.slot);
         if is_wamp_path(listener, head.path) {
             self.state.step = Step::Misdirected;
             return Ok(());
@@ -44,9 +44,9 @@ impl Exchange<'_> {
         self.state.style.read(&head, listener)?;
         let path = apispec::normalize(head.path).ok_or(Problem::Malformed("the path is malformed"))?;
         let body = Body { whole, rest };
-        match cx.core.apis.find(head.host, &path).cloned() {
+        match cx.clients.apis.find(head.host, &path).cloned() {
             Some(route) => self.serve_route(&head, &route, &path, body),
-            None if cx.core.config.gateway.direct => self.serve_direct(&head, &path, body),
+            None if cx.clients.config.gateway.direct => self.serve_direct(&head, &path, body),
             None => Err(Problem::Path.into()),
         }
     }
@@ -61,7 +61,7 @@ impl Exchange<'_> {
         }
         let direct = Direct::read(target, head, &mut self.state.style)?;
         let shown = Shown::read(head, None, &mut self.state.style)?;
-        let time = self.core().config.gateway.timeout;
+        let time = self.clients().config.gateway.timeout;
         if self.log_in(direct.realm.as_deref(), direct.serializer, &shown)?
             && let Some(body) = self.read_body(head, body, usize::MAX, time)?
         {
@@ -136,7 +136,7 @@ impl Exchange<'_> {
     ) -> Result<Option<Cow<'b, [u8]>>, Failure> {
         if whole.is_none() {
             let cx = &mut self.sessions.router.cx;
-            let message_max = cx.clients.at(self.slot).listener_config(&cx.core).message_max as usize;
+            let message_max = cx.clients.listener(self.slot).message_max as usize;
             self.state.reader.expect(head.length, bytes_max.min(message_max))?;
             whole = self.state.reader.body_in_place(rest)?;
         }

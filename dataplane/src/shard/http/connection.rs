@@ -3,7 +3,6 @@
 use crate::mesh::{TransportAnswer, TransportRequest};
 use crate::shard::conn::Phase;
 use crate::shard::conn::http_side::{Ended, Http, is_for_gateway};
-use crate::shard::core::output::ConnId;
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::http::{Requester, Transports};
 use crate::shard::wamp::Sessions;
@@ -15,6 +14,7 @@ use codec::http::{
 };
 use codec::transport::Credentials;
 use codec::wamp::Serializer;
+use identity::ConnId;
 use model::config::Http as Settings;
 use model::metrics::Counter;
 use std::time::Duration;
@@ -157,16 +157,16 @@ impl Transports {
                 let head = connection.reader.head_in_place(bytes, bytes_max)?;
                 if was_idle && (head.is_some() || !connection.reader.is_idle()) {
                     let cx = &mut sessions.router.cx;
-                    cx.clients.set_deadline(&cx.core, slot, cx.core.config.timeouts.login);
+                    cx.clients.set_deadline(&cx.core, slot, cx.clients.config.timeouts.login);
                 }
                 let Some(head) = head else { return Ok(false) };
                 let cx = &mut sessions.router.cx;
-                if is_for_gateway(&cx.core, cx.clients.at(slot).listener_config(&cx.core), &head) {
+                if is_for_gateway(&cx.clients, cx.clients.listener(slot), &head) {
                     connection.held = [&head[..], std::mem::take(bytes)].concat();
                     connection.step = Step::Misdirected;
                     return Ok(false);
                 }
-                cx.clients.follow_proxy(&cx.core, slot, &head);
+                cx.clients.follow_proxy(slot, &head);
                 self.take_head(sessions, slot, &Head::parse(&head)?)?;
                 Ok(true)
             }
@@ -176,7 +176,7 @@ impl Transports {
     /// Handles a well-formed request head. Errors are answered before the connection is closed.
     fn take_head(&mut self, sessions: &mut Sessions, slot: u32, head: &Head) -> Result<(), Problem> {
         let cx = &mut sessions.router.cx;
-        let listener = cx.clients.at(slot).listener_config(&cx.core);
+        let listener = cx.clients.listener(slot);
         let origin = head.origin.as_ref().map(|origin| origin.as_bytes());
         let admits = origin.is_none_or(|origin| listener.admits(origin));
         let names = origin.is_some_and(|origin| listener.names(origin));
@@ -268,7 +268,7 @@ impl Transports {
         };
         let Some(id) = id else { return };
         let cx = &mut sessions.router.cx;
-        let poll = cx.core.config.http.as_ref().map_or(Duration::ZERO, |http| http.settings.poll_timeout);
+        let poll = cx.clients.config.http.as_ref().map_or(Duration::ZERO, |http| http.settings.poll_timeout);
         let connection = self.connection(slot);
         connection.step = Step::Asked;
         connection.asked = Some((kind, id));
@@ -293,7 +293,7 @@ impl Transports {
             None => self.refuse_with(sessions, slot, Problem::Unavailable, true),
             Some(id) => {
                 let cx = &mut sessions.router.cx;
-                cx.clients.keep_credentials(&cx.core, id.slot, credentials);
+                cx.clients.keep_credentials(id.slot, credentials);
                 let transport = cx.clients.at(id.slot);
                 transport.origin = transport.origin.for_page(self.connection(slot).is_foreign_page);
                 let body = http::opened(opening, id);
@@ -438,7 +438,7 @@ impl Transports {
             return sessions.forget(slot);
         }
         let interval = ticks(ping_interval(sessions));
-        let patience: Tick = interval + ticks(sessions.router.cx.core.config.timeouts.ping_timeout);
+        let patience: Tick = interval + ticks(sessions.router.cx.clients.config.timeouts.ping_timeout);
         let connection = self.connection(slot);
         match connection.step {
             Step::Stream if sending && tick - last_heard >= patience => {
@@ -503,7 +503,7 @@ impl Transports {
 }
 
 fn settings(sessions: &Sessions) -> Option<&Settings> {
-    sessions.router.cx.core.config.http.as_ref().map(|http| &http.settings)
+    sessions.router.cx.clients.config.http.as_ref().map(|http| &http.settings)
 }
 
 fn ping_interval(sessions: &Sessions) -> Duration {

@@ -20,12 +20,12 @@ pub(crate) mod transport;
 
 use crate::mesh::{Batch, Item, TransportAnswer, TransportRequest};
 use crate::shard::conn::http_side::{Ended, Http};
-use crate::shard::core::output::ConnId;
 use crate::shard::core::slots::{SlotPool, Slots};
 use crate::shard::wamp::Sessions;
 use base::ids::ShardId;
 use codec::http::{Kind, TransportId};
 use connection::HttpConnection;
+use identity::ConnId;
 use transport::Transport;
 
 /// The HTTP connections and transports of a shard.

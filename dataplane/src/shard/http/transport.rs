@@ -3,10 +3,10 @@
 use crate::mesh::{TransportAnswer, TransportRequest};
 use crate::shard::conn::http_side::{Ended, Http};
 use crate::shard::conn::{Conn, Phase};
-use crate::shard::core::output::Flow;
 use crate::shard::core::timers::{Tick, ticks};
 use crate::shard::http::staged::{Form, Staged};
 use crate::shard::http::{Requester, Transports};
+use crate::shard::output::Flow;
 use crate::shard::wamp::Sessions;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
@@ -67,7 +67,7 @@ impl Transports {
             cx.core.metrics.count(Counter::ConnectionsRefused);
             return None;
         }
-        let Some(id) = self.slot_pool.take(cx.core.config.transport_slots()) else {
+        let Some(id) = self.slot_pool.take(cx.clients.config.transport_slots()) else {
             cx.core.metrics.count(Counter::LimitReached);
             return None;
         };
@@ -75,7 +75,7 @@ impl Transports {
             self.slot_pool.give_back(id.slot);
             return None;
         }
-        let http = cx.core.config.http.as_mut().expect("transports exist only if HTTP is configured");
+        let http = cx.clients.config.http.as_mut().expect("transports exist only if HTTP is configured");
         let secret = *http.entropy.draw().first_chunk().expect("the entropy source returns 32 bytes");
         let serializer = opening.subprotocol.serializer;
         let mut conn = Conn::new(id, listener, origin, cx.core.tick);
@@ -158,10 +158,11 @@ impl Transports {
         body: &[u8],
     ) {
         let cx = &mut sessions.router.cx;
+        let listener_max = cx.clients.listener(slot).message_max as usize;
         let conn = cx.clients.at(slot);
         let id = conn.id;
         let bytes_max = match conn.phase {
-            Phase::Open | Phase::Leaving => conn.listener_config(&cx.core).message_max as usize,
+            Phase::Open | Phase::Leaving => listener_max,
             _ => LOGIN_MESSAGE_BYTES_MAX,
         };
         let problem = match () {
@@ -220,7 +221,14 @@ impl Transports {
 
     fn handle_receive(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
         let core = &sessions.router.cx.core;
-        let http = core.config.http.as_ref().expect("transports exist only if HTTP is configured");
+        let http = sessions
+            .router
+            .cx
+            .clients
+            .config
+            .http
+            .as_ref()
+            .expect("transports exist only if HTTP is configured");
         let until = core.tick + ticks(http.settings.poll_timeout);
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.kind == Kind::LongPoll {
@@ -331,7 +339,7 @@ impl Transports {
     fn handle_deadline(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
         let Some(transport) = self.open.get(slot) else { return false };
         let cx = &mut sessions.router.cx;
-        let http = cx.core.config.http.as_ref().expect("transports exist only if HTTP is configured");
+        let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");
         let idle = ticks(http.settings.idle_timeout);
         let (tick, conn) = (cx.core.tick, cx.clients.at(slot));
         let is_left = !conn.out.is_empty() || !transport.staged.is_empty();

@@ -16,6 +16,7 @@ use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::router::Router;
 use crate::shard::routes::spread::Waiting;
 use crate::shard::routes::{creation_topics, endings};
+use crate::shard::sessions::SessionTable;
 use base::ids::RouteKind;
 
 /// A change that waits for the answers to its query.
@@ -39,7 +40,7 @@ impl PendingChange {
 impl Meta {
     /// Publishes meta events for changes of subscriptions and registrations, and queries who else holds them.
     #[cold]
-    pub fn publish_changes(&mut self, router: &mut Router) {
+    pub fn publish_changes(&mut self, router: &mut Router<impl SessionTable>) {
         while let Some(change) = router.cx.changes.pop_front() {
             match change {
                 Change::Held { about, session, slot, created } => {
@@ -72,7 +73,7 @@ impl Meta {
         }
     }
 
-    fn query_holders(&mut self, router: &mut Router, change: PendingChange) {
+    fn query_holders(&mut self, router: &mut Router<impl SessionTable>, change: PendingChange) {
         let About { realm, kind, id, .. } = *change.about();
         let slot = match &change {
             PendingChange::End { gone, .. } => gone.slot,
@@ -88,7 +89,7 @@ impl Meta {
     }
 
     /// A query token that maps to the same relay lanes as the publications of the session in a slot.
-    fn token_for_lane_of(&mut self, router: &mut Router, slot: u32) -> u64 {
+    fn token_for_lane_of(&mut self, router: &mut Router<impl SessionTable>, slot: u32) -> u64 {
         loop {
             let token = router.cx.core.token();
             if router.cx.relay.lane_of(0, token as u32) == router.cx.relay.lane_of(0, slot) {
@@ -98,7 +99,7 @@ impl Meta {
     }
 
     /// Completes a change after the answers or the time limit. Known routes replace missing answers.
-    pub(super) fn finish_change(&mut self, router: &mut Router, number: u64, part: &Part) {
+    pub(super) fn finish_change(&mut self, router: &mut Router<impl SessionTable>, number: u64, part: &Part) {
         let Some(change) = self.queries.changes.remove(&number) else { return };
         let about = change.about();
         let decides = self.queries.endings.get(&about.key()) == Some(&number);
@@ -117,7 +118,7 @@ impl Meta {
             PendingChange::End { gone, waiting, .. } => {
                 if !decides || is_held || self.holds(router, &gone.about) {
                     if let Some(Waiting { owner, request }) = waiting
-                        && router.cx.clients.session_of(owner).is_some()
+                        && router.cx.clients.of_owner(owner).is_some()
                     {
                         router.cx.tell(owner.slot, Tell::Ended { kind: gone.about.kind, request });
                     }
@@ -132,7 +133,7 @@ impl Meta {
     }
 
     /// Whether a local session holds it.
-    fn holds(&self, router: &mut Router, about: &About) -> bool {
+    fn holds(&self, router: &mut Router<impl SessionTable>, about: &About) -> bool {
         match about.kind {
             RouteKind::Topic => router.broker.of_id(about.realm, about.id).is_some(),
             RouteKind::Procedure => router.dealer.of_id(about.realm, about.id).next().is_some(),
@@ -141,6 +142,6 @@ impl Meta {
 }
 
 /// Whether other shards or nodes hold it, according to the known routes.
-fn is_elsewhere(router: &Router, about: &About) -> bool {
+fn is_elsewhere(router: &Router<impl SessionTable>, about: &About) -> bool {
     router.cx.routes.is_elsewhere(about.realm, (about.kind, about.policy, &about.uri))
 }

@@ -1,11 +1,12 @@
 //! Questions of the control plane, which administrators ask it: the meta API without a session.
 
-use crate::feed::FeedUp;
 use crate::shard::meta::gather::{Asker, realm_of};
 use crate::shard::meta::procedures::{Arguments, Refused, question, refuse, result};
 use crate::shard::meta::query::{Part, Query};
 use crate::shard::meta::{Meta, survey};
 use crate::shard::router::Router;
+use crate::shard::sessions::SessionTable;
+use crate::shard::uplink::FeedUp;
 use base::ids::RealmId;
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
@@ -13,13 +14,18 @@ use model::security::order::{Order, Reply};
 
 impl Meta {
     /// Answers with [`FeedUp::Told`] under this number, at once or when all shards and nodes have answered.
-    pub fn asked_by_control(&mut self, router: &mut Router, number: u64, order: &Order) {
+    pub fn asked_by_control(&mut self, router: &mut Router<impl SessionTable>, number: u64, order: &Order) {
         if let Err((uri, text)) = self.begin(router, number, order) {
             tell(router, number, Reply::failed(uri, text));
         }
     }
 
-    fn begin(&mut self, router: &mut Router, number: u64, order: &Order) -> Result<(), Refused> {
+    fn begin(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        number: u64,
+        order: &Order,
+    ) -> Result<(), Refused> {
         let id = RealmId::of(&order.asker.realm);
         let part = |text: &str| (!text.is_empty()).then_some(text.as_bytes().to_vec());
         let (args, kwargs) = (part(&order.args), part(&order.kwargs));
@@ -39,7 +45,12 @@ impl Meta {
     }
 
     /// Without `part`, too many queries were open.
-    pub(super) fn tell_control(router: &mut Router, number: u64, query: &Query, part: Option<Part>) {
+    pub(super) fn tell_control(
+        router: &mut Router<impl SessionTable>,
+        number: u64,
+        query: &Query,
+        part: Option<Part>,
+    ) {
         let reply = match part {
             None => Reply::failed(wamp::UNAVAILABLE, "too many questions to the router are under way"),
             // The realm is only needed for the ids of routes, which nobody asks for.
@@ -59,6 +70,6 @@ impl Meta {
     }
 }
 
-fn tell(router: &mut Router, number: u64, reply: Reply) {
+fn tell(router: &mut Router<impl SessionTable>, number: u64, reply: Reply) {
     router.cx.core.reports.push_back(FeedUp::Told { number, reply: Box::new(reply) });
 }

@@ -5,14 +5,14 @@
 
 use crate::shard::context::{About, Gone};
 use crate::shard::meta::Meta;
-use crate::shard::meta::look::session_details;
 use crate::shard::meta::procedures::route_details;
 use crate::shard::meta::query::RouteInfo;
 use crate::shard::router::Router;
 use crate::shard::routes::creation_topics;
-use crate::shard::session::Session;
+use crate::shard::sessions::SessionTable;
 use base::ids::RouteKind;
 use codec::wamp::OwnedValue;
+use identity::Identity;
 
 /// Identifies a subscription or registration, whoever holds it: kind, realm, id.
 pub(super) type Key = (RouteKind, u32, u64);
@@ -27,7 +27,7 @@ impl Meta {
     /// Publishes to a topic of the router, for sessions that may use the meta API.
     fn announce(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         slot: u32,
         realm: u32,
         topic: &str,
@@ -40,31 +40,39 @@ impl Meta {
     }
 
     /// Publishes `on_join` for a session that was just welcomed.
-    pub fn joined(&mut self, router: &mut Router, slot: u32) {
+    pub fn joined(&mut self, router: &mut Router<impl SessionTable>, slot: u32) {
         let topic = "wamp.session.on_join";
-        let realm = router.cx.clients.session(slot).realm;
+        let realm = router.cx.clients.joined(slot).realm;
         if router.cx.routes.subscribed_router_topic(realm, topic).is_none() {
             return;
         }
-        let conn = router.cx.clients.at(slot);
-        let Some(session) = &conn.session else { return };
-        let details = session_details(conn, session);
+        let details = router.cx.clients.describe(slot).into();
         self.announce(router, slot, realm, topic, vec![details], None);
     }
 
     /// Publishes `on_leave` for a session that ends, before it loses its subscriptions and registrations.
-    pub fn left(&mut self, router: &mut Router, slot: u32, session: &Session) {
+    pub fn left(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        slot: u32,
+        (session, realm): (u64, u32),
+        identity: &Identity,
+    ) {
         let topic = "wamp.session.on_leave";
-        if session.silent || router.cx.routes.subscribed_router_topic(session.realm, topic).is_none() {
+        if router.cx.routes.subscribed_router_topic(realm, topic).is_none() {
             return;
         }
-        let identity = &session.identity;
-        let args = vec![session.id.into(), (*identity.authid).into(), (*identity.authrole).into()];
-        self.announce(router, slot, session.realm, topic, args, None);
+        let args = vec![session.into(), (*identity.authid).into(), (*identity.authrole).into()];
+        self.announce(router, slot, realm, topic, args, None);
     }
 
     /// Publishes that a session is the first holder since `created`: the time, and the invocation policy.
-    pub(super) fn publish_first(&mut self, router: &mut Router, held: &Gone, created: (u64, &'static str)) {
+    pub(super) fn publish_first(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        held: &Gone,
+        created: (u64, &'static str),
+    ) {
         let Gone { about, session, slot } = held;
         let (policy, uri, invoke) = (about.policy, about.uri.to_string(), created.1.to_owned());
         let details =
@@ -74,7 +82,12 @@ impl Meta {
     }
 
     /// Publishes to `topic` that a session holds a subscription or registration, or no longer does.
-    pub(super) fn publish_holder(&mut self, router: &mut Router, holder: &Gone, topic: &str) {
+    pub(super) fn publish_holder(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        holder: &Gone,
+        topic: &str,
+    ) {
         let Gone { about, session, slot } = holder;
         let args = vec![(*session).into(), about.id.into()];
         self.announce(router, *slot, about.realm, topic, args, Some((key(about.kind), &*about.uri)));

@@ -15,6 +15,7 @@ use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::meta::survey::Survey;
 use crate::shard::meta::{Meta, events};
 use crate::shard::router::Router;
+use crate::shard::sessions::SessionTable;
 use base::ids::{RealmId, ShardId, ShardSet};
 use codec::wamp::OwnedValue;
 use foldhash::fast::RandomState;
@@ -129,7 +130,13 @@ impl Queries {
 
 impl Meta {
     /// Sends a query to all shards and nodes. Returns its token unless it was answered at once.
-    pub fn ask(&mut self, router: &mut Router, asker: Asker, realm: u32, query: Query) -> Option<u64> {
+    pub fn ask(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        asker: Asker,
+        realm: u32,
+        query: Query,
+    ) -> Option<u64> {
         if !self.queries.has_room(asker, &query) {
             router.cx.core.metrics.count(Counter::LimitReached);
             self.finish(router, asker, &query, None);
@@ -165,7 +172,7 @@ impl Meta {
     /// that will answer, and whether any could not be reached.
     fn send_query(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         asker: Asker,
         realm: u32,
         token: u64,
@@ -193,7 +200,7 @@ impl Meta {
 
     pub fn asked_by_shard(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         from: ShardId,
         realm: RealmId,
         token: u64,
@@ -210,7 +217,13 @@ impl Meta {
     }
 
     /// Sends this shard's part of the answer to the asking shard, which may be this one.
-    pub fn answer_shard(&mut self, router: &mut Router, to: ShardId, token: u64, part: Part) {
+    pub fn answer_shard(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        to: ShardId,
+        token: u64,
+        part: Part,
+    ) {
         if to == router.cx.core.me {
             return self.receive_part(router, to, token, Some(part));
         }
@@ -221,7 +234,13 @@ impl Meta {
     }
 
     /// Handles a query of another node. Returns false if it is malformed.
-    pub fn asked_by_node(&mut self, router: &mut Router, asker: Asker, realm: RealmId, query: &[u8]) -> bool {
+    pub fn asked_by_node(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        asker: Asker,
+        realm: RealmId,
+        query: &[u8],
+    ) -> bool {
         let Some(query) = Query::unpack(query) else { return false };
         match realm_of(router, realm, &query) {
             Some(realm) => {
@@ -232,11 +251,23 @@ impl Meta {
         true
     }
 
-    pub fn answer_from_shard(&mut self, router: &mut Router, from: ShardId, token: u64, part: &[u8]) {
+    pub fn answer_from_shard(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        from: ShardId,
+        token: u64,
+        part: &[u8],
+    ) {
         self.receive_part(router, from, token, Part::unpack(part));
     }
 
-    fn receive_part(&mut self, router: &mut Router, from: ShardId, token: u64, part: Option<Part>) {
+    fn receive_part(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        from: ShardId,
+        token: u64,
+        part: Option<Part>,
+    ) {
         if let Some(open) = self.queries.open.get_mut(&token)
             && open.shards.contains(from)
         {
@@ -246,7 +277,13 @@ impl Meta {
     }
 
     /// Handles the answer of another node. Returns false if it is malformed.
-    pub fn answer_from_node(&mut self, router: &mut Router, node: u16, token: u64, part: &[u8]) -> bool {
+    pub fn answer_from_node(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        node: u16,
+        token: u64,
+        part: &[u8],
+    ) -> bool {
         let Some(part) = Part::unpack(part) else { return false };
         if let Some(open) = self.queries.open.get_mut(&token)
             && open.nodes.contains(node)
@@ -259,7 +296,7 @@ impl Meta {
         true
     }
 
-    fn add_part(&mut self, router: &mut Router, token: u64, part: Option<Part>) {
+    fn add_part(&mut self, router: &mut Router<impl SessionTable>, token: u64, part: Option<Part>) {
         let Some(open) = self.queries.open.get_mut(&token) else { return };
         open.part.partial |= part.is_none();
         open.part.add(part.unwrap_or_default(), &open.query);
@@ -269,13 +306,13 @@ impl Meta {
         }
     }
 
-    fn finish_query(&mut self, router: &mut Router, token: u64) {
+    fn finish_query(&mut self, router: &mut Router<impl SessionTable>, token: u64) {
         let Some(open) = self.queries.take(token) else { return };
         self.finish(router, open.asker, &open.query, Some(open.part));
     }
 
     /// Stops waiting for a node whose queries were lost with a lane.
-    pub fn queries_lost(&mut self, router: &mut Router, node: u16, lane: usize) {
+    pub fn queries_lost(&mut self, router: &mut Router<impl SessionTable>, node: u16, lane: usize) {
         let is_of_lane = |token: &u64| router.cx.relay.lane_of(node, *token as u32) == lane;
         let tokens: Vec<u64> = self.queries.open.keys().copied().filter(is_of_lane).collect();
         for token in tokens {
@@ -293,7 +330,7 @@ impl Meta {
     }
 
     /// Answers queries whose time is up with the parts that have arrived.
-    pub fn end_late_queries(&mut self, router: &mut Router) {
+    pub fn end_late_queries(&mut self, router: &mut Router<impl SessionTable>) {
         while let Some((at, token)) = self.queries.deadlines.first().copied()
             && at <= router.cx.core.now
         {
@@ -305,7 +342,13 @@ impl Meta {
     }
 
     /// Passes the answer to whoever sent the query. Without `part`, there was no room for the query.
-    fn finish(&mut self, router: &mut Router, asker: Asker, query: &Query, part: Option<Part>) {
+    fn finish(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        asker: Asker,
+        query: &Query,
+        part: Option<Part>,
+    ) {
         match asker {
             Asker::Session(caller) => self.answer_query(router, caller, query, part),
             Asker::Node { slot, circuit, token } => {
@@ -325,7 +368,7 @@ impl Meta {
 }
 
 /// The index of the realm in which a query runs. Surveys of all realms need none to exist.
-pub(super) fn realm_of(router: &mut Router, realm: RealmId, query: &Query) -> Option<u32> {
+pub(super) fn realm_of(router: &mut Router<impl SessionTable>, realm: RealmId, query: &Query) -> Option<u32> {
     if Survey::of(query).is_some_and(Survey::spans_realms) {
         return Some(router.cx.routes.realm_of(RealmId::of(ADMIN_REALM)));
     }

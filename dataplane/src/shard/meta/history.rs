@@ -12,14 +12,15 @@ use crate::shard::broker::history::Key;
 use crate::shard::broker::history::event::Event;
 use crate::shard::broker::history::log::{Filter, Selection};
 use crate::shard::broker::history::stamp::{first_of, last_of, ms_of};
-use crate::shard::conn::delivery::TRUST;
 use crate::shard::core::clock::{iso_8601, rfc_3339};
 use crate::shard::meta::Meta;
 use crate::shard::meta::gather::Asker;
 use crate::shard::meta::procedures::{Arguments, Refused, send_result};
 use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::router::Router;
+use crate::shard::sessions::{SessionInfo, SessionTable};
 use crate::shard::values::Route;
+use crate::shard::values::TRUST;
 use crate::shard::values::extra::Extra;
 use base::ids::{Match, RouteKind};
 use base::uri::wamp;
@@ -194,19 +195,27 @@ pub(crate) fn is_reverse(query: &Query) -> bool {
 
 impl Meta {
     /// Builds the query for `wamp.subscription.get_events`.
-    pub fn events_query(router: &mut Router, slot: u32, given: &Arguments) -> Result<Query, Refused> {
+    pub fn events_query(
+        router: &mut Router<impl SessionTable>,
+        slot: u32,
+        given: &Arguments,
+    ) -> Result<Query, Refused> {
         let id = given.id(0, "subscription")?;
         let limit = |value: &OwnedValue| value.as_whole().filter(|limit| *limit > 0);
         let limit = given.option("limit", "a positive integer", limit)?;
         let limit = limit.map_or(EVENTS_MAX, |limit| (limit as usize).min(EVENTS_MAX));
-        let identity = &router.cx.clients.session(slot).identity;
+        let identity = router.cx.clients.joined(slot).identity;
         let wanted = Wanted::read(given, &identity.authid, &identity.authrole)?;
         let op = if wanted.names_publications() { Op::FindEvents } else { Op::GetEvents };
         Ok(Query { kind: RouteKind::Topic, id, limit, details: wanted.pack(), ..Query::new(op) })
     }
 
     /// Starts a search if this shard has the subscription. `count` is 1 if it keeps the history.
-    pub fn start_event_search(router: &mut Router, realm: u32, query: &Query) -> (Part, Option<Selection>) {
+    pub fn start_event_search(
+        router: &mut Router<impl SessionTable>,
+        realm: u32,
+        query: &Query,
+    ) -> (Part, Option<Selection>) {
         let mut part = Part::default();
         let Some(topic) = router.broker.of_id(realm, query.id) else { return (part, None) };
         part.add_route(topic.into());
@@ -231,7 +240,7 @@ impl Meta {
     /// Handles the collected answers: sends the second query if one is needed, else answers the call.
     pub fn finish_events(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         caller: Caller,
         realm: u32,
         query: &Query,
@@ -260,7 +269,7 @@ impl Meta {
         }
         let is_pattern = part.routes.first().is_some_and(|route| route.policy != Match::Exact);
         if is_pattern
-            && router.cx.clients.session(caller.owner.slot).rules.off.has(Feature::PatternBasedSubscription)
+            && router.cx.clients.joined(caller.owner.slot).off.has(Feature::PatternBasedSubscription)
         {
             let text = "pattern_based_subscription is switched off for this session";
             return router.dealer.answer_error(&mut router.cx, caller, wamp::NOT_AUTHORIZED, text);
@@ -290,7 +299,7 @@ impl Meta {
 
     fn ask_events(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         caller: Caller,
         realm: u32,
         query: &Query,
@@ -302,9 +311,15 @@ impl Meta {
         }
     }
 
-    fn answer_events(router: &mut Router, caller: Caller, query: &Query, part: &Part, unknown: &[u64]) {
-        let conn = router.cx.clients.at(caller.owner.slot);
-        let (to, wants_trust_level) = (conn.serializer, conn.wants_trust_level);
+    fn answer_events(
+        router: &mut Router<impl SessionTable>,
+        caller: Caller,
+        query: &Query,
+        part: &Part,
+        unknown: &[u64],
+    ) {
+        let SessionInfo { serializer: to, wants_trust_level, .. } =
+            router.cx.clients.joined(caller.owner.slot);
         let is_exact = part.routes.first().is_some_and(|route| route.policy == Match::Exact);
         let events: Vec<AnswerEvent> = part
             .events

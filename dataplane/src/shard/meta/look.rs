@@ -1,7 +1,6 @@
 //! Answers queries from this shard's own sessions, subscriptions and registrations.
 
 use crate::shard::broker::Topic;
-use crate::shard::conn::Conn;
 use crate::shard::dealer::Procedure;
 use crate::shard::meta::Meta;
 use crate::shard::meta::endings::{Ending, SessionFilter};
@@ -10,10 +9,9 @@ use crate::shard::meta::searches::Place;
 use crate::shard::meta::survey::{Subject, Survey};
 use crate::shard::router::Router;
 use crate::shard::routes::precedence::{Precedence, precedence};
-use crate::shard::session::Session;
+use crate::shard::sessions::SessionTable;
 use base::ids::{Match, RouteKind, ShardId};
 use base::uri::wamp;
-use codec::transport::Framing;
 use codec::wamp::{OwnedValue, Serializer};
 use model::metrics::Counter;
 
@@ -21,58 +19,6 @@ use model::metrics::Counter;
 const PEERS_AT_ONCE: usize = 2_048;
 /// Limit on the bytes that [`Op::ModifyDetails`] may add to a session's details.
 const DETAILS_BYTES_MAX: usize = 8 << 10;
-
-/// A session's details (WAMP, advanced profile, "Session Meta API").
-pub(crate) fn session_details(conn: &Conn, session: &Session) -> OwnedValue {
-    let identity = &session.identity;
-    let mut details = vec![
-        ("session".to_owned(), session.id.into()),
-        ("authid".to_owned(), (*identity.authid).into()),
-        ("authrole".to_owned(), (*identity.authrole).into()),
-        ("authmethod".to_owned(), identity.authmethod().into()),
-        ("authprovider".to_owned(), identity.authprovider().into()),
-        ("transport".to_owned(), transport_details(conn).into()),
-    ];
-    if session.details.iter().all(|(key, _)| key != "authextra") {
-        details.push(("authextra".to_owned(), identity.authextra()));
-    }
-    details.extend(session.details.iter().cloned());
-    OwnedValue::Dict(details)
-}
-
-pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
-    if let Some(mqtt) = &conn.mqtt {
-        let transport: [(&str, OwnedValue); 6] = [
-            ("type", if conn.framing.is_websocket() { "mqtt-websocket" } else { "mqtt" }.into()),
-            ("serializer", "bytes".into()),
-            ("peer", conn.origin.to_string().into()),
-            ("version", mqtt.version.name().into()),
-            ("client_id", (&*mqtt.client_id).into()),
-            ("keep_alive", u64::from(mqtt.keep_alive_s).into()),
-        ];
-        return transport.map(|(key, value)| (key.to_owned(), value)).into();
-    }
-    let transport = match (conn.transport_kind(), conn.shown_framing()) {
-        _ if conn.is_hosted() => "gateway",
-        (Some(kind), _) => kind.name(),
-        (None, Framing::RawSocket) => "rawsocket",
-        (None, _) => "websocket",
-    };
-    let transport: [(&str, OwnedValue); 3] = [
-        ("type", transport.into()),
-        ("serializer", serializer_name(conn.serializer).into()),
-        ("peer", conn.origin.to_string().into()),
-    ];
-    transport.map(|(key, value)| (key.to_owned(), value)).into()
-}
-
-const fn serializer_name(serializer: Serializer) -> &'static str {
-    match serializer {
-        Serializer::Json => "json",
-        Serializer::MsgPack => "msgpack",
-        Serializer::Cbor => "cbor",
-    }
-}
 
 /// Keys of a session's details that clients cannot change.
 pub(crate) const FIXED_DETAILS: [&str; 6] =
@@ -83,7 +29,7 @@ impl Meta {
     /// its query token, gets the answer later.
     pub fn answer_here(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         realm: u32,
         query: &Query,
         asker: (ShardId, u64),
@@ -103,8 +49,7 @@ impl Meta {
                 let holders = peers(router, realm, query);
                 part.count = holders.len() as u64;
                 if holders.len() <= PEERS_AT_ONCE {
-                    let slots = &router.cx.clients.slots;
-                    let id = |slot: &u32| Some(slots.get(*slot as usize)?.as_ref()?.session.as_ref()?.id);
+                    let id = |slot: &u32| Some(router.cx.clients.info(*slot)?.id);
                     part.ids[0].extend(holders.iter().filter_map(id).filter(|id| *id > query.after));
                     part.bound(query.limit);
                     return Some(part);
@@ -118,13 +63,13 @@ impl Meta {
                 Place::Events(selection)
             }
             Op::GetSession => {
-                let found = router.cx.clients.session_by_id(realm, query.session);
-                part.details = found.map(|(_, conn, session)| session_details(conn, session));
+                let found = router.cx.clients.slot_of(realm, query.session);
+                part.details = found.map(|slot| router.cx.clients.describe(slot).into());
                 part.count = part.details.is_some().into();
                 return Some(part);
             }
             Op::Kill => {
-                let is_here = router.cx.clients.session_by_id(realm, query.session).is_some();
+                let is_here = router.cx.clients.slot_of(realm, query.session).is_some();
                 part.count = (is_here && self.kill(realm, query, None)).into();
                 return Some(part);
             }
@@ -192,12 +137,11 @@ impl Meta {
         true
     }
 
-    fn modify_details(&mut self, router: &mut Router, realm: u32, query: &Query) -> Part {
-        let found = router.cx.clients.session_by_id(realm, query.session);
-        let Some((slot, ..)) = found else { return Part::default() };
+    fn modify_details(&mut self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
+        let found = router.cx.clients.slot_of(realm, query.session);
+        let Some(slot) = found else { return Part::default() };
         let Some(delta) = query.details.as_dict() else { return Part::default() };
-        let session = router.cx.clients.session(slot);
-        let mut details = session.details.clone();
+        let mut details = router.cx.clients.joined(slot).details.to_vec();
         for (key, value) in delta.iter().filter(|(key, _)| !FIXED_DETAILS.contains(&&**key)) {
             details.retain(|(known, _)| known != key);
             if !value.is_null() {
@@ -209,12 +153,12 @@ impl Meta {
             router.cx.core.metrics.count(Counter::LimitReached);
             return Part { count: 1, more: true, ..Part::default() };
         }
-        session.details = details;
+        router.cx.clients.set_details(slot, details);
         Part { count: 1, ..Part::default() }
     }
 
     /// All subscriptions that match a URI, or this shard's best matching registration.
-    fn match_routes(&self, router: &mut Router, realm: u32, query: &Query) -> Part {
+    fn match_routes(&self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
         let mut part = Part::default();
         let Some(uri) = query.texts.first() else { return part };
         let state = &router.cx.routes.realms[realm as usize];
@@ -246,10 +190,10 @@ impl Meta {
     }
 
     /// Revokes a route of a session. `count`: the number of holders; `ids[0]`: the session if it was one.
-    fn remove_peer(&mut self, router: &mut Router, realm: u32, query: &Query) -> Part {
+    fn remove_peer(&mut self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
         let count = peers(router, realm, query).len() as u64;
         let mut part = Part { count, ..Part::default() };
-        if let Some((slot, ..)) = router.cx.clients.session_by_id(realm, query.session) {
+        if let Some(slot) = router.cx.clients.slot_of(realm, query.session) {
             let reason = query.texts.first().map_or(wamp::KILLED, |reason| &**reason);
             let taken = match query.kind {
                 RouteKind::Topic => router.broker.revoke(&mut router.cx, slot, query.id, reason),
@@ -275,12 +219,8 @@ impl From<&Procedure> for RouteInfo {
     }
 }
 
-pub(crate) fn has_role(session: &Session, roles: &[String]) -> bool {
-    roles.iter().any(|role| session.identity.authrole == **role)
-}
-
 /// Slots of the local holders of a subscription or registration.
-fn peers(router: &Router, realm: u32, query: &Query) -> Vec<u32> {
+fn peers(router: &Router<impl SessionTable>, realm: u32, query: &Query) -> Vec<u32> {
     match query.kind {
         RouteKind::Topic => {
             router.broker.of_id(realm, query.id).map_or_else(Vec::new, |topic| topic.subscribers.clone())

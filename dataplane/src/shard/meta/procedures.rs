@@ -11,6 +11,7 @@ use crate::shard::meta::look::FIXED_DETAILS;
 use crate::shard::meta::query::{IDS_MAX, Op, Part, Query, RouteInfo, TEXT_BYTES_MAX, text as text_of};
 use crate::shard::router::Router;
 use crate::shard::routes::precedence::precedence;
+use crate::shard::sessions::SessionTable;
 use crate::shard::values::{Answer, Answering};
 use base::ids::{ID_MAX, Match, RealmId, RouteKind, route_id};
 use base::uri::{UriRule, is_valid, is_valid_pattern, wamp};
@@ -298,8 +299,14 @@ pub(crate) fn route_details(kind: RouteKind, id: u64, route: &RouteInfo) -> Owne
 
 impl Meta {
     /// Answers a call after all answers, or after the time limit. Without `part`, too many queries were open.
-    pub fn answer_query(&mut self, router: &mut Router, caller: Caller, query: &Query, part: Option<Part>) {
-        let Some(session) = router.cx.clients.session_of(caller.owner) else { return };
+    pub fn answer_query(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        caller: Caller,
+        query: &Query,
+        part: Option<Part>,
+    ) {
+        let Some(session) = router.cx.clients.of_owner(caller.owner) else { return };
         let index = session.realm;
         let realm = router.cx.routes.realms[index as usize].id;
         let Some(part) = part else {
@@ -315,7 +322,12 @@ impl Meta {
         }
     }
 
-    pub fn answer_value(router: &mut Router, caller: Caller, value: Option<&OwnedValue>, part: &Part) {
+    pub fn answer_value(
+        router: &mut Router<impl SessionTable>,
+        caller: Caller,
+        value: Option<&OwnedValue>,
+        part: &Part,
+    ) {
         let args = value.map(|value| OwnedValue::List(vec![value.clone()]).to_bytes(Serializer::MsgPack));
         send_result(router, caller, Serializer::MsgPack, args, part, None);
     }
@@ -323,7 +335,7 @@ impl Meta {
 
 /// Sends a RESULT that says whether `part` was cut or is incomplete, and which publications are `unknown`.
 pub(super) fn send_result(
-    router: &mut Router,
+    router: &mut Router<impl SessionTable>,
     caller: Caller,
     from: Serializer,
     args: Option<Vec<u8>>,

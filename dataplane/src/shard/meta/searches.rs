@@ -9,10 +9,10 @@
 
 use crate::shard::broker::history::log::Selection;
 use crate::shard::meta::Meta;
-use crate::shard::meta::look::has_role;
 use crate::shard::meta::query::{Op, Part, Query};
 use crate::shard::meta::survey::Survey;
 use crate::shard::router::Router;
+use crate::shard::sessions::SessionTable;
 use base::ids::{RouteKind, ShardId};
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
@@ -50,7 +50,7 @@ impl Meta {
     /// asking shard gets the part later.
     pub fn search(
         &mut self,
-        router: &mut Router,
+        router: &mut Router<impl SessionTable>,
         realm: u32,
         query: &Query,
         asker: (ShardId, u64),
@@ -76,7 +76,7 @@ impl Meta {
     }
 
     /// Continues waiting searches within the turn's budget.
-    pub fn continue_searches(&mut self, router: &mut Router) {
+    pub fn continue_searches(&mut self, router: &mut Router<impl SessionTable>) {
         while !router.cx.core.budget.is_spent()
             && let Some(mut search) = self.searches.pop_front()
         {
@@ -95,7 +95,7 @@ impl Meta {
     }
 
     /// Runs one slice. Returns whether the search is finished.
-    fn search_slice(&mut self, router: &mut Router, search: &mut Search) -> bool {
+    fn search_slice(&mut self, router: &mut Router<impl SessionTable>, search: &mut Search) -> bool {
         let steps = router.cx.core.budget.steps(CHECK_NS);
         let mut checks = steps;
         let done = match search.place {
@@ -112,18 +112,23 @@ impl Meta {
     }
 
     /// Sessions with certain roles, or that hold a route, by ascending id.
-    fn search_sessions(&self, router: &mut Router, search: &mut Search, checks: &mut usize) -> bool {
+    fn search_sessions(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
         let Search { realm, query, place: Place::Sessions(after), part, .. } = search else { return true };
         let survey = Survey::of(query);
-        for (&id, &slot) in router.cx.clients.ids.range(after.saturating_add(1)..) {
+        for (&id, &slot) in router.cx.clients.ids().range(after.saturating_add(1)..) {
             if *checks == 0 {
                 return false;
             }
             *checks -= 1;
             *after = id;
-            let Some((conn, session)) = router.cx.clients.session_in(*realm, slot) else { continue };
+            let Some(session) = router.cx.clients.open_in(*realm, slot) else { continue };
             if let Some(survey) = survey {
-                survey.check_session(router, slot, conn, session, part);
+                survey.check_session(router, slot, &session, part);
                 if part.more {
                     break;
                 }
@@ -132,7 +137,10 @@ impl Meta {
             let is_meant = match (query.op, query.kind) {
                 (Op::ListPeers, RouteKind::Topic) => router.broker.is_subscribed(slot, query.id),
                 (Op::ListPeers, RouteKind::Procedure) => router.dealer.is_callee(slot, query.id),
-                _ => query.texts.is_empty() || has_role(session, &query.texts),
+                _ => {
+                    query.texts.is_empty()
+                        || query.texts.iter().any(|role| session.identity.authrole == **role)
+                }
             };
             if !is_meant {
                 continue;
@@ -152,7 +160,12 @@ impl Meta {
     }
 
     /// Routes held by local sessions, by ascending id, in a list for each policy.
-    fn search_routes(&self, router: &mut Router, search: &mut Search, checks: &mut usize) -> bool {
+    fn search_routes(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
         let Search { realm, query, place: Place::Routes(id, index), part, .. } = search else { return true };
         let Router { broker, dealer, .. } = &*router;
         let survey = Survey::of(query);
@@ -185,7 +198,12 @@ impl Meta {
     }
 
     /// Events of a history. If the history is removed meanwhile, the search ends with what it has found.
-    fn search_events(&self, router: &mut Router, search: &mut Search, checks: &mut usize) -> bool {
+    fn search_events(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
         let Search { realm, query, place: Place::Events(selection), part, .. } = search else { return true };
         let log = router.broker.log_of(*realm, query.id);
         let more = log.map_or(Some(false), |log| log.continue_search(selection, checks));

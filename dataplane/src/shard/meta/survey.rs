@@ -4,13 +4,11 @@
 //! Rows travel in [`Part::details`] as a dictionary in the order of their keys. A page has the first rows
 //! whose keys follow the cursor. Only the control plane begins a survey.
 
-use crate::shard::conn::Conn;
-use crate::shard::meta::look::transport_details;
 use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::meta::query::{IDS_MAX, Op, Part, Query, text};
 use crate::shard::meta::traces::SECONDS_MAX;
 use crate::shard::router::Router;
-use crate::shard::session::Session;
+use crate::shard::sessions::{SessionInfo, SessionTable};
 use base::ids::{Match, RouteKind};
 use base::pattern::overlap;
 use base::uri::wamp;
@@ -100,28 +98,40 @@ impl<'a> Survey<'a> {
     }
 
     /// Adds the session in `slot` if it is wanted.
-    pub fn check_session(self, router: &Router, slot: u32, conn: &Conn, session: &Session, part: &mut Part) {
-        let identity = &session.identity;
+    pub fn check_session(
+        self,
+        router: &Router<impl SessionTable>,
+        slot: u32,
+        session: &SessionInfo<'_>,
+        part: &mut Part,
+    ) {
+        let identity = session.identity;
         let is_wanted = (self.query.id == 0 || self.holds(router, slot, self.query.id))
             && (self.is_in_name(&identity.authid)
                 || identity.authrole.contains(self.search)
-                || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.client_id.contains(self.search))
+                || session.client_id.is_some_and(|id| id.contains(self.search))
                 || self.search.parse() == Ok(session.id)
-                || self.may_be_address() && conn.origin.to_string().starts_with(self.search));
+                || self.may_be_address() && session.origin.to_string().starts_with(self.search));
         if is_wanted {
             let row = OwnedValue::dict([
                 ("node", node(router)),
                 ("session", session.id.into()),
                 ("authid", (*identity.authid).into()),
                 ("authrole", (*identity.authrole).into()),
-                ("transport", transport_details(conn).into()),
+                ("transport", router.cx.clients.transport(slot).into()),
             ]);
             self.offer(format!("{:016}", session.id), row, part);
         }
     }
 
     /// Adds the route with this id and index if its URI has the text, or its pattern matches it.
-    pub fn check_route(self, router: &Router, realm: u32, (id, at): (u64, u32), part: &mut Part) {
+    pub fn check_route(
+        self,
+        router: &Router<impl SessionTable>,
+        realm: u32,
+        (id, at): (u64, u32),
+        part: &mut Part,
+    ) {
         let found: Option<(&str, Match, usize, &str)> = match self.query.kind {
             RouteKind::Topic => router
                 .broker
@@ -134,7 +144,7 @@ impl<'a> Survey<'a> {
         };
         let Some((uri, policy, holders, invoke)) = found else { return };
         let is_held = || {
-            let slot = router.cx.clients.ids.get(&self.query.session);
+            let slot = router.cx.clients.ids().get(&self.query.session);
             slot.is_some_and(|slot| self.holds(router, *slot, id))
         };
         // Most routes of a long table lie outside the page, and cost no allocation.
@@ -156,9 +166,9 @@ impl<'a> Survey<'a> {
         }
     }
 
-    pub fn refusals(self, router: &Router) -> Part {
+    pub fn refusals(self, router: &Router<impl SessionTable>) -> Part {
         let (mut part, shard) = (Part::default(), shard_key(router));
-        for refusal in router.cx.clients.refusals.recent() {
+        for refusal in router.cx.clients.refusals() {
             let (client, claimed) = (refusal.client.to_string(), &refusal.claimed);
             let texts = [&client, &claimed.realm, &refusal.reason];
             if self.is_in_name(&claimed.authid) || texts.iter().any(|text| text.contains(self.search)) {
@@ -182,11 +192,11 @@ impl<'a> Survey<'a> {
     }
 
     /// This shard's counters since its start.
-    pub fn shard(self, router: &Router) -> Part {
+    pub fn shard(self, router: &Router<impl SessionTable>) -> Part {
         let (mut part, core) = (Part::default(), &router.cx.core);
         let row = OwnedValue::dict([
             ("node", node(router)),
-            ("sessions", router.cx.clients.sessions.into()),
+            ("sessions", router.cx.clients.count().into()),
             ("draining", core.draining.into()),
             ("busy_us", core.metrics.get(Counter::BusyMicros).into()),
             ("idle_us", core.metrics.get(Counter::IdleMicros).into()),
@@ -202,7 +212,7 @@ impl<'a> Survey<'a> {
         self.search.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:".contains(&byte))
     }
 
-    fn holds(self, router: &Router, slot: u32, route: u64) -> bool {
+    fn holds(self, router: &Router<impl SessionTable>, slot: u32, route: u64) -> bool {
         match self.query.kind {
             RouteKind::Topic => router.broker.is_subscribed(slot, route),
             RouteKind::Procedure => router.dealer.is_callee(slot, route),
@@ -217,11 +227,11 @@ impl<'a> Survey<'a> {
 }
 
 /// Rows name their node by the epoch of its data plane, which `/cluster` shows.
-fn node(router: &Router) -> OwnedValue {
+fn node(router: &Router<impl SessionTable>) -> OwnedValue {
     format!("{:016x}", router.cx.core.config.epoch.0).into()
 }
 
-fn shard_key(router: &Router) -> String {
+fn shard_key(router: &Router<impl SessionTable>) -> String {
     format!("{:016x}-{:03}", router.cx.core.config.epoch.0, router.cx.core.me.0)
 }
 

@@ -6,6 +6,7 @@
 use crate::shard::meta::query::{Part, Query};
 use crate::shard::meta::survey::ROWS_MAX;
 use crate::shard::router::Router;
+use crate::shard::sessions::SessionTable;
 use base::ids::RealmId;
 use codec::wamp::{Message, OwnedValue};
 use std::collections::VecDeque;
@@ -56,7 +57,13 @@ impl Traces {
 
     /// Notes a message of the session in `slot` if it is traced.
     #[inline]
-    pub fn record(&mut self, router: &mut Router, slot: u32, message: &Message<'_>, bytes: usize) {
+    pub fn record(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        slot: u32,
+        message: &Message<'_>,
+        bytes: usize,
+    ) {
         let uri = match message {
             Message::Publish { topic: uri, .. }
             | Message::Subscribe { topic: uri, .. }
@@ -70,9 +77,15 @@ impl Traces {
 
     /// As [`Traces::record`], for a message of any protocol.
     #[inline]
-    pub fn record_named(&mut self, router: &mut Router, slot: u32, message: Named<'_>, bytes: usize) {
+    pub fn record_named(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        slot: u32,
+        message: Named<'_>,
+        bytes: usize,
+    ) {
         let is_of_slot =
-            |trace: &&mut Trace| trace.until.is_some() && trace.session == router.cx.clients.session(slot).id;
+            |trace: &&mut Trace| trace.until.is_some() && trace.session == router.cx.clients.joined(slot).id;
         if let Some(trace) = self.0.iter_mut().find(is_of_slot) {
             trace.record(router, message, bytes);
         }
@@ -80,9 +93,14 @@ impl Traces {
 
     /// Starts a trace, in place of the session's last one. The part counts the session if it is here, and has
     /// no rows if there is no room.
-    pub(super) fn start(&mut self, router: &mut Router, realm: u32, query: &Query) -> Part {
+    pub(super) fn start(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        realm: u32,
+        query: &Query,
+    ) -> Part {
         let session = query.session;
-        if router.cx.clients.session_by_id(realm, session).is_none() {
+        if router.cx.clients.slot_of(realm, session).is_none() {
             return Part::default();
         }
         self.0.retain(|trace| trace.session != session);
@@ -104,7 +122,7 @@ impl Traces {
     }
 
     /// The state of a session's trace, and the messages whose keys follow [`Query::after`].
-    pub(super) fn page(&self, router: &Router, realm: u32, query: &Query) -> Part {
+    pub(super) fn page(&self, router: &Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
         let (mut part, realm) = (Part::default(), router.cx.routes.realms[realm as usize].id);
         let found = self.0.iter().find(|trace| trace.realm == realm && trace.session == query.session);
         let Some(trace) = found else { return part };
@@ -120,13 +138,13 @@ impl Traces {
 }
 
 impl Trace {
-    fn time_left(&self, router: &Router) -> Duration {
-        let until = self.until.filter(|_| router.cx.clients.ids.contains_key(&self.session));
+    fn time_left(&self, router: &Router<impl SessionTable>) -> Duration {
+        let until = self.until.filter(|_| router.cx.clients.ids().contains_key(&self.session));
         until.map_or(Duration::ZERO, |until| until.saturating_duration_since(router.cx.core.now))
     }
 
     #[cold]
-    fn record(&mut self, router: &mut Router, (kind, uri): Named<'_>, bytes: usize) {
+    fn record(&mut self, router: &mut Router<impl SessionTable>, (kind, uri): Named<'_>, bytes: usize) {
         if self.time_left(router).is_zero() {
             self.until = None;
             return outdate_rules(router, self.session);
@@ -157,9 +175,8 @@ impl Sent {
 }
 
 /// Has the session's next message decide anew whether the session is screened.
-fn outdate_rules(router: &mut Router, session: u64) {
-    if let Some(&slot) = router.cx.clients.ids.get(&session) {
-        let session = router.cx.clients.session(slot);
-        (session.rules_at, session.unrestricted_at) = (0, 0);
+fn outdate_rules(router: &mut Router<impl SessionTable>, session: u64) {
+    if let Some(&slot) = router.cx.clients.ids().get(&session) {
+        router.cx.clients.outdate_rules(slot);
     }
 }

@@ -4,16 +4,17 @@
 use crate::auth::sasl::{self, ClientFirst};
 use crate::auth::values::{Admitted, Client, Hello, Outcome, Password, Proof, Refusal, Step};
 use crate::shard::conn::mqtt::{AuthMethod, Stage};
+use crate::shard::conn::table::transport_details;
 use crate::shard::core::text::shorten;
-use crate::shard::meta::look::transport_details;
-use crate::shard::session::joining::{Claimed, Joining, LoggingIn};
-use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
+use crate::shard::session::joining::{Joining, LoggingIn};
+use crate::shard::sessions::Claimed;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::{LATER_CODE, admits_anonymous, client};
 use crate::shard::wamp::login::check_anonymous;
 use base::ids::RealmId;
 use codec::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
 use codec::wamp::{OwnedValue, Serializer};
+use identity::{Identity, NAME_BYTES_MAX};
 use model::metrics::Counter;
 use model::security::Method;
 use model::security::token::TOKEN_BYTES_MAX;
@@ -65,13 +66,13 @@ impl Sessions {
     fn realm_and_user<'n>(&mut self, slot: u32, user_name: &'n str) -> (String, &'n str) {
         let conn = self.router.cx.clients.at(slot);
         let server_name = conn.tls_identity().and_then(|tls| tls.server_name);
-        let fixed = &conn.listener_config(&self.router.cx.core).mqtt_realm;
+        let fixed = &self.router.cx.clients.listener(slot).mqtt_realm;
         let may_be =
             |name: &str| if fixed.is_empty() { self.realm_named(name).is_some() } else { name == fixed };
         if let Some((realm, user)) = user_name.split_once('/').filter(|(realm, _)| may_be(realm)) {
             return (realm.to_owned(), user);
         }
-        let default = if fixed.is_empty() { &self.router.cx.core.config.mqtt.realm } else { fixed };
+        let default = if fixed.is_empty() { &self.router.cx.clients.config.mqtt.realm } else { fixed };
         (server_name.filter(|name| may_be(name)).unwrap_or_else(|| default.clone()), user_name)
     }
 

@@ -60,10 +60,10 @@ impl Sessions {
         conn.peer_message_max = asked.maximum_packet_size.unwrap_or(u32::MAX);
         check_client_id(connect)?;
         let assigned =
-            connect.client_id.is_empty().then(|| random_name(cx.core.config.resume.entropy.draw()));
+            connect.client_id.is_empty().then(|| random_name(cx.clients.config.resume.entropy.draw()));
         let responses = (asked.request_response_information == Some(true))
-            .then(|| format!("responses/{}", random_name(cx.core.config.resume.entropy.draw())));
-        let config = &cx.core.config.mqtt;
+            .then(|| format!("responses/{}", random_name(cx.clients.config.resume.entropy.draw())));
+        let config = &cx.clients.config.mqtt;
         let expiry_s =
             if is_v5 || connect.clean_start { asked.session_expiry.unwrap_or(0) } else { u32::MAX };
         let keep_alive_max_s = config.keep_alive_max.as_millis().div_ceil(1_000) as u16;
@@ -75,18 +75,18 @@ impl Sessions {
             server_keep_alive: is_too_long.then_some(keep_alive_max_s),
             receive_maximum: Some(config.receive_max),
             topic_alias_maximum: Some(config.topic_aliases_max),
-            maximum_packet_size: Some(conn.listener_config(&cx.core).message_max),
+            maximum_packet_size: Some(cx.clients.listener(slot).message_max),
             response_information: responses,
             auth_method: asked.auth_method.clone(),
             ..Properties::default()
         };
+        let inflight_max = (!is_v5 && config.inflight_max > 0).then_some(config.inflight_max);
         let mqtt = cx.clients.mqtt(slot);
         mqtt.client_id = assigned.as_deref().unwrap_or(&connect.client_id).into();
         mqtt.is_bridge = connect.is_bridge;
         mqtt.clean_start = connect.clean_start;
         mqtt.session_expiry_s = expiry_s.min(expiry_max_s);
         mqtt.keep_alive_s = answer.server_keep_alive.unwrap_or(connect.keep_alive);
-        let inflight_max = (!is_v5 && config.inflight_max > 0).then_some(config.inflight_max);
         mqtt.receive_max = asked.receive_maximum.or(inflight_max).unwrap_or(u16::MAX);
         mqtt.alias_max = asked.topic_alias_maximum.unwrap_or(0);
         mqtt.wants_problems = is_v5 && asked.request_problem_information != Some(false);
@@ -97,7 +97,7 @@ impl Sessions {
     }
 
     pub(super) fn session_expiry_max_s(&self) -> u32 {
-        self.router.cx.core.config.mqtt.session_expiry_max.as_secs() as u32
+        self.router.cx.clients.config.mqtt.session_expiry_max.as_secs() as u32
     }
 
     /// Gives a session to a client that has logged in.

@@ -1,7 +1,7 @@
 //! The end of a connection, by the client or by the router.
 
 use crate::shard::conn::mqtt::Stage;
-use crate::shard::session::joining::Claimed;
+use crate::shard::sessions::Claimed;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::login::SHUTTING_DOWN;
 use base::uri::wamp;
@@ -16,7 +16,7 @@ impl Sessions {
     /// Ends a connection of a node that shuts down, and names another server if there is one.
     pub(crate) fn redirect_mqtt(&mut self, slot: u32) {
         let mut notice = Notice::new(Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN);
-        let server = &self.router.cx.core.config.mqtt.redirect;
+        let server = &self.router.cx.clients.config.mqtt.redirect;
         if !server.is_empty() {
             notice.reason = Reason::USE_ANOTHER_SERVER;
             notice.properties.server_reference = Some(server.clone());

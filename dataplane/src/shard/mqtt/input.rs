@@ -60,8 +60,8 @@ impl Sessions {
     #[inline]
     pub(super) fn packet_max(&mut self, slot: u32) -> Option<usize> {
         let cx = &mut self.router.cx;
+        let bytes_max = cx.clients.listener(slot).message_max as usize;
         let conn = cx.clients.at(slot);
-        let bytes_max = conn.listener_config(&cx.core).message_max as usize;
         match conn.mqtt.as_ref().filter(|mqtt| mqtt.holds == 0)?.stage {
             Stage::Connected => Some(bytes_max),
             Stage::Ended => None,

@@ -4,10 +4,11 @@
 
 use crate::shard::conn::mqtt::Stage;
 use crate::shard::conn::vitals::{EXAMINE_NS, Vitals};
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::{TICK, Tick, ticks};
+use crate::shard::output::Output;
 use crate::shard::wamp::Sessions;
 use codec::mqtt::Reason;
+use identity::ConnId;
 use model::metrics::Counter;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ impl Sessions {
         let Some(left) = left else { return cx.clients.check_idle(&mut cx.core, id) };
         if left == 0 {
             cx.core.budget.spend(EXAMINE_NS);
-            cx.core.outputs.push_back(Output::Examine(id));
+            cx.clients.outputs.push_back(Output::Examine(id));
         }
         cx.clients.at(id.slot).scheduled = Tick::MAX;
         cx.clients.set_deadline(&cx.core, id.slot, TICK * left);

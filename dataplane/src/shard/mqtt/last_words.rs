@@ -12,10 +12,11 @@
 //! right after a stall counts against the values of other nodes from before the stall.
 
 use crate::shard::conn::vitals::{EXAMINE_NS, Vitals};
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::timers::ticks;
 use crate::shard::mqtt::client_ids::Name;
+use crate::shard::output::Output;
 use crate::shard::wamp::Sessions;
+use identity::ConnId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -42,7 +43,7 @@ impl Sessions {
         let cx = &mut self.router.cx;
         let (id, next) = (cx.clients.at(slot).id, cx.core.now + LOOK_INTERVAL);
         cx.core.budget.spend(EXAMINE_NS);
-        cx.core.outputs.push_back(Output::Examine(id));
+        cx.clients.outputs.push_back(Output::Examine(id));
         self.mqtt.last_words.looks.push_back((next, id));
         cx.relay.schedule(next);
     }

@@ -54,11 +54,13 @@ impl Sessions {
     ) -> Result<(), Error> {
         let cx = &mut self.router.cx;
         let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+        let alias_max = cx.clients.config.mqtt.topic_aliases_max;
         let client = cx.clients.mqtt(slot);
         client.flow.published = cx.core.tick;
         let publish = Publish::read(frame, client.version)?;
         let mut scratch = self.mqtt.scratch.take().unwrap_or_default();
-        let mut received = Received::read(&cx.core, &mut client.flow, (frame, &publish), &mut scratch.parts)?;
+        let mut received =
+            Received::read((&cx.core, alias_max), &mut client.flow, (frame, &publish), &mut scratch.parts)?;
         cx.core.metrics.add(RECEIVED[publish.qos as usize], matches!(turn, Turn::First).into());
         if publish.qos != Qos::Zero {
             received.message.delivery.source = Source::new(cx.core.config.epoch.0, feeder);
@@ -79,7 +81,7 @@ impl Sessions {
 
     /// Whether a message with an id is to be published. A repetition is only acknowledged.
     fn is_new(&mut self, slot: u32, publish: &Publish<'_>) -> Result<bool, Error> {
-        let receive_max = self.router.cx.core.config.mqtt.receive_max;
+        let receive_max = self.router.cx.clients.config.mqtt.receive_max;
         let client = self.router.cx.clients.mqtt(slot);
         let busy = client.flow.busy();
         if publish.qos == Qos::Two && busy.unreleased.contains(&publish.id) {
@@ -210,7 +212,7 @@ impl Sessions {
     ) -> usize {
         let (Target { slot, realm, uri, near, .. }, cx) = (*target, &mut self.router.cx);
         let Message { topic, ref delivery, payload } = received.message;
-        let packet_max = cx.clients.at(slot).listener_config(&cx.core).message_max as usize;
+        let packet_max = cx.clients.listener(slot).message_max as usize;
         let mut payloads = ArrayVec::new();
         let mut acks = ArrayVec::<_, BURST_MAX>::new();
         payloads.push(payload);
@@ -311,8 +313,9 @@ impl Sessions {
     /// Has the packets of a client wait while it is owed too many acknowledgements.
     pub(super) fn bound_answers(&mut self, slot: u32) {
         let cx = &mut self.router.cx;
+        let receive_max = cx.clients.config.mqtt.receive_max;
         let answers = &mut cx.clients.mqtt(slot).flow.busy().answers;
-        if answers.len() > cx.core.config.mqtt.receive_max.into() && !answers.holds_input {
+        if answers.len() > receive_max.into() && !answers.holds_input {
             answers.holds_input = true;
             self.hold_mqtt(slot);
         }

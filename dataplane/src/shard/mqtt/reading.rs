@@ -34,7 +34,7 @@ impl<'a> Received<'a> {
     /// The client breaks the protocol.
     #[inline(always)]
     pub fn read(
-        core: &Core,
+        (core, alias_max): (&Core, u16),
         flow: &mut Flow,
         (frame, publish): (Frame<'a>, &Publish<'a>),
         parts: &'a mut Parts,
@@ -47,14 +47,14 @@ impl<'a> Received<'a> {
         if properties.is_empty() {
             this.message.topic = check_topic(topic)?;
         } else {
-            this.read_properties(core, flow, publish, parts)?;
+            this.read_properties((core, alias_max), flow, publish, parts)?;
         }
         Ok(this)
     }
 
     fn read_properties(
         &mut self,
-        core: &Core,
+        (core, alias_max): (&Core, u16),
         flow: &mut Flow,
         publish: &Publish<'a>,
         parts: &'a mut Parts,
@@ -63,7 +63,6 @@ impl<'a> Received<'a> {
         if properties.has_subscription_ids {
             return Err(Error::protocol("a client's PUBLISH may not have a subscription identifier"));
         }
-        let alias_max = core.config.mqtt.topic_aliases_max;
         self.message.topic = match properties.topic_alias {
             None => check_topic(publish.topic)?,
             Some(alias) if alias > alias_max => {

@@ -33,7 +33,7 @@ impl Sessions {
         let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
         let uri = self.uri_of(realm, &will.topic, &mut uri)?;
         let cx = &mut self.router.cx;
-        check_content(will, cx.clients.at(slot).listener_config(&cx.core).message_max as usize)?;
+        check_content(will, cx.clients.listener(slot).message_max as usize)?;
         if cx.routes.topic_near(&mut cx.core, realm, uri, &mut 0).is_none() {
             let words = format!("this realm allows no publications to {:?}", shorten(uri));
             return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));

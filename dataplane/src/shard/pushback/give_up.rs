@@ -1,14 +1,15 @@
 //! Gives up a receiver that would otherwise keep its senders from serving other clients.
 
-use crate::shard::core::output::ConnId;
+use crate::shard::conn::conns::Conns;
 use crate::shard::pushback::Pushback;
 use crate::shard::router::Router;
 use base::uri::wamp;
+use identity::ConnId;
 use model::metrics::Counter;
 
 impl Pushback {
     /// Ends the open calls of a WAMP session, and the connection of an MQTT client.
-    pub(super) fn give_up(&mut self, Router { cx, dealer, .. }: &mut Router, id: ConnId) {
+    pub(super) fn give_up(&mut self, Router { cx, dealer, .. }: &mut Router<Conns>, id: ConnId) {
         let Some(conn) = cx.clients.get(id).filter(|conn| conn.session.is_some()) else { return };
         let (client, session) = (conn.origin, conn.session.as_ref().map(|session| session.id));
         let outcome = if conn.mqtt.is_some() {

@@ -6,31 +6,42 @@ use crate::shard::conn::vitals::STALL_TIME_MIN;
 use crate::shard::context::Context;
 use crate::shard::core::timers::ticks;
 
-impl Context<Conns> {
+/// The memory of clients and relay together.
+pub(crate) trait Memory {
     /// Bytes that count against `memory.max`.
-    pub fn memory(&self) -> u64 {
+    fn memory(&self) -> u64;
+
+    /// More input would exceed a limit.
+    fn is_short_of_memory(&self) -> bool;
+
+    /// Tells the other shards when this one runs short of memory and when it has recovered. Their connections
+    /// that send to this shard cannot be paused from here.
+    fn report_memory(&mut self);
+
+    /// Ends the MQTT clients that acknowledge nothing while memory is short. Many of them could fill it for
+    /// good, each within its own limit.
+    fn check_backlogs(&mut self);
+
+    /// Paused connections may be read again.
+    fn has_room(&self) -> bool;
+}
+
+impl Memory for Context<Conns> {
+    fn memory(&self) -> u64 {
         (self.clients.queued_bytes
             + self.core.partial_bytes
             + self.clients.context_bytes
             + self.relay.queued_bytes) as u64
     }
 
-    /// More input would exceed a limit.
-    pub(crate) fn is_short_of_memory(&self) -> bool {
+    fn is_short_of_memory(&self) -> bool {
         let is_short = self.memory() > self.core.config.memory_max || !self.core.neighbours.short.is_empty();
         is_short || self.core.neighbours.is_backlogged(self.core.neighbours.full)
     }
 
-    /// Enough queued bytes were sent to accept input again.
-    fn has_room_again(&self) -> bool {
-        self.memory() <= self.core.config.memory_max / 4 * 3
-    }
-
-    /// Tells the other shards when this one runs short of memory and when it has recovered. Their connections
-    /// that send to this shard cannot be paused from here.
-    pub fn report_memory(&mut self) {
+    fn report_memory(&mut self) {
         let short = if self.core.neighbours.reported_short {
-            !self.has_room_again()
+            !has_room_again(self)
         } else {
             self.memory() > self.core.config.memory_max
         };
@@ -42,10 +53,8 @@ impl Context<Conns> {
         }
     }
 
-    /// Ends the MQTT clients that acknowledge nothing while memory is short. Many of them could fill it for
-    /// good, each within its own limit.
-    pub(super) fn check_backlogs(&mut self) {
-        let (is_short, tick) = (!self.has_room_again(), self.core.tick);
+    fn check_backlogs(&mut self) {
+        let (is_short, tick) = (!has_room_again(self), self.core.tick);
         let Conns { slots, post, overflowed, .. } = &mut self.clients;
         post.lagging.retain(|slot| {
             let Some(Some(conn)) = slots.get(*slot as usize) else { return false };
@@ -56,9 +65,13 @@ impl Context<Conns> {
         });
     }
 
-    /// Paused connections may be read again.
-    pub fn has_room(&self) -> bool {
+    fn has_room(&self) -> bool {
         let neighbours = &self.core.neighbours;
-        self.has_room_again() && neighbours.short.is_empty() && !neighbours.is_backlogged(neighbours.full)
+        has_room_again(self) && neighbours.short.is_empty() && !neighbours.is_backlogged(neighbours.full)
     }
+}
+
+/// Enough queued bytes were sent to accept input again.
+fn has_room_again(cx: &Context<Conns>) -> bool {
+    cx.memory() <= cx.core.config.memory_max / 4 * 3
 }

@@ -31,10 +31,12 @@ use crate::shard::conn::conns::Conns;
 use crate::shard::conn::outbound::Outbound;
 use crate::shard::conn::vitals::{STALL_TIME_MIN, Vitals};
 use crate::shard::context::Context;
-use crate::shard::core::output::{ConnId, Flow, Output};
 use crate::shard::core::timers::{Tick, ticks};
+use crate::shard::output::{Flow, Output};
+use crate::shard::pushback::memory::Memory;
 use crate::shard::router::Router;
 use base::log_limiter::LogLimiter;
+use identity::ConnId;
 use model::metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -261,7 +263,7 @@ impl Pushback {
         let Some(conn) = cx.clients.get(id).filter(|conn| conn.away.is_none()) else { return };
         conn.paused = false;
         match conn.transport_kind() {
-            None => cx.core.outputs.push_back(Output::ResumeReads(id)),
+            None => cx.clients.outputs.push_back(Output::ResumeReads(id)),
             Some(_) => cx.clients.resumed_transports.push(id),
         }
     }
@@ -357,7 +359,7 @@ impl Pushback {
     }
 
     /// Resumes connections whose pause has expired, and checks crowded connections.
-    pub(crate) fn end_holds(&mut self, router: &mut Router) {
+    pub(crate) fn end_holds(&mut self, router: &mut Router<Conns>) {
         let cx = &mut router.cx;
         self.is_partly_sent = false;
         while let Some(&(end, id)) = self.ends.front().filter(|(end, _)| *end <= cx.core.now) {
@@ -372,7 +374,7 @@ impl Pushback {
     }
 
     #[cold]
-    fn check_crowds(&mut self, router: &mut Router) {
+    fn check_crowds(&mut self, router: &mut Router<Conns>) {
         let slots: Vec<u32> = self.crowds.keys().copied().collect();
         slots.iter().for_each(|slot| self.end_stage(router, *slot));
         let cx = &mut router.cx;
@@ -388,7 +390,7 @@ impl Pushback {
     }
 
     /// Resumes the senders of a connection that has not made room in time.
-    fn end_stage(&mut self, router: &mut Router, slot: u32) {
+    fn end_stage(&mut self, router: &mut Router<Conns>, slot: u32) {
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
         if crowd.due.take_if(|due| *due <= router.cx.core.now).is_none() {
             return;
@@ -407,7 +409,7 @@ impl Pushback {
         let Some((id, ..)) = self.queue_state(cx, slot) else { return self.clear_congestion(cx, slot) };
         let stall_time = match cx.is_short_of_memory() {
             true => STALL_TIME_MIN,
-            false => cx.core.config.timeouts.ping_timeout.max(STALL_TIME_MIN),
+            false => cx.clients.config.timeouts.ping_timeout.max(STALL_TIME_MIN),
         };
         let (tick, is_client) = (cx.core.tick, cx.relay.queue_state(slot).is_none());
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
@@ -420,7 +422,7 @@ impl Pushback {
         } else if is_stalled {
             cx.clients.overflowed.push(id);
         } else if cx.clients.at(slot).has_vitals() {
-            cx.core.outputs.push_back(Output::Examine(id));
+            cx.clients.outputs.push_back(Output::Examine(id));
         }
     }
 

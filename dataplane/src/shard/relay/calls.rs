@@ -6,12 +6,12 @@ use crate::shard::relay::Relay;
 use crate::shard::relay::circuit::Circuit;
 use crate::shard::relay::frames::BadFrame;
 use crate::shard::relay::lanes::Queued;
-use crate::shard::values::identity::DISCLOSED_BYTES_MAX;
 use crate::shard::values::options::PASSTHRU_BYTES_MAX;
 use crate::shard::values::{Answer, Answering, Calling, Route};
 use base::ids::RealmId;
 use base::limits::URI_BYTES_MAX;
 use base::uri::wamp;
+use identity::DISCLOSED_BYTES_MAX;
 use model::metrics::Counter;
 use model::relay::{BARE_BYTES, Content, EXTRA_BYTES_MAX, Frame, Kind, put_with_extra};
 

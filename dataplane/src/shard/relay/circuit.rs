@@ -1,11 +1,11 @@
 //! One TCP connection between two shards.
 
 use crate::mesh::{LaneName, RouteSource};
-use crate::shard::conn::outbound::Outbound;
-use crate::shard::core::origin::Origin;
+use crate::shard::core::queue::SendQueue;
 use crate::shard::relay::frames::Guess;
 use crate::shard::relay::open::Routes;
-use crate::shard::tls::Tls;
+use crate::shard::relay::tls::Tls;
+use identity::Origin;
 use model::noise::Handshake;
 use std::time::Instant;
 
@@ -58,7 +58,7 @@ pub(crate) struct Circuit {
     /// Events that were sent but may not have arrived, and their number plus queued ones at the last ping.
     pub events_sent: u64,
     pub events_pinged: u64,
-    pub out: Outbound,
+    pub out: SendQueue,
     pub input: Vec<u8>,
     pub guess: Guess,
     pub received_at: Instant,
@@ -98,7 +98,7 @@ impl Circuit {
             events_queued: 0,
             events_sent: 0,
             events_pinged: 0,
-            out: Outbound::default(),
+            out: SendQueue::default(),
             input: Vec::new(),
             guess: Guess::NONE,
             received_at: now,

@@ -74,8 +74,8 @@ impl Circuits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::core::origin::Origin;
     use crate::shard::relay::circuit::Role;
+    use identity::Origin;
     use std::time::Instant;
 
     #[test]

@@ -3,8 +3,8 @@
 
 use crate::shard::core::Core;
 use crate::shard::relay::circuit::{Phase, Role};
+use crate::shard::relay::tls::Tls;
 use crate::shard::relay::{FINISH_TIME, PING_INTERVAL, Relay};
-use crate::shard::tls::Tls;
 use base::ids::BootEpoch;
 use model::metrics::Counter;
 use model::noise::{Handshake, Progress, Refusal};

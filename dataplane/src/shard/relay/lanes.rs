@@ -1,18 +1,19 @@
 //! Lanes: the connections that this shard keeps to other nodes, and their queues.
 
-use crate::shard::conn::outbound::Outbound;
 use crate::shard::core::Core;
-use crate::shard::core::output::{ConnId, Dial, Output};
 use crate::shard::core::pool::Pool;
+use crate::shard::core::queue::SendQueue;
 use crate::shard::relay::circuit::{Circuit, Phase, Role};
 use crate::shard::relay::faults::Fault;
 use crate::shard::relay::open::Callers;
+use crate::shard::relay::output::{Dial, Output};
 use crate::shard::relay::{
     BACKOFF_MAX, BACKOFF_MIN, FIRST_HOLD_TIME, FIRST_PAUSE_MAX, HANDSHAKE_TIME_MAX, HOLD_TIME, Loss, Relay,
 };
 use base::ids::BootEpoch;
 use base::uri::wamp;
 use bytes::Bytes;
+use identity::ConnId;
 use model::metrics::Counter;
 use std::io;
 use std::net::SocketAddr;
@@ -53,7 +54,7 @@ pub(crate) struct Lane {
     /// The data plane counts as reachable: see [`crate::shard::relay::reach`].
     pub is_reachable: bool,
     /// Frames that wait for a circuit.
-    held: Outbound,
+    held: SendQueue,
     held_events: u64,
     pub calls: Callers,
 }
@@ -129,7 +130,7 @@ impl Relay {
                         fault: Fault::default(),
                         is_used: core.nodes.live().contains(index),
                         is_reachable: false,
-                        held: Outbound::default(),
+                        held: SendQueue::default(),
                         held_events: 0,
                         calls: Callers::default(),
                     }));
@@ -146,7 +147,7 @@ impl Relay {
         lane.state = LaneState::Dialing(dial);
         let address = lane.address;
         core.metrics.count(Counter::RelayDials);
-        core.outputs.push_back(Output::Connect { dial, address });
+        self.outputs.push_back(Output::Connect { dial, address });
     }
 
     fn dialing(&self, dial: Dial) -> Option<usize> {
@@ -291,7 +292,7 @@ impl Relay {
         at: usize,
         bytes_max: usize,
         events: u64,
-        append: impl FnOnce(&mut Outbound, &mut Pool) -> usize,
+        append: impl FnOnce(&mut SendQueue, &mut Pool) -> usize,
     ) -> Queued {
         let is_crowded = self.queued_bytes + bytes_max > self.memory_max / 2;
         let (queue_max, fits) =

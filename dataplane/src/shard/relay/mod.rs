@@ -22,23 +22,23 @@ pub(crate) mod frames;
 pub(crate) mod greeting;
 pub(crate) mod lanes;
 pub(crate) mod open;
+pub(crate) mod output;
 pub(crate) mod reach;
 mod routes;
 pub(crate) mod succession;
 pub(crate) mod timers;
+pub(crate) mod tls;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 use crate::mesh::{Caller, RouteSource};
-use crate::secrets::Secrets;
-use crate::shard::config::RelayConfig;
 use crate::shard::core::Core;
 use crate::shard::core::IdMap;
 use crate::shard::core::nodes::NodeSet;
-use crate::shard::core::origin::Origin;
-use crate::shard::core::output::{ConnId, Output};
 use crate::shard::core::pool::{Segment, SendBuf};
+use crate::shard::relay::output::Output;
+use crate::shard::relay::tls::TlsConfig;
 use crate::shard::values::Route;
 use base::ids::ID_MAX;
 use base::log_limiter::LogLimiter;
@@ -46,13 +46,33 @@ use circuit::{Circuit, Phase, Role};
 use circuits::Circuits;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use identity::ConnId;
+use identity::Origin;
 use lanes::Lane;
+use model::keys::ClusterKeys;
 use model::metrics::{Counter, Gauge};
+use model::noise::{Entropy, Terms};
 use routes::RouteExchange;
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 use succession::Succession;
+
+/// The configuration of a shard's connections to other nodes.
+#[derive(Clone, Debug)]
+pub struct RelayConfig {
+    /// Values on which the other nodes must agree.
+    pub terms: Terms,
+    /// Number of connections to each other node, at least one.
+    pub connections: usize,
+    /// Maximum number of bytes queued for one other node.
+    pub queue_max: usize,
+    /// `None` if relay connections are not encrypted.
+    pub tls: Option<TlsConfig>,
+    /// Used by this shard only.
+    pub entropy: Entropy,
+}
 
 #[derive(Debug)]
 pub(crate) struct Relay {
@@ -77,6 +97,7 @@ pub(crate) struct Relay {
     /// The control plane must be told which data planes are reachable.
     reach_changed: bool,
     dirty: Vec<u32>,
+    outputs: VecDeque<Output>,
     /// Queued bytes of all circuits and lanes.
     pub(crate) queued_bytes: usize,
     /// Limit on those bytes.
@@ -160,6 +181,7 @@ impl Relay {
             last_ping: 0,
             reach_changed: false,
             dirty: Vec::new(),
+            outputs: VecDeque::new(),
             queued_bytes: 0,
             memory_max: usize::try_from(memory_max / MEMORY_PART).unwrap_or(usize::MAX),
             scratch: Vec::new(),
@@ -172,12 +194,12 @@ impl Relay {
     }
 
     /// Applies a new configuration. Open circuits stay; new ones use the new keys and certificates.
-    pub fn renew(&mut self, secrets: Option<&Secrets>, memory_max: u64) {
+    pub fn renew(&mut self, secrets: Option<(&ClusterKeys, Option<&TlsConfig>)>, memory_max: u64) {
         self.memory_max = usize::try_from(memory_max / MEMORY_PART).unwrap_or(usize::MAX);
-        let (Some(config), Some(secrets)) = (&mut self.config, secrets) else { return };
-        config.terms.keys.clone_from(&secrets.keys);
+        let (Some(config), Some((keys, new_tls))) = (&mut self.config, secrets) else { return };
+        config.terms.keys.clone_from(keys);
         // Switching TLS on or off requires a restart.
-        if let (Some(tls), Some(new)) = (&mut config.tls, &secrets.tls) {
+        if let (Some(tls), Some(new)) = (&mut config.tls, new_tls) {
             tls.clone_from(new);
         }
     }
@@ -266,7 +288,7 @@ impl Relay {
             core.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        let deadline = core.now + core.config.timeouts.login;
+        let deadline = core.now + core.config.login_timeout;
         let id = self.circuit_id();
         self.circuits
             .insert(conn.slot, Circuit::new(conn.generation, id, (Role::Guest, from), core.now, deadline));
@@ -352,6 +374,9 @@ impl Relay {
     /// The next output for a circuit.
     #[inline]
     pub fn poll(&mut self, core: &mut Core) -> Option<Output> {
+        if let Some(output) = self.outputs.pop_front() {
+            return Some(output);
+        }
         while let Some(slot) = self.dirty.pop() {
             let Some(circuit) = self.circuits.get_mut(slot) else { continue };
             circuit.dirty = false;
@@ -364,7 +389,7 @@ impl Relay {
             }
             if matches!(circuit.phase, Phase::Closing) {
                 self.drop_circuit(core, slot);
-                return core.outputs.pop_front();
+                return self.outputs.pop_front();
             }
         }
         None
@@ -376,7 +401,7 @@ impl Relay {
         self.queued_bytes -= circuit.out.clear(&mut core.pool) + circuit.sending_bytes;
         core.partial_bytes -= circuit.partial_bytes;
         core.metrics.count(if circuit.greeted { Counter::RelayLost } else { Counter::RelayHandshakesFailed });
-        core.outputs.push_back(Output::Close(ConnId { slot, generation: circuit.generation }));
+        self.outputs.push_back(Output::Close(ConnId { slot, generation: circuit.generation }));
         match circuit.role {
             Role::Guest => {
                 self.guests -= 1;

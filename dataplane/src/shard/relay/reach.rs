@@ -9,9 +9,9 @@
 //!        └───────────────────────┴──▶ unreachable ── open ──▶ reachable
 //! ```
 
-use crate::feed::FeedUp;
 use crate::shard::core::Core;
 use crate::shard::relay::Relay;
+use crate::shard::uplink::FeedUp;
 
 impl Relay {
     /// Starts over with a new circuit to the control plane, which will send a new list of nodes to watch.

@@ -6,14 +6,14 @@
 //! ```
 //! `who` is the result of [`Identity::pack_for_call`] for the client that asks and the session it wants.
 //!
-//! [`Identity::pack_for_call`]: crate::shard::values::identity::Identity::pack_for_call
+//! [`Identity::pack_for_call`]: identity::Identity::pack_for_call
 
-use crate::shard::core::origin::Origin;
 use crate::shard::values::extra::take;
-use crate::shard::values::identity::DISCLOSED_BYTES_MAX;
 use base::ids::RealmId;
 use codec::transport::Framing;
 use codec::wamp::Serializer;
+use identity::DISCLOSED_BYTES_MAX;
+use identity::Origin;
 use model::resume::{ResumeToken, TOKEN_BYTES};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -98,7 +98,7 @@ fn unpack_origin(kind: u8, place: [u8; 16]) -> Option<Origin> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::values::identity::Identity;
+    use identity::Identity;
 
     #[test]
     fn requests_read_back_and_malformed_ones_are_refused() {

@@ -20,9 +20,9 @@ pub(crate) mod seat;
 
 use crate::shard::conn::away::Carrier;
 use crate::shard::core::IdMap;
-use crate::shard::core::output::ConnId;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use identity::ConnId;
 pub(crate) use port::Port;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -77,7 +77,7 @@ mod tests {
     use crate::feed::FeedDown;
     use crate::mesh::{ToPort, ToSeat};
     use crate::shard::config::ShardConfig;
-    use crate::shard::core::output::Output;
+    use crate::shard::output::Output;
     use crate::shard::{Machine, Shard};
     use base::ids::{BootEpoch, NodeId, RealmId, ShardId, SnapshotVersion};
     use codec::transport::{FrameKind, Framing, rawsocket, write_client_frame};

@@ -4,12 +4,13 @@ use crate::mesh::{Feeder, ToPort, ToSeat};
 use crate::shard::conn::Phase;
 use crate::shard::conn::away::{Carrier, TAKEN_OVER_CODE};
 use crate::shard::conn::outbound::Outbound;
-use crate::shard::core::output::ConnId;
 use crate::shard::core::timers::{TICK, Tick, ticks};
+use crate::shard::pushback::memory::Memory;
 use crate::shard::resume::ask::Ask;
 use crate::shard::resume::{FRAMES_WINDOW, LAST_OUTPUT_TIME, Resumption};
 use crate::shard::wamp::Sessions;
 use codec::transport::{FrameKind, write_header};
+use identity::ConnId;
 use model::features::Feature;
 use model::metrics::Counter;
 use std::time::Duration;
@@ -49,7 +50,7 @@ impl Resumption {
         }
         cx.clients.detached += 1;
         cx.core.metrics.count(Counter::SessionsDetached);
-        let window = cx.core.config.resume.window;
+        let window = cx.clients.config.resume.window;
         let until = cx.core.tick + ticks(window);
         let conn = cx.clients.at(slot);
         conn.keeps_events = true;
@@ -76,7 +77,7 @@ impl Resumption {
         }
         sessions.renew_rules(slot);
         let cx = &mut sessions.router.cx;
-        let is_full = cx.clients.detached >= cx.core.config.resume.sessions_max;
+        let is_full = cx.clients.detached >= cx.clients.config.resume.sessions_max;
         if is_full {
             cx.core.metrics.count(Counter::LimitReached);
         }
@@ -159,7 +160,7 @@ impl Resumption {
             cx.clients.release_socket(&mut cx.core, slot, Outbound::default());
             cx.clients.park(&mut cx.core, slot);
         }
-        let token = cx.core.resume_token();
+        let token = cx.clients.config.resume_token();
         let conn = cx.clients.at(slot);
         let used = conn.session.as_ref().and_then(|session| session.token);
         (conn.peer_message_max, conn.origin) = (ask.peer_message_max, ask.origin);

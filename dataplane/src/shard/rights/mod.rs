@@ -11,13 +11,13 @@ pub(crate) mod rechecks;
 pub(crate) mod router;
 
 use crate::shard::core::text::shorten;
-use crate::shard::values::identity::Identity;
 use approvals::Approvals;
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
 use base::uri::{matches, order_name};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use identity::Identity;
 use model::security::{Access, Authorizer, Coverage, Permission, Policy};
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,16 +1,29 @@
 //! Reports sessions, topics and procedures of this shard to the control plane.
 
-use crate::feed::FeedUp;
 use crate::shard::core::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::shard::router::Router;
+use crate::shard::sessions::SessionTable;
+use crate::shard::uplink::FeedUp;
 use model::metrics::Counter;
 use model::uplink::Claim;
 use std::ops::Range;
 
-impl Router {
+impl<C: SessionTable> Router<C> {
+    pub fn take_feed(&mut self) -> Option<FeedUp> {
+        if let Some(up) = self.cx.core.reports.pop_front() {
+            return Some(up);
+        }
+        if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
+            return Some(up);
+        }
+        let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
+        let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
+        up.or_else(|| self.broker.next_retained_update(&self.cx))
+    }
+
     /// The next frame of claims. New claims go before those of a resync, which therefore only has to be
     /// idempotent: a claim about something not listed yet is repeated or harmless.
-    pub fn take_claims(&mut self) -> Option<FeedUp> {
+    fn take_claims(&mut self) -> Option<FeedUp> {
         let shard = self.cx.core.me;
         if self.cx.core.claims.resync == Resync::Due {
             self.cx.core.metrics.count(Counter::ClaimsResyncs);
@@ -29,16 +42,16 @@ impl Router {
             self.cx.core.claims.resync = match self.cx.core.claims.resync {
                 Resync::Idle | Resync::Due => return None,
                 Resync::Sessions(from) => {
-                    let slots = &self.cx.clients.slots;
+                    let clients = &self.cx.clients;
                     let broker = &self.broker;
                     let of_session = |slot: usize| {
-                        let session = slots[slot].as_ref()?.session.as_ref()?;
+                        let session = clients.info(slot as u32)?;
                         let realm = realm(session.realm);
                         let joined = Claim::Joined { session: session.id, realm };
                         Some(std::iter::once(joined).chain(broker.claims_of(realm, slot as u32)))
                     };
                     let claim = |slot| of_session(slot).into_iter().flatten();
-                    let next = list(&mut claims, from..slots.len(), claim);
+                    let next = list(&mut claims, from..clients.slots_len(), claim);
                     next.map_or(Resync::Topics(0), Resync::Sessions)
                 }
                 Resync::Topics(from) => {

@@ -1,12 +1,12 @@
 //! Updates from the control plane about other nodes and their routes.
 
-use crate::feed::FeedUp;
+use crate::shard::context::Clients;
 use crate::shard::router::Router;
 use crate::shard::routes::overlay::Source;
 use base::ids::{Match, NodeId, RealmId, RouteKind};
 use model::uplink::{Peer, RouteChange};
 
-impl Router {
+impl<C: Clients> Router<C> {
     pub fn take_peers(&mut self, peers: &[Peer]) {
         self.cx.core.nodes.replace(peers);
         self.forget_reused();
@@ -80,17 +80,5 @@ impl Router {
         self.cx.core.claims.start_resync();
         self.broker.retained.resend_unconfirmed();
         self.cx.relay.restart_reach_reports(&mut self.cx.core);
-    }
-
-    pub fn take_feed(&mut self) -> Option<FeedUp> {
-        if let Some(up) = self.cx.core.reports.pop_front() {
-            return Some(up);
-        }
-        if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
-            return Some(up);
-        }
-        let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
-        let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
-        up.or_else(|| self.broker.next_retained_update(&self.cx))
     }
 }

@@ -7,37 +7,39 @@ mod provisional;
 pub(crate) mod shards;
 
 use crate::shard::broker::Broker;
-use crate::shard::config::Renewal;
-use crate::shard::conn::conns::Conns;
-use crate::shard::context::Context;
+use crate::shard::context::{Clients, Context};
 use crate::shard::coordination::Channel;
 use crate::shard::core::Core;
+use crate::shard::core::config::RouterConfig;
 use crate::shard::dealer::Dealer;
-use crate::shard::relay::Relay;
+use crate::shard::relay::tls::TlsConfig;
+use crate::shard::relay::{Relay, RelayConfig};
 use crate::shard::routes::Routes;
 use base::ids::ShardId;
-use model::config::Mqtt;
+use model::keys::ClusterKeys;
 use model::metrics::Gauge;
 use model::rules::Bounds;
 use std::collections::VecDeque;
+use std::time::Instant;
 
 #[derive(Debug)]
-pub(crate) struct Router {
-    pub cx: Context<Conns>,
+pub(crate) struct Router<C> {
+    pub cx: Context<C>,
     pub broker: Broker,
     pub dealer: Dealer,
 }
 
-impl Router {
-    pub fn new(core: Core) -> Self {
+impl<C: Clients> Router<C> {
+    pub fn new(config: RouterConfig, relay: Option<RelayConfig>, clients: C, now: Instant) -> Self {
+        let core = Core::new(config, now);
         Self {
             broker: Broker::new(&core),
             dealer: Dealer::new(&core),
             cx: Context {
                 coordination: Channel::default(),
-                clients: Conns::new(core.config.listeners.len()),
+                clients,
                 routes: Routes::new(&core),
-                relay: Relay::new(core.config.relay.clone(), core.config.memory_max, &core.hasher),
+                relay: Relay::new(relay, core.config.memory_max, &core.hasher),
                 changes: VecDeque::new(),
                 left: Vec::new(),
                 core,
@@ -59,9 +61,9 @@ impl Router {
     }
 
     /// Closes the connections to other nodes once a draining shard has no clients left.
-    pub fn finish_drain(&mut self) {
+    pub fn finish_drain(&mut self, has_clients: bool) {
         if self.cx.core.draining
-            && self.cx.clients.len == 0
+            && !has_clients
             && self.dealer.lost.is_empty()
             && !self.broker.has_ended_acks()
         {
@@ -69,16 +71,12 @@ impl Router {
         }
     }
 
-    /// Sends the metrics to the circuit thread; `others` are gauges of other parts.
+    /// Sends the metrics to the uplink thread; `others` are gauges of other parts.
     pub fn report(&mut self, others: &[(Gauge, u64)]) {
         let Self { cx, broker, dealer } = self;
         cx.relay.report(&mut cx.core);
         let overlay: usize = cx.routes.realms.iter().map(|realm| realm.overlay.len()).sum();
         let gauges = [
-            (Gauge::Connections, (cx.clients.len - cx.clients.seated) as u64),
-            (Gauge::Sessions, u64::from(cx.clients.sessions)),
-            (Gauge::SessionsDetached, cx.clients.detached as u64),
-            (Gauge::DetachedBytes, cx.clients.kept_bytes as u64),
             (Gauge::Subscriptions, broker.subscriptions),
             (Gauge::RetainedTopics, broker.retained.len() as u64),
             (Gauge::RetainedBytes, broker.retained.bytes() as u64),
@@ -90,44 +88,17 @@ impl Router {
             (Gauge::HeldCallBytes, dealer.kept_bytes() as u64),
             (Gauge::OverlayRoutes, overlay as u64),
             (Gauge::SnapshotRoutes, cx.routes.folded.len() as u64),
-            (Gauge::QueuedBytes, cx.clients.queued_bytes as u64),
-            (Gauge::CompressionBytes, cx.clients.context_bytes as u64),
             (Gauge::MeshBacklogBytes, cx.core.neighbours.bytes_len() as u64),
         ];
         cx.core.report(gauges.iter().chain(others));
     }
 
-    /// Applies those settings that can change at runtime: see [`model::config::Applies::Now`].
-    pub fn renew(&mut self, Renewal { config, secrets, tls }: &Renewal) {
-        let own = &mut self.cx.core.config;
-        let [old, new] =
-            [&own.limits, &config.limits].map(|it| (Bounds::of(it), it.address_message_rate_max));
-        own.limits.clone_from(&config.limits);
-        own.timeouts.clone_from(&config.timeouts);
-        own.memory_max = config.memory.max / own.shards as u64;
-        own.resume.renew(&config.resume, own.shards);
-        own.gateway = config.gateway_in_use();
-        // Connected clients rely on these two.
-        let Mqtt { receive_max, topic_aliases_max, .. } = own.mqtt;
-        own.mqtt = Mqtt { receive_max, topic_aliases_max, ..config.mqtt_in_use() };
-        if let Some(http) = &mut own.http {
-            http.settings.clone_from(&config.http);
-        }
-        let own_tls = &mut own.tls;
-        for (index, (own, new)) in own.listeners.iter_mut().zip(&config.listeners).enumerate() {
-            // Other changes of a listener require a restart, which applies all of them.
-            if (own.transport, own.address, &own.socket) == (new.transport, new.address, &new.socket) {
-                own.connections_max = new.connections_max;
-                own.origins.clone_from(&new.origins);
-                own_tls.renew(index, tls);
-            }
-        }
-        // The file was checked with its own limits; those of the running listeners may be greater.
-        let message_max = own.listeners.iter().map(|listener| listener.message_max).max().unwrap_or_default();
-        own.slow_receiver.clone_from(&config.slow_receiver);
-        own.slow_receiver.queue_max = own.slow_receiver.queue_max.max(message_max.saturating_mul(2));
-        own.slow_receiver.reply_reserve = own.slow_receiver.reply_reserve.max(message_max);
-        self.cx.relay.renew(secrets.as_ref(), own.memory_max);
+    /// Applies a reloaded configuration, with the keys and certificates for other nodes.
+    pub fn renew(&mut self, config: RouterConfig, secrets: Option<(&ClusterKeys, Option<&TlsConfig>)>) {
+        let [old, new] = [&self.cx.core.config.limits, &config.limits]
+            .map(|it| (Bounds::of(it), it.address_message_rate_max));
+        self.cx.relay.renew(secrets, config.memory_max);
+        self.cx.core.config = config;
         if old != new {
             self.cx.routes.realms.iter_mut().for_each(|realm| realm.rules.renew());
         }
@@ -135,4 +106,4 @@ impl Router {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

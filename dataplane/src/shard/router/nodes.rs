@@ -1,6 +1,7 @@
 //! Frames from other nodes: requests of guests, and answers on lanes.
 
 use crate::mesh::{Caller, CancelMode, Feeder, Owner};
+use crate::shard::context::Clients;
 use crate::shard::dealer::calls::Via;
 use crate::shard::dealer::cancel::Cancel;
 use crate::shard::dealer::lost::LostCalls;
@@ -15,7 +16,7 @@ use base::uri::wamp;
 use model::relay::{Frame, Kind};
 use std::vec::IntoIter;
 
-impl Router {
+impl<C: Clients> Router<C> {
     /// Handles a frame for broker, dealer or relay.
     #[inline]
     pub fn node_frame(&mut self, circuit: &mut Frames, frame: &Frame<'_>) -> Result<(), BadFrame> {

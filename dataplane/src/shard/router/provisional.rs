@@ -2,12 +2,13 @@
 //! the requests whose routes other nodes have confirmed.
 
 use crate::mesh::{Item, RouteSource};
+use crate::shard::context::Clients;
 use crate::shard::relay::frames::{BadFrame, Frames};
 use crate::shard::router::Router;
 use base::ids::{RealmId, ShardId};
 use model::relay::{Frame, RouteUpdate};
 
-impl Router {
+impl<C: Clients> Router<C> {
     /// Handles a route of a guest's shard.
     #[cold]
     pub(super) fn guest_routes(&mut self, guest: &Frames, frame: &Frame<'_>) -> Result<(), BadFrame> {

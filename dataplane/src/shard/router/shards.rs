@@ -5,16 +5,17 @@ use crate::shard::broker::kept::Recipient;
 use crate::shard::broker::retained::Origin;
 use crate::shard::broker::scans::Scan;
 use crate::shard::broker::storing::Waiting;
+use crate::shard::context::Clients;
 use crate::shard::dealer::Asker;
 use crate::shard::dealer::calls::Via;
 use crate::shard::dealer::cancel::Cancel;
 use crate::shard::router::Router;
 use crate::shard::routes::overlay::Source;
-use crate::shard::values::identity::UserName;
 use crate::shard::values::{Answer, Answering, Calling, Published};
 use base::ids::ShardId;
+use identity::UserName;
 
-impl Router {
+impl<C: Clients> Router<C> {
     /// Handles a message for broker, dealer, relay or routes.
     #[inline]
     pub fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {

@@ -4,28 +4,26 @@ use crate::mesh::{Caller, Owner, Terms};
 use crate::shard::broker::Broker;
 use crate::shard::broker::publish::Publish;
 use crate::shard::broker::subscribe::Subscribe;
-use crate::shard::config::ShardConfig;
 use crate::shard::context::{Clients, Context, Invocation, Sent, Tell};
 use crate::shard::core::Core;
+use crate::shard::core::config::RouterConfig;
 use crate::shard::dealer::Dealer;
 use crate::shard::dealer::register::Register;
-use crate::shard::relay::Relay;
 use crate::shard::rights::RealmRights;
-use crate::shard::routes::Routes;
-use crate::shard::values::identity::Identity;
+use crate::shard::router::Router;
 use crate::shard::values::options::RegisterOptions;
 use crate::shard::values::{Abilities, Answer, Answering, Calling, Event};
 use base::ids::{BootEpoch, Match, RealmId, ShardId};
 use codec::wamp::{Payload, Serializer};
+use identity::Identity;
 use model::config::Config;
 use model::security::{Coverage, Permission};
-use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Records a line of text for each message to a session.
 #[derive(Debug, Default)]
-struct Lines(Vec<String>);
+pub(crate) struct Lines(Vec<String>);
 
 impl Clients for Lines {
     fn event(&mut self, _: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
@@ -64,20 +62,26 @@ fn text<'a>(payload: &Payload<'a>) -> &'a str {
     std::str::from_utf8(payload.args.unwrap_or_default()).expect("text")
 }
 
+pub(crate) fn config(shards: usize) -> RouterConfig {
+    let Config { limits, slow_receiver, .. } = Config::default();
+    RouterConfig {
+        shard: ShardId(0),
+        shards,
+        cpu: 0,
+        epoch: BootEpoch(1),
+        limits,
+        slow_receiver,
+        login_timeout: Duration::from_secs(10),
+        group_expiry: Duration::ZERO,
+        memory_max: 1 << 20,
+        seed: 1,
+    }
+}
+
 /// Broker and dealer, with two sessions of one realm in slots 0 and 1.
 fn shard() -> (Context<Lines>, Broker, Dealer, u32) {
-    let config = ShardConfig::new(&Config::default(), ShardId(0), 1, BootEpoch(1), [1; 32], 1);
-    let core = Core::new(config, Instant::now());
-    let (mut broker, mut dealer) = (Broker::new(&core), Dealer::new(&core));
-    let mut cx = Context {
-        coordination: Default::default(),
-        clients: Lines::default(),
-        routes: Routes::new(&core),
-        relay: Relay::new(None, core.config.memory_max, &core.hasher),
-        changes: VecDeque::new(),
-        left: Vec::new(),
-        core,
-    };
+    let Router { mut cx, mut broker, mut dealer } =
+        Router::new(config(1), None, Lines::default(), Instant::now());
     let realm = cx.routes.realm_of(RealmId::of("letters"));
     let abilities = Abilities {
         calls_max: 10,

@@ -5,7 +5,7 @@ use crate::shard::routes::groups::Groups;
 use crate::shard::routes::overlay::Overlay;
 use crate::shard::routes::provisional::Provisional;
 use crate::shard::routes::resolve::Callee;
-use crate::shard::session::rules::RealmRules;
+use crate::shard::rules::RealmRules;
 use base::ids::RealmId;
 use base::pattern::PatternMap;
 use base::uri::UriRule;
@@ -27,7 +27,7 @@ pub(crate) struct Realm {
     pub id: RealmId,
     /// `None` if sessions cannot join (yet or any more). Routes of other shards may already be known.
     pub settings: Option<Settings>,
-    /// Clients log in; see [`crate::feed::RealmPolicy`].
+    /// Clients log in; see the realm's policy.
     pub needs_login: bool,
     pub limits: RealmLimits,
     pub rules: RealmRules,

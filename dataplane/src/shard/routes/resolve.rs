@@ -9,12 +9,12 @@
 //! Invariants: this shard's own routes come only from its local tables; an overlay update is ignored only if
 //! the snapshot in use covers its claim or change; only live nodes are returned.
 
-use crate::feed::SharedSnapshot;
 use crate::shard::core::nodes::{NodeSet, Nodes};
 use crate::shard::routes::groups::GroupId;
 use crate::shard::routes::overlay::{Overlay, Source, Sources, Updates};
 use crate::shard::routes::precedence::{Precedence, precedence};
 use crate::shard::routes::realm::Realm;
+use crate::shard::uplink::SharedSnapshot;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, ShardSet, route_id};
 use base::uri::is_reserved;
 use base::uri::matches;

@@ -1,10 +1,11 @@
 //! A session that is about to begin.
 
-use crate::auth::standing::Revocation;
 use crate::auth::values::{Challenge, UserChanges};
 use crate::shard::session::features::Features;
-use crate::shard::values::identity::Identity;
+use crate::shard::sessions::Claimed;
 use codec::wamp::OwnedValue;
+use identity::Identity;
+use identity::Revocation;
 use model::resume::ResumeToken;
 use model::security::folded;
 use std::rc::Rc;
@@ -47,13 +48,6 @@ impl Joining {
 
 /// The session that a client wants to resume, and its token.
 pub(crate) type Former = Option<(u64, ResumeToken)>;
-
-/// The beginnings of the names in HELLO, kept for the list of refused clients.
-#[derive(PartialEq, Eq, Default, Debug)]
-pub(crate) struct Claimed {
-    pub realm: String,
-    pub authid: String,
-}
 
 /// What a connection keeps while its client logs in.
 #[derive(Debug)]

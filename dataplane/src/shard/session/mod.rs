@@ -2,11 +2,11 @@
 
 use crate::shard::rights::approvals::Approvals;
 use crate::shard::rights::{RealmRights, Rights};
+use crate::shard::rules::SessionRules;
 use crate::shard::session::features::Features;
-use crate::shard::session::rules::SessionRules;
 use crate::shard::values::Abilities;
-use crate::shard::values::identity::Identity;
 use codec::wamp::OwnedValue;
+use identity::Identity;
 use model::features::Feature;
 use model::resume::ResumeToken;
 use model::rules::Bound;

@@ -10,7 +10,6 @@
 //! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
 use crate::shard::values::address::Address;
-use crate::shard::values::identity::{DISCLOSED_BYTES_MAX, Disclosed, UserName};
 use crate::shard::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::shard::values::options::{
     BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
@@ -19,6 +18,7 @@ use crate::shard::values::properties;
 use base::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
 use codec::wamp::encode::Field;
 use codec::wamp::{Dict, OwnedValue, Value};
+use identity::{DISCLOSED_BYTES_MAX, Disclosed, UserName};
 use model::relay::EXTRA_BYTES_MAX;
 use std::cell::OnceCell;
 use std::time::Duration;

@@ -5,7 +5,6 @@ pub(crate) mod address;
 mod body;
 pub(crate) mod details;
 pub(crate) mod extra;
-pub(crate) mod identity;
 pub(crate) mod mqtt;
 pub(crate) mod options;
 pub(crate) mod properties;
@@ -15,7 +14,12 @@ use crate::shard::values::extra::Extra;
 use crate::shard::values::mqtt::Delivery;
 use base::ids::{RealmId, ShardId};
 use codec::mqtt::Qos;
+use codec::wamp::encode::Field;
 use codec::wamp::{Payload, Plain, Serializer};
+
+/// Trust level of every publication (WAMP, advanced profile, "Publication Trust Levels"); nothing raises it
+/// yet.
+pub(crate) const TRUST: (&str, Field<'static>) = ("trustlevel", Field::UInt(0));
 
 /// A publication for subscribers of this shard.
 #[derive(Clone, Copy)]

@@ -6,18 +6,19 @@ use crate::auth::values::{
     Admitted, Answer, Client, Hello, Outcome, Presented, Proof, Refusal, Request, Step,
 };
 use crate::shard::conn::Phase;
-use crate::shard::core::origin::Origin;
+use crate::shard::conn::table::transport_details;
 use crate::shard::core::text::shorten;
-use crate::shard::meta::look::transport_details;
 use crate::shard::routes::realm::Realm;
-use crate::shard::session::joining::{Claimed, Former, Joining, LoggingIn};
+use crate::shard::session::joining::{Former, Joining, LoggingIn};
+use crate::shard::sessions::Claimed;
 use crate::shard::tls::client::TlsIdentity;
-use crate::shard::values::identity::{Identity, NAME_BYTES_MAX};
 use crate::shard::wamp::Sessions;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Serializer, Value};
+use identity::Origin;
+use identity::{Identity, NAME_BYTES_MAX};
 use model::metrics::Counter;
 use model::security::{Method, opaque};
 use model::snapshot::Anonymous;
@@ -148,7 +149,7 @@ impl Sessions {
     pub(crate) fn request_login(&mut self, slot: u32, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.core.me, cx.clients.at(slot).id);
-        self.rotations.submit(&mut cx.core, Request { shard, conn, step });
+        self.rotations.submit(cx, Request { shard, conn, step });
     }
 
     /// Passes on the answer to a challenge, which can be answered once.

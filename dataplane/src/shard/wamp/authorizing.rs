@@ -11,11 +11,11 @@
 use crate::auth::values::{Decision, Question};
 use crate::shard::context::Violation;
 use crate::shard::dealer::calls::CallState;
-use crate::shard::meta::look::session_details;
 use crate::shard::meta::procedures::Arguments;
 use crate::shard::rights::approvals::Action;
 use crate::shard::rights::forbidden;
 use crate::shard::session::rules::is_set;
+use crate::shard::sessions::SessionTable;
 use crate::shard::values::options::policy;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::gates::{Fate, Gate, Held, Verdict};
@@ -261,14 +261,14 @@ impl Sessions {
             return self.take_verdict(slot, &Decision::Unavailable);
         };
         let cx = &mut self.router.cx;
-        let conn = &*cx.clients.at(slot);
+        let conn = cx.clients.peek(slot);
         let Some(session) = &conn.session else { return };
         let entries = |serializer, bytes: &[u8]| match OwnedValue::decode(serializer, bytes) {
             Ok(OwnedValue::Dict(entries)) => entries,
             _ => Vec::new(),
         };
         let realm = cx.routes.realms[session.realm as usize].settings.as_ref().map_or("", |it| &it.name);
-        let mut details = session_details(conn, session).as_dict().unwrap_or_default().to_vec();
+        let mut details = cx.clients.describe(slot);
         set(&mut details, "authextra", session.identity.authextra());
         set(&mut details, "realm", realm.into());
         // As the router reads them: of a key that comes twice the last counts, and null is no value.

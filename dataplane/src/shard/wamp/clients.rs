@@ -2,15 +2,14 @@
 
 use crate::shard::conn::bursts::Size;
 use crate::shard::conn::conns::Conns;
-use crate::shard::conn::delivery::TRUST;
 use crate::shard::conn::pipelines::Outcome;
 use crate::shard::conn::queues::{Class, Queued};
 use crate::shard::context::{Clients, Invocation, Request, Sent, Tell};
 use crate::shard::core::Core;
 use crate::shard::rights::RealmRights;
 use crate::shard::session::features::Features;
+use crate::shard::values::TRUST;
 use crate::shard::values::details::Details;
-use crate::shard::values::identity::{self, Disclosed};
 use crate::shard::values::mqtt::{Message, Receiver, Run};
 use crate::shard::values::options::unpacked;
 use crate::shard::values::{Answer, Answering, Event};
@@ -19,6 +18,7 @@ use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Payload, Plain, Serializer};
+use identity::Disclosed;
 use model::security::{Coverage, Permission};
 
 impl Clients for Conns {

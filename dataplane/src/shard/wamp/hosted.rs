@@ -10,7 +10,6 @@
 use crate::auth::values::Presented;
 use crate::shard::conn::http_side::Http;
 use crate::shard::conn::{Conn, Phase};
-use crate::shard::core::output::ConnId;
 use crate::shard::tls::client::TlsIdentity;
 use crate::shard::wamp::Sessions;
 use base::ids::ID_MAX;
@@ -19,6 +18,7 @@ use base::uri::wamp;
 use codec::transport::{Framer, Framing, Role};
 use codec::wamp::encode::{self, Fields};
 use codec::wamp::{Dict, Message, Payload, Serializer, Text, Value, decode};
+use identity::ConnId;
 use model::metrics::Counter;
 
 /// The client of a hosted session.

@@ -3,11 +3,11 @@
 use crate::shard::context::Violation;
 use crate::shard::core::slots::Slots;
 use crate::shard::rights::rechecks::Rechecks;
-use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
 use crate::usage::{Place, Subject};
 use base::uri::wamp;
 use codec::wamp::Message;
+use identity::Identity;
 use model::metrics::Counter;
 
 /// The sessions to which a limit applies.
@@ -58,8 +58,9 @@ impl Sessions {
         if by_address.is_none() && !by_user && !by_realm || identity.is_bridge() {
             return;
         }
-        let take =
-            |held: Option<Place>, subject| held.unwrap_or_else(|| core.config.usage.take(core.now, subject));
+        let take = |held: Option<Place>, subject| {
+            held.unwrap_or_else(|| cx.clients.config.usage.take(core.now, subject))
+        };
         let places = Places {
             // A session that is resumed elsewhere stays with the address at which it began.
             address: by_address.map(|network| take(held.address, Subject::Address(network))),
@@ -133,7 +134,7 @@ impl Sessions {
         let rates = self.rates(slot);
         let Places { address, user, realm } = self.limited.sessions.get(slot)?;
         let core = &mut self.router.cx.core;
-        let now_ns = core.config.usage.nanos(core.now);
+        let now_ns = self.router.cx.clients.config.usage.nanos(core.now);
         let all = || [address, user, realm].into_iter().zip(rates);
         let at = all().position(|(place, rate)| place.as_ref().is_some_and(|it| !it.spend(now_ns, rate)))?;
         for (place, rate) in all().take(at) {

@@ -9,7 +9,6 @@ use crate::shard::routes::realm::Settings;
 use crate::shard::session::Session;
 use crate::shard::session::features::Features;
 use crate::shard::session::joining::{Former, Joining};
-use crate::shard::values::identity::Identity;
 use crate::shard::values::options::is_text;
 use crate::shard::wamp::Sessions;
 use base::ids::{RealmId, is_wamp_id};
@@ -17,6 +16,7 @@ use base::uri::{UriRule, is_valid, wamp};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Value};
+use identity::Identity;
 use model::features::Feature;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
@@ -74,7 +74,7 @@ impl Sessions {
 
     /// Whether sessions on this connection can be resumed. HTTP transports already outlive connections.
     fn can_resume(&mut self, slot: u32) -> bool {
-        !self.router.cx.core.config.resume.window.is_zero()
+        !self.router.cx.clients.config.resume.window.is_zero()
             && self.router.cx.clients.at(slot).transport_kind().is_none()
     }
 
@@ -117,7 +117,7 @@ impl Sessions {
         if settings.strict {
             check_types(details)?;
         }
-        let is_bridge = cx.core.config.listeners[usize::from(cx.clients.at(slot).listener)].is_of_bridge();
+        let is_bridge = cx.clients.listener(slot).is_of_bridge();
         if !is_bridge && !cx.routes.realms[index as usize].needs_login {
             check_auth(settings, details, cx.clients.at(slot).origin.is_local())?;
         }
@@ -157,7 +157,7 @@ impl Sessions {
         session.join_order = self.router.cx.core.token();
         session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
-            session.token = Some(self.router.cx.core.resume_token());
+            session.token = Some(self.router.cx.clients.config.resume_token());
         }
         let cx = &mut self.router.cx;
         let conn = cx.clients.at(slot);
@@ -194,7 +194,10 @@ impl Sessions {
         let settings = cx.routes.realms[realm as usize].settings.as_ref();
         let name = settings.map_or_else(Box::default, |settings| settings.name.clone());
         let mut details = vec![
-            ("roles", Field::Value(&rules.announced)),
+            (
+                "roles",
+                Field::Value(rules.announced.get_or_init(|| crate::shard::session::roles::roles(rules.off))),
+            ),
             ("realm", Field::Str(&name)),
             ("authid", Field::Str(&identity.authid)),
             ("authrole", Field::Str(&identity.authrole)),
@@ -238,7 +241,7 @@ impl Sessions {
             return self.hang_up(slot, 1000);
         }
         let cx = &mut self.router.cx;
-        cx.clients.bound_messages(&cx.core, slot);
+        cx.clients.bound_messages(slot);
         let conn = cx.clients.at(slot);
         conn.phase = Phase::Login;
         conn.served = true;

@@ -270,7 +270,9 @@ impl Sessions {
         cx.core.metrics.count(Counter::SessionsClosed);
         cx.clients.ids.remove(&session.id);
         cx.core.claims.push(Claim::Left { session: session.id }, &mut cx.core.metrics);
-        self.meta.left(&mut self.router, slot, &session);
+        if !session.silent {
+            self.meta.left(&mut self.router, slot, (session.id, session.realm), &session.identity);
+        }
         let cx = &mut self.router.cx;
         self.pushback.clear_congestion(cx, slot);
         self.router.dealer.leave(cx, slot, session.silent);

@@ -28,6 +28,7 @@ pub(crate) mod testaments;
 pub(crate) mod users;
 
 use crate::shard::conn::Phase;
+use crate::shard::conn::conns::Conns;
 use crate::shard::meta::Meta;
 use crate::shard::mqtt::Mqtt;
 use crate::shard::mqtt::ending::reason_of;
@@ -50,7 +51,7 @@ use std::collections::VecDeque;
 /// Turns client messages into calls of the router, and its results into messages.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    pub router: Router,
+    pub router: Router<Conns>,
     pub meta: Meta,
     pub pushback: Pushback,
     pub orders: Orders,
@@ -69,7 +70,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub fn new(router: Router) -> Self {
+    pub fn new(router: Router<Conns>) -> Self {
         let meta = Meta::new(&router.cx.core.hasher);
         Self {
             router,

@@ -8,6 +8,8 @@
 
 use crate::auth::values::Request;
 use crate::feed::{FeedUp, RealmPolicy};
+use crate::shard::conn::conns::Conns;
+use crate::shard::context::Context;
 use crate::shard::core::Core;
 use base::ids::RealmId;
 use codec::wamp::{OwnedValue, Serializer};
@@ -39,9 +41,9 @@ impl KeyRotations {
     }
 
     /// Passes a request to the logins thread, at once unless it has to wait for a key.
-    pub fn submit(&mut self, core: &mut Core, request: Request) {
+    pub fn submit(&mut self, Context { core, clients, .. }: &mut Context<Conns>, request: Request) {
         let Some((name, issuer)) = self.lacking(core, &request) else {
-            return core.logins.push_back(request);
+            return clients.login_requests.push_back(request);
         };
         let realm = RealmId::of(&name);
         if let Some(lookup) = self.open.values_mut().find(|it| it.realm == realm && it.issuer == issuer) {
@@ -64,8 +66,8 @@ impl KeyRotations {
     }
 
     /// Lets the logins of an order go on, whatever its answer is.
-    pub fn release(&mut self, core: &mut Core, number: u64) {
-        core.logins.extend(self.open.remove(&number).into_iter().flat_map(|lookup| lookup.held));
+    pub fn release(&mut self, clients: &mut Conns, number: u64) {
+        clients.login_requests.extend(self.open.remove(&number).into_iter().flat_map(|lookup| lookup.held));
     }
 
     /// The realm and the issuer whose key a request waits for.

@@ -3,11 +3,11 @@
 use crate::mesh::CancelMode;
 use crate::shard::context::Violation;
 use crate::shard::dealer::calls::{CallState, repeated_call};
+use crate::shard::rules::SessionRules;
 use crate::shard::session::Session;
 use crate::shard::session::features::Features;
 use crate::shard::session::rules::{
-    SessionRules, answer_features, call_features, is_set, publish_features, register_features,
-    subscribe_features,
+    answer_features, call_features, is_set, publish_features, register_features, subscribe_features,
 };
 use crate::shard::wamp::Sessions;
 use base::ids::RouteKind;

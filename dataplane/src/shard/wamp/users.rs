@@ -3,12 +3,11 @@
 mod certificates;
 mod revoking;
 
-use crate::auth::values::{AdmittedUser, Hello, LoginRules, Outcome, Proof, Step, UserChanges};
+use crate::auth::values::{Hello, LoginRules, Outcome, Proof, Step, UserChanges};
 use crate::mesh::Caller;
 use crate::shard::meta::Meta;
 use crate::shard::meta::procedures::{Arguments, Refused, refuse};
 use crate::shard::meta::query::Part;
-use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::client;
 use crate::shard::wamp::endings::GOODBYE_TIME;
@@ -16,6 +15,8 @@ use base::ids::RealmId;
 use base::uri::wamp;
 use certificates::Certificates;
 use codec::mqtt::Reason;
+use identity::AdmittedUser;
+use identity::Identity;
 use model::metrics::Counter;
 use model::security::{Method, RealmSecurity, User, folded};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -2,10 +2,10 @@
 
 use crate::shard::values::Published;
 use crate::shard::values::extra::Extra;
-use crate::shard::values::identity::UserName;
 use base::ids::is_wamp_id;
 use base::limits::URI_BYTES_MAX;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::UserName;
 
 /// The order of events on all nodes: by stamp, then by publication id.
 pub(crate) type Key = (u64, u64);

@@ -1,6 +1,5 @@
 //! Brings retained events from publishers and from the control plane to their home shard.
 
-use crate::feed::FeedUp;
 use crate::mesh::Item;
 use crate::shard::broker::Broker;
 use crate::shard::broker::kept::{Kept, NO_BYTES, unpack};
@@ -9,6 +8,7 @@ use crate::shard::broker::replay::published;
 use crate::shard::broker::retained::{Bounds, Origin};
 use crate::shard::broker::storing::{Key, TopicUpdate, Waiting};
 use crate::shard::context::{Clients, Context};
+use crate::shard::uplink::FeedUp;
 use crate::shard::values::Published;
 use base::ids::{Match, RealmId, RouteKind};
 use codec::wamp::Serializer;

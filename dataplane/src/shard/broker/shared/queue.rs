@@ -137,5 +137,5 @@ fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<
 }
 
 fn expiry_s(core: &Core) -> u32 {
-    core.config.mqtt.group_expiry.as_millis().div_ceil(1_000) as u32
+    core.config.group_expiry.as_millis().div_ceil(1_000) as u32
 }

@@ -105,7 +105,7 @@ impl Conns {
     }
 
     fn send_answers(&mut self, core: &mut Core, slot: u32) {
-        let owed_max = usize::from(core.config.mqtt.receive_max);
+        let owed_max = usize::from(self.config.mqtt.receive_max);
         while let Some(Owed { kind, id, outcome }) = self.mqtt(slot).flow.busy().answers.take(owed_max) {
             match outcome {
                 Some(Err(error)) => {

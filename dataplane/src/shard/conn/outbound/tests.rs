@@ -1,6 +1,7 @@
 use crate::shard::conn::compression::Codecs;
 use crate::shard::conn::dropping::LOSSES;
 use crate::shard::conn::outbound::*;
+use crate::shard::core::queue::FULL_BYTES;
 use codec::transport::deflate::Deflater;
 use codec::transport::{Frame, FrameKind, Framer, Role, write_header};
 use codec::wamp::{OwnedValue, Payload, Serializer, encode};

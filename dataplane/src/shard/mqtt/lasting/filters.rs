@@ -14,7 +14,7 @@ impl Sessions {
     /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
     pub(crate) fn check_room_to_store(&mut self, slot: u32, subscription: u64) -> Result<(), Error> {
         let (broker, core) = (&self.router.broker, &mut self.router.cx.core);
-        let filters_max = core.config.mqtt.session_filters_max as usize;
+        let filters_max = self.router.cx.clients.config.mqtt.session_filters_max as usize;
         if broker.subscriptions_held(slot) < filters_max
             || broker.is_subscribed(slot, subscription)
             || self.mqtt.lasting.restoring.contains_key(&slot)

@@ -4,11 +4,12 @@ use crate::auth::values::Step;
 use crate::feed::{FeedDown, RealmPolicy};
 use crate::shard::jobs::Budget;
 use crate::shard::router::Router;
-use crate::shard::values::identity::{Identity, UserLogin};
-use crate::shard::{ConnId, Machine, Output, Shard, ShardConfig};
+use crate::shard::{Machine, Output, Shard, ShardConfig};
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion, route_id};
 use codec::transport::rawsocket::{Handshake, write};
 use codec::wamp::Serializer;
+use identity::ConnId;
+use identity::{Identity, UserLogin};
 use model::config::{Config, Listener, Transport};
 use model::security::{
     Grant, Group, Method, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles,

@@ -1,9 +1,9 @@
 //! Checks connected clients again when their listener's authorities or revocation lists change.
 
-use crate::auth::standing::Revocation;
 use crate::shard::config::Renewal;
 use crate::shard::conn::{Conn, Phase};
 use crate::shard::wamp::Sessions;
+use identity::Revocation;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,9 +44,12 @@ impl Certificates {
 impl Sessions {
     /// Applies a reloaded configuration.
     pub(crate) fn renew(&mut self, renewal: &Renewal) {
-        let before = self.router.cx.core.config.tls.clone();
-        self.router.renew(renewal);
-        let (config, check) = (&self.router.cx.core.config, &mut self.users.certificates);
+        let before = self.router.cx.clients.config.tls.clone();
+        let config = &mut self.router.cx.clients.config;
+        config.renew(renewal);
+        let config = config.for_router();
+        self.router.renew(config, renewal.secrets.as_ref().map(|it| (&it.keys, it.tls.as_ref())));
+        let (config, check) = (&self.router.cx.clients.config, &mut self.users.certificates);
         for listener in 0..config.listeners.len() {
             let [old, new] = [&before, &config.tls].map(|tls| tls.clients(listener).map(|it| it.digest));
             if new.is_some() && old != new {
@@ -73,7 +76,7 @@ impl Sessions {
                     && !matches!(conn.phase, Phase::Flushing | Phase::Lingering)
             };
             let Some(conn) = conn.as_deref().filter(is_meant) else { continue };
-            let Some(clients) = cx.core.config.tls.clients(conn.listener.into()) else { continue };
+            let Some(clients) = cx.clients.config.tls.clients(conn.listener.into()) else { continue };
             let kept = || check.resumable.get(&conn.session.as_ref()?.id).cloned();
             let is_accepted = match conn.tls_identity().map(|tls| tls.certificates).or_else(kept) {
                 Some(chain) => {

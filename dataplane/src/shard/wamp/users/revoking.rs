@@ -1,13 +1,14 @@
 //! Ends sessions whose login would be refused now. Their wills and testaments are not published.
 
-use crate::auth::standing::{Evidence, Login, Revocation};
-use crate::shard::core::origin::Origin;
+use crate::auth::standing::Login;
 use crate::shard::meta::endings::{Ending, SessionFilter};
 use crate::shard::session::joining::Joining;
-use crate::shard::values::identity::Identity;
 use crate::shard::wamp::Sessions;
 use crate::shard::wamp::authenticating::{admits_anonymous, client};
 use codec::mqtt::Reason;
+use identity::Identity;
+use identity::Origin;
+use identity::{Evidence, Revocation};
 use model::security::Method;
 use std::rc::Rc;
 

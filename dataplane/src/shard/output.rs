@@ -1,5 +1,7 @@
 //! Requests from a shard to its driver.
 
+use crate::shard::relay::output::{self as relay, Dial};
+use identity::ConnId;
 use std::net::SocketAddr;
 
 /// Result of `receive`.
@@ -9,10 +11,6 @@ pub enum Flow {
     /// Stop reading this connection until [`Output::ResumeReads`].
     Pause,
 }
-
-/// Number of an outgoing connection attempt.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Dial(pub u64);
 
 /// A request to the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,10 +39,12 @@ pub enum Output {
     },
 }
 
-/// A connection of this shard. The driver chooses `slot` (dense, reused once all kernel operations of the old
-/// connection have ended) and `generation` (different at each reuse of a slot).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ConnId {
-    pub slot: u32,
-    pub generation: u32,
+impl From<relay::Output> for Output {
+    fn from(output: relay::Output) -> Self {
+        match output {
+            relay::Output::Send(conn) => Self::Send(conn),
+            relay::Output::Close(conn) => Self::Close(conn),
+            relay::Output::Connect { dial, address } => Self::Connect { dial, address },
+        }
+    }
 }

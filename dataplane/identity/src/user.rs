@@ -3,32 +3,64 @@
 //! Callees request the caller's identity at REGISTER, which the caller's shard does not know. So the identity
 //! travels with every call. That of an anonymous session follows from its id and takes no bytes.
 
-use crate::auth::role_of;
-use crate::auth::standing::{Evidence, Revocation};
-use crate::auth::values::{AdmittedUser, GroupSource};
+use crate::evidence::{Evidence, Revocation};
 use codec::wamp::encode::Field;
 use codec::wamp::{OwnedValue, Serializer};
-use model::security::{Access, Policy, User, folded};
+use model::security::{Access, Method, Policy, User, folded};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum length of authid and authrole, in bytes.
-pub(crate) const NAME_BYTES_MAX: usize = 256;
+pub const NAME_BYTES_MAX: usize = 256;
 /// Maximum length of a packed [`Disclosed`]: `session u64 │ length u16 │ authid │ length u16 │ authrole`.
-pub(crate) const DISCLOSED_BYTES_MAX: usize = 8 + 2 * (2 + NAME_BYTES_MAX);
+pub const DISCLOSED_BYTES_MAX: usize = 8 + 2 * (2 + NAME_BYTES_MAX);
 
 const ANONYMOUS: &str = "anonymous";
+/// The role of a user without groups.
+pub const USER: &str = "user";
 /// The authmethod of the bridge, which no login can result in.
 const BRIDGE: &str = "bridge";
 
 /// Keys that identify a caller (WAMP, advanced profile, "Caller Identification").
-pub(crate) const CALLER: [&str; 3] = ["caller", "caller_authid", "caller_authrole"];
+pub const CALLER: [&str; 3] = ["caller", "caller_authid", "caller_authrole"];
+
+/// The result of a successful login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AdmittedUser {
+    pub authid: String,
+    pub authrole: String,
+    pub method: Method,
+    pub provider: &'static str,
+    pub groups: Arc<[String]>,
+    /// If the client chose one of its groups: all of them, whose denials still count. Else empty.
+    pub all_groups: Arc<[String]>,
+    pub source: GroupSource,
+    /// When the session ends, in milliseconds since 1970-01-01 UTC.
+    pub expires_ms: Option<u64>,
+    /// The `extra` of an authenticator in MessagePack, for the authoriser; else empty.
+    pub extra: Box<[u8]>,
+    pub evidence: Evidence,
+    /// The authid is a user name like those of stored users: it is in lower case, and named in any case.
+    pub is_stored: bool,
+}
+
+/// Where the groups of a session come from.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum GroupSource {
+    /// The user's record.
+    #[default]
+    Record,
+    /// The client chose one of them.
+    Chosen,
+    /// A token or an authenticator.
+    Token,
+}
 
 /// A client's identity as established at login.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Identity {
+pub struct Identity {
     pub authid: Box<str>,
     pub authrole: Cow<'static, str>,
     /// `None` for anonymous sessions.
@@ -37,7 +69,7 @@ pub(crate) struct Identity {
 
 /// What only the session of a user has. It is kept apart because most idle sessions are anonymous.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct UserLogin {
+pub struct UserLogin {
     pub authmethod: &'static str,
     pub authprovider: &'static str,
     /// The groups that the session acts for, without the groups of these groups: see
@@ -198,7 +230,7 @@ impl Identity {
 /// An authid as commands, filters and options of messages name it: a stored user in any case, all others
 /// exactly.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct UserName<'a> {
+pub struct UserName<'a> {
     pub authid: &'a str,
     pub is_stored: bool,
 }
@@ -226,13 +258,18 @@ fn order(one: &str, other: &str) -> Ordering {
     one.chars().flat_map(lower).cmp(other.chars().flat_map(lower))
 }
 
+/// The role that stands for these groups.
+pub fn role_of(groups: &[String]) -> &str {
+    groups.first().map_or(USER, String::as_str)
+}
+
 fn anonymous_authid(session: u64) -> String {
     format!("{session:x}")
 }
 
 /// The part of an identity that peers may see.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Disclosed<'a> {
+pub struct Disclosed<'a> {
     pub session: u64,
     pub authid: Cow<'a, str>,
     pub authrole: &'a str,

@@ -7,9 +7,6 @@
 //! sufficient alone. rustls uses its own random numbers, and the wall clock to check the validity of
 //! certificates.
 
-pub(crate) mod client;
-pub(crate) mod offload;
-
 use model::tls::{TlsFault, explain, private_key};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConnection, verify_server_cert_signed_by_trust_anchor};

@@ -26,9 +26,9 @@ impl From<IpAddr> for Origin {
 
 impl Origin {
     /// Identifies the client for limits by address, if it has one.
-    pub(crate) fn network(self) -> Option<u128> {
+    pub fn network(self) -> Option<u128> {
         match self {
-            Self::Ip(ip) | Self::Page(ip) => Some(crate::usage::network(ip)),
+            Self::Ip(ip) | Self::Page(ip) => Some(network(ip)),
             Self::Unix { .. } | Self::Hidden => None,
         }
     }
@@ -44,12 +44,20 @@ impl Origin {
 
     /// Takes the standing of a local client away if a foreign page made the request.
     #[must_use]
-    pub(crate) fn for_page(self, is_foreign: bool) -> Self {
+    pub fn for_page(self, is_foreign: bool) -> Self {
         match self {
             Self::Ip(ip) if is_foreign && ip.is_loopback() => Self::Page(ip),
             Self::Unix { .. } if is_foreign => Self::Page(Ipv4Addr::LOCALHOST.into()),
             _ => self,
         }
+    }
+}
+
+/// Identifies the addresses of one client: an IPv4 address, or a network of 2^64 IPv6 addresses.
+pub fn network(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits() >> 64 | 1 << 127,
     }
 }
 

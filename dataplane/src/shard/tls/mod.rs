@@ -1,0 +1,4 @@
+//! TLS for clients, as state machines without IO.
+
+pub(crate) mod client;
+pub(crate) mod offload;
