@@ -45,6 +45,8 @@ fn the_planes_do_not_depend_on_each_other() {
             &["tokio", "glommio", "heed", "io-uring"][..],
         ),
         ("dataplane", &["controlplane", "loadgen"], &["tokio", "heed"]),
+        ("dataplane/", &[], &["glommio", "io-uring"]),
+        ("dataplane/router", &["dataplane/auth"], &["apispec"]),
         ("controlplane", &["dataplane", "loadgen"], &["glommio", "io-uring"]),
         ("loadgen", &["dataplane", "controlplane"], &["tokio", "glommio"]),
     ] {
@@ -73,7 +75,7 @@ fn only_start_up_code_depends_on_admin_bridge_or_commands() {
 fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
     let is_layered = |member: &&String| {
-        let names = ["store", "cluster", "bridge", "http-client", "local"];
+        let names = ["store", "cluster", "bridge", "http-client", "local", "identity"];
         member.starts_with("common") || names.contains(&name_of(member).as_str())
     };
     for member in members().iter().filter(is_layered) {
@@ -93,6 +95,16 @@ fn no_modules_of_the_control_plane_import_each_other_in_a_circle() {
     assert_eq!(circles(parts), Imports::new());
     files.retain(|file, _| part(file) == "crate::node");
     assert_eq!(circles(files), Imports::new());
+}
+
+#[test]
+fn no_parts_of_the_router_import_each_other_in_a_circle() {
+    let part = |module: &String| module.split("::").take(2).collect::<Vec<_>>().join("::");
+    let mut parts = Imports::new();
+    for (file, imports) in &imports(&sources(), "dataplane/router") {
+        parts.entry(part(file)).or_default().extend(imports.iter().map(part).filter(|it| *it != part(file)));
+    }
+    assert_eq!(circles(parts), Imports::new());
 }
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -128,30 +140,30 @@ fn circles(mut imports: Imports) -> Imports {
 /// The parts of a shard. Each may use those before it, so none can be changed by a later one.
 #[rustfmt::skip]
 const SHARD_PARTS: &[&str] = &[
-    "tls", "config", "jobs", "core", "values", "rights", "session", "conn", "relay", "routes", "coordination",
-    "context", "broker", "dealer", "router", "meta", "pushback", "wamp", "resume", "http", "gateway", "upkeep",
-    "drain",
+    "tls", "secrets", "usage", "config", "output", "feed", "session", "conn", "pushback", "wamp", "resume",
+    "http", "gateway", "upkeep", "drain",
 ];
 /// Files that put the parts together.
-const COMPOSITION: &[&str] = &["dataplane/src/shard/mod.rs", "dataplane/src/shard/dispatch.rs"];
+const COMPOSITION: &[&str] =
+    &["dataplane/shard/src/lib.rs", "dataplane/shard/src/dispatch.rs", "dataplane/shard/src/machine.rs"];
 const SHARD_FIELDS_MAX: usize = 15;
 
 #[test]
 fn parts_of_a_shard_use_only_those_before_them() {
     let place = |path: &str| {
-        let part = path.strip_prefix("crate::shard::")?.split("::").next()?;
+        let part = path.strip_prefix("crate::")?.split("::").next()?;
         // The two protocols of `Sessions` are one layer.
         let part = if part == "mqtt" { "wamp" } else { part };
         SHARD_PARTS.iter().position(|known| *known == part)
     };
     let mut wrong = vec![];
     for source in sources().iter().filter(|source| !COMPOSITION.contains(&source.path.as_str())) {
-        let Some((file, paths)) = paths(source, "dataplane/src") else { continue };
-        if !file.starts_with("crate::shard::") || file.ends_with("::tests") {
+        let Some((file, paths)) = paths(source, "dataplane/shard/src") else { continue };
+        if file.ends_with("::tests") {
             continue;
         }
         let Some(own) = place(&file) else { panic!("{file} is no part that this test knows") };
-        let names = paths.iter().filter(|path| path.starts_with("crate::shard::"));
+        let names = paths.iter().filter(|path| path.starts_with("crate::"));
         let later = names.filter(|path| place(path).is_none_or(|at| at > own));
         wrong.extend(later.map(|path| format!("{file} names {path}")));
     }
@@ -161,7 +173,7 @@ fn parts_of_a_shard_use_only_those_before_them() {
 #[test]
 fn a_shard_is_a_small_composition() {
     forbid(|source| {
-        let may = COMPOSITION.contains(&source.path.as_str()) || !source.is_in("dataplane/src");
+        let may = COMPOSITION.contains(&source.path.as_str()) || !source.is_in("dataplane/shard");
         if may { vec![] } else { vec!["impl Shard {"] }
     });
     let text = read(COMPOSITION[0]);
@@ -176,7 +188,7 @@ fn a_shard_is_a_small_composition() {
 fn broker_and_dealer_know_no_messages_of_wamp() {
     forbid(|source| {
         let is_ours =
-            ["broker", "dealer"].iter().any(|part| source.is_in(&format!("dataplane/src/shard/{part}")));
+            ["broker", "dealer"].iter().any(|part| source.is_in(&format!("dataplane/router/src/{part}")));
         if is_ours { vec!["encode::", "decode(", "Message::", "Dict<", "code::"] } else { vec![] }
     });
 }
@@ -190,7 +202,7 @@ fn nothing_is_left_to_do() {
 #[test]
 fn only_drivers_read_the_clock() {
     forbid(|source| {
-        let machine = source.is_in("dataplane/src");
+        let machine = source.is_in("dataplane");
         let driver = source.is_in("dataplane/src/io") || source.is_in("dataplane/src/boot.rs");
         if machine && !driver { vec!["Instant::now", "SystemTime::now"] } else { vec![] }
     });
@@ -202,10 +214,11 @@ fn only_drivers_read_the_clock() {
 #[test]
 fn cores_share_no_lock_and_no_counter() {
     forbid(|source| {
-        let shares = ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs", "dataplane/src/usage.rs"]
-            .contains(&source.path.as_str());
+        let shares =
+            ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs", "dataplane/shard/src/usage.rs"]
+                .contains(&source.path.as_str());
         let test = source.is_in("dataplane/src/io/tests");
-        if source.is_in("dataplane/src") && !shares && !test {
+        if source.is_in("dataplane") && !shares && !test {
             vec!["Mutex", "RwLock", "Condvar", "OnceLock", "AtomicBool", "AtomicU", "AtomicI", "AtomicPtr"]
         } else {
             vec![]

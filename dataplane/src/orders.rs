@@ -1,11 +1,11 @@
 //! Calls between clients and the control plane, as the uplink sees them: long messages in parts, and an
 //! answer for every call, also when the control plane goes away.
 
-use crate::feed::FeedDown;
 use base::ids::{SHARDS_MAX, ShardId};
 use base::uri::wamp;
 use model::security::order::{Order, Reply};
 use model::uplink::{Collector, Up, parts};
+use shard::feed::FeedDown;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

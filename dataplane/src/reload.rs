@@ -9,13 +9,13 @@
 //! itself.
 
 use crate::io::Waker;
-use crate::secrets::{ListenerTls, SecretError, Secrets, read_file, read_tls};
-use crate::shard::Renewal;
 use base::ids::BootEpoch;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use model::config::{Applies, Change, Config, SETTINGS_FILE, Setting, changes, show_settings};
 use model::process::{Process, chain};
 use model::tls::FileWatch;
+use shard::Renewal;
+use shard::secrets::{ListenerTls, SecretError, Secrets, read_file, read_tls};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -15,9 +15,7 @@
 //! Control planes that speak only [`LINK_PROTOCOL_MIN`] refuse every other version. After such a refusal the
 //! data plane offers that version.
 
-use crate::feed::{FeedDown, FeedUp, SharedSnapshot};
 use crate::orders::{Orders, away, told};
-use crate::shard::Renewal;
 use crate::uplink::apis::Apis;
 use crate::uplink::confirms::Confirms;
 use crate::uplink::coordination::Batches;
@@ -30,6 +28,8 @@ use model::metrics::{Counter, Gauge};
 use model::security::SecurityChange;
 use model::snapshot::Delta;
 use model::uplink::{Claim, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Up};
+use shard::Renewal;
+use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

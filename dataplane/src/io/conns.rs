@@ -7,8 +7,8 @@
 use crate::io::kernel_tls::Records;
 use crate::io::ring::{SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::io::token::{GENERATIONS, Op, Token};
-use crate::shard::SendBuf;
 use identity::ConnId;
+use shard::SendBuf;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub struct Conn {
     pub ended: bool,
     /// The shard has dropped the connection.
     pub closing: bool,
-    /// The slot stays reserved after the descriptor is closed ([`crate::shard::Output::Park`]).
+    /// The slot stays reserved after the descriptor is closed ([`shard::Output::Park`]).
     pub parked: bool,
     pub sending: Option<Sending>,
     /// The send in progress completes only on failure ([`crate::io::ring::SendMode::Quiet`]).
@@ -221,7 +221,7 @@ const _: () = assert!(SEND_PIECES_MAX > 1);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::Segment;
+    use shard::Segment;
 
     impl Conns {
         pub fn len(&self) -> usize {

@@ -12,8 +12,8 @@
 
 use crate::io::tasks::TaskSchedule;
 use crate::io::turn::Turn;
-use crate::machine::Machine;
 use model::metrics::Counter;
+use shard::Machine;
 use std::io;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Has the kernel encrypt what a socket sends (Linux, `Documentation/networking/tls.rst`).
 
-use crate::shard::SendKey;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustls::CipherSuite;
+use shard::SendKey;
 use std::ffi::c_int;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};

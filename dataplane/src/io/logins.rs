@@ -12,16 +12,16 @@
 //! Requests and passwords wait in queues in which addresses take turns. Those of clients that have left, or
 //! whose `timeouts.login` is over, are skipped.
 
-use crate::auth::fair::FairQueue;
-use crate::auth::values::{Answer, Outcome, Refusal, Request};
-use crate::auth::{Auth, Hashing, Now, Reaction};
-use crate::feed::FeedDown;
 use crate::io::Waker;
 use crate::uplink::{LoginChange, Output};
+use auth::fair::FairQueue;
+use auth::values::{Answer, Outcome, Refusal, Request};
+use auth::{Auth, Hashing, Now, Reaction};
 use base::ids::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
 use model::config::Logins;
 use rustix::process::{Pid, setpriority_process};
+use shard::feed::FeedDown;
 use std::io;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

@@ -4,7 +4,7 @@
 //! boot ▶ spawn ▶ driver (one thread per shard) ▶ turn ▶ shard
 //!                  │ ring, buffers, conns, listen, mesh ▶ kernel
 //! ```
-//! It only moves bytes; [`crate::shard`] interprets them.
+//! It only moves bytes; [`shard`] interprets them.
 
 mod buffers;
 mod conns;

@@ -1,7 +1,5 @@
 //! Starts one pinned thread per shard and connects them with channels.
 
-use crate::auth::values::Request;
-use crate::feed::{FeedDown, FeedUp};
 use crate::io::buffers::Buffers;
 use crate::io::conns::Conns;
 use crate::io::driver::Driver;
@@ -12,13 +10,15 @@ use crate::io::probe::Features;
 use crate::io::ring::{BUFFER_GROUP, Ring};
 use crate::io::turn::{Accepting, Feed, Turn};
 use crate::io::wake::Waker;
-use crate::machine::Machine;
-use crate::secrets::ListenerTls;
-use crate::shard::{HttpConfig, RelayConfig, Shard, ShardConfig};
-use crate::usage::Usage;
+use auth::values::Request;
 use base::ids::{BootEpoch, SHARDS_MAX, ShardId};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use model::config::{Config, Listener, Timeouts, Transport};
+use shard::Machine;
+use shard::feed::{FeedDown, FeedUp};
+use shard::secrets::ListenerTls;
+use shard::usage::Usage;
+use shard::{HttpConfig, RelayConfig, Shard, ShardConfig};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;

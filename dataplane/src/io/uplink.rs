@@ -7,7 +7,6 @@
 mod checker;
 mod mailbox;
 
-use crate::feed::{FeedDown, FeedUp, SharedSnapshot};
 use crate::io::Waker;
 use crate::io::logins::LoginsEnd;
 use crate::reload::Reload;
@@ -25,6 +24,7 @@ use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendFlags,
     SocketAddrUnix, SocketFlags, SocketType,
 };
+use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};

@@ -1,7 +1,7 @@
 //! Reads from the kernel whether the peer of a connection still takes data. This costs three system calls, so
 //! it is done only for connections that seem dead.
 
-use crate::shard::{Acknowledged, Vitals};
+use shard::{Acknowledged, Vitals};
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
 use std::os::fd::RawFd;

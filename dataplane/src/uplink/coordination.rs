@@ -3,11 +3,11 @@
 //! Each connection has a number, and shards mark their batches with it. So a call that was reported as failed
 //! with one connection never travels on the next.
 
-use crate::feed::{Coordinated, FeedDown};
 use crate::uplink::Output;
 use base::ids::{SHARDS_MAX, ShardId, ShardSet};
 use model::coordination::{BATCH_BYTES_MAX, Request, decode, encode};
 use model::uplink::{Collector, Up, parts};
+use shard::feed::{Coordinated, FeedDown};
 
 #[derive(Debug)]
 pub(super) struct Batches {

@@ -3,9 +3,9 @@
 //! The control plane speaks first, so one of an earlier release is sent nothing. Shards mark their packets
 //! with the number of the connection, and those of an earlier one are dropped.
 
-use crate::feed::{FeedDown, InboxNews};
 use crate::uplink::Output;
 use base::ids::{ShardId, ShardSet};
+use shard::feed::{FeedDown, InboxNews};
 
 #[derive(Debug, Default)]
 pub(super) struct InboxPackets {

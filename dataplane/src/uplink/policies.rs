@@ -1,9 +1,9 @@
 //! The rules of realms for the shards.
 
-use crate::feed::RealmPolicy;
 use base::ids::RealmId;
 use model::security::{Policy, RealmSecurity, Rule, SecurityChange, rule};
 use model::uplink::Collector;
+use shard::feed::RealmPolicy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
 //! A machine that echoes bytes.
 
-use crate::feed::{FeedDown, FeedUp};
 use crate::io::probe::Features;
-use crate::machine::Machine;
-use crate::shard::{Flow, Origin, Output, Segment, SendBuf, ShardConfig};
 use base::ids::{ShardId, ShardSet};
 use identity::ConnId;
 use model::config::{Config, Listener, Transport};
 use model::metrics::Metrics;
+use shard::Machine;
+use shard::feed::{FeedDown, FeedUp};
+use shard::{Flow, Origin, Output, Segment, SendBuf, ShardConfig};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 

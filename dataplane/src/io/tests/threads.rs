@@ -1,16 +1,16 @@
 //! Tests shards on separate threads, as in production.
 
 use super::rig::{ALL_FEATURES, Mode, Rig, small_config};
-use crate::feed::{FeedDown, FeedUp};
 use crate::io::probe::Features;
 use crate::io::spawn::{Plan, Running, ShardHandle, SpawnError, spawn_machines};
 use crate::io::tasks;
 use crate::io::turn::Accepting;
 use crate::io::wake::Waker;
-use crate::secrets::ListenerTls;
 use base::ids::BootEpoch;
 use model::config::Config;
 use model::metrics::{Counter, Metrics};
+use shard::feed::{FeedDown, FeedUp};
+use shard::secrets::ListenerTls;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Runs shards turn by turn on the test's thread.
 
 use super::rig::{ALL_FEATURES, Mode, Rig, small_config};
-use crate::feed::{FeedDown, FeedUp};
 use crate::io::buffers::Buffers;
 use crate::io::listen::{AllBound, bind_all};
 use crate::io::mesh::mesh;
@@ -10,12 +9,13 @@ use crate::io::ring::{BUFFER_GROUP, Completion, Ring};
 use crate::io::token::{Op, Token};
 use crate::io::turn::{Feed, Turn};
 use crate::io::wake::Waker;
-use crate::machine::Machine;
-use crate::shard::ShardConfig;
 use base::ids::{ShardId, ShardSet};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use model::config::Config;
 use model::metrics::Counter;
+use shard::Machine;
+use shard::ShardConfig;
+use shard::feed::{FeedDown, FeedUp};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;

@@ -3,10 +3,10 @@
 use super::{Accepting, Turn};
 use crate::io::ring::Completion;
 use crate::io::token::{Op, Token};
-use crate::machine::Machine;
-use crate::shard::Origin;
 use model::metrics::Counter;
 use rustix::net::{AddressFamily, UCred};
+use shard::Machine;
+use shard::Origin;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::time::Duration;

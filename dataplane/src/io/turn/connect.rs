@@ -5,10 +5,10 @@ use crate::io::conns::token;
 use crate::io::listen::tcp_socket;
 use crate::io::ring::Completion;
 use crate::io::token::Op;
-use crate::machine::Machine;
-use crate::shard::Dial;
 use identity::ConnId;
 use rustix::net::SocketAddrAny;
+use shard::Dial;
+use shard::Machine;
 use std::io;
 use std::net::SocketAddr;
 

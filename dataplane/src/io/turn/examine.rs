@@ -4,8 +4,8 @@
 
 use super::Turn;
 use crate::io::vitals::vitals_of;
-use crate::machine::Machine;
 use identity::ConnId;
+use shard::Machine;
 
 impl<M: Machine> Turn<M> {
     pub(super) fn examine(&mut self, id: ConnId) {

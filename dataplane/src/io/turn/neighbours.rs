@@ -1,16 +1,16 @@
 //! Exchanges batches with the other shards and messages with the uplink thread.
 
 use super::{Accepting, TURN_BATCHES_MAX, Turn};
-use crate::auth::values::Answer;
-use crate::feed::FeedDown;
 use crate::io::logins::{NO_ROOM, REQUESTS_MAX};
 use crate::io::mesh::Wake;
 use crate::io::ring::Completion;
 use crate::io::token::{Op, Token};
-use crate::machine::Machine;
+use auth::values::Answer;
 use base::ids::{ShardId, ShardSet};
 use crossbeam_channel::{TryRecvError, TrySendError};
 use model::metrics::Counter;
+use shard::Machine;
+use shard::feed::FeedDown;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::time::Instant;

@@ -5,10 +5,10 @@ use crate::io::conns::{ReadState, Sending, token};
 use crate::io::kernel_tls::{Records, encrypt_sends};
 use crate::io::ring::{Completion, SendMode};
 use crate::io::token::Op;
-use crate::machine::Machine;
-use crate::shard::Flow;
 use identity::ConnId;
 use model::metrics::Counter;
+use shard::Flow;
+use shard::Machine;
 use std::io;
 use std::time::Duration;
 

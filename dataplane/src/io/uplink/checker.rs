@@ -6,11 +6,11 @@
 //! lower priority because it may share its CPU with a shard.
 
 use super::map_snapshot;
-use crate::feed::SharedSnapshot;
 use crate::io::Waker;
 use base::ids::SnapshotVersion;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use rustix::process::{Pid, setpriority_process};
+use shard::feed::SharedSnapshot;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;

@@ -4,10 +4,10 @@
 //! all of it. `Stats` and `Drain` wait at most once each. While [`MAILBOX_MAX`] messages wait, the socket is
 //! not read.
 
-use crate::feed::{FeedDown, SharedSnapshot};
 use crate::io::Waker;
 use base::ids::SHARDS_MAX;
 use crossbeam_channel::{Sender, TrySendError};
+use shard::feed::{FeedDown, SharedSnapshot};
 use std::collections::VecDeque;
 use std::mem::discriminant;
 

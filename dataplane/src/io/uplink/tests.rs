@@ -1,10 +1,7 @@
 //! Tests the uplink thread with a scripted control plane on a real socket and scripted shards.
 
 use super::*;
-use crate::feed::Coordinated;
 use crate::io::logins::{self, LoginsPlan};
-use crate::secrets::ListenerTls;
-use crate::shard::Renewal;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion};
 use model::config::Config;
 use model::config::Logins;
@@ -12,6 +9,9 @@ use model::snapshot::{Anonymous, Delta, Realm, Route, Source};
 use model::uplink::{Claim, LINK_PROTOCOL, Up};
 use rustix::fs::MemfdFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage};
+use shard::Renewal;
+use shard::feed::Coordinated;
+use shard::secrets::ListenerTls;
 use std::io::IoSlice;
 use std::thread::JoinHandle;
 

@@ -1,0 +1,363 @@
+//! Publications with `acknowledge`: each waits until other nodes have received it and, if its topic retains
+//! it or lasting sessions get it, until the control plane has stored it.
+
+use crate::broker::Broker;
+use crate::broker::deposits::Deposited;
+use crate::broker::retained::reached_limit;
+use crate::broker::storing::Waiting;
+use crate::context::{Clients, Context, Request, Tell};
+use crate::core::IdMap;
+use crate::core::nodes::NodeSet;
+use crate::mesh::{Item, Owner};
+use base::uri::wamp;
+use foldhash::fast::RandomState;
+use model::metrics::Counter;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// A publication whose PUBLISHED is not sent yet.
+#[derive(Debug)]
+struct Ack {
+    owner: Owner,
+    request: u64,
+    /// Nodes that have not acknowledged it.
+    missing: NodeSet,
+    /// It is retained, and the control plane has not confirmed that it is stored.
+    awaits_store: bool,
+    /// The limit for which it is not retained. Its publisher is told when all else is done.
+    limit: Option<&'static str>,
+    /// [`Deposited::No`] once the inbox has stored it.
+    deposit: Deposited,
+    deadline: Instant,
+}
+
+/// The pending publications of a shard, by publication id.
+#[derive(Debug)]
+pub(super) struct Acks {
+    open: IdMap<Ack>,
+    /// Publishers to answer in later turns: a node that goes down may leave thousands.
+    ended: VecDeque<(Owner, u64, Outcome)>,
+    /// When the control plane last confirmed or refused a retained event.
+    store_answered_at: Option<Instant>,
+    /// The last retained event was refused by the control plane, or not confirmed in time.
+    is_store_failing: bool,
+    /// When to look for late acknowledgements next.
+    next: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Outcome {
+    /// All nodes that are still up have received this publication.
+    Published(u64),
+    /// A node did not acknowledge it, and why.
+    Unpublished(u16, &'static str),
+    /// The control plane did not confirm in time that it is stored.
+    Unstored,
+    /// It has reached all nodes, but is not retained because of this limit.
+    Unretained(&'static str),
+    /// The control plane did not confirm in time that its deposit is stored.
+    Undeposited,
+}
+
+/// Time limit for acknowledgements of other nodes, and for a store that makes no progress.
+const ACK_TIME: Duration = Duration::from_secs(5);
+/// Extra time for one publication while the store makes progress.
+const STORE_TIME_MAX: Duration = Duration::from_secs(55);
+/// Limit on pending publications of a shard.
+const ACKS_MAX: usize = 1 << 16;
+/// Cost of answering a publisher.
+const ANSWER_NS: usize = 2_000;
+const STORE_IS_LATE: &str = "the control plane did not say in time that it is stored";
+
+impl Acks {
+    pub fn new(hasher: &RandomState) -> Self {
+        let open = IdMap::with_hasher(hasher.clone());
+        Self { open, ended: VecDeque::new(), store_answered_at: None, is_store_failing: false, next: None }
+    }
+
+    pub fn len(&self) -> usize {
+        self.open.len() + self.ended.len()
+    }
+}
+
+impl Ack {
+    fn is_complete(&self) -> bool {
+        self.missing.is_empty() && !self.awaits_store && self.deposit == Deposited::No
+    }
+
+    /// The result once it is complete.
+    fn outcome(&self, publication: u64) -> Outcome {
+        self.limit.map_or(Outcome::Published(publication), Outcome::Unretained)
+    }
+
+    /// When the publisher gets an error. A store that makes progress gets more time, up to a limit.
+    fn ends_at(&self, store_answered_at: Option<Instant>) -> Option<Instant> {
+        let at_work =
+            store_answered_at.filter(|_| self.missing.is_empty()).map(|answered_at| answered_at + ACK_TIME);
+        let at = at_work.map_or(self.deadline, |at| at.clamp(self.deadline, self.deadline + STORE_TIME_MAX));
+        (self.deposit != Deposited::ByMqtt).then_some(at)
+    }
+}
+
+impl Broker {
+    /// When to call [`Broker::end_late_acks`] next.
+    pub const fn deadline(&self) -> Option<Instant> {
+        self.acks.next
+    }
+
+    pub const fn is_store_failing(&self) -> bool {
+        self.acks.is_store_failing
+    }
+
+    /// Drops all pending publications: no session is left.
+    pub fn forget_acks(&mut self) {
+        self.acks.open.clear();
+    }
+
+    /// Answers the PUBLISH at once, or when the nodes in `sent` have acknowledged the publication and, if it
+    /// is retained or deposited, the control plane has stored it. `sent` also names a node whose lane did not
+    /// accept it. Returns whether the publisher waits for the store of retained events.
+    pub(super) fn await_acks(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (request, publication): (u64, u64),
+        sent: (NodeSet, Option<u16>),
+        is_retained: bool,
+        deposit: Deposited,
+    ) -> bool {
+        let (taken, refused) = if deposit == Deposited::ByMqtt { (NodeSet::EMPTY, None) } else { sent };
+        let owner = Owner { shard: cx.core.me, slot, session: self.subscriber(slot).session };
+        if let Some(node) = refused {
+            self.answer(cx, owner, request, Outcome::Unpublished(node, "cannot be handed the event"));
+            return false;
+        }
+        if taken.is_empty() && !is_retained && deposit == Deposited::No {
+            cx.tell(slot, Tell::Published { request, publication });
+            return false;
+        }
+        // Deposits have a limit of their own.
+        if self.acks.open.len() >= ACKS_MAX && deposit != Deposited::ByMqtt {
+            if !taken.is_empty() {
+                cx.core.metrics.count(Counter::RelayAcksFailed);
+            }
+            cx.core.metrics.count(Counter::LimitReached);
+            let text = "too many publications wait to be acknowledged";
+            cx.refuse(slot, Request::Publish, request, wamp::UNAVAILABLE, text);
+            return false;
+        }
+        let deadline = cx.core.now + ACK_TIME;
+        let ack =
+            Ack { owner, request, missing: taken, awaits_store: is_retained, limit: None, deposit, deadline };
+        self.acks.open.insert(publication, ack);
+        self.acks.next = Some(self.acks.next.map_or(deadline, |next| next.min(deadline)));
+        is_retained
+    }
+
+    /// Reports the result for a publication to the publisher's shard.
+    pub(crate) fn report_stored(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        waiting: Waiting,
+        refusal: Option<&str>,
+    ) {
+        let Waiting { shard, publication } = waiting;
+        if shard != cx.core.me {
+            let batch = cx.core.mesh(shard);
+            let refusal = refusal.map(|refusal| batch.put(refusal.as_bytes()));
+            return batch.push(Item::Stored { publication, refusal });
+        }
+        self.acks.store_answered_at = Some(cx.core.now);
+        self.acks.is_store_failing = refusal.is_some_and(|refusal| reached_limit(refusal).is_none());
+        let Some(ack) = self.acks.open.get_mut(&publication) else { return };
+        (ack.awaits_store, ack.limit) = (false, refusal.and_then(reached_limit));
+        if let Some(reason) = refusal.filter(|_| ack.limit.is_none()) {
+            let (owner, request) = (ack.owner, ack.request);
+            self.acks.open.remove(&publication);
+            self.unstored(cx, owner, request, reason);
+        } else {
+            self.end_if_complete(cx, publication);
+        }
+    }
+
+    /// The inbox has stored a publication, or has not for this reason.
+    pub fn report_deposited(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publication: u64,
+        refusal: Option<&str>,
+    ) {
+        self.acks.store_answered_at = Some(cx.core.now);
+        let Some(ack) = self.acks.open.get_mut(&publication) else { return };
+        if let Some(reason) = refusal {
+            let (owner, request) = (ack.owner, ack.request);
+            self.acks.open.remove(&publication);
+            return self.undeposited(cx, owner, request, reason);
+        }
+        if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::ByMqtt {
+            ack.deadline = cx.core.now + ACK_TIME;
+            self.acks.next.get_or_insert(ack.deadline);
+        }
+        self.end_if_complete(cx, publication);
+    }
+
+    fn undeposited(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
+        if self.subscriber_of(owner).is_some() {
+            let text = format!("the event was published, but lasting MQTT sessions may not get it: {reason}");
+            cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+        }
+    }
+
+    /// Tells the publisher, if its session still exists, that its event was not stored.
+    fn unstored(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
+        cx.core.metrics.count(Counter::RetainedUnstored);
+        if self.subscriber_of(owner).is_some() {
+            let text = format!("the event was published, and is not retained for certain: {reason}");
+            cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+        }
+    }
+
+    pub(crate) fn acknowledged_by(&mut self, cx: &mut Context<impl Clients>, node: u16, publication: u64) {
+        if let Some(ack) = self.acks.open.get_mut(&publication) {
+            ack.missing.remove(node);
+            self.end_if_complete(cx, publication);
+        }
+    }
+
+    fn end_if_complete(&mut self, cx: &mut Context<impl Clients>, publication: u64) {
+        if self.acks.open.get(&publication).is_some_and(Ack::is_complete)
+            && let Some(ack) = self.acks.open.remove(&publication)
+        {
+            self.answer(cx, ack.owner, ack.request, ack.outcome(publication));
+        }
+    }
+
+    /// Sends the result to the publisher if its session still exists.
+    fn answer(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, outcome: Outcome) {
+        match outcome {
+            Outcome::Published(publication) => {
+                if self.subscriber_of(owner).is_some() {
+                    cx.tell(owner.slot, Tell::Published { request, publication });
+                }
+            }
+            Outcome::Unpublished(node, what) => {
+                cx.core.metrics.count(Counter::RelayAcksFailed);
+                if self.subscriber_of(owner).is_some() {
+                    let name = cx.core.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
+                    let text = format!("node {name} {what}; other subscribers may have it");
+                    cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+                }
+            }
+            Outcome::Unstored => {
+                self.acks.is_store_failing = true;
+                self.unstored(cx, owner, request, STORE_IS_LATE);
+            }
+            Outcome::Unretained(limit) => self.unstored(cx, owner, request, limit),
+            Outcome::Undeposited => self.undeposited(cx, owner, request, STORE_IS_LATE),
+        }
+    }
+
+    /// Stops waiting for these publications; `outcome` gives the result for each publisher.
+    fn give_up_acks(&mut self, publications: Vec<u64>, outcome: impl Fn(u64, &Ack) -> Outcome) {
+        for publication in publications {
+            if let Some(ack) = self.acks.open.remove(&publication) {
+                self.acks.ended.push_back((ack.owner, ack.request, outcome(publication, &ack)));
+            }
+        }
+    }
+
+    pub fn has_ended_acks(&self) -> bool {
+        !self.acks.ended.is_empty()
+    }
+
+    /// Answers publishers that no longer wait, within the turn's budget.
+    pub fn answer_ended_acks(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.core.budget.is_spent()
+            && let Some((owner, request, outcome)) = self.acks.ended.pop_front()
+        {
+            self.answer(cx, owner, request, outcome);
+            cx.core.budget.spend(ANSWER_NS);
+        }
+    }
+
+    /// A lane lost its queued frames: fails publications that wait for its node, unless that is down.
+    pub fn acks_lost(&mut self, cx: &mut Context<impl Clients>, node: u16, lane: usize) {
+        if !cx.core.nodes.live().contains(node) {
+            return;
+        }
+        let is_lost =
+            |ack: &Ack| ack.missing.contains(node) && cx.relay.lane_of(node, ack.owner.slot) == lane;
+        let lost = self.acks.open.iter().filter(|(_, ack)| is_lost(ack)).map(|(id, _)| *id).collect();
+        self.give_up_acks(lost, |_, _| Outcome::Unpublished(node, "was lost before it had the event"));
+        self.answer_ended_acks(cx);
+    }
+
+    pub(crate) fn drop_acks_of_lost_nodes(&mut self, cx: &mut Context<impl Clients>) {
+        let live = cx.core.nodes.live();
+        let mut complete = Vec::new();
+        for (publication, ack) in &mut self.acks.open {
+            let missing = ack.missing;
+            missing.iter().filter(|node| !live.contains(*node)).for_each(|node| ack.missing.remove(node));
+            if ack.is_complete() {
+                complete.push(*publication);
+            }
+        }
+        self.give_up_acks(complete, |publication, ack| ack.outcome(publication));
+        self.answer_ended_acks(cx);
+    }
+
+    pub fn end_late_acks(&mut self, cx: &mut Context<impl Clients>) {
+        let (now, answered_at) = (cx.core.now, self.acks.store_answered_at);
+        if self.acks.next.is_none_or(|next| next > now) {
+            return;
+        }
+        let late =
+            self.acks.open.iter().filter(|(_, ack)| ack.ends_at(answered_at).is_some_and(|at| at <= now));
+        let late = late.map(|(publication, _)| *publication).collect();
+        self.give_up_acks(late, |_, ack| match ack.missing.iter().next() {
+            Some(node) => Outcome::Unpublished(node, "did not say in time that it has the event"),
+            None if ack.awaits_store => Outcome::Unstored,
+            None => Outcome::Undeposited,
+        });
+        self.acks.next = self.acks.open.values().filter_map(|ack| ack.ends_at(answered_at)).min();
+        self.answer_ended_acks(cx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relay::tests::lane;
+    use crate::relay::tests::shard_with;
+    use base::ids::ShardId;
+
+    #[test]
+    fn publications_fail_only_with_their_own_lane() {
+        let now = Instant::now();
+        let mut shard = shard_with(now, 1, 2);
+        lane(&mut shard, now);
+        let (cx, broker) = (&mut shard.cx, &mut shard.broker);
+        let node = cx.core.nodes.live().iter().next().expect("a node");
+        for slot in 0..4 {
+            let owner = Owner { shard: ShardId(0), slot, session: 1 };
+            let mut missing = NodeSet::default();
+            missing.insert(node);
+            let ack = Ack {
+                owner,
+                request: 1,
+                missing,
+                awaits_store: false,
+                limit: None,
+                deposit: Deposited::No,
+                deadline: now + ACK_TIME,
+            };
+            broker.acks.open.insert(u64::from(slot), ack);
+        }
+        let lost = cx.relay.lane_of(node, 1);
+        broker.acks_lost(cx, node, lost);
+        let mut left: Vec<u64> = broker.acks.open.keys().copied().collect();
+        left.sort_unstable();
+        assert_eq!(left, [0, 2]);
+        assert_eq!(cx.core.metrics.get(Counter::RelayAcksFailed), 2);
+    }
+}

@@ -1,0 +1,128 @@
+//! Hands publications to the inbox, which stores them for lasting MQTT sessions.
+//!
+//! A deposited publication is still routed to all other receivers. Its live copy carries a mark, by which
+//! lasting sessions skip it. Invariant: its publisher is acknowledged only after the inbox has stored it.
+
+use crate::broker::Broker;
+use crate::broker::publish::Publish;
+use crate::context::{self, Clients, Context};
+use crate::core::Core;
+use crate::core::lines::Sequel;
+use crate::values::Published;
+use crate::values::extra::with_mqtt;
+use crate::values::mqtt::{Delivery, Source};
+use base::ids::RealmId;
+use base::uri::wamp;
+use codec::mqtt::Qos;
+use model::inbox::{Deposit, Request};
+use model::metrics::Counter;
+
+/// Stands for the inbox among the slots of crowded connections.
+pub const INBOX: u32 = u32::MAX;
+
+/// Estimated cost of a deposit, besides a nanosecond per byte.
+const DEPOSIT_NS: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Deposited {
+    No,
+    ByWamp,
+    /// The publisher waits for the inbox without a time limit, and for no other node: after an error it would
+    /// give up a message that is stored, or send it as a new one.
+    ByMqtt,
+    /// Too much waits for the inbox, so the publisher got an error. The publication must not be routed.
+    Refused,
+}
+
+impl Broker {
+    /// Stores a publication on the cached route `at` as far as lasting sessions need it: the message for
+    /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the
+    /// live copy, where they differ from the publisher's.
+    #[inline]
+    pub(super) fn deposit(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publisher: (u32, u64),
+        (at, publication): (usize, u64),
+        publish: &Publish<'_>,
+        marked: &mut Vec<u8>,
+    ) -> Deposited {
+        if !cx.routes.cache.at(at).has_lasting
+            && cx.core.lines.clients() == 0
+            && self.shared.deposits.is_empty()
+        {
+            return Deposited::No;
+        }
+        self.send_deposit(cx, publisher, (at, publication), publish, marked)
+    }
+
+    #[inline(never)]
+    fn send_deposit(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, request): (u32, u64),
+        (at, publication): (usize, u64),
+        publish: &Publish<'_>,
+        marked: &mut Vec<u8>,
+    ) -> Deposited {
+        let Publish { realm, topic, extra, from, payload, acknowledge: is_awaited, .. } = *publish;
+        let published = Published {
+            is_acknowledged: is_awaited,
+            ..Published::new(topic, publication, extra, from, payload)
+        };
+        let delivery = published.delivery();
+        let (has_lasting, shares) =
+            (cx.routes.cache.at(at).has_lasting, std::mem::take(&mut self.shared.deposits));
+        let is_wanted = has_lasting && delivery.qos != Qos::Zero || !shares.is_empty();
+        let own = cx.core.lines.of_slot(slot).filter(|_| is_awaited);
+        let packet = own.filter(|_| delivery.qos == Qos::Two).map(|_| request as u16);
+        if !is_wanted && packet.is_none() {
+            return Deposited::No;
+        }
+        if cx.core.lines.is_full() {
+            cx.core.metrics.count(Counter::LimitReached);
+            // Nobody could repeat a will, so connected clients at least get it.
+            if !is_awaited {
+                return Deposited::No;
+            }
+            let text = "too many messages wait to be stored for lasting MQTT sessions";
+            cx.refuse(slot, context::Request::Publish, request, wamp::UNAVAILABLE, text);
+            return Deposited::Refused;
+        }
+        let request = match packet {
+            Some(packet) if !is_wanted => Request::Hold(packet),
+            _ => {
+                let stamped = std::mem::take(marked);
+                let live = if stamped.is_empty() { extra } else { &stamped };
+                with_mqtt(live, &Delivery { is_deposited: has_lasting, ..delivery }, marked);
+                let deposit = deposit_of(&mut cx.core, cx.routes.realms[realm as usize].id, &published);
+                Request::Deposit(Deposit {
+                    uri: has_lasting.then(|| topic.to_owned()),
+                    shares,
+                    packet,
+                    ..deposit
+                })
+            }
+        };
+        let line = cx.core.lines.of_slot(slot).unwrap_or_else(|| cx.core.lines.common());
+        let sequel = if is_awaited { Sequel::Publication(publication) } else { Sequel::Nothing };
+        cx.core.lines.request(line, request, sequel);
+        if is_awaited && cx.core.lines.is_crowded() {
+            cx.core.crowded(INBOX);
+        }
+        if delivery.source == Source::default() { Deposited::ByWamp } else { Deposited::ByMqtt }
+    }
+}
+
+/// The deposit of a publication, still without receivers.
+pub(super) fn deposit_of(core: &mut Core, realm: RealmId, published: &Published<'_>) -> Deposit {
+    let (delivery, mut extra, mut buffer) = (published.delivery(), core.pool.buffer(), core.pool.buffer());
+    with_mqtt(published.extra, &Delivery { source: Source::default(), ..delivery }, &mut extra);
+    let body = Published { extra: &extra, ..*published }.to_body(&mut buffer);
+    core.pool.put_back(buffer);
+    core.pool.put_back(extra);
+    core.budget.spend(DEPOSIT_NS + body.0.len());
+    let Delivery { qos, retain, expires_ms, .. } = delivery;
+    let expires_ms = (expires_ms != 0).then_some(expires_ms);
+    Deposit { realm, uri: None, shares: Vec::new(), qos: qos as u8, retain, expires_ms, packet: None, body }
+}

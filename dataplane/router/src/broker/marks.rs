@@ -1,0 +1,65 @@
+//! The [marks](model::mark) of this shard's sessions. Only the control plane is told of them.
+
+use crate::broker::Broker;
+use crate::context::{Clients, Context};
+use crate::core::Core;
+use base::ids::{Match, RealmId, RouteKind};
+use model::mark;
+use model::uplink::Claim;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The routes of marks, by slot. Callers of [`Broker::mark`] bound their number.
+pub(super) type Marks = BTreeMap<u32, BTreeSet<String>>;
+
+impl Broker {
+    /// Gives a session a mark of at most [`mark::TEXT_BYTES_MAX`] bytes, unless it has it.
+    pub fn mark(&mut self, cx: &mut Context<impl Clients>, slot: u32, text: &str) {
+        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
+        if self.marks.entry(slot).or_default().insert(uri.clone()) {
+            claim(&mut cx.core, realm, uri);
+        }
+    }
+
+    pub fn unmark(&mut self, cx: &mut Context<impl Clients>, slot: u32, text: &str) {
+        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
+        if self.marks.get_mut(&slot).is_some_and(|marks| marks.remove(&uri)) {
+            release(&mut cx.core, realm, uri);
+        }
+    }
+
+    /// Removes the marks and memberships of a session that ends.
+    pub(super) fn unmark_all(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+        let Some(marks) = self.marks.remove(&slot) else { return };
+        let realm = self.realm_of(cx, slot);
+        marks.into_iter().for_each(|uri| release(&mut cx.core, realm, uri));
+        self.memberships.end(&mut cx.core, realm, slot);
+    }
+
+    /// The claims for the marks and memberships of a session.
+    pub(crate) fn claims_of(&self, realm: RealmId, slot: u32) -> impl Iterator<Item = Claim> {
+        let marks = self.marks.get(&slot).into_iter().flatten().cloned();
+        marks.chain(self.memberships.routes_of(slot)).map(move |uri| routed(realm, uri))
+    }
+
+    pub(super) fn realm_of(&mut self, cx: &Context<impl Clients>, slot: u32) -> RealmId {
+        cx.routes.realms[self.subscriber(slot).realm as usize].id
+    }
+}
+
+pub(super) fn claim(core: &mut Core, realm: RealmId, uri: String) {
+    core.budget.spend(CLAIM_NS);
+    core.claims.push(routed(realm, uri), &mut core.metrics);
+}
+
+pub(super) fn release(core: &mut Core, realm: RealmId, uri: String) {
+    core.budget.spend(CLAIM_NS);
+    let claim = Claim::Unrouted { realm, kind: RouteKind::Topic, policy: Match::Exact, uri };
+    core.claims.push(claim, &mut core.metrics);
+}
+
+fn routed(realm: RealmId, uri: String) -> Claim {
+    Claim::Routed { realm, kind: RouteKind::Topic, policy: Match::Exact, uri }
+}
+
+/// Estimated cost of a claim.
+const CLAIM_NS: usize = 400;

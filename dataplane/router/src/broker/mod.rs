@@ -1,0 +1,272 @@
+//! The broker: subscriptions, delivery of events, retained events and histories.
+
+pub(crate) mod acks;
+pub mod deposits;
+pub(crate) mod history;
+pub(crate) mod kept;
+pub(crate) mod keys;
+mod levels;
+pub(crate) mod marks;
+pub mod memberships;
+mod mqtt;
+mod pages;
+mod pieces;
+pub mod publish;
+pub mod rechecks;
+pub mod replay;
+pub mod retained;
+pub(crate) mod scans;
+pub mod shared;
+pub(crate) mod storing;
+pub mod subscribe;
+
+use crate::context::About;
+use crate::core::slots::Slots;
+use crate::core::{Core, IdMap};
+use crate::mesh::Owner;
+use crate::routes::ids::RouteIds;
+use crate::routes::spread::RouteAcks;
+use crate::values::mqtt::Wanted;
+use acks::Acks;
+use base::ids::{Match, RealmId, RouteKind};
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
+use history::{Histories, Stamps};
+use identity::Identity;
+use keys::Keys;
+use marks::Marks;
+use memberships::Memberships;
+use model::uplink::Claim;
+use mqtt::{Filtered, Gathered};
+use pages::Pages;
+use rechecks::TopicChecks;
+use replay::Held;
+use retained::Retained;
+use shared::Shared;
+use shared::members::Membership;
+use slab::Slab;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+
+#[derive(Debug)]
+pub struct Broker {
+    subscribers: Slots<Subscriber>,
+    pub topics: Slab<Topic>,
+    pub ids: RouteIds,
+    /// Number of subscriptions that this shard's sessions hold.
+    pub subscriptions: u64,
+    /// Topics whose routes other shards or nodes have yet to acknowledge, by token.
+    awaited: IdMap<u32>,
+    /// MQTT clients whose SUBACK waits for other nodes: the token of the route, slot and session.
+    confirming: BTreeSet<(u64, u32, u64)>,
+    acks: Acks,
+    pub retained: Retained,
+    pages: Pages,
+    pub histories: Histories,
+    stamps: Stamps,
+    marks: Marks,
+    pub memberships: Memberships,
+    /// Ended sessions that still hold subscriptions: slot and subscription ids.
+    pub leaving: VecDeque<(u32, Vec<u64>)>,
+    rechecks: TopicChecks,
+    gathered: Gathered,
+    shared: Shared,
+    hasher: RandomState,
+}
+
+/// A session in its role as subscriber and publisher.
+#[derive(Debug)]
+struct Subscriber {
+    session: u64,
+    realm: u32,
+    who: Rc<Identity>,
+    subscriptions_max: u32,
+    subscriptions: IdMap<Subscribed>,
+    /// Number of SUBSCRIBEs that are not answered yet.
+    pending: usize,
+    /// The token of the latest route of its MQTT filters that other nodes had not confirmed.
+    unconfirmed: u64,
+    /// Pending SUBSCRIBEs with options of their own.
+    asked: Vec<Asked>,
+    /// Events held back until the retained ones are delivered.
+    held: Held,
+    /// The session has ended but still holds subscriptions.
+    has_ended: bool,
+    /// No meta events are published for its unsubscriptions.
+    silent: bool,
+}
+
+/// What a SUBSCRIBE asks for, by its request id.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    request: u64,
+    get_retained: bool,
+    node_key: Option<u64>,
+    mqtt: Option<Wanted>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Subscribed {
+    topic: u32,
+    place: u32,
+}
+
+/// A subscription: all local subscribers of one (realm, policy, URI).
+#[derive(Debug)]
+pub struct Topic {
+    pub id: u64,
+    pub realm: u32,
+    pub policy: Match,
+    pub uri: Box<str>,
+    /// Milliseconds since 1970-01-01 UTC.
+    pub(crate) created_ms: u64,
+    /// No other shard or node was known to have this subscription when it was created here.
+    is_first: bool,
+    /// This shard keeps its history, so the topic exists even without subscribers.
+    pub kept: bool,
+    /// Node keys of its subscribers.
+    keys: Keys,
+    /// Slots of the subscribed sessions.
+    pub(crate) subscribers: Vec<u32>,
+    mqtt: Option<Box<Filtered>>,
+    /// Set if the topic stands for one member of a shared subscription.
+    membership: Option<Box<Membership>>,
+    /// Number of subscribers with events held back.
+    holding: u32,
+    /// Version of the permissions that all subscribers were checked with.
+    checked_at: u32,
+    /// Slots of subscribers that may not get all events, because a denial cuts into the pattern.
+    cut: BTreeSet<u32>,
+    route_acks: RouteAcks,
+    /// Number of SUBSCRIBEs that wait only for the answers to earlier requests of their sessions.
+    deferred: u32,
+}
+
+impl Broker {
+    pub fn new(core: &Core) -> Self {
+        let hasher = core.hasher.clone();
+        Self {
+            subscribers: Slots::default(),
+            topics: Slab::new(),
+            ids: RouteIds::default(),
+            subscriptions: 0,
+            awaited: HashMap::with_hasher(hasher.clone()),
+            confirming: BTreeSet::new(),
+            acks: Acks::new(&hasher),
+            retained: Retained::default(),
+            pages: Pages::default(),
+            histories: Histories::default(),
+            stamps: Stamps::default(),
+            marks: Marks::new(),
+            memberships: Memberships::default(),
+            leaving: VecDeque::new(),
+            rechecks: TopicChecks::default(),
+            gathered: Gathered::default(),
+            shared: Shared::default(),
+            hasher,
+        }
+    }
+
+    /// Adds a session. The previous session of the slot must have left all tables.
+    pub fn join(
+        &mut self,
+        slot: u32,
+        (session, realm): (u64, u32),
+        who: Rc<Identity>,
+        subscriptions_max: u32,
+    ) {
+        let subscriber = Subscriber {
+            session,
+            realm,
+            who,
+            subscriptions_max,
+            subscriptions: HashMap::with_hasher(self.hasher.clone()),
+            pending: 0,
+            unconfirmed: 0,
+            asked: Vec::new(),
+            held: Held::new(&self.hasher),
+            has_ended: false,
+            silent: false,
+        };
+        self.subscribers.insert(slot, subscriber);
+    }
+
+    pub fn set_identity(&mut self, slot: u32, who: Rc<Identity>) {
+        if let Some(subscriber) = self.subscribers.get_mut(slot) {
+            subscriber.who = who;
+        }
+    }
+
+    pub fn set_subscriptions_max(&mut self, slot: u32, subscriptions_max: u32) {
+        if let Some(subscriber) = self.subscribers.get_mut(slot) {
+            subscriber.subscriptions_max = subscriptions_max;
+        }
+    }
+
+    /// Sizes of all tables that must be empty once all sessions have ended.
+    pub fn remains(&self) -> [(&'static str, usize); 7] {
+        [
+            ("subscribers", self.subscribers.len()),
+            ("members of groups and their messages", self.shared.entries()),
+            ("sessions with marks", self.marks.len()),
+            ("subscriptions", self.subscriptions as usize),
+            ("topics", self.topics.len() - self.histories.len()),
+            ("topics that wait for other shards", self.awaited.len() + self.confirming.len()),
+            ("publications that wait to be acknowledged", self.acks.len()),
+        ]
+    }
+
+    /// The subscriber in a slot. Panics if there is none.
+    #[inline]
+    fn subscriber(&mut self, slot: u32) -> &mut Subscriber {
+        self.subscribers.get_mut(slot).expect("a joined session has a subscriber")
+    }
+
+    /// The local session that `owner` names, unless it has ended.
+    #[inline]
+    fn subscriber_of(&mut self, owner: Owner) -> Option<&mut Subscriber> {
+        let subscriber = self.subscribers.get_mut(owner.slot)?;
+        (subscriber.session == owner.session && !subscriber.has_ended).then_some(subscriber)
+    }
+
+    /// The subscription with this id, if it is held here.
+    pub(crate) fn of_id(&self, realm: u32, id: u64) -> Option<&Topic> {
+        self.index_of(realm, id).map(|index| &self.topics[index as usize])
+    }
+
+    fn index_of(&self, realm: u32, id: u64) -> Option<u32> {
+        self.ids.of(id).find(|index| self.listed(realm, *index).is_some())
+    }
+
+    /// The subscription at an index, if it belongs to this realm and is held.
+    pub(crate) fn listed(&self, realm: u32, index: u32) -> Option<&Topic> {
+        let topic = self.topics.get(index as usize)?;
+        let is_held = topic.realm == realm && (topic.kept || !topic.subscribers.is_empty());
+        is_held.then_some(topic)
+    }
+
+    pub fn is_subscribed(&self, slot: u32, subscription: u64) -> bool {
+        self.subscribers.get(slot).is_some_and(|session| session.subscriptions.contains_key(&subscription))
+    }
+
+    pub fn subscriptions_held(&self, slot: u32) -> usize {
+        self.subscribers.get(slot).map_or(0, |session| session.subscriptions.len())
+    }
+}
+
+impl Topic {
+    fn about(&self) -> About {
+        let (realm, id, policy, uri) = (self.realm, self.id, self.policy, self.uri.clone());
+        About { kind: RouteKind::Topic, realm, id, policy, uri }
+    }
+
+    /// What the control plane must know of it.
+    pub fn claims(&self, realm: RealmId) -> impl Iterator<Item = Claim> {
+        let (policy, uri) = match self.entry() {
+            Some(entry) => (Match::Exact, entry.route()),
+            None => (self.policy, self.uri.to_string()),
+        };
+        let keys = self.keys.announced().map(move |key| keys::claim(realm, self.id, key));
+        std::iter::once(Claim::Routed { realm, kind: RouteKind::Topic, policy, uri }).chain(keys)
+    }
+}

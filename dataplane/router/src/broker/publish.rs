@@ -1,0 +1,378 @@
+//! Publishing: each shard and node with a subscriber gets the event once.
+
+use crate::broker::Broker;
+use crate::broker::deposits::Deposited;
+use crate::context::{Clients, Context, Request};
+use crate::core::nodes::NodeSet;
+use crate::core::text::shorten;
+use crate::mesh::Item;
+use crate::values::address::Address;
+use crate::values::extra::Extra;
+use crate::values::{Event, Publication, Published};
+use base::ids::{Match, RouteKind, ShardSet};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
+use model::metrics::Counter;
+use model::relay::Frame;
+use std::time::Duration;
+
+#[derive(Clone, Copy)]
+pub struct Publish<'a> {
+    pub realm: u32,
+    pub topic: &'a str,
+    /// Packed [`Extra`]: the receivers and details of the event; empty for most publications.
+    pub extra: &'a [u8],
+    pub from: Serializer,
+    pub payload: Payload<'a>,
+    pub acknowledge: bool,
+    pub exclude_me: bool,
+    /// Whether the topic retains the event, and for how long if the publisher sets a time.
+    pub retain: Option<Option<Duration>>,
+}
+
+impl Broker {
+    /// Handles a PUBLISH. `guess` is the likely place of the topic in the route cache.
+    #[inline(always)]
+    pub fn publish(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        request: u64,
+        publish: &Publish<'_>,
+        guess: &mut u32,
+    ) {
+        let Publish { realm, topic, extra, from, payload, acknowledge, exclude_me, retain } = *publish;
+        let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else {
+            if acknowledge {
+                let text = format!("topic {:?} cannot be published to", shorten(topic));
+                cx.refuse(slot, Request::Publish, request, wamp::INVALID_URI, &text);
+            }
+            return;
+        };
+        cx.core.metrics.count(Counter::Publishes);
+        let publication = cx.core.global_id();
+        let resolved = cx.routes.cache.get(at);
+        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        if resolved.nodes_down > 0 {
+            cx.core.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
+        }
+        let mut stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
+        let has_groups = !resolved.groups.is_empty();
+        if has_groups {
+            self.share(cx, slot, (at, publication), publish);
+        }
+        let mut deposited = Deposited::No;
+        if acknowledge || !extra.is_empty() {
+            deposited = self.deposit(cx, (slot, request), (at, publication), publish, &mut stamped);
+            if deposited == Deposited::Refused {
+                return;
+            }
+        }
+        let stamped = if stamped.is_empty() { extra } else { &stamped };
+        let published = Published {
+            topic,
+            publication,
+            extra: stamped,
+            from,
+            payload,
+            encoded: None,
+            is_acknowledged: acknowledge,
+        };
+        self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
+        pass_to_shards(cx, realm, shards, &published);
+        let mut sent = if nodes.is_empty() {
+            (nodes, None)
+        } else {
+            let realm = cx.routes.realms[realm as usize].id;
+            let wants_ack = acknowledge && deposited != Deposited::ByMqtt;
+            let event = Publication { realm, subscription, published: &published, wants_ack };
+            cx.relay.publish(&mut cx.core, slot, nodes, &event)
+        };
+        if acknowledge && has_groups && deposited != Deposited::ByMqtt {
+            sent = self.await_members(cx, slot, (realm, publication), sent);
+        }
+        let is_awaited = acknowledge
+            && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
+        if let Some(ttl) = retain {
+            // An MQTT client gets its own retained messages.
+            let is_excluded = exclude_me && !published.delivery().is_retained_by_mqtt();
+            let except = if is_excluded { self.subscriber(slot).session } else { 0 };
+            self.retain(cx, (slot, realm), &Published { extra, ..published }, except, ttl, is_awaited);
+        }
+    }
+
+    /// Handles publications without options to one topic; their ids become those of the events. Returns
+    /// false, with nothing done, if they must be published one by one.
+    pub fn publish_burst(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, from): (u32, Serializer),
+        (realm, topic): (u32, &str),
+        burst: &mut [Plain<'_>],
+        guess: &mut u32,
+    ) -> bool {
+        let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else { return false };
+        let resolved = cx.routes.cache.get(at);
+        if resolved.needs_stamp
+            || resolved.has_history
+            || resolved.nodes_down > 0
+            || !resolved.groups.is_empty()
+        {
+            return false;
+        }
+        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        // A session with two matching subscriptions gets each event for both before the next.
+        let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
+        let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
+        let only = only.filter(|it| it.mqtt.is_none());
+        cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
+        cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
+        burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
+        let is_delivered = only.is_some();
+        if let Some(only) = only {
+            cx.clients.events(&mut cx.core, (only.id, from), burst, &only.subscribers, slot);
+        }
+        if is_delivered && shards.is_empty() && nodes.is_empty() {
+            return true;
+        }
+        for &Plain { id: publication, payload } in &*burst {
+            let published = Published::new(topic, publication, &[], from, payload);
+            if !is_delivered {
+                self.deliver(cx, at, &published, slot);
+            }
+            pass_to_shards(cx, realm, shards, &published);
+            if !nodes.is_empty() {
+                let realm = cx.routes.realms[realm as usize].id;
+                let event = Publication { realm, subscription, published: &published, wants_ack: false };
+                cx.relay.publish(&mut cx.core, slot, nodes, &event);
+            }
+        }
+        true
+    }
+
+    /// Delivers to the local subscribers of the cached route `at`, except the session in slot `except`.
+    #[inline]
+    fn deliver(&mut self, cx: &mut Context<impl Clients>, at: usize, published: &Published<'_>, except: u32) {
+        let resolved = cx.routes.cache.get(at);
+        if resolved.topics.is_empty() {
+            return;
+        }
+        let (topics, has_history) = (std::mem::take(&mut resolved.topics), resolved.has_history);
+        let extra = if published.extra.is_empty() { None } else { Extra::parse(published.extra) };
+        if let Some(stamp) = extra.as_ref().and_then(|extra| extra.stamp) {
+            self.stamps.follow(stamp, cx.core.unix_ms());
+        }
+        for topic in &topics {
+            self.deliver_to(cx, *topic, published, extra.as_ref(), except);
+        }
+        if !self.gathered.receivers.is_empty() {
+            self.send_gathered(cx, published, &published.delivery(), false);
+        }
+        if has_history {
+            self.keep(&mut cx.core, &topics, published);
+        }
+        cx.routes.cache.get(at).topics = topics;
+    }
+
+    #[inline]
+    fn deliver_to(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        index: u32,
+        published: &Published<'_>,
+        extra: Option<&Extra<'_>>,
+        except: u32,
+    ) {
+        let Some(topic) = self.topics.get(index as usize) else { return };
+        let is_exact = topic.policy == Match::Exact;
+        let event = Event {
+            subscription: topic.id,
+            publication: published.publication,
+            topic: (!is_exact).then_some(published.topic),
+            extra,
+            retained: false,
+            from: published.from,
+            payload: published.payload,
+            encoded: published.encoded.filter(|_| is_exact),
+        };
+        let is_for_some = extra.is_some_and(|extra| extra.is_restricted() || extra.resource_key.is_some());
+        let is_for_all = !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes);
+        if topic.mqtt.is_some() {
+            return self.gather(cx, index, (published, &event), is_for_all, except);
+        }
+        if is_for_all {
+            return cx.clients.event(&mut cx.core, &event, &topic.subscribers, except);
+        }
+        let slots = self.receivers(cx, index, published, extra, except);
+        cx.clients.event(&mut cx.core, &event, &slots, u32::MAX);
+    }
+
+    /// The subscribers of a topic that get a restricted event, or one that some of them hold back.
+    #[cold]
+    pub(super) fn receivers(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        index: u32,
+        published: &Published<'_>,
+        extra: Option<&Extra<'_>>,
+        except: u32,
+    ) -> Vec<u32> {
+        let resource_key = extra.and_then(|extra| extra.resource_key);
+        if resource_key.is_some() {
+            self.refresh_keys(&cx.routes, index);
+        }
+        let topic = &self.topics[index as usize];
+        let chosen = resource_key.and_then(|key| topic.keys.chosen(key));
+        let restricted = extra.filter(|extra| extra.is_restricted());
+        let admits = |slot: &u32| {
+            let Some(subscriber) = self.subscribers.get(*slot) else { return false };
+            *slot != except
+                && restricted.is_none_or(|extra| {
+                    extra.admits(subscriber.session, subscriber.who.name(), &subscriber.who.authrole)
+                        && (!extra.is_for_members || self.memberships.admits(*slot, published.topic))
+                })
+                && chosen.is_none_or(|key| topic.keys.admits(*slot, key))
+        };
+        let mut slots: Vec<u32> = topic.subscribers.iter().copied().filter(admits).collect();
+        if !topic.is_free(&cx.routes) {
+            slots.retain(|slot| self.may_get(cx, *slot, index, published.topic));
+        }
+        if self.topics[index as usize].holding > 0 {
+            slots.retain(|slot| !self.hold_back(cx, *slot, index, published));
+        }
+        slots
+    }
+
+    pub(crate) fn publish_from_shard(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: u32,
+        published: &Published<'_>,
+    ) {
+        if let Some((address, published)) = Address::split(published) {
+            self.receive_shared(cx, realm, address, &published);
+        } else if let Some(at) = cx.routes.any_topic(&mut cx.core, realm, published.topic) {
+            self.deliver(cx, at, published, u32::MAX);
+        }
+    }
+
+    /// Delivers a publication of another node here. `guess` is the likely place in the route cache.
+    #[inline]
+    pub(crate) fn publish_from_node(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: u32,
+        frame: &Frame<'_>,
+        guess: &mut u32,
+    ) {
+        let version = cx.routes.version(realm);
+        if cx.routes.cache.is_at(*guess, realm, RouteKind::Topic, frame.uri, version) {
+            cx.core.metrics.count(Counter::RouteCacheHits);
+        } else {
+            let Some(at) = cx.routes.any_topic(&mut cx.core, realm, frame.uri) else { return };
+            *guess = at as u32;
+        }
+        let at = *guess as usize;
+        let shards = cx.routes.cache.get(at).shards;
+        let published = Published {
+            topic: frame.uri,
+            publication: frame.id,
+            extra: frame.extra,
+            from: frame.serializer,
+            payload: frame.payload,
+            encoded: frame.event,
+            is_acknowledged: frame.wants_ack,
+        };
+        self.deliver(cx, at, &published, u32::MAX);
+        pass_to_shards(cx, realm, shards, &published);
+    }
+
+    /// Sends an event of the router to the matching subscriptions of one session. `args` is a list in JSON.
+    pub fn notify(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, uri): (u32, &str),
+        args: &[u8],
+    ) {
+        let mut topics = Vec::new();
+        cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
+        let plain = Plain { id: cx.core.global_id(), payload: Payload { args: Some(args), kwargs: None } };
+        for index in topics {
+            let topic = &self.topics[index as usize];
+            let named = (topic.policy != Match::Exact).then_some(uri);
+            let event = Event { topic: named, ..Event::plain((topic.id, Serializer::Json), &plain) };
+            let is_own =
+                self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
+            if is_own && self.wanted(slot, index).is_none() && self.may_get(cx, slot, index, uri) {
+                cx.clients.event(&mut cx.core, &event, &[slot], u32::MAX);
+            }
+        }
+    }
+
+    /// Publishes an event of the router over the lanes of the session in `slot`. `extra` names the receivers.
+    pub fn announce(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, topic): (u32, &str),
+        extra: &[u8],
+        args: Vec<OwnedValue>,
+        named: Option<(&str, &str)>,
+    ) {
+        let Some(at) = cx.routes.subscribed_router_topic(realm, topic) else { return };
+        let from = Serializer::MsgPack;
+        let args = OwnedValue::List(args).to_bytes(from);
+        let kwargs = named.map(|entry| OwnedValue::dict([entry]).to_bytes(from));
+        let payload = Payload { args: Some(&args), kwargs: kwargs.as_deref() };
+        cx.core.metrics.count(Counter::MetaEvents);
+        let publication = cx.core.global_id();
+        let nodes = cx.routes.cache.get(at).nodes;
+        let published = Published::new(topic, publication, extra, from, payload);
+        self.spread(cx, slot, (realm, at), nodes, &published);
+    }
+
+    /// Delivers an event of the cached route `at` on this node and on `nodes`.
+    pub(super) fn spread(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, at): (u32, usize),
+        nodes: NodeSet,
+        published: &Published<'_>,
+    ) {
+        let resolved = cx.routes.cache.get(at);
+        let (shards, subscription) = (resolved.shards, resolved.subscription);
+        self.deliver(cx, at, published, u32::MAX);
+        pass_to_shards(cx, realm, shards, published);
+        if !nodes.is_empty() {
+            let realm = cx.routes.realms[realm as usize].id;
+            let event = Publication { realm, subscription, published, wants_ack: false };
+            cx.relay.publish(&mut cx.core, slot, nodes, &event);
+        }
+    }
+}
+
+#[inline]
+pub(super) fn pass_to_shards(
+    cx: &mut Context<impl Clients>,
+    realm: u32,
+    shards: ShardSet,
+    published: &Published<'_>,
+) {
+    let realm = cx.routes.realms[realm as usize].id;
+    let Published { publication, from, payload, is_acknowledged, .. } = *published;
+    for shard in shards.iter() {
+        let batch = cx.core.mesh(shard);
+        let topic = batch.put(published.topic.as_bytes());
+        let extra = batch.put(published.extra);
+        let (event, payload) = match published.encoded {
+            Some(event) => {
+                let (event, payload) = batch.put_event(from, event, payload);
+                (Some(event), payload)
+            }
+            None => (None, batch.put_payload(from, payload)),
+        };
+        batch.push(Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged });
+    }
+}

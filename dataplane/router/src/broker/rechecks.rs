@@ -1,0 +1,162 @@
+//! Permissions of subscribers.
+//!
+//! When permissions change, all subscriptions are checked again in slices, and those that are no longer
+//! allowed are revoked. Until a topic was checked, each of its events is, for each subscriber.
+
+use crate::broker::{Broker, Topic};
+use crate::context::{Clients, Context};
+use crate::rights::UNCHECKED;
+use crate::rights::rechecks::Rechecks;
+use crate::routes::Routes;
+use base::ids::Match;
+use base::uri::wamp;
+use model::security::{Coverage, Permission};
+
+/// Estimated cost of looking at a topic, and of checking a subscriber.
+const TOPIC_NS: usize = 20;
+const SUBSCRIBER_NS: usize = 150;
+
+#[derive(Debug, Default)]
+pub(super) struct TopicChecks {
+    topics: Rechecks,
+    current: Option<TopicCheck>,
+}
+
+/// How far the check of a topic is.
+#[derive(Clone, Copy, Debug)]
+struct TopicCheck {
+    topic: u32,
+    subscription: u64,
+    version: u32,
+    /// Subscribers still to check: the first ones.
+    left: usize,
+    /// The rights of one have changed since it began, so another check of the topic follows.
+    is_outdated: bool,
+}
+
+impl Topic {
+    /// Whether every subscriber may get every event.
+    #[inline]
+    pub(super) fn is_free(&self, routes: &Routes) -> bool {
+        self.cut.is_empty() && self.checked_at == routes.realms[self.realm as usize].rights.version
+    }
+}
+
+impl Broker {
+    /// Whether a subscriber of a topic may get an event that was published to `uri`.
+    pub(super) fn may_get(&self, cx: &mut Context<impl Clients>, slot: u32, index: u32, uri: &str) -> bool {
+        let topic = &self.topics[index as usize];
+        if topic.checked_at == cx.routes.realms[topic.realm as usize].rights.version {
+            if !topic.cut.contains(&slot) {
+                return true;
+            }
+        } else {
+            let pattern = (topic.policy, &*topic.uri);
+            match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {
+                Coverage::None => return false,
+                Coverage::Part => {}
+                Coverage::Whole => return true,
+            }
+        }
+        cx.coverage(slot, topic.realm, Permission::Subscribe, (Match::Exact, uri)) == Coverage::Whole
+    }
+
+    /// Whether a session may get an event that was kept for it. Events of exact subscriptions have no `uri`.
+    pub fn may_get_kept(
+        &self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        subscription: u64,
+        uri: Option<&str>,
+    ) -> bool {
+        let subscriber = self.subscribers.get(slot);
+        let Some(held) = subscriber.and_then(|it| it.subscriptions.get(&subscription)) else { return false };
+        self.may_get(cx, slot, held.topic, uri.unwrap_or(&self.topics[held.topic as usize].uri))
+    }
+
+    /// Checks all subscriptions again.
+    #[inline]
+    pub fn recheck_all(&mut self) {
+        self.rechecks.topics.add_all(self.topics.capacity());
+    }
+
+    /// Checks the subscriptions of a session again, whose rights have changed.
+    pub fn recheck(&mut self, slot: u32) {
+        let Some(subscriber) = self.subscribers.get(slot) else { return };
+        for held in subscriber.subscriptions.values() {
+            self.topics[held.topic as usize].checked_at = UNCHECKED;
+            self.rechecks.topics.add(held.topic);
+            if let Some(check) = self.rechecks.current.as_mut().filter(|check| check.topic == held.topic) {
+                check.is_outdated = true;
+            }
+        }
+    }
+
+    #[inline]
+    pub fn has_rechecks(&self) -> bool {
+        self.rechecks.current.is_some() || !self.rechecks.topics.are_done()
+    }
+
+    pub fn continue_rechecks(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.core.budget.is_spent() {
+            let Some(mut check) = self.rechecks.current.take().or_else(|| self.next_check(cx)) else {
+                if self.has_rechecks() {
+                    continue;
+                }
+                return;
+            };
+            if !self.continue_check(cx, &mut check) {
+                self.rechecks.current = Some(check);
+            }
+        }
+    }
+
+    /// The next topic to check, if the next place has one.
+    fn next_check(&mut self, cx: &mut Context<impl Clients>) -> Option<TopicCheck> {
+        cx.core.budget.spend(TOPIC_NS);
+        let index = self.rechecks.topics.next(self.topics.capacity())?;
+        let topic = self.topics.get_mut(index as usize)?;
+        let version = cx.routes.realms[topic.realm as usize].rights.version;
+        let left = topic.subscribers.len();
+        (topic.checked_at != version).then_some(TopicCheck {
+            topic: index,
+            subscription: topic.id,
+            version,
+            left,
+            is_outdated: false,
+        })
+    }
+
+    /// Returns true when the topic was checked or does not exist any more.
+    fn continue_check(&mut self, cx: &mut Context<impl Clients>, check: &mut TopicCheck) -> bool {
+        loop {
+            let Some(topic) = self.topics.get_mut(check.topic as usize) else { return true };
+            if topic.id != check.subscription {
+                return true;
+            }
+            let version = cx.routes.realms[topic.realm as usize].rights.version;
+            if version != check.version {
+                (check.version, check.left) = (version, topic.subscribers.len());
+            }
+            // Whoever leaves is replaced by the last subscriber, so those still to check stay first.
+            check.left = check.left.min(topic.subscribers.len());
+            if check.left == 0 {
+                topic.checked_at = if check.is_outdated { UNCHECKED } else { version };
+                return true;
+            }
+            if cx.core.budget.is_spent() {
+                return false;
+            }
+            check.left -= 1;
+            cx.core.budget.spend(SUBSCRIBER_NS);
+            let slot = topic.subscribers[check.left];
+            let (subscription, pattern) = (topic.id, (topic.policy, &*topic.uri));
+            match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {
+                Coverage::Whole => _ = topic.cut.remove(&slot),
+                Coverage::Part => _ = topic.cut.insert(slot),
+                Coverage::None if self.is_leaving(slot) => {}
+                Coverage::None => _ = self.revoke(cx, slot, subscription, wamp::NOT_AUTHORIZED),
+            }
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Brings retained events from publishers and from the control plane to their home shard.
+
+use crate::broker::Broker;
+use crate::broker::kept::{Kept, NO_BYTES, unpack};
+use crate::broker::pieces::{piece_id, read_piece};
+use crate::broker::replay::published;
+use crate::broker::retained::{Bounds, Origin};
+use crate::broker::storing::{Key, TopicUpdate, Waiting};
+use crate::context::{Clients, Context};
+use crate::mesh::Item;
+use crate::uplink::FeedUp;
+use crate::values::Published;
+use base::ids::{Match, RealmId, RouteKind};
+use codec::wamp::Serializer;
+use model::metrics::Counter;
+use model::uplink::RetainedTopic;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Cost of applying a topic from the control plane, besides a nanosecond per byte, and of checking one.
+const TAKE_NS: usize = 1_000;
+const LOOK_NS: usize = 50;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Broker {
+    /// Sends a publication of this node to the home shard of its topic. Without `ttl` the configured time
+    /// applies. `is_awaited`: the publisher waits until the event is stored.
+    pub fn retain(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, realm): (u32, u32),
+        published: &Published<'_>,
+        except: u64,
+        ttl: Option<Duration>,
+        is_awaited: bool,
+    ) {
+        let ttl = ttl.unwrap_or(cx.core.config.limits.retained_ttl);
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
+        let published_ms =
+            cx.core.unix_ms().min(self.retained.cutoffs.get(&slot).copied().unwrap_or(u64::MAX));
+        let backdated_ticks = self.retained.backdated.filter(|(of, _)| *of == slot).map_or(0, |it| it.1);
+        if home == cx.core.me {
+            let origin = Origin { shard: home, published_ms, backdated_ticks };
+            return self.retain_here(cx, realm, published, except, ttl_ms, (origin, is_awaited));
+        }
+        let realm = cx.routes.realms[realm as usize].id;
+        let batch = cx.core.mesh(home);
+        let topic = batch.put(published.topic.as_bytes());
+        let extra = batch.put(published.extra);
+        let payload = batch.put_payload(published.from, published.payload);
+        batch.push(Item::Retain {
+            realm,
+            topic,
+            publication: published.publication,
+            except,
+            published_ms,
+            backdated_ticks,
+            ttl_ms,
+            is_awaited,
+            extra,
+            payload,
+        });
+    }
+
+    /// Retains an event as the home shard. `is_awaited`: its publisher waits for the store.
+    pub(crate) fn retain_here(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: u32,
+        published: &Published<'_>,
+        except: u64,
+        ttl_ms: u64,
+        (origin, is_awaited): (Origin, bool),
+    ) {
+        if !is_awaited && self.retained.has_overtaken((realm, published.topic), origin) {
+            return;
+        }
+        let until = (ttl_ms > 0).then(|| cx.core.now.checked_add(Duration::from_millis(ttl_ms))).flatten();
+        let mut kept = Kept::of(published, except, until);
+        if kept.clears() {
+            kept.until = Some(cx.core.now);
+        }
+        let (now, bounds) = (cx.core.now, Bounds::of(&cx.core));
+        let mut waiting =
+            is_awaited.then_some(Waiting { shard: origin.shard, publication: published.publication });
+        if let Some(waiting) = waiting.take_if(|_| !self.retained.storing.has_room()) {
+            self.report_stored(cx, waiting, Some("too many events wait for the store"));
+        }
+        match self.retained.put((realm, published.topic), (kept, origin), waiting, now, bounds) {
+            Ok(()) => cx.core.metrics.count(Counter::EventsRetained),
+            Err(reason) => {
+                // Most publishers ask for no answer, and MQTT 3 has none for this.
+                if self.retained.warned_at.is_none_or(|at| at + WARNING_INTERVAL <= now) {
+                    self.retained.warned_at = Some(now);
+                    tracing::warn!(topic = published.topic, "an event is not retained: {reason}");
+                }
+                cx.core.metrics.count(Counter::RetainedRefused);
+                waiting.into_iter().for_each(|waiting| self.report_stored(cx, waiting, Some(reason)));
+            }
+        }
+    }
+
+    pub fn take_retained(&mut self, cx: &mut Context<impl Clients>, topics: Arc<[RetainedTopic]>) {
+        self.retained.arrivals.push_back((topics, 0));
+        self.take_arrivals(cx);
+    }
+
+    /// Applies updates from the control plane, then looks for unconfirmed topics, within the budget.
+    pub fn take_arrivals(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.core.budget.is_spent()
+            && let Some((topics, taken)) = self.retained.arrivals.pop_front()
+        {
+            let Some(topic) = topics.get(taken) else { continue };
+            cx.core.budget.spend(TAKE_NS + topic.bytes.len());
+            self.take_topic(cx, topic);
+            self.retained.arrivals.push_front((topics, taken + 1));
+        }
+        if !cx.core.budget.is_spent() && self.retained.resend_from.is_some() {
+            let steps = cx.core.budget.steps(LOOK_NS);
+            self.retained.queue_unconfirmed(steps);
+            cx.core.budget.spend(steps * LOOK_NS);
+        }
+    }
+
+    fn take_topic(&mut self, cx: &mut Context<impl Clients>, stored: &RetainedTopic) {
+        let (realm, pieces) = (cx.routes.realm_of(stored.realm), &mut self.retained.pieces);
+        let id = piece_id(&stored.topic);
+        let (topic, bytes) = match id.map(|id| (id, read_piece(&stored.bytes))) {
+            None => (&*stored.topic, &*stored.bytes),
+            Some((_, Some(piece))) => piece,
+            Some((id, None)) => return pieces.remove(id),
+        };
+        if cx.routes.home(realm, RouteKind::Topic, Match::Exact, topic) != cx.core.me {
+            return;
+        }
+        let key = (realm, topic.into());
+        let may_be_whole = match id {
+            // Old and new pieces of a topic are there together for a moment.
+            Some(id) => pieces.add(&key, id, bytes, cx.core.now, 2 * Bounds::of(&cx.core).bytes),
+            None if pieces.follow(&key, bytes) => true,
+            None => return self.take_events(cx, &key, bytes, stored.age_ms),
+        };
+        if may_be_whole && let Some(packed) = pieces.whole(&key) {
+            self.take_events(cx, &key, &packed, stored.age_ms);
+        }
+    }
+
+    fn take_events(&mut self, cx: &mut Context<impl Clients>, key: &Key, packed: &[u8], age_ms: u64) {
+        if self.retained.is_outdated_echo(key, packed) {
+            return;
+        }
+        let ((realm, topic), now, bounds) = (key, cx.core.now, Bounds::of(&cx.core));
+        let before = self.expects_late(now).then(|| self.retained.latest(key, now).map(|it| it.publication));
+        let events = if packed.is_empty() { Some(Vec::new()) } else { unpack(packed, age_ms, now) };
+        if !events.is_some_and(|events| self.retained.replace(*realm, topic, events, bounds)) {
+            cx.core.metrics.count(Counter::RetainedRefused);
+        }
+        let Some(before) = before else { return };
+        let latest = self.retained.latest(key, now);
+        if latest.map(|kept| kept.publication) != before {
+            let (latest, cleared) =
+                (latest.cloned(), Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES));
+            self.pass_late(cx, *realm, &latest.as_ref().map_or(cleared, |kept| published(topic, kept)));
+        }
+    }
+
+    pub(crate) fn next_retained_update(&mut self, cx: &Context<impl Clients>) -> Option<FeedUp> {
+        let TopicUpdate { realm, topic, events, age_ms, ttl_ms, number } =
+            self.retained.next_update(cx.core.now, || cx.core.unix_ms())?;
+        let realm: RealmId = cx.routes.realms[realm as usize].id;
+        let topic = RetainedTopic { realm, topic: topic.into(), age_ms, bytes: events };
+        let published_ms = cx.core.unix_ms().saturating_sub(age_ms);
+        Some(FeedUp::Retain { shard: cx.core.me, number, topic, published_ms, ttl_ms })
+    }
+}

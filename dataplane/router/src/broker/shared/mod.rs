@@ -1,0 +1,245 @@
+//! Shared subscriptions (MQTT 5, 4.8.2): one member of each matching group gets a message.
+//!
+//! ```text
+//! publisher's shard ─ chooses ─┬─▶ member's shard ─▶ client    gone or not allowed: the next member
+//!                              ├─▶ inbox ─▶ lasting session    QoS 1 and 2
+//!                              └─▶ inbox ─▶ the group's queue  QoS 1 and 2, while no member is connected
+//! ```
+//! Invariants: a group's copy of a message is in one place at a time. No shard chooses for another's
+//! publishers, so a group has no busiest shard.
+
+mod choice;
+pub mod members;
+mod queue;
+mod unacknowledged;
+
+use crate::broker::Broker;
+use crate::broker::publish::{Publish, pass_to_shards};
+use crate::context::{Clients, Context};
+use crate::core::nodes::NodeSet;
+use crate::routes::groups::{GroupId, HEAD, Member};
+use crate::routes::overlay::Source;
+use crate::values::address::Address;
+use crate::values::extra::Extra;
+use crate::values::mqtt::{Message, Receiver};
+use crate::values::{Publication, Published};
+use base::ids::ShardSet;
+use codec::mqtt::Qos;
+use codec::wamp::{Payload, Serializer};
+use model::inbox::Share;
+use model::metrics::Counter;
+use queue::Keepers;
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use unacknowledged::Unacknowledged;
+
+/// Estimated cost of choosing and trying a member.
+const TRY_NS: usize = 100;
+/// Stands for the publisher's slot when a message is passed on.
+const NO_SLOT: u32 = u32::MAX;
+
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// Slot, route id of the pattern, and topic of each local member.
+    members: BTreeSet<(u32, u64, u32)>,
+    unacknowledged: Unacknowledged,
+    keepers: Keepers,
+    /// The groups that get the current publication through the inbox.
+    pub deposits: Vec<Share>,
+    /// The nodes that took a copy of the current publication, and one because of which a copy was lost.
+    relayed: (NodeSet, Option<u16>),
+    /// Kept for its memory.
+    topic: String,
+}
+
+/// A group's copy of a publication.
+struct Offer<'a> {
+    realm: u32,
+    /// The publisher's, which selects the lane.
+    slot: u32,
+    address: Address,
+    published: &'a Published<'a>,
+}
+
+enum Outcome {
+    Sent,
+    /// The caller must hand it to the inbox.
+    Deposit(Share),
+    Dropped,
+}
+
+impl Shared {
+    /// The number of entries in all tables.
+    pub fn entries(&self) -> usize {
+        self.members.len() + self.unacknowledged.count() + self.keepers.len()
+    }
+}
+
+impl Broker {
+    /// Sends a publication to the groups of the cached route `at`, or lists them for its deposit.
+    #[inline(never)]
+    pub(super) fn share(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (at, publication): (usize, u64),
+        publish: &Publish<'_>,
+    ) {
+        let Publish { realm, topic, extra, from, payload, acknowledge: is_acknowledged, .. } = *publish;
+        let published =
+            &Published { is_acknowledged, ..Published::new(topic, publication, extra, from, payload) };
+        self.shared.relayed = Default::default();
+        for place in 0..cx.routes.cache.at(at).groups.len() {
+            let group = cx.routes.cache.at(at).groups[place];
+            let address = self.first_address(group, slot, topic);
+            if let Outcome::Deposit(share) = self.offer(cx, Offer { realm, slot, address, published }) {
+                self.shared.deposits.push(share);
+            }
+        }
+    }
+
+    /// Adds the nodes of the chosen members to those whose acknowledgement a publisher awaits. A lane keeps
+    /// its order, so one acknowledgement, of an event for nobody if need be, covers all copies before it.
+    #[inline(never)]
+    pub(super) fn await_members(
+        &self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (realm, publication): (u32, u64),
+        (taken, refused): (NodeSet, Option<u16>),
+    ) -> (NodeSet, Option<u16>) {
+        let (nodes, refused) = (self.shared.relayed.0.minus(taken), refused.or(self.shared.relayed.1));
+        if nodes.is_empty() {
+            return (taken, refused);
+        }
+        let published = &Published::new(
+            HEAD,
+            publication,
+            &[],
+            Serializer::MsgPack,
+            Payload { args: None, kwargs: None },
+        );
+        let event = Publication {
+            realm: cx.routes.realms[realm as usize].id,
+            subscription: 0,
+            published,
+            wants_ack: true,
+        };
+        let sent = cx.relay.publish(&mut cx.core, slot, nodes, &event);
+        (taken.union(sent.0), refused.or(sent.1))
+    }
+
+    /// Takes a copy from another shard or node.
+    #[inline(never)]
+    pub(crate) fn receive_shared(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: u32,
+        address: Address,
+        published: &Published<'_>,
+    ) {
+        let mut offer = Offer { realm, slot: NO_SLOT, address, published };
+        let group = cx.routes.realms[realm as usize].groups.get(GroupId(address.group));
+        match group.and_then(|group| group.place_of(address.member)) {
+            Some(place @ Source::Shard(_)) if self.send_to_member(cx, &mut offer, place) => {}
+            _ => self.pass_on(cx, offer),
+        }
+    }
+
+    fn first_address(&self, group: GroupId, slot: u32, topic: &str) -> Address {
+        let key = if group.is_ordered() { self.hasher.hash_one((slot, topic)) } else { 0 };
+        Address { group: group.0, key, ..Address::default() }
+    }
+
+    /// Tries the members after that of the address until one takes the copy.
+    fn offer(&mut self, cx: &mut Context<impl Clients>, mut offer: Offer<'_>) -> Outcome {
+        let (id, published, mut refused) = (GroupId(offer.address.group), offer.published, None);
+        while let Some(group) = cx.routes.realms[offer.realm as usize].groups.get(id) {
+            cx.core.budget.spend(TRY_NS);
+            let chosen = choice::next(group, &mut offer.address, cx.routes.folded.live, &mut cx.core);
+            let queue = group.queue.as_deref().filter(|_| published.delivery().qos != Qos::Zero);
+            // Only a member's shard can tell whether it is in a restricted audience.
+            let is_for_all = || Extra::parse(published.extra).is_some_and(|extra| !extra.is_restricted());
+            let deposit = |name: &str, member| Outcome::Deposit(Share { group: name.into(), member });
+            match (chosen, queue) {
+                (Some((Member { client: client @ Some(_), .. }, _)), Some(name)) if is_for_all() => {
+                    return deposit(name, client);
+                }
+                // A denied message would come back from the queue for ever.
+                (None, Some(name)) if !offer.address.was_denied => return deposit(name, None),
+                (None, _) => break,
+                (Some((_, place)), _) => {
+                    if self.send_to_member(cx, &mut offer, place) {
+                        return Outcome::Sent;
+                    } else if let Source::Node(node) = place {
+                        refused = Some(node);
+                    }
+                }
+            }
+        }
+        self.shared.relayed.1 = self.shared.relayed.1.or(refused);
+        cx.core.metrics.count(Counter::DroppedNoMember);
+        Outcome::Dropped
+    }
+
+    /// Returns false if the copy needs another member.
+    fn send_to_member(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        offer: &mut Offer<'_>,
+        place: Source,
+    ) -> bool {
+        if place == Source::Shard(cx.core.me) {
+            return self.deliver_to_member(cx, offer).is_some();
+        }
+        let mut extra = cx.core.pool.buffer();
+        let published = &offer.address.wrap(offer.published, &mut extra);
+        let is_sent = match place {
+            Source::Shard(shard) => {
+                pass_to_shards(cx, offer.realm, ShardSet::EMPTY.with(shard), published);
+                true
+            }
+            Source::Node(node) => {
+                let (realm, mut nodes) = (cx.routes.realms[offer.realm as usize].id, NodeSet::EMPTY);
+                nodes.insert(node);
+                let event = Publication { realm, subscription: 0, published, wants_ack: false };
+                let (taken, _) = cx.relay.publish(&mut cx.core, offer.slot, nodes, &event);
+                self.shared.relayed.0 = self.shared.relayed.0.union(taken);
+                !taken.is_empty()
+            }
+        };
+        cx.core.pool.put_back(extra);
+        is_sent
+    }
+
+    fn deliver_to_member(&mut self, cx: &mut Context<impl Clients>, offer: &mut Offer<'_>) -> Option<()> {
+        let (index, published) = (self.index_of(offer.realm, offer.address.member)?, offer.published);
+        let slot = *self.topics[index as usize].subscribers.first()?;
+        let (wanted, subscriber) = (self.wanted(slot, index)?, self.subscribers.get(slot)?);
+        let admits = |extra: Extra<'_>| {
+            extra.admits(subscriber.session, subscriber.who.name(), &subscriber.who.authrole)
+        };
+        let is_admitted = published.extra.is_empty() || Extra::parse(published.extra).is_some_and(admits);
+        if !is_admitted || !self.may_get(cx, slot, index, published.topic) {
+            offer.address.was_denied = true;
+            return None;
+        }
+        let (space, delivery) = (cx.routes.realms[offer.realm as usize].rules.mqtt(), published.delivery());
+        let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.core.pool.buffer());
+        let payload = space.format(published.topic).bytes(published.from, published.payload, &mut bytes);
+        if let Some((topic, payload)) = space.topic(published.topic, &mut name).zip(payload) {
+            let token = self.keep_copy(cx, (slot, index), offer, wanted.qos.min(delivery.qos));
+            cx.clients.shared_message(
+                &mut cx.core,
+                &Message { topic, delivery, payload },
+                Receiver { slot, wanted },
+                token,
+            );
+        } else {
+            cx.core.metrics.count(Counter::DroppedTranscode);
+        }
+        self.shared.topic = name;
+        cx.core.pool.put_back(bytes);
+        Some(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The queues of lasting groups, which the inbox keeps.
+//!
+//! A group lasts while a stored session has its filter. For `mqtt.group_expiry`, each shard with members
+//! holds such a session itself: a keeper, which is never chosen and begins to expire when the last member
+//! leaves.
+
+use crate::broker::Broker;
+use crate::broker::deposits::deposit_of;
+use crate::broker::shared::{NO_SLOT, Offer, Outcome, choice};
+use crate::context::{Clients, Context};
+use crate::core::Core;
+use crate::core::lines::Sequel;
+use crate::routes::groups::{Entry, GroupId};
+use crate::values::Published;
+use base::ids::RealmId;
+use codec::mqtt;
+use model::inbox::{Body, Deposit, Filter, Handed, Open, Request};
+use model::metrics::Counter;
+use std::collections::BTreeMap;
+
+pub(super) type Keepers = BTreeMap<GroupId, Keeper>;
+
+#[derive(Debug, Default)]
+pub(super) struct Keeper {
+    /// On this shard.
+    members: usize,
+    line: Option<u64>,
+}
+
+impl Broker {
+    /// Finds members for the first messages of a group's queue, as far as they have room.
+    pub fn serve_queue(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: RealmId,
+        name: &str,
+        messages: &[(u8, Body)],
+    ) -> Vec<Handed> {
+        let Some((realm, id)) = find_group(cx, realm, name).filter(|_| !cx.core.draining) else {
+            return Vec::new();
+        };
+        let serve = |(_, body): &(u8, Body)| {
+            let Some(published) = &Published::from_body(body) else {
+                cx.core.metrics.count(Counter::DroppedTranscode);
+                return Some(Handed::Sent);
+            };
+            let address = self.first_address(id, NO_SLOT, published.topic);
+            if !choice::has_room(
+                cx.routes.realms[realm as usize].groups.get(id)?,
+                &address,
+                cx.routes.folded.live,
+            ) {
+                return None;
+            }
+            match self.offer(cx, Offer { realm, slot: NO_SLOT, address, published }) {
+                Outcome::Deposit(share) => share.member.map(Handed::Member),
+                Outcome::Sent | Outcome::Dropped => Some(Handed::Sent),
+            }
+        };
+        messages.iter().map_while(serve).collect()
+    }
+
+    /// Finds another place for a copy whose publisher no longer waits.
+    pub(super) fn pass_on(&mut self, cx: &mut Context<impl Clients>, offer: Offer<'_>) {
+        let (realm, published) = (cx.routes.realms[offer.realm as usize].id, offer.published);
+        let Outcome::Deposit(share) = self.offer(cx, offer) else { return };
+        if cx.core.lines.is_full() {
+            return cx.core.metrics.count(Counter::DroppedNoMember);
+        }
+        let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.core, realm, published) };
+        let line = cx.core.lines.common();
+        cx.core.lines.request(line, Request::Deposit(deposit), Sequel::Nothing);
+    }
+
+    /// Counts a new member. Returns whether it is to wait until the inbox acknowledges `token`.
+    pub(super) fn keep_group(
+        &mut self,
+        core: &mut Core,
+        realm: RealmId,
+        entry: &Entry<'_>,
+        text: &str,
+        token: u64,
+    ) -> bool {
+        let keeper = self.shared.keepers.entry(entry.group).or_default();
+        keeper.members += 1;
+        let expiry_s = expiry_s(core);
+        if expiry_s == 0 || core.lines.is_full() {
+            return false;
+        }
+        let line = keeper.line.filter(|line| core.lines.exists(*line)).unwrap_or_else(|| {
+            // No client id contains NUL.
+            let client = format!("\0{:x}/{}/{:x}", core.config.epoch.0, core.me.0, entry.group.0);
+            core.lines.open(
+                None,
+                Open {
+                    realm,
+                    client,
+                    user: String::new(),
+                    clean_start: false,
+                    expiry_s,
+                    window: 0,
+                    will: None,
+                },
+            )
+        });
+        keeper.line = Some(line);
+        let filter = Filter {
+            text: text.into(),
+            policy: entry.pattern.0,
+            pattern: entry.pattern.1.into(),
+            is_shared: true,
+            qos: 1,
+            no_local: false,
+            retain_as_published: false,
+            identifier: 0,
+        };
+        core.lines.request(line, Request::Subscribe(vec![filter]), Sequel::Route(token));
+        core.lines.channel.is_linked()
+    }
+
+    pub(super) fn release_group(&mut self, core: &mut Core, group: GroupId) {
+        let Some(keeper) = self.shared.keepers.get_mut(&group) else { return };
+        keeper.members -= 1;
+        if keeper.members == 0
+            && let Some(Keeper { line: Some(line), .. }) = self.shared.keepers.remove(&group)
+        {
+            core.lines.close(line, Some(expiry_s(core)), false);
+        }
+    }
+}
+
+fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<(u32, GroupId)> {
+    let (index, filter, mut buffer) =
+        (cx.routes.find(realm)?, mqtt::Filter::parse(name).ok()?, String::new());
+    let pattern = cx.routes.realms[index as usize].rules.mqtt().pattern(filter.filter, &mut buffer).ok()?;
+    Some((index, GroupId::of(realm, name, pattern)))
+}
+
+fn expiry_s(core: &Core) -> u32 {
+    core.config.group_expiry.as_millis().div_ceil(1_000) as u32
+}

@@ -1,0 +1,115 @@
+//! Copies of the messages that members have yet to acknowledge, for the others if a connection ends.
+//!
+//! A member with many of them is busy, which all shards learn from its route. The inbox keeps the messages of
+//! lasting sessions itself.
+
+use crate::broker::Broker;
+use crate::broker::shared::{NO_SLOT, Offer};
+use crate::context::{Clients, Context};
+use crate::values::Published;
+use crate::values::address::Address;
+use codec::mqtt::Qos;
+use model::inbox::Body;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Default)]
+pub(super) struct Unacknowledged {
+    /// By slot and token; tokens rise.
+    copies: BTreeMap<(u32, u64), Kept>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Kept {
+    realm: u32,
+    address: Address,
+    /// As the member gets it.
+    qos: Qos,
+    body: Body,
+}
+
+impl Kept {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.body.0.len()
+    }
+}
+
+impl Unacknowledged {
+    pub fn count(&self) -> usize {
+        self.copies.len()
+    }
+
+    fn remove(&mut self, key: (u32, u64)) -> Option<Kept> {
+        self.copies.remove(&key).inspect(|kept| self.bytes -= kept.bytes())
+    }
+}
+
+impl Broker {
+    /// Keeps a message for the member of a topic. Returns its token, or 0 at QoS 0 and beyond the bound.
+    pub(super) fn keep_copy(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, index): (u32, u32),
+        offer: &Offer<'_>,
+        qos: Qos,
+    ) -> u64 {
+        // Members that do not acknowledge leave half of the room to the others.
+        let is_busy = self.topics[index as usize].membership.as_ref().is_some_and(|it| it.member.is_busy);
+        if qos == Qos::Zero
+            || self.shared.unacknowledged.bytes > cx.core.kept_bytes_max() >> u8::from(is_busy)
+        {
+            return 0;
+        }
+        let (token, mut buffer) = (cx.core.token(), cx.core.pool.buffer());
+        let kept = Kept {
+            realm: offer.realm,
+            address: offer.address,
+            qos,
+            body: offer.published.to_body(&mut buffer),
+        };
+        cx.core.pool.put_back(buffer);
+        self.weigh_member(cx, index, kept.bytes() as isize);
+        self.shared.unacknowledged.bytes += kept.bytes();
+        self.shared.unacknowledged.copies.insert((slot, token), kept);
+        token
+    }
+
+    /// Drops the copy of a message that a client has acknowledged or refused, or that has expired.
+    pub fn drop_copy(&mut self, cx: &mut Context<impl Clients>, slot: u32, token: u64) {
+        if let Some(kept) = self.shared.unacknowledged.remove((slot, token))
+            && let Some(index) = self.index_of(kept.realm, kept.address.member)
+        {
+            self.weigh_member(cx, index, -(kept.bytes() as isize));
+        }
+    }
+
+    /// Gives the messages of a client whose connection ends to the other members, in order. `sent` has the
+    /// tokens of those that it may have received, which at QoS 2 nobody else may get (MQTT 5, 4.8.2).
+    pub fn hand_on(&mut self, cx: &mut Context<impl Clients>, slot: u32, sent: &BTreeSet<u64>) {
+        self.retire_members(cx, slot);
+        while let Some((&key, _)) =
+            self.shared.unacknowledged.copies.range((slot, 0)..=(slot, u64::MAX)).next()
+            && let Some(Kept { realm, address, qos, body }) = self.shared.unacknowledged.remove(key)
+        {
+            if let Some(published) =
+                Published::from_body(&body).filter(|_| qos == Qos::One || !sent.contains(&key.1))
+            {
+                // A WAMP publication has QoS 1 by this flag alone.
+                let published = &Published { is_acknowledged: true, ..published };
+                let address = Address { tries: 0, was_denied: false, ..address };
+                self.pass_on(cx, Offer { realm, slot: NO_SLOT, address, published });
+            }
+        }
+    }
+
+    /// A member is busy from half a queue of unacknowledged bytes on, until it is down to a quarter.
+    fn weigh_member(&mut self, cx: &mut Context<impl Clients>, index: u32, change: isize) {
+        let Some(membership) = &mut self.topics[index as usize].membership else { return };
+        let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
+        *bytes = bytes.saturating_add_signed(change);
+        let is_busy = *bytes > cx.core.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
+        if is_busy != was_busy {
+            self.change_member(cx, index, |member| member.is_busy = is_busy);
+        }
+    }
+}

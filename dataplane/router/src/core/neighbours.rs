@@ -1,0 +1,70 @@
+//! Batches for the other shards of the node, and the state of those shards.
+
+use crate::mesh::Batch;
+use base::ids::{ShardId, ShardSet};
+
+/// When more bytes than this wait for a shard, the connections that send to it are paused.
+pub(crate) const MESH_BACKLOG_MAX: usize = 1 << 20;
+/// Maximum number of empty batches kept for reuse.
+const SPARE_BATCHES_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Neighbours {
+    #[expect(clippy::vec_box, reason = "batches travel between shards as boxes")]
+    out: Vec<Box<Batch>>,
+    #[expect(clippy::vec_box, reason = "batches travel between shards as boxes")]
+    spare: Vec<Box<Batch>>,
+    /// Shards with a batch to send.
+    pub ready: ShardSet,
+    /// Shards whose mesh queue is full.
+    pub full: ShardSet,
+    /// Shards to which the current message was forwarded.
+    pub fed: ShardSet,
+    /// Shards that have reported to be short of memory.
+    pub short: ShardSet,
+    /// This shard has reported to the others that it is short of memory.
+    pub reported_short: bool,
+}
+
+impl Neighbours {
+    pub fn new(shards: usize) -> Self {
+        Self { out: (0..shards).map(|_| Box::default()).collect(), ..Self::default() }
+    }
+
+    #[inline]
+    pub fn batch(&mut self, to: ShardId) -> &mut Batch {
+        self.ready = self.ready.with(to);
+        self.fed = self.fed.with(to);
+        &mut self.out[to.index()]
+    }
+
+    /// Takes the batch for a shard.
+    #[inline]
+    pub fn take(&mut self, to: ShardId) -> Box<Batch> {
+        self.ready = self.ready.without(to);
+        let empty = self.spare.pop().unwrap_or_default();
+        std::mem::replace(&mut self.out[to.index()], empty)
+    }
+
+    /// Returns a batch for reuse.
+    #[inline]
+    pub fn keep(&mut self, mut batch: Box<Batch>) {
+        if self.spare.len() < SPARE_BATCHES_MAX {
+            batch.clear();
+            self.spare.push(batch);
+        }
+    }
+
+    /// Whether one of these shards has a full queue and too large a batch waiting.
+    #[inline]
+    pub fn is_backlogged(&self, shards: ShardSet) -> bool {
+        let mut shards = ShardSet(shards.0 & self.full.0).iter();
+        shards.any(|shard| self.out[shard.index()].bytes_len() > MESH_BACKLOG_MAX)
+    }
+
+    /// Bytes in all batches.
+    #[inline]
+    pub fn bytes_len(&self) -> usize {
+        self.out.iter().map(|batch| batch.bytes_len()).sum()
+    }
+}

@@ -1,0 +1,210 @@
+//! Results and errors on their way from callees to callers.
+
+use crate::context::{Clients, Context, Sent, Violation};
+use crate::dealer::calls::refuse_call;
+use crate::dealer::own::is_own;
+use crate::dealer::shared::is_shared;
+use crate::dealer::{Call, Dealer};
+use crate::mesh::{Caller, CancelMode, Item, Terms};
+use crate::values::{Answer, Answering, Route};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
+
+impl Dealer {
+    /// Handles a YIELD, or an ERROR for an INVOCATION.
+    ///
+    /// # Errors
+    /// The client breaks the protocol.
+    #[inline]
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        request: u64,
+        answering: &Answering<'_>,
+    ) -> Result<(), Violation> {
+        if answering.kind != Answer::Progress {
+            let name = if answering.kind == Answer::Result { "YIELD" } else { "ERROR" };
+            if let Some(caller) = self.take_invocation(cx, slot, name, request)? {
+                self.answer(cx, caller, answering);
+            }
+            return Ok(());
+        }
+        let party = self.party(slot);
+        let Some(open) = party.invocations.get(&request) else {
+            return party.late_answer("YIELD", request);
+        };
+        let caller = open.caller;
+        if !open.progress {
+            let text = format!("progressive YIELD for request {request}, which did not ask for progress");
+            return Err(Violation::tolerated(text));
+        }
+        self.answer(cx, caller, answering);
+        Ok(())
+    }
+
+    /// Closes an invocation answered by the message `name`. Returns the caller unless the call has ended.
+    ///
+    /// # Errors
+    /// The client breaks the protocol.
+    #[inline]
+    pub fn take_invocation(
+        &mut self,
+        cx: &Context<impl Clients>,
+        slot: u32,
+        name: &str,
+        request: u64,
+    ) -> Result<Option<Caller>, Violation> {
+        let party = self.party(slot);
+        let Some(open) = party.invocations.remove(&request) else {
+            return party.late_answer(name, request).map(|()| None);
+        };
+        if open.caller.owner.shard != cx.core.me {
+            self.foreign.remove(&open.caller);
+        }
+        Ok(Some(open.caller))
+    }
+
+    /// Answers a caller, wherever it is, with an ERROR of the router itself.
+    pub fn answer_error(&mut self, cx: &mut Context<impl Clients>, caller: Caller, uri: &str, text: &str) {
+        // The chosen callee cannot take the call, but another one may.
+        let uri = if is_shared(caller) && uri == wamp::UNAVAILABLE { wamp::NO_AVAILABLE_CALLEE } else { uri };
+        cx.core.metrics.count(Counter::CallsFailed);
+        let mut args = Vec::new();
+        let from = Serializer::MsgPack;
+        OwnedValue::List(vec![OwnedValue::Str(text.to_owned())]).encode(from, &mut args);
+        let payload = &Payload { args: Some(&args), kwargs: None };
+        self.answer(cx, caller, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
+    }
+
+    /// Passes an answer on to the caller's shard.
+    #[inline]
+    pub fn answer(&mut self, cx: &mut Context<impl Clients>, caller: Caller, answering: &Answering<'_>) {
+        if caller.owner.shard == cx.core.me {
+            return self.answer_here(cx, caller, answering);
+        }
+        let feeder = cx.core.feeder;
+        let batch = cx.core.mesh(caller.owner.shard);
+        let ppt = batch.put(answering.ppt);
+        let payload = batch.put_payload(answering.from, *answering.payload);
+        let item = match answering.kind {
+            Answer::Progress => Item::Result { caller, progress: true, ppt, payload, feeder },
+            Answer::Result => Item::Result { caller, progress: false, ppt, payload, feeder },
+            Answer::Error(uri) => {
+                Item::Error { caller, uri: batch.put(uri.as_bytes()), ppt, payload, feeder }
+            }
+        };
+        batch.push(item);
+    }
+
+    /// Answers a call from a local session, a shared call, or another node. Skips callers that have left.
+    #[inline]
+    pub(crate) fn answer_here(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        caller: Caller,
+        answering: &Answering<'_>,
+    ) {
+        let (slot, request) = (caller.owner.slot, caller.request);
+        let Some(party) = self.party_of(caller.owner) else {
+            if is_shared(caller) {
+                return self.shared_answered(cx, caller, answering);
+            }
+            if is_own(caller) {
+                return self.own.answered(request, answering);
+            }
+            return cx.relay.answer(&mut cx.core, caller, answering);
+        };
+        let progress = answering.kind == Answer::Progress;
+        if progress {
+            if party.calls.get(&request).map(|call| call.terms.is(Terms::RECEIVE_PROGRESS)) != Some(true) {
+                return;
+            }
+            if !self.may_go_on(cx, slot, (caller.owner.session, request)) {
+                return;
+            }
+            // Each progressive result restarts the timeout.
+            self.move_deadline(slot, request, |(_, time)| (cx.core.now + time, time));
+        } else {
+            let Some(call) = party.calls.remove(&request) else { return };
+            self.call_ended(slot, request, &call);
+        }
+        cx.core.metrics.count(Counter::Results);
+        let (uri, text) = match cx.clients.answer(&mut cx.core, slot, request, answering) {
+            Sent::Yes | Sent::Full => return,
+            Sent::TooLong(bytes_max) => {
+                let text = format!("the answer is longer than the {bytes_max} bytes that this client takes");
+                (wamp::PAYLOAD_SIZE_EXCEEDED, text)
+            }
+            Sent::Untranslatable => {
+                let text = "the answer's payload cannot be said in this client's serializer";
+                (wamp::INVALID_ARGUMENT, text.to_owned())
+            }
+        };
+        if progress {
+            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, uri, &text);
+        } else {
+            refuse_call(cx, slot, request, uri, &text);
+        }
+    }
+
+    /// Updates the counters and deadlines when a call of a local session ends.
+    #[inline]
+    pub(super) fn call_ended(&mut self, slot: u32, request: u64, call: &Call) {
+        self.open -= 1;
+        if call.terms.is(Terms::RECEIVE_PROGRESS) {
+            let session = self.party(slot).session;
+            self.streams.remove(&(session, request));
+        }
+        if let Some(deadline) = call.deadline {
+            self.deadlines.remove(&deadline);
+        }
+        if call.terms.is(Terms::PROGRESS) {
+            self.party(slot).put_unfinished(request);
+        }
+    }
+
+    /// The route that a call took, wherever its caller is; `None` if it is no longer open.
+    pub(crate) fn route_of(&mut self, cx: &Context<impl Clients>, caller: Caller) -> Option<Route> {
+        if caller.owner.shard != cx.core.me {
+            return self.foreign.get(&caller).copied();
+        }
+        match self.party_of(caller.owner) {
+            Some(party) => party.calls.get(&caller.request).map(|call| call.route),
+            None if is_shared(caller) => self.shared.get(caller).map(|call| call.route),
+            None if is_own(caller) => self.own.routes.get(&caller.request).copied(),
+            None => cx.relay.route_of(caller),
+        }
+    }
+
+    /// Sets the route of a call that was held, or that the router itself answers.
+    pub fn set_route(&mut self, cx: &mut Context<impl Clients>, caller: Caller, route: Route) {
+        if caller.owner.shard != cx.core.me {
+            return;
+        }
+        match self.party_of(caller.owner) {
+            Some(party) => {
+                if let Some(call) = party.calls.get_mut(&caller.request) {
+                    call.route = route;
+                }
+            }
+            None if is_shared(caller) => self.shared.get(caller).into_iter().for_each(|it| it.route = route),
+            None if is_own(caller) => _ = self.own.routes.entry(caller.request).and_modify(|it| *it = route),
+            None => cx.relay.set_route(caller, route),
+        }
+    }
+}
+
+impl super::Party {
+    /// Ignores an answer to a closed call. An id that was never sent is a protocol violation (WAMP, basic
+    /// profile, "Protocol errors").
+    #[cold]
+    fn late_answer(&self, name: &str, request: u64) -> Result<(), Violation> {
+        if request <= self.last_invocation {
+            return Ok(());
+        }
+        let text = format!("{name} for request {request}, which is no INVOCATION of this session");
+        Err(Violation::new(text))
+    }
+}

@@ -1,0 +1,214 @@
+//! Canceled calls: by CANCEL, by a timeout, or because the caller leaves (WAMP, advanced profile, "Call
+//! Canceling", "Call Timeouts"; basic profile, "Caller Leaving").
+//!
+//! The caller's shard decides and answers. The callee's shard, found by the call's route, informs the callee.
+
+use crate::context::{Change, Clients, Context, Tell};
+use crate::core::Core;
+use crate::dealer::Dealer;
+use crate::dealer::calls::refuse_call;
+use crate::dealer::shared::is_shared;
+use crate::mesh::{Caller, CancelMode, Item, Owner};
+use crate::values::Route;
+use base::uri::wamp;
+use model::metrics::Counter;
+use std::time::{Duration, Instant};
+
+/// Cost of ending a call.
+const END_CALL_NS: usize = 2_000;
+/// Extra time for a callee that enforces the timeout itself, in case it never answers.
+pub(super) const CALLEE_GRACE: Duration = Duration::from_secs(5);
+
+/// The end of a call before it is answered.
+#[derive(Clone, Copy, Debug)]
+pub struct Cancel {
+    pub caller: Caller,
+    pub mode: CancelMode,
+    /// The time of the call is over.
+    pub timeout: bool,
+}
+
+impl Dealer {
+    /// Handles a CANCEL. Returns false if the session has no such call.
+    pub fn cancel(&mut self, cx: &mut Context<impl Clients>, caller: Caller, mode: CancelMode) -> bool {
+        let slot = caller.owner.slot;
+        let Some(call) = self.party(slot).calls.get(&caller.request).copied() else { return false };
+        if mode == CancelMode::Kill {
+            self.cancel_route(cx, call.route, Cancel { caller, mode, timeout: false });
+        } else {
+            self.give_up_call(cx, slot, caller.request, mode, wamp::CANCELED, "the call was canceled");
+        }
+        true
+    }
+
+    /// Ends an open call with an error and cancels it at the callee according to `mode`.
+    pub fn give_up_call(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        request: u64,
+        mode: CancelMode,
+        uri: &str,
+        text: &str,
+    ) {
+        let party = self.party(slot);
+        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        let Some(call) = party.calls.remove(&request) else { return };
+        self.call_ended(slot, request, &call);
+        refuse_call(cx, slot, request, uri, text);
+        let cancel = Cancel { caller: Caller { owner, request }, mode, timeout: uri == wamp::TIMEOUT };
+        self.cancel_route(cx, call.route, cancel);
+    }
+
+    /// Ends all open calls of a session with an error. Returns their number.
+    pub fn give_up_calls(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        uri: &str,
+        text: &str,
+    ) -> usize {
+        let requests = self.party(slot).calls.ids();
+        for request in &requests {
+            self.give_up_call(cx, slot, *request, CancelMode::KillNoWait, uri, text);
+        }
+        requests.len()
+    }
+
+    pub(crate) fn cancel_route(&mut self, cx: &mut Context<impl Clients>, route: Route, cancel: Cancel) {
+        let Cancel { caller, mode, timeout } = cancel;
+        match route {
+            Route::Here { slot, invocation } => {
+                if self.open_call(slot, invocation, caller).is_none() {
+                    return;
+                }
+                if mode == CancelMode::Kill && self.party(slot).abilities.is_interruptible {
+                    return cx.tell(slot, Tell::Interrupt { request: invocation, mode, timeout });
+                }
+                // Do not wait for a callee that cannot be interrupted.
+                self.drop_invocation(cx, slot, invocation, mode == CancelMode::KillNoWait, timeout);
+            }
+            Route::Held(_) | Route::HeldByGroup(_) => {
+                self.foreign.remove(&caller);
+                let held = self
+                    .held(route)
+                    .into_iter()
+                    .flat_map(|held| held.extract_if(.., |(other, _)| *other == caller));
+                self.held_bytes -= held.map(|(_, call)| call.bytes()).sum::<usize>();
+            }
+            Route::Shared(at) => return self.cancel_shared(cx, at, cancel),
+            Route::Shard(shard) => return cx.core.mesh(shard).push(Item::Cancel { caller, mode, timeout }),
+            Route::Lane { at, id } => return cx.relay.cancel(&mut cx.core, at, id, mode, timeout),
+            Route::Asked(token) => cx.changes.push_back(Change::QueryCancelled(token)),
+            Route::Coordination(number) => cx.coordination.cancel(number),
+            Route::Nowhere => return,
+        }
+        // The mode `kill` waits for the call to end.
+        if mode == CancelMode::Kill {
+            self.answer_error(cx, caller, wamp::CANCELED, "the call was canceled");
+        }
+    }
+
+    /// Closes an invocation; a late answer is dropped. `tells`: send an INTERRUPT if supported.
+    pub(super) fn drop_invocation(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        request: u64,
+        tells: bool,
+        timeout: bool,
+    ) {
+        let party = self.party(slot);
+        let Some(open) = party.invocations.remove(&request) else { return };
+        let tells = tells && party.abilities.is_interruptible;
+        self.foreign.remove(&open.caller);
+        if tells {
+            cx.tell(slot, Tell::Interrupt { request, mode: CancelMode::KillNoWait, timeout });
+        }
+    }
+
+    /// Sets a new call's deadline: the caller's timeout up to the maximum, else the default.
+    #[inline]
+    pub(super) fn new_deadline(
+        &mut self,
+        core: &mut Core,
+        caller: Caller,
+        timeout_ms: u32,
+    ) -> Option<(Instant, u64)> {
+        let limits = &core.config.limits;
+        if timeout_ms == 0 && limits.call_timeout.is_zero() {
+            return None;
+        }
+        let wanted = Duration::from_millis(timeout_ms.into());
+        let wanted = if timeout_ms == 0 { limits.call_timeout } else { wanted };
+        let time = wanted.min(limits.call_timeout_max);
+        let deadline = (core.now + time, core.token());
+        self.deadlines.insert(deadline, (caller, time));
+        Some(deadline)
+    }
+
+    /// Records whether the callee enforces a call's timeout (WAMP, advanced profile, "Callee-Initiated
+    /// Timeouts"), at the caller's shard. It no longer does if the call went to another callee.
+    pub(crate) fn cede_time(&mut self, cx: &mut Context<impl Clients>, caller: Caller, to_callee: bool) {
+        let shard = caller.owner.shard;
+        if shard != cx.core.me {
+            return cx.core.mesh(shard).push(Item::TimeCeded { caller, to_callee });
+        }
+        if is_shared(caller) {
+            let Some(call) = self.shared.get(caller) else { return };
+            call.is_timed = to_callee;
+            let caller = call.caller;
+            return self.cede_time(cx, caller, to_callee);
+        }
+        let Some(party) = self.party_of(caller.owner) else {
+            return cx.relay.cede_time(&mut cx.core, caller, to_callee);
+        };
+        let Some(call) =
+            party.calls.get_mut(&caller.request).filter(|call| call.timed_by_callee != to_callee)
+        else {
+            return;
+        };
+        call.timed_by_callee = to_callee;
+        self.move_deadline(caller.owner.slot, caller.request, |(at, time)| match to_callee {
+            true => (at + CALLEE_GRACE, time + CALLEE_GRACE),
+            false => (at - CALLEE_GRACE, time - CALLEE_GRACE),
+        });
+    }
+
+    /// Changes the deadline of a call and the time by which each progressive result extends it.
+    pub(super) fn move_deadline(
+        &mut self,
+        slot: u32,
+        request: u64,
+        change: impl FnOnce((Instant, Duration)) -> (Instant, Duration),
+    ) {
+        let Some(old) = self.party(slot).calls.get(&request).and_then(|call| call.deadline) else { return };
+        let Some((caller, time)) = self.deadlines.remove(&old) else { return };
+        let (at, time) = change((old.0, time));
+        let new = (at, old.1);
+        self.deadlines.insert(new, (caller, time));
+        if let Some(call) = self.party(slot).calls.get_mut(&request) {
+            call.deadline = Some(new);
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadlines.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    pub fn end_late_calls(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.core.budget.is_spent() {
+            cx.core.budget.spend(END_CALL_NS);
+            let due = self.deadlines.first_entry().filter(|entry| entry.key().0 <= cx.core.now);
+            let Some(entry) = due else { return };
+            let (_, (caller, _)) = entry.remove_entry();
+            if self.party_of(caller.owner).is_none() {
+                continue;
+            }
+            cx.core.metrics.count(Counter::CallsTimedOut);
+            let (slot, request) = (caller.owner.slot, caller.request);
+            let text = "the call took longer than it may";
+            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, wamp::TIMEOUT, text);
+        }
+    }
+}

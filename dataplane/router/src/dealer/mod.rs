@@ -1,0 +1,360 @@
+//! The dealer: registrations and calls.
+//!
+//! The caller's shard knows a call's route ([`Party::calls`]), the callee's shard whom to answer
+//! ([`Party::invocations`]). If one side leaves, the other is informed, or its answer dropped. Calls from
+//! other shards are in [`Dealer::foreign`], those from other nodes in their relay link.
+
+pub mod answers;
+mod bursts;
+mod by_request;
+pub mod calls;
+pub(crate) mod cancel;
+pub mod groups;
+pub(crate) mod leaving;
+pub mod lost;
+pub mod members;
+pub(crate) mod names;
+pub(crate) mod node_choice;
+pub mod own;
+pub mod rechecks;
+pub mod register;
+pub mod shared;
+
+use crate::context::About;
+use crate::core::slots::Slots;
+use crate::core::{Core, IdMap};
+use crate::mesh::{Caller, Owner, Terms};
+use crate::rights::rechecks::Rechecks;
+use crate::routes::ids::RouteIds;
+use crate::routes::spread::RouteAcks;
+use crate::values::details::KeptDetails;
+use crate::values::options::RegisterOptions;
+use crate::values::{Abilities, Route};
+use base::ids::{Match, RealmId, RouteKind, ShardId};
+use base::pattern::PatternMap;
+use by_request::ByRequest;
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
+use leaving::Leaving;
+use lost::LostCalls;
+use members::Members;
+use model::share::Share;
+use model::uplink::Claim;
+use names::Names;
+use own::OwnCalls;
+use rechecks::Stream;
+use register::Awaited;
+use shared::Shared;
+use shared::kept::CallCopy;
+use slab::Slab;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+#[derive(Debug)]
+pub struct Dealer {
+    parties: Slots<Party>,
+    pub procedures: Slab<Procedure>,
+    pub ids: RouteIds,
+    /// Registrations whose home is this shard, by realm.
+    homes: Vec<PatternMap<Home>>,
+    /// Shared registrations among them.
+    pub groups: Slab<Group>,
+    pub shared: Shared,
+    pub own: OwnCalls,
+    pub names: Names,
+    /// Bytes of calls held until their callee is registered.
+    held_bytes: usize,
+    /// Open calls of this shard's sessions.
+    pub open: u64,
+    /// Routes of calls from other shards that are open or held here.
+    foreign: HashMap<Caller, Route, RandomState>,
+    /// Timeouts by deadline and token: the call, and the time that a progressive result adds.
+    deadlines: BTreeMap<(Instant, u64), (Caller, Duration)>,
+    /// Registrations and unregistrations that wait for other shards, by token.
+    awaited: IdMap<Awaited>,
+    leaving: Leaving,
+    pub lost: VecDeque<LostCalls>,
+    rechecks: Rechecks,
+    /// Calls of local sessions that get progressive results, by session and request.
+    streams: HashMap<(u64, u64), Stream, RandomState>,
+    hasher: RandomState,
+}
+
+/// A session in its role as caller and callee.
+#[derive(Debug)]
+struct Party {
+    session: u64,
+    abilities: Abilities,
+    calls: ByRequest<Call>,
+    /// Progressive calls that ended before their last CALL arrived.
+    unfinished: Vec<u64>,
+    /// Calls it has to answer, by request id of the INVOCATION.
+    invocations: ByRequest<Invoked>,
+    last_invocation: u64,
+    registrations: IdMap<u32>,
+    /// Number of REGISTERs not answered yet.
+    pending: usize,
+    /// The session has ended but still holds registrations.
+    has_ended: bool,
+    /// No meta events are published for its registrations.
+    silent: bool,
+}
+
+/// A call whose caller waits for an answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    route: Route,
+    terms: Terms,
+    /// When it times out, with a unique token.
+    deadline: Option<(Instant, u64)>,
+    /// The callee enforces the timeout, so `deadline` is later by [`cancel::CALLEE_GRACE`].
+    timed_by_callee: bool,
+    /// Hash of the procedure if the call is progressive, else 0.
+    procedure: u64,
+}
+
+/// A call that a callee has to answer.
+#[derive(Debug)]
+struct Invoked {
+    caller: Caller,
+    registration: u64,
+    /// The callee may send progressive results.
+    progress: bool,
+    /// Details for further INVOCATIONs of a progressive call; `None` after the last one.
+    parts: Option<Box<KeptDetails>>,
+}
+
+/// A registration held by a session of this shard.
+#[derive(Debug)]
+pub struct Procedure {
+    id: u64,
+    pub realm: u32,
+    pub policy: Match,
+    pub uri: Box<str>,
+    /// Milliseconds since 1970-01-01 UTC.
+    pub(crate) created_ms: u64,
+    /// No other callee was known to the home shard.
+    is_first: bool,
+    pub callee: u32,
+    pub options: RegisterOptions,
+    /// The token under which the home shard granted it.
+    grant: u64,
+    /// Each INVOCATION needs details, whatever the call asks for.
+    detailed: bool,
+    /// Version of the permissions that the callee was checked with.
+    checked_at: u32,
+    /// No other shard is missing if the home shard passes the calls on.
+    route_acks: RouteAcks,
+    /// Calls that arrived before REGISTERED could be sent.
+    held: Vec<(Caller, CallCopy)>,
+}
+
+/// Who gets the calls of a procedure, as its home shard records it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Home {
+    /// One callee that is called directly.
+    Callee { owner: Owner, grant: u64 },
+    /// Index in [`Dealer::groups`].
+    Group(u32),
+}
+
+/// A shared registration: this home shard passes each call to one of the node's callees.
+#[derive(Debug)]
+pub struct Group {
+    id: u64,
+    pub realm: u32,
+    policy: Match,
+    uri: Box<str>,
+    members: Members,
+    /// It replaced all earlier callees.
+    forced: bool,
+    /// No other node had callees when it was created.
+    is_first: bool,
+    /// Prefer callees of this node as long as one is free.
+    prefer_local: bool,
+    route_acks: RouteAcks,
+    /// Waits to learn whether other shards or nodes hold it, for the meta events.
+    asks_holders: bool,
+    /// Members to answer once everybody routes here, with their grants.
+    asked: Vec<(Asker, u64)>,
+    /// Calls that arrived before that.
+    held: Vec<(Caller, CallCopy)>,
+}
+
+/// The shard that asks for a registration, and the token of its request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Asker {
+    pub shard: ShardId,
+    pub token: u64,
+}
+
+impl Dealer {
+    pub fn new(core: &Core) -> Self {
+        let hasher = core.hasher.clone();
+        Self {
+            parties: Slots::default(),
+            procedures: Slab::new(),
+            ids: RouteIds::default(),
+            homes: Vec::new(),
+            groups: Slab::new(),
+            shared: Shared::default(),
+            own: OwnCalls::default(),
+            names: Names::default(),
+            held_bytes: 0,
+            open: 0,
+            foreign: HashMap::with_hasher(hasher.clone()),
+            deadlines: BTreeMap::new(),
+            awaited: HashMap::with_hasher(hasher.clone()),
+            leaving: Leaving::default(),
+            lost: VecDeque::new(),
+            rechecks: Rechecks::default(),
+            streams: HashMap::with_hasher(hasher.clone()),
+            hasher,
+        }
+    }
+
+    /// Adds a session. The previous session of the slot must have left all tables.
+    pub fn join(&mut self, slot: u32, session: u64, abilities: Abilities) {
+        let party = Party {
+            session,
+            abilities,
+            calls: ByRequest::default(),
+            unfinished: Vec::new(),
+            invocations: ByRequest::default(),
+            last_invocation: 0,
+            registrations: HashMap::with_hasher(self.hasher.clone()),
+            pending: 0,
+            has_ended: false,
+            silent: false,
+        };
+        self.parties.insert(slot, party);
+    }
+
+    pub fn set_abilities(&mut self, slot: u32, abilities: Abilities) {
+        if let Some(party) = self.parties.get_mut(slot) {
+            party.abilities = abilities;
+        }
+    }
+
+    /// Bytes of calls held for a registration, or kept for rerouting.
+    pub fn kept_bytes(&self) -> usize {
+        self.held_bytes + self.shared.kept_bytes()
+    }
+
+    /// Sizes of all tables that must be empty once all sessions have ended.
+    pub fn remains(&self) -> [(&'static str, usize); 14] {
+        [
+            ("callers and callees", self.parties.len()),
+            ("procedures", self.procedures.len()),
+            ("registrations given", self.homes.iter().map(PatternMap::len).sum()),
+            ("groups", self.groups.len()),
+            ("calls", self.open as usize),
+            ("calls with progressive results", self.streams.len()),
+            ("calls that lost one side", self.lost.iter().map(LostCalls::len).sum()),
+            ("calls of other shards", self.foreign.len()),
+            ("calls of the router", self.own.routes.len()),
+            ("calls of groups", self.shared.len()),
+            ("bytes of calls of groups", self.shared.kept_bytes()),
+            ("bytes of calls that wait for a callee", self.held_bytes),
+            ("deadlines of calls", self.deadlines.len()),
+            ("registrations that wait for other shards", self.awaited.len()),
+        ]
+    }
+
+    /// The party in a slot. Panics if there is none.
+    #[inline]
+    fn party(&mut self, slot: u32) -> &mut Party {
+        self.parties.get_mut(slot).expect("a joined session has a party")
+    }
+
+    /// The local session that `owner` names, unless it has ended.
+    #[inline]
+    fn party_of(&mut self, owner: Owner) -> Option<&mut Party> {
+        self.parties.get_mut(owner.slot).filter(|party| party.session == owner.session && !party.has_ended)
+    }
+
+    fn home(&mut self, realm: u32) -> &mut PatternMap<Home> {
+        let realm = realm as usize;
+        if self.homes.len() <= realm {
+            self.homes.resize_with(realm + 1, PatternMap::default);
+        }
+        &mut self.homes[realm]
+    }
+
+    pub(crate) fn of_id(&self, realm: u32, id: u64) -> impl Iterator<Item = &Procedure> {
+        self.ids.of(id).filter_map(move |index| self.listed(realm, index))
+    }
+
+    /// The registration at an index, if it belongs to this realm.
+    pub(crate) fn listed(&self, realm: u32, index: u32) -> Option<&Procedure> {
+        self.procedures.get(index as usize).filter(|held| held.realm == realm)
+    }
+
+    pub fn has_calls(&self, slot: u32) -> bool {
+        self.parties.get(slot).is_some_and(|party| !party.calls.is_empty())
+    }
+
+    pub fn is_callee(&self, slot: u32, registration: u64) -> bool {
+        self.parties.get(slot).is_some_and(|party| party.registrations.contains_key(&registration))
+    }
+}
+
+impl Party {
+    /// Limit on the ids in [`Party::unfinished`]; beyond it the oldest is dropped.
+    const UNFINISHED_MAX: usize = 64;
+
+    /// Remembers a progressive call that ended before its last CALL arrived.
+    fn put_unfinished(&mut self, request: u64) {
+        if self.unfinished.len() >= Self::UNFINISHED_MAX {
+            self.unfinished.remove(0);
+        }
+        self.unfinished.push(request);
+    }
+
+    /// Whether a CALL continues such a call. `more`: it is not the last one.
+    fn take_unfinished(&mut self, request: u64, more: bool) -> bool {
+        let Some(at) = self.unfinished.iter().position(|unfinished| *unfinished == request) else {
+            return false;
+        };
+        if !more {
+            self.unfinished.remove(at);
+        }
+        true
+    }
+}
+
+impl Procedure {
+    fn about(&self) -> About {
+        let (realm, id, policy, uri) = (self.realm, self.id, self.policy, self.uri.clone());
+        About { kind: RouteKind::Procedure, realm, id, policy, uri }
+    }
+
+    /// The claim for a callee that is called directly.
+    pub fn claim(&self, realm: RealmId) -> Claim {
+        let (policy, uri) = (self.policy, self.uri.to_string());
+        if !self.options.wish.force {
+            return Claim::Routed { realm, kind: RouteKind::Procedure, policy, uri };
+        }
+        let share = Share { forced: true, first: self.grant, last: self.grant, ..Share::SINGLE };
+        Claim::Shared { realm, policy, uri, share }
+    }
+
+    /// Whether calls go through the home shard, which chooses the callee and counts.
+    pub fn is_shared(&self) -> bool {
+        !self.options.wish.is_direct()
+    }
+}
+
+impl Group {
+    pub fn claim(&self, realm: RealmId) -> Claim {
+        let (policy, uri, share) = (self.policy, self.uri.to_string(), self.share());
+        Claim::Shared { realm, policy, uri, share }
+    }
+
+    /// What other nodes need to know about the callees.
+    fn share(&self) -> Share {
+        let (first, last) = self.members.span();
+        let callees = self.members.len() as u32;
+        Share { invoke: self.members.invoke, forced: self.forced, callees, first, last }
+    }
+}

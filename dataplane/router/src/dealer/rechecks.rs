@@ -1,0 +1,121 @@
+//! Permissions of callees, and of callers that get one result after another.
+//!
+//! When permissions change, all registrations are checked again in slices, and those that are no longer
+//! allowed are revoked. One that is called before is checked at once.
+
+use crate::context::{Clients, Context};
+use crate::dealer::Dealer;
+use crate::mesh::CancelMode;
+use crate::rights::{UNCHECKED, forbidden};
+use crate::values::{Calling, Route};
+use base::ids::Match;
+use base::uri::wamp;
+use model::security::{Coverage, Permission};
+
+/// Estimated cost of checking a registration.
+const CHECK_NS: usize = 100;
+
+/// What a call that gets progressive results calls.
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub realm: u32,
+    pub procedure: Box<str>,
+}
+
+impl Dealer {
+    /// Checks all registrations again.
+    pub fn recheck_all(&mut self) {
+        self.rechecks.add_all(self.procedures.capacity());
+    }
+
+    /// Checks the registrations of a session again, whose rights have changed.
+    pub fn recheck(&mut self, slot: u32) {
+        let Some(party) = self.parties.get(slot) else { return };
+        for index in party.registrations.values() {
+            self.procedures[*index as usize].checked_at = UNCHECKED;
+            self.rechecks.add(*index);
+        }
+    }
+
+    pub fn has_rechecks(&self) -> bool {
+        !self.rechecks.are_done()
+    }
+
+    pub fn continue_rechecks(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.core.budget.is_spent()
+            && let Some(index) = self.rechecks.next(self.procedures.capacity())
+        {
+            cx.core.budget.spend(CHECK_NS);
+            let Some(procedure) = self.procedures.get(index as usize) else { continue };
+            let is_shadowed = self.names.is_shadowed(procedure.callee, &procedure.uri);
+            if !self.is_leaving(procedure.callee) && !is_shadowed && !self.may_serve(cx, index) {
+                self.forbid(cx, index);
+            }
+        }
+    }
+
+    /// Whether the callee of a registration may get its calls.
+    #[cold]
+    pub(super) fn may_serve(&mut self, cx: &mut Context<impl Clients>, index: u32) -> bool {
+        let procedure = &mut self.procedures[index as usize];
+        let version = cx.routes.realms[procedure.realm as usize].rights.version;
+        if procedure.checked_at == version {
+            return true;
+        }
+        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
+            return false;
+        }
+        let pattern = (procedure.policy, &*procedure.uri);
+        let coverage = cx.coverage(procedure.callee, procedure.realm, Permission::Register, pattern);
+        if coverage == Coverage::Whole {
+            procedure.checked_at = version;
+        }
+        coverage == Coverage::Whole
+    }
+
+    /// Routes a call whose callee may not have it any more. Returns `None` if it was answered.
+    #[cold]
+    pub(super) fn call_instead(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        index: u32,
+        uri: &str,
+        calling: &Calling<'_>,
+    ) -> Option<Route> {
+        let procedure = &self.procedures[index as usize];
+        let realm = procedure.realm;
+        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
+            self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, "the name's owner takes no calls");
+            return None;
+        }
+        if procedure.is_shared() {
+            // The home shard chooses another callee. The registration is revoked by a later slice.
+            self.answer_error(cx, calling.caller, wamp::NO_AVAILABLE_CALLEE, "the callee has left");
+            return None;
+        }
+        self.forbid(cx, index);
+        self.route_again(cx, realm, uri, calling)
+    }
+
+    /// Whether a session may still call what it gets a progressive result of. If not, the call has ended.
+    pub(super) fn may_go_on(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        (session, request): (u64, u64),
+    ) -> bool {
+        let Some(Stream { realm, procedure }) = self.streams.get(&(session, request)) else { return true };
+        let coverage = cx.coverage(slot, *realm, Permission::Call, (Match::Exact, procedure));
+        if coverage == Coverage::Whole {
+            return true;
+        }
+        let text = forbidden("call", procedure);
+        self.give_up_call(cx, slot, request, CancelMode::KillNoWait, wamp::NOT_AUTHORIZED, &text);
+        false
+    }
+
+    fn forbid(&mut self, cx: &mut Context<impl Clients>, index: u32) {
+        let text = forbidden("register", &self.procedures[index as usize].uri);
+        self.take_away(cx, index, wamp::NOT_AUTHORIZED, &text, false);
+    }
+}

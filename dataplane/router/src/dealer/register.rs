@@ -1,0 +1,479 @@
+//! Registering and unregistering.
+//!
+//! ```text
+//! REGISTER ─▶ home shard of the URI ─▶ granted ─▶ all shards and nodes route here ─▶ REGISTERED
+//! UNREGISTER ─▶ released at its home, and all nodes have the withdrawal ─▶ UNREGISTERED
+//! ```
+//! Calls go directly to the shard of a single callee. If the registration is shared or counts its calls, they
+//! go through its home shard ([`super::groups`]).
+
+use crate::context::{Change, Clients, Context, Gone, Request, Tell};
+use crate::core::text::shorten;
+use crate::dealer::calls::is_order;
+use crate::dealer::groups::replaces_stale;
+use crate::dealer::names::{NOT_OWNER, is_of_name};
+use crate::dealer::{Asker, Dealer, Procedure};
+use crate::mesh::{Item, Lost, Owner};
+use crate::rights::{UNCHECKED, forbidden};
+use crate::routes::resolve::Callee;
+use crate::routes::spread::withdraw_confirmed;
+use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw};
+use crate::routes::{creation_topics, endings};
+use crate::values::options::RegisterOptions;
+use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
+use base::uri::{is_reserved, is_valid_pattern, wamp};
+use model::config::Outbound;
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Register<'a> {
+    pub realm: u32,
+    pub policy: Match,
+    pub uri: &'a str,
+    pub options: RegisterOptions,
+    /// The callee is the bridge, which has reserved procedures of its own.
+    pub is_bridge: bool,
+}
+
+/// What a token stands for.
+#[derive(Debug)]
+pub(super) enum Awaited {
+    /// Acknowledgements of a procedure's route.
+    Procedure(u32),
+    /// Acknowledgements of a group's route.
+    Group(u32),
+    /// The home shard's answer to a REGISTER.
+    Grant(PendingRegister),
+    /// The home shard's confirmation of an unregistration: what to publish and what to answer then.
+    Release(Option<Gone>, Option<Waiting>),
+    /// Other nodes' confirmation of a withdrawal, and the release that waits for it. `last`: of a group.
+    Withdrawal { asker: Asker, last: bool },
+}
+
+/// A registration that the home shard has not granted yet.
+#[derive(Debug)]
+pub(super) struct PendingRegister {
+    waiting: Waiting,
+    realm: u32,
+    policy: Match,
+    uri: Box<str>,
+    options: RegisterOptions,
+    /// Another node turned out to hold it.
+    lost: bool,
+}
+
+/// Realm, matching policy and URI of a registration.
+pub type Registration<'a> = (u32, Match, &'a str);
+
+impl Dealer {
+    /// Handles a REGISTER (WAMP, basic profile, "Registering and Unregistering").
+    pub fn register(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        request: u64,
+        wanted: &Register<'_>,
+    ) {
+        let Register { realm, policy, uri, mut options, is_bridge } = *wanted;
+        let refuse = |cx: &mut Context<_>, error, text: &str| {
+            cx.refuse(slot, Request::Register, request, error, text);
+        };
+        let is_name = policy == Match::Exact && is_of_name(uri);
+        if is_reserved(uri) && !is_name && !(is_bridge && uri.starts_with(Outbound::PROCEDURES))
+            || is_order(cx, realm, uri)
+            || !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm))
+        {
+            let text = format!("{:?} cannot be registered as {}", shorten(uri), policy.name());
+            return refuse(cx, wamp::INVALID_URI, &text);
+        }
+        if self.names.forbid(slot, uri) {
+            return refuse(cx, wamp::NOT_AUTHORIZED, NOT_OWNER);
+        }
+        let party = self.party(slot);
+        let registrations_max = party.abilities.registrations_max;
+        if party.registrations.len() + party.pending >= registrations_max as usize {
+            cx.core.metrics.count(Counter::LimitReached);
+            let text = format!("this session may hold {registrations_max} registrations");
+            return refuse(cx, wamp::UNAVAILABLE, &text);
+        }
+        let id = route_id(cx.routes.realms[realm as usize].id, RouteKind::Procedure, policy, uri);
+        let held_already = party.registrations.get(&id).copied();
+        if held_already.is_some_and(|index| *self.procedures[index as usize].uri == *uri)
+            && !options.wish.force
+        {
+            let text = format!("this session has registered {uri} already");
+            return refuse(cx, wamp::PROCEDURE_ALREADY_EXISTS, &text);
+        }
+        // The route of a name's previous owner may still be known here.
+        options.wish.force |= is_name;
+        let party = self.party(slot);
+        party.pending += 1;
+        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        let (wish, token, waiting) = (options.wish, cx.core.token(), Waiting { owner, request });
+        let wanted = PendingRegister { waiting, realm, policy, uri: uri.into(), options, lost: false };
+        self.awaited.insert(token, Awaited::Grant(wanted));
+        let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
+        if home == cx.core.me {
+            return self.grant(cx, (realm, policy, uri), Asker { shard: home, token }, owner, wish);
+        }
+        let realm = cx.routes.realms[realm as usize].id;
+        let batch = cx.core.mesh(home);
+        let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
+        batch.push(Item::RegisterAsk { route, token, owner, wish });
+    }
+
+    /// Handles the home shard's answer to a REGISTER, see [`Dealer::answer_request`].
+    pub(super) fn granted(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        wanted: PendingRegister,
+        grant: u64,
+        first: bool,
+    ) {
+        let PendingRegister { waiting, realm, policy, uri, mut options, lost } = wanted;
+        let slot = waiting.owner.slot;
+        let lost = lost || self.names.forbid(slot, &uri);
+        let Some(party) = self.party_of(waiting.owner) else {
+            if grant != 0 {
+                self.release(cx, (realm, policy, &uri), grant, 0);
+            }
+            return;
+        };
+        if grant == 0 || lost {
+            party.pending -= 1;
+            if grant != 0 {
+                self.release(cx, (realm, policy, &uri), grant, 0);
+            }
+            return already_registered(cx, slot, waiting.request, &uri);
+        }
+        // The permissions may have changed since the request.
+        if cx.coverage(slot, realm, Permission::Register, (policy, &uri)) != Coverage::Whole {
+            party.pending -= 1;
+            self.release(cx, (realm, policy, &uri), grant, 0);
+            let text = forbidden("register", &uri);
+            return cx.refuse(slot, Request::Register, waiting.request, wamp::NOT_AUTHORIZED, &text);
+        }
+        let detailed = policy != Match::Exact || options.disclose_caller || party.abilities.wants_trust;
+        let realm_id = cx.routes.realms[realm as usize].id;
+        let registration = route_id(realm_id, RouteKind::Procedure, policy, &uri);
+        if let Some(other) = party.registrations.get(&registration).copied() {
+            party.pending -= 1;
+            self.release(cx, (realm, policy, &uri), grant, 0);
+            if self.procedures[other as usize].uri == uri {
+                return already_registered(cx, slot, waiting.request, &uri);
+            }
+            cx.core.metrics.count(Counter::IdCollisions);
+            let text = "its registration id belongs to another registration of this session";
+            return cx.refuse(slot, Request::Register, waiting.request, wamp::UNAVAILABLE, text);
+        }
+        let is_direct = options.wish.is_direct();
+        options.wish.force |= is_direct && replaces_stale(cx, (realm, policy, &uri), options.wish);
+        let missing = if is_direct { cx.core.others() } else { ShardSet::EMPTY };
+        let token = cx.core.token();
+        let procedure = Procedure {
+            id: registration,
+            realm,
+            policy,
+            uri: uri.clone(),
+            created_ms: cx.core.unix_ms(),
+            is_first: first,
+            callee: slot,
+            options,
+            grant,
+            detailed,
+            checked_at: if is_of_name(&uri) {
+                UNCHECKED
+            } else {
+                cx.routes.realms[realm as usize].rights.version
+            },
+            route_acks: RouteAcks { missing, token, waiting: vec![waiting] },
+            held: Vec::new(),
+        };
+        let claim = procedure.claim(realm_id);
+        let index = self.procedures.insert(procedure) as u32;
+        self.ids.insert(registration, index);
+        self.party(slot).registrations.insert(registration, index);
+        if is_direct {
+            if let Some(Callee::Local(ended)) =
+                cx.routes.realms[realm as usize].procedures.get(policy, &uri).copied()
+            {
+                // The home shard granted it to this session because the other one has ended.
+                self.take_away(cx, ended, wamp::UNREGISTERED, "", true);
+            }
+            cx.routes.changing(realm).procedures.insert(policy, &uri, Callee::Local(index));
+            announce(
+                &mut cx.core,
+                &mut cx.relay,
+                claim,
+                (realm_id, RouteKind::Procedure, policy, &uri),
+                token,
+            );
+        }
+        self.awaited.insert(token, Awaited::Procedure(index));
+        self.answer_register(cx, index);
+    }
+
+    /// Once all shards and nodes route to the procedure and the session's earlier requests are answered,
+    /// answers the REGISTER and releases held calls.
+    fn answer_register(&mut self, cx: &mut Context<impl Clients>, index: u32) {
+        let procedure = &mut self.procedures[index as usize];
+        let slot = procedure.callee;
+        let party = self.parties.get_mut(slot).expect("a callee has a party");
+        let RouteAcks { ref mut missing, token, ref waiting } = procedure.route_acks;
+        if !missing.without(cx.core.me).is_empty() || party.has_ended {
+            return;
+        }
+        if !cx.relay.is_confirmed(token)
+            || waiting.iter().any(|it| cx.clients.defers(slot, it.request, token))
+        {
+            *missing = ShardSet::one(cx.core.me);
+            return;
+        }
+        *missing = ShardSet::EMPTY;
+        self.awaited.remove(&token);
+        let waiting = std::mem::take(&mut procedure.route_acks.waiting);
+        let held = std::mem::take(&mut procedure.held);
+        party.pending -= waiting.len();
+        let (registration, session, silent) = (procedure.id, party.session, party.silent);
+        for waiting in waiting {
+            cx.tell(slot, Tell::Registered { request: waiting.request, registration });
+            let procedure = &self.procedures[index as usize];
+            if cx.routes.is_any_heard(procedure.realm, creation_topics(RouteKind::Procedure)) && !silent {
+                let invoke = procedure.options.wish.invoke.name();
+                let created = procedure.is_first.then_some((procedure.created_ms, invoke));
+                cx.changes.push_back(Change::Held { about: procedure.about(), session, slot, created });
+            }
+        }
+        self.release_held(cx, held, Callee::Local(index));
+    }
+
+    /// A shard has acknowledged the route for `token`, or this one has found out whether others hold it.
+    pub fn acknowledged(&mut self, cx: &mut Context<impl Clients>, token: u64, from: ShardId) {
+        let route_acks = match self.awaited.get(&token) {
+            Some(Awaited::Procedure(index)) => &mut self.procedures[*index as usize].route_acks,
+            Some(Awaited::Group(index)) => {
+                let group = &mut self.groups[*index as usize];
+                group.asks_holders &= from != cx.core.me;
+                &mut group.route_acks
+            }
+            Some(Awaited::Grant(_) | Awaited::Release(..) | Awaited::Withdrawal { .. }) | None => return,
+        };
+        route_acks.missing = route_acks.missing.without(from);
+        self.confirmed(cx, token);
+    }
+
+    /// Goes on with the registration of `token`: other nodes have confirmed it, or its turn has come.
+    pub fn confirmed(&mut self, cx: &mut Context<impl Clients>, token: u64) {
+        match self.awaited.get(&token) {
+            Some(Awaited::Procedure(index)) => self.answer_register(cx, *index),
+            Some(Awaited::Group(index)) => self.answer_group(cx, *index),
+            Some(&Awaited::Withdrawal { asker, last }) => {
+                self.awaited.remove(&token);
+                self.answer_release(cx, asker, last);
+            }
+            Some(Awaited::Grant(_) | Awaited::Release(..)) | None => {}
+        }
+    }
+
+    pub fn unregister(&mut self, cx: &mut Context<impl Clients>, slot: u32, request: u64, registration: u64) {
+        let held = self.party(slot).registrations.get(&registration).copied();
+        // The client does not know of a registration before REGISTERED.
+        let known = held.filter(|index| self.procedures[*index as usize].route_acks.missing.is_empty());
+        let Some(index) = known else {
+            let text = format!("this session holds no registration {registration}");
+            return cx.refuse(slot, Request::Unregister, request, wamp::NO_SUCH_REGISTRATION, &text);
+        };
+        let party = self.party(slot);
+        party.registrations.remove(&registration);
+        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        self.remove_procedure(cx, index, Some(Waiting { owner, request }), false);
+    }
+
+    /// Removes a registration here, on every shard and, unless it `is_released` there, at its home, whose
+    /// confirmation completes the unregistration. `waiting` is the UNREGISTER to answer.
+    pub(super) fn remove_procedure(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        index: u32,
+        waiting: Option<Waiting>,
+        is_released: bool,
+    ) {
+        let mut procedure = self.procedures.remove(index as usize);
+        let notify = cx.routes.is_any_heard(procedure.realm, endings(RouteKind::Procedure));
+        self.ids.remove(procedure.id, index);
+        self.awaited.remove(&procedure.route_acks.token);
+        self.fail_held(cx, std::mem::take(&mut procedure.held));
+        let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.core.token());
+        if !procedure.is_shared() {
+            cx.routes.changing(procedure.realm).procedures.remove(procedure.policy, &procedure.uri);
+            let realm = cx.routes.realms[procedure.realm as usize].id;
+            let route = (realm, RouteKind::Procedure, procedure.policy, &*procedure.uri);
+            withdraw_confirmed(&mut cx.core, &mut cx.relay, route, withdrawal);
+        }
+        let slot = procedure.callee;
+        let notify = notify && procedure.route_acks.missing.is_empty();
+        let party = self.parties.get(slot).filter(|party| notify && !party.silent);
+        let gone = party.map(|party| Gone { about: procedure.about(), session: party.session, slot });
+        if let Some(gone) = &gone {
+            cx.changes.push_back(Change::Lost { gone: gone.clone(), sole: !procedure.is_shared() });
+        }
+        if is_released {
+            return;
+        }
+        let mut token = 0;
+        if gone.is_some() || waiting.is_some() {
+            token = withdrawal.unwrap_or_else(|| cx.core.token());
+            self.awaited.insert(token, Awaited::Release(gone, waiting));
+        }
+        self.release(cx, (procedure.realm, procedure.policy, &procedure.uri), procedure.grant, token);
+    }
+
+    /// Releases a registration at its home shard, which confirms it if `token` is not 0.
+    pub(super) fn release(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        registration: Registration<'_>,
+        grant: u64,
+        token: u64,
+    ) {
+        let (realm, policy, uri) = registration;
+        let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
+        // Meta events must not wait. Their queries to all nodes precede the answer instead.
+        let awaits_nodes = matches!(self.awaited.get(&token), Some(Awaited::Release(None, Some(_))));
+        if home == cx.core.me {
+            return self.release_for(cx, registration, grant, Asker { shard: home, token }, awaits_nodes);
+        }
+        let realm = cx.routes.realms[realm as usize].id;
+        let batch = cx.core.mesh(home);
+        let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
+        batch.push(Item::Unregister { route, grant, token, awaits_nodes });
+    }
+
+    /// As the home shard, takes back `grant` and confirms that. `awaits_nodes`: if this removes a group, only
+    /// once the other nodes know.
+    pub fn release_for(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        registration: Registration<'_>,
+        grant: u64,
+        asker: Asker,
+        awaits_nodes: bool,
+    ) {
+        let token = awaits_nodes.then(|| cx.core.token());
+        let last = self.release_grant(cx, registration, grant, token);
+        match token.filter(|token| !cx.relay.is_confirmed(*token)) {
+            Some(token) => _ = self.awaited.insert(token, Awaited::Withdrawal { asker, last }),
+            None => self.answer_release(cx, asker, last),
+        }
+    }
+
+    fn answer_release(&mut self, cx: &mut Context<impl Clients>, Asker { shard, token }: Asker, last: bool) {
+        if shard == cx.core.me {
+            self.released(cx, token, last);
+        } else if token != 0 {
+            cx.core.mesh(shard).push(Item::UnregisterAck { token, last });
+        }
+    }
+
+    /// Revokes a registration and informs the callee unless it has ended. `reason` must be a URI, since
+    /// clients end their sessions over anything else; `message` is text for people, or empty. For
+    /// `is_released` see [`Dealer::remove_procedure`].
+    pub(super) fn take_away(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        index: u32,
+        reason: &str,
+        message: &str,
+        is_released: bool,
+    ) {
+        let procedure = &mut self.procedures[index as usize];
+        let (slot, registration) = (procedure.callee, procedure.id);
+        let waiting = std::mem::take(&mut procedure.route_acks.waiting);
+        let party = self.parties.get_mut(slot).expect("a callee has a party");
+        party.registrations.remove(&registration);
+        if !party.has_ended {
+            party.pending -= waiting.len();
+            cx.core.metrics.count(Counter::RegistrationsRevoked);
+            if waiting.is_empty() {
+                cx.tell(slot, Tell::Unregistered { registration, reason, message });
+            }
+            for waiting in waiting {
+                if reason == wamp::NOT_AUTHORIZED {
+                    cx.refuse(slot, Request::Register, waiting.request, reason, message);
+                } else {
+                    already_registered(cx, slot, waiting.request, &procedure.uri);
+                }
+            }
+        }
+        self.remove_procedure(cx, index, None, is_released);
+    }
+
+    /// Revokes a registration of the session in a slot. Returns false if the session does not hold it.
+    pub fn revoke(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        registration: u64,
+        reason: &str,
+    ) -> bool {
+        let Some(index) = self.party(slot).registrations.get(&registration).copied() else { return false };
+        self.take_away(cx, index, reason, "", false);
+        true
+    }
+
+    /// Revokes a registration that another node has won. Only the shard that receives its calls acts.
+    pub(crate) fn lose_to_other_node(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        registration: Registration<'_>,
+    ) {
+        let (realm, policy, uri) = registration;
+        match cx.routes.realms[realm as usize].procedures.get(policy, uri).copied() {
+            Some(Callee::Local(index)) => {
+                self.take_away(cx, index, wamp::UNREGISTERED, Lost::OtherNode.message(), false);
+            }
+            Some(Callee::Group(_)) => self.evict(cx, registration, Lost::OtherNode),
+            // The home shard may not have answered the REGISTER yet.
+            _ => {
+                for awaited in self.awaited.values_mut() {
+                    if let Awaited::Grant(wanted) = awaited
+                        && (wanted.realm, wanted.policy, &*wanted.uri) == registration
+                        && wanted.options.wish.is_direct()
+                    {
+                        wanted.lost = true;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles the home shard's confirmation of an unregistration. `last`: it removed a group.
+    pub(crate) fn released(&mut self, cx: &mut Context<impl Clients>, token: u64, last: bool) {
+        let Some(Awaited::Release(gone, waiting)) = self.awaited.remove(&token) else { return };
+        if !cx.relay.is_confirmed(token) {
+            // `token` also stands for the withdrawal of a single callee.
+            let asker = Asker { shard: cx.core.me, token: cx.core.token() };
+            self.awaited.insert(asker.token, Awaited::Release(gone, waiting));
+            self.awaited.insert(token, Awaited::Withdrawal { asker, last });
+        } else if let Some(gone) = gone {
+            cx.changes.push_back(Change::GivenUp { gone, last, waiting });
+        } else if let Some(Waiting { owner, request }) = waiting
+            && self.party_of(owner).is_some()
+        {
+            cx.tell(owner.slot, Tell::Ended { kind: RouteKind::Procedure, request });
+        }
+    }
+
+    /// Stores whether the registration that waits for `token` is the first one in the cluster.
+    pub(crate) fn set_first(&mut self, token: u64, is_first: bool) {
+        if let Some(Awaited::Group(group)) = self.awaited.get(&token) {
+            self.groups[*group as usize].is_first = is_first;
+        }
+    }
+}
+
+fn already_registered(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str) {
+    let text = format!("procedure {uri} is already registered");
+    cx.refuse(slot, Request::Register, request, wamp::PROCEDURE_ALREADY_EXISTS, &text);
+}

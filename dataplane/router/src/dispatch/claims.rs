@@ -1,0 +1,102 @@
+//! Reports sessions, topics and procedures of this shard to the control plane.
+
+use crate::core::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
+use crate::dispatch::Router;
+use crate::sessions::SessionTable;
+use crate::uplink::FeedUp;
+use model::metrics::Counter;
+use model::uplink::Claim;
+use std::ops::Range;
+
+impl<C: SessionTable> Router<C> {
+    pub fn take_feed(&mut self) -> Option<FeedUp> {
+        if let Some(up) = self.cx.core.reports.pop_front() {
+            return Some(up);
+        }
+        if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
+            return Some(up);
+        }
+        let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
+        let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
+        up.or_else(|| self.broker.next_retained_update(&self.cx))
+    }
+
+    /// The next frame of claims. New claims go before those of a resync, which therefore only has to be
+    /// idempotent: a claim about something not listed yet is repeated or harmless.
+    fn take_claims(&mut self) -> Option<FeedUp> {
+        let shard = self.cx.core.me;
+        if self.cx.core.claims.resync == Resync::Due {
+            self.cx.core.metrics.count(Counter::ClaimsResyncs);
+            self.cx.core.claims.resync = Resync::Sessions(0);
+            return Some(FeedUp::ClaimsReset { shard });
+        }
+        let first_seq = self.cx.core.claims.last_seq + 1 - self.cx.core.claims.waiting.len() as u64;
+        let claims = self.cx.core.claims.take();
+        if !claims.is_empty() {
+            return Some(FeedUp::Claims { shard, first_seq, claims });
+        }
+        let mut claims = Vec::new();
+        let realms = &self.cx.routes.realms;
+        let realm = |realm: u32| realms[realm as usize].id;
+        while claims.is_empty() {
+            self.cx.core.claims.resync = match self.cx.core.claims.resync {
+                Resync::Idle | Resync::Due => return None,
+                Resync::Sessions(from) => {
+                    let clients = &self.cx.clients;
+                    let broker = &self.broker;
+                    let of_session = |slot: usize| {
+                        let session = clients.info(slot as u32)?;
+                        let realm = realm(session.realm);
+                        let joined = Claim::Joined { session: session.id, realm };
+                        Some(std::iter::once(joined).chain(broker.claims_of(realm, slot as u32)))
+                    };
+                    let claim = |slot| of_session(slot).into_iter().flatten();
+                    let next = list(&mut claims, from..clients.slots_len(), claim);
+                    next.map_or(Resync::Topics(0), Resync::Sessions)
+                }
+                Resync::Topics(from) => {
+                    let topics = &self.broker.topics;
+                    let claim =
+                        |at| topics.get(at).into_iter().flat_map(|topic| topic.claims(realm(topic.realm)));
+                    let next = list(&mut claims, from..topics.capacity(), claim);
+                    next.map_or(Resync::Procedures(0), Resync::Topics)
+                }
+                Resync::Procedures(from) => {
+                    let procedures = &self.dealer.procedures;
+                    // Shared ones are claimed by their home shard.
+                    let own = |at| procedures.get(at).filter(|procedure| !procedure.is_shared());
+                    let claim = |at| own(at).map(|procedure| procedure.claim(realm(procedure.realm)));
+                    let next = list(&mut claims, from..procedures.capacity(), claim);
+                    next.map_or(Resync::Groups(0), Resync::Procedures)
+                }
+                Resync::Groups(from) => {
+                    let groups = &self.dealer.groups;
+                    let claim = |at| groups.get(at).map(|group| group.claim(realm(group.realm)));
+                    let next = list(&mut claims, from..groups.capacity(), claim);
+                    if next.is_none() && claims.is_empty() {
+                        self.cx.core.claims.resync = Resync::Idle;
+                        return Some(FeedUp::ClaimsEnd { shard, seq: self.cx.core.claims.last_seq });
+                    }
+                    Resync::Groups(next.unwrap_or(usize::MAX))
+                }
+            };
+        }
+        Some(FeedUp::ClaimsPart { shard, claims })
+    }
+}
+
+/// Appends the claims of table entries, as many as fit a frame. Returns the index to continue from.
+fn list<C: IntoIterator<Item = Claim>>(
+    claims: &mut Vec<Claim>,
+    mut entries: Range<usize>,
+    claims_of: impl Fn(usize) -> C,
+) -> Option<usize> {
+    let end = entries.start.saturating_add(RESYNC_SLOTS_MAX);
+    entries.find(|at| {
+        let is_full = *at >= end || claims.len() >= CLAIMS_FRAME_MAX;
+        if !is_full {
+            claims.extend(claims_of(*at));
+        }
+        is_full
+    })
+}

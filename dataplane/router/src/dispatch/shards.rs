@@ -1,0 +1,241 @@
+//! Messages from other shards of the node.
+
+use crate::broker::kept::Recipient;
+use crate::broker::retained::Origin;
+use crate::broker::scans::Scan;
+use crate::broker::storing::Waiting;
+use crate::context::Clients;
+use crate::dealer::Asker;
+use crate::dealer::calls::Via;
+use crate::dealer::cancel::Cancel;
+use crate::dispatch::Router;
+use crate::mesh::{Batch, Caller, Feeder, Item, Owner, PayloadSpan, RouteSpan, Span};
+use crate::routes::overlay::Source;
+use crate::values::{Answer, Answering, Calling, Published};
+use base::ids::ShardId;
+use identity::UserName;
+
+impl<C: Clients> Router<C> {
+    /// Handles a message for broker, dealer, relay or routes.
+    #[inline]
+    pub fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
+        let cx = &mut self.cx;
+        match *item {
+            Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged } => {
+                let realm = cx.routes.realm_of(realm);
+                let (from, encoded) = (payload.serializer, event.map(|event| batch.bytes(event)));
+                let (extra, payload) = (batch.bytes(extra), batch.payload(payload));
+                let published = Published {
+                    topic: batch.text(topic),
+                    publication,
+                    extra,
+                    from,
+                    payload,
+                    encoded,
+                    is_acknowledged,
+                };
+                self.broker.publish_from_shard(cx, realm, &published);
+            }
+            Item::Retain { .. }
+            | Item::Stored { .. }
+            | Item::RetainedAsk { .. }
+            | Item::Retained { .. }
+            | Item::PageEnd { .. }
+            | Item::RetainedLate { .. }
+            | Item::RetainedSync { .. }
+            | Item::RetainedEnd { .. } => self.mesh_retained(from, batch, item),
+            Item::Call { realm, procedure, caller, terms, who, ppt, payload, forwarded } => {
+                let realm = cx.routes.realm_of(realm);
+                let (from, payload) = (payload.serializer, &batch.payload(payload));
+                let ((key, ppt), who) = (batch.attributes(terms, ppt), batch.bytes(who));
+                let calling = Calling { caller, terms, key, who, ppt, from, payload };
+                let via = if forwarded { Via::Forwarded } else { Via::Shard };
+                let procedure = batch.text(procedure);
+                let callee = cx.routes.callee(&mut cx.core, realm, procedure).map(|(callee, _)| callee);
+                self.dealer.call_from_elsewhere(cx, callee, realm, procedure, &calling, via);
+            }
+            Item::Invoke { registration, callee, procedure, caller, terms, who, ppt, payload } => {
+                let (slot, session) = batch.callee(callee);
+                let callee = Owner { shard: cx.core.me, slot, session };
+                let (from, payload) = (payload.serializer, &batch.payload(payload));
+                let ((key, ppt), who) = (batch.attributes(terms, ppt), batch.bytes(who));
+                let calling = Calling { caller, terms, key, who, ppt, from, payload };
+                let index = self.dealer.registered(callee, registration, u32::MAX);
+                self.dealer.invoke_registered(cx, index, batch.text(procedure), &calling);
+            }
+            Item::CallMore { caller, terms, ppt, payload } => {
+                if let Some(route) = self.dealer.route_of(cx, caller) {
+                    let (from, payload) = (payload.serializer, &batch.payload(payload));
+                    let (key, ppt) = batch.attributes(terms, ppt);
+                    let calling = Calling { caller, terms, key, who: &[], ppt, from, payload };
+                    self.dealer.continue_on(cx, route, &calling);
+                }
+            }
+            Item::Cancel { caller, mode, timeout } => {
+                if let Some(route) = self.dealer.route_of(cx, caller) {
+                    self.dealer.cancel_route(cx, route, Cancel { caller, mode, timeout });
+                }
+            }
+            Item::TimeCeded { caller, to_callee } => self.dealer.cede_time(cx, caller, to_callee),
+            Item::Result { caller, progress, ppt, payload, feeder } => {
+                let kind = if progress { Answer::Progress } else { Answer::Result };
+                self.answer_from_shard(batch, (caller, feeder), kind, ppt, payload);
+            }
+            Item::Error { caller, uri, ppt, payload, feeder } => {
+                self.answer_from_shard(batch, (caller, feeder), Answer::Error(batch.text(uri)), ppt, payload);
+            }
+            Item::RouteAdd { route, seq, token } => {
+                self.apply_route(from, batch, route, true, seq);
+                self.cx.core.mesh(from).push(Item::RouteAck { token });
+            }
+            Item::RouteRemove { route, seq } => self.apply_route(from, batch, route, false, seq),
+            Item::RouteAck { token } => self.acknowledged(token, from),
+            Item::NodeRoute { source, realm, update, token } => {
+                self.route_from_node((from, token), source, realm, batch.bytes(update));
+            }
+            Item::NodeRoutesVoid { source } => self.review_provisional(Some(source)),
+            Item::RegisterAsk { route, token, owner, wish } => {
+                let realm = cx.routes.realm_of(route.realm);
+                let asker = Asker { shard: from, token };
+                self.dealer.grant(cx, (realm, route.policy, batch.text(route.uri)), asker, owner, wish);
+            }
+            Item::RegisterAnswer { token, grant, first } => {
+                self.dealer.answer_request(cx, Asker { shard: cx.core.me, token }, grant, first);
+            }
+            Item::Evict { callee, registration, grant, lost } => {
+                self.dealer.evict_one(cx, callee, registration, grant, lost);
+            }
+            Item::Leaving { session, over } => self.dealer.session_leaves_elsewhere(session, over),
+            Item::Unregister { route, grant, token, awaits_nodes } => {
+                let registration = (cx.routes.realm_of(route.realm), route.policy, batch.text(route.uri));
+                self.dealer.release_for(cx, registration, grant, Asker { shard: from, token }, awaits_nodes);
+            }
+            Item::UnregisterAck { token, last } => self.dealer.released(cx, token, last),
+            Item::Succeed { lane, attempt, token } => {
+                cx.relay.succeeds(&mut cx.core, from, lane, attempt, token);
+            }
+            Item::Succeeded { token, barriers } => {
+                cx.relay.succeeded(&mut cx.core, token, from, barriers);
+            }
+            Item::Barrier { origin, token } => {
+                // All earlier messages of the sender have been handled.
+                cx.core.mesh(origin).push(Item::BarrierPassed { token });
+            }
+            Item::BarrierPassed { token } => cx.relay.barrier_passed(&mut cx.core, token),
+            // Handled by other parts of the shard.
+            Item::Hold { .. }
+            | Item::Ask { .. }
+            | Item::Tell { .. }
+            | Item::ClientIds { .. }
+            | Item::ToSeat { .. }
+            | Item::ToPort { .. }
+            | Item::TransportRequest { .. }
+            | Item::TransportAnswer { .. } => {}
+            Item::Memory { short } => {
+                let shards = &mut cx.core.neighbours.short;
+                *shards = if short { shards.with(from) } else { shards.without(from) };
+            }
+        }
+    }
+
+    fn mesh_retained(&mut self, from: ShardId, batch: &Batch, item: &Item) {
+        let cx = &mut self.cx;
+        let published = |topic, publication, extra, payload: PayloadSpan| Published {
+            topic: batch.text(topic),
+            publication,
+            extra: batch.bytes(extra),
+            from: payload.serializer,
+            payload: batch.payload(payload),
+            encoded: None,
+            is_acknowledged: false,
+        };
+        match *item {
+            Item::Retain {
+                realm,
+                topic,
+                publication,
+                except,
+                published_ms,
+                backdated_ticks,
+                ttl_ms,
+                is_awaited,
+                extra,
+                payload,
+            } => {
+                let (realm, origin) =
+                    (cx.routes.realm_of(realm), Origin { shard: from, published_ms, backdated_ticks });
+                let published = published(topic, publication, extra, payload);
+                self.broker.retain_here(cx, realm, &published, except, ttl_ms, (origin, is_awaited));
+            }
+            Item::Stored { publication, refusal } => {
+                let waiting = Waiting { shard: cx.core.me, publication };
+                self.broker.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
+            }
+            Item::RetainedAsk {
+                owner,
+                token,
+                subscription,
+                realm,
+                policy,
+                uri,
+                authid,
+                is_stored,
+                authrole,
+                page,
+            } => {
+                let what = (cx.routes.realm_of(realm), policy, batch.text(uri));
+                let (authid, authrole) = (batch.text(authid), batch.text(authrole));
+                let who =
+                    Recipient { session: owner.session, user: UserName { authid, is_stored }, authrole };
+                let (replay, scan) = ((owner, token, subscription), Scan::new(what, &who));
+                match page {
+                    Some(after) => {
+                        self.broker.retained.scans.push_back((replay, scan.page(batch.text(after))))
+                    }
+                    None => self.broker.send_retained(cx, replay, scan),
+                }
+            }
+            Item::PageEnd { owner, token, subscription, after } => {
+                self.broker.page_ended(cx, (owner, token, subscription), from, batch.text(after));
+            }
+            Item::RetainedLate { realm, topic, extra, payload } => {
+                let realm = cx.routes.realm_of(realm);
+                self.broker.take_late(cx, (realm, from), &published(topic, 0, extra, payload));
+            }
+            Item::Retained { owner, token, subscription, topic, publication, extra, payload } => {
+                let published = published(topic, publication, extra, payload);
+                self.broker.receive_retained(cx, (owner, token, subscription), &published);
+            }
+            Item::RetainedSync { owner, token, subscription } => {
+                cx.core.mesh(from).push(Item::RetainedEnd { owner, token, subscription });
+            }
+            Item::RetainedEnd { owner, token, subscription } => {
+                self.broker.retained_answered(cx, (owner, token, subscription), from);
+            }
+            _ => {}
+        }
+    }
+
+    fn answer_from_shard(
+        &mut self,
+        batch: &Batch,
+        (caller, feeder): (Caller, Feeder),
+        kind: Answer<'_>,
+        ppt: Span,
+        payload: PayloadSpan,
+    ) {
+        let (ppt, from, payload) = (batch.bytes(ppt), payload.serializer, &batch.payload(payload));
+        self.answer(caller, feeder, &Answering { kind, ppt, from, payload });
+    }
+
+    fn apply_route(&mut self, from: ShardId, batch: &Batch, route: RouteSpan, wanted: bool, seq: u64) {
+        let (index, uri) = (self.cx.routes.realm_of(route.realm), batch.text(route.uri));
+        let realm = &mut self.cx.routes.realms[index as usize];
+        realm.overlay.set(route.kind, route.policy, uri, Source::Shard(from), wanted, seq);
+        if !wanted && realm.overlay.needs_thinning() {
+            let (id, folded) = (realm.id, &self.cx.routes.folded);
+            realm.overlay.thin_out(|kind, policy, uri| folded.exactly(id, kind, policy, uri).shards);
+        }
+        self.cx.routes.changed(index, route.kind, route.policy, uri);
+    }
+}

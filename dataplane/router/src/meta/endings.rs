@@ -1,0 +1,34 @@
+//! Requests to end sessions: one, or many together.
+
+use base::ids::ShardId;
+use model::metrics::Counter;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum SessionFilter {
+    All,
+    Mqtt,
+    Session(u64),
+    Authid(String),
+    Authrole(String),
+    /// Those whose login would be refused now. Each gets its own reason.
+    Refused,
+}
+
+/// A request to end sessions.
+#[derive(Debug)]
+pub struct Ending {
+    pub realm: u32,
+    pub whom: SessionFilter,
+    /// A session to leave out, or 0.
+    pub except: u64,
+    pub reason: String,
+    pub message: String,
+    /// Publish no meta events and no testaments: nobody is left to receive them.
+    pub silent: bool,
+    /// Counts each session.
+    pub counter: Option<Counter>,
+    /// Limit on the session ids in the answer.
+    pub limit: usize,
+    /// The shard that waits for the answer, and its query token.
+    pub asker: Option<(ShardId, u64)>,
+}

@@ -1,0 +1,54 @@
+//! The meta API: procedures that the router itself answers, and events about sessions, subscriptions and
+//! registrations (WAMP, advanced profile).
+//!
+//! ```text
+//! CALL wamp.… ─▶ procedures ─▶ gather ─▶ look (here, other shards, other nodes) ─▶ RESULT
+//! join, subscribe, register and their ends ─▶ events ─▶ published like any event
+//! ```
+//! Each shard answers from its own tables, so there is no global table of sessions that could be stale.
+
+pub(crate) mod changes;
+mod control;
+pub mod endings;
+pub(crate) mod events;
+pub mod gather;
+pub(crate) mod history;
+pub(crate) mod look;
+pub mod procedures;
+pub mod query;
+pub(crate) mod searches;
+mod survey;
+mod traces;
+
+pub(crate) use endings::Ending;
+use foldhash::fast::RandomState;
+use gather::Queries;
+use searches::Search;
+use std::collections::VecDeque;
+use std::time::Instant;
+use traces::Traces;
+
+#[derive(Debug)]
+pub struct Meta {
+    queries: Queries,
+    /// Searches that continue in later turns, in the order of their next slices.
+    pub searches: VecDeque<Search>,
+    pub endings: Vec<Ending>,
+    pub traces: Traces,
+}
+
+impl Meta {
+    pub fn new(hasher: &RandomState) -> Self {
+        Self {
+            queries: Queries::new(hasher),
+            searches: VecDeque::new(),
+            endings: Vec::new(),
+            traces: Traces::default(),
+        }
+    }
+
+    /// When to call [`Meta::end_late_queries`] next.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.queries.deadline()
+    }
+}

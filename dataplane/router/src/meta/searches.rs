@@ -1,0 +1,214 @@
+//! Searches in slices, for long lists of sessions or routes and for events of histories.
+//!
+//! ```text
+//! query ─▶ first slice ─ finished ─▶ part
+//!               └─ budget spent ─▶ waits ─▶ a slice a turn ─▶ part
+//! ```
+//! A search remembers the last id or key it has checked. So it finds everything that exists throughout, and
+//! nothing twice; it may miss what comes or goes meanwhile. Searches take turns.
+
+use crate::broker::history::log::Selection;
+use crate::dispatch::Router;
+use crate::meta::Meta;
+use crate::meta::query::{Op, Part, Query};
+use crate::meta::survey::Survey;
+use crate::sessions::SessionTable;
+use base::ids::{RouteKind, ShardId};
+use model::metrics::Counter;
+use std::time::{Duration, Instant};
+
+/// Cost of checking a session, route or event.
+const CHECK_NS: usize = 200;
+/// Limit on waiting searches of a shard; beyond it a search ends after its first slice.
+const SEARCHES_MAX: usize = 64;
+/// Time limit of a search. After it nobody waits for the result.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) enum Place {
+    /// After the session with this id.
+    Sessions(u64),
+    /// After the route with this id and index.
+    Routes(u64, u32),
+    Events(Selection),
+}
+
+/// A query, and the progress of its search.
+#[derive(Debug)]
+pub struct Search {
+    realm: u32,
+    query: Query,
+    /// The asking shard and its query token.
+    asker: (ShardId, u64),
+    until: Instant,
+    place: Place,
+    part: Part,
+}
+
+impl Meta {
+    /// Starts a search; `part` is what is known already. Returns `None` if it continues in later turns: the
+    /// asking shard gets the part later.
+    pub(crate) fn search(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        realm: u32,
+        query: &Query,
+        asker: (ShardId, u64),
+        (place, part): (Place, Part),
+    ) -> Option<Part> {
+        let until = router.cx.core.now + SEARCH_TIME;
+        let mut search = Search { realm, query: query.clone(), asker, until, place, part };
+        if self.searches.is_empty() && self.search_slice(router, &mut search) {
+            return Some(search.part);
+        }
+        if self.searches.len() >= SEARCHES_MAX {
+            router.cx.core.metrics.count(Counter::LimitReached);
+            search.part.partial = true;
+            if query.op == Op::GetEvents {
+                // It is unknown whether this shard keeps the history.
+                search.part.count = 0;
+            }
+            search.part.bound(query.limit);
+            return Some(search.part);
+        }
+        self.searches.push_back(search);
+        None
+    }
+
+    /// Continues waiting searches within the turn's budget.
+    pub fn continue_searches(&mut self, router: &mut Router<impl SessionTable>) {
+        while !router.cx.core.budget.is_spent()
+            && let Some(mut search) = self.searches.pop_front()
+        {
+            let (shard, token) = search.asker;
+            if search.until <= router.cx.core.now
+                || shard == router.cx.core.me && !self.queries.is_open(token)
+            {
+                continue;
+            }
+            if self.search_slice(router, &mut search) {
+                self.answer_shard(router, shard, token, search.part);
+            } else {
+                self.searches.push_back(search);
+            }
+        }
+    }
+
+    /// Runs one slice. Returns whether the search is finished.
+    fn search_slice(&mut self, router: &mut Router<impl SessionTable>, search: &mut Search) -> bool {
+        let steps = router.cx.core.budget.steps(CHECK_NS);
+        let mut checks = steps;
+        let done = match search.place {
+            Place::Sessions(_) => self.search_sessions(router, search, &mut checks),
+            Place::Routes(..) => self.search_routes(router, search, &mut checks),
+            Place::Events(_) => self.search_events(router, search, &mut checks),
+        };
+        if search.query.op == Op::Survey {
+            search.part.count += (steps - checks) as u64;
+        }
+        // A slice without anything to check has a cost too.
+        router.cx.core.budget.spend((steps - checks + 1) * CHECK_NS);
+        done
+    }
+
+    /// Sessions with certain roles, or that hold a route, by ascending id.
+    fn search_sessions(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
+        let Search { realm, query, place: Place::Sessions(after), part, .. } = search else { return true };
+        let survey = Survey::of(query);
+        for (&id, &slot) in router.cx.clients.ids().range(after.saturating_add(1)..) {
+            if *checks == 0 {
+                return false;
+            }
+            *checks -= 1;
+            *after = id;
+            let Some(session) = router.cx.clients.open_in(*realm, slot) else { continue };
+            if let Some(survey) = survey {
+                survey.check_session(router, slot, &session, part);
+                if part.more {
+                    break;
+                }
+                continue;
+            }
+            let is_meant = match (query.op, query.kind) {
+                (Op::ListPeers, RouteKind::Topic) => router.broker.is_subscribed(slot, query.id),
+                (Op::ListPeers, RouteKind::Procedure) => router.dealer.is_callee(slot, query.id),
+                _ => {
+                    query.texts.is_empty()
+                        || query.texts.iter().any(|role| session.identity.authrole == **role)
+                }
+            };
+            if !is_meant {
+                continue;
+            }
+            if query.op == Op::CountSessions {
+                part.count += 1;
+                continue;
+            }
+            part.ids[0].push(id);
+            // One id above the limit shows that there are more.
+            if part.ids[0].len() > query.limit {
+                break;
+            }
+        }
+        part.bound(query.limit);
+        true
+    }
+
+    /// Routes held by local sessions, by ascending id, in a list for each policy.
+    fn search_routes(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
+        let Search { realm, query, place: Place::Routes(id, index), part, .. } = search else { return true };
+        let Router { broker, dealer, .. } = &*router;
+        let survey = Survey::of(query);
+        let ids = if query.kind == RouteKind::Topic { &broker.ids } else { &dealer.ids };
+        for (next, at) in ids.after((*id, *index)) {
+            if *checks == 0 {
+                return false;
+            }
+            *checks -= 1;
+            (*id, *index) = (next, at);
+            if let Some(survey) = survey {
+                survey.check_route(router, *realm, (next, at), part);
+                continue;
+            }
+            let policy = match query.kind {
+                RouteKind::Topic => broker.listed(*realm, at).map(|topic| topic.policy),
+                RouteKind::Procedure => dealer.listed(*realm, at).map(|procedure| procedure.policy),
+            };
+            let Some(policy) = policy else { continue };
+            let ids = &mut part.ids[policy as usize];
+            // One id above the limit shows that there are more.
+            if ids.len() <= query.limit {
+                ids.push(next);
+            } else if part.ids.iter().all(|ids| ids.len() > query.limit) {
+                break;
+            }
+        }
+        part.bound(query.limit);
+        true
+    }
+
+    /// Events of a history. If the history is removed meanwhile, the search ends with what it has found.
+    fn search_events(
+        &self,
+        router: &mut Router<impl SessionTable>,
+        search: &mut Search,
+        checks: &mut usize,
+    ) -> bool {
+        let Search { realm, query, place: Place::Events(selection), part, .. } = search else { return true };
+        let log = router.broker.log_of(*realm, query.id);
+        let more = log.map_or(Some(false), |log| log.continue_search(selection, checks));
+        let Some(more) = more else { return false };
+        (part.events, part.more) = (std::mem::take(&mut selection.events), more);
+        true
+    }
+}

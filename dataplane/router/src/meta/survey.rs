@@ -1,0 +1,239 @@
+//! Surveys: lists of the whole cluster for the console. Each shard filters its own tables and answers with
+//! one page of rows, so a search costs one query however many items it checks.
+//!
+//! Rows travel in [`Part::details`] as a dictionary in the order of their keys. A page has the first rows
+//! whose keys follow the cursor. Only the control plane begins a survey.
+
+use crate::dispatch::Router;
+use crate::meta::procedures::{Arguments, Refused, refuse};
+use crate::meta::query::{IDS_MAX, Op, Part, Query, text};
+use crate::meta::traces::SECONDS_MAX;
+use crate::sessions::{SessionInfo, SessionTable};
+use base::ids::{Match, RouteKind};
+use base::pattern::overlap;
+use base::uri::wamp;
+use codec::wamp::OwnedValue;
+use model::metrics::Counter;
+use model::security::folded;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Subject {
+    /// By id. With [`Query::id`], those that hold this route.
+    Sessions,
+    /// By URI. With [`Query::session`], those that this session holds.
+    Routes,
+    /// The latest first.
+    Refusals,
+    Shards,
+    /// The trace of [`Query::session`]: a row with its state, then its messages, the latest first.
+    Trace,
+    /// Starts that trace, for [`Query::id`] seconds.
+    TraceStart,
+}
+
+/// The terms of a survey, read from [`Query::details`].
+#[derive(Clone, Copy, Debug)]
+pub struct Survey<'a> {
+    pub subject: Subject,
+    query: &'a Query,
+    search: &'a str,
+    cursor: &'a str,
+}
+
+/// Translates a question of the control plane into a query.
+pub(super) fn question(subject: &str, given: &Arguments) -> Result<Query, Refused> {
+    let number = |key| given.option(key, "a whole number", OwnedValue::as_whole);
+    let search = given.option("search", "a text no longer than a URI", text)?.unwrap_or_default();
+    let cursor = given.option("after", "a text", OwnedValue::as_str)?.unwrap_or_default();
+    let (registration, subscription) = (number("registration")?, number("subscription")?);
+    let is_procedure = subject == "registrations" || subject == "sessions" && registration.is_some();
+    let rows = number("limit")?.unwrap_or(ROWS_MAX).clamp(1, ROWS_MAX) as usize;
+    let query = Query {
+        kind: if is_procedure { RouteKind::Procedure } else { RouteKind::Topic },
+        id: match subject {
+            "trace_start" => number("seconds")?.unwrap_or(SECONDS_MAX),
+            _ => registration.or(subscription).unwrap_or(0),
+        },
+        session: number("session")?.unwrap_or(0),
+        after: cursor.parse().unwrap_or(0),
+        limit: match subject {
+            "shards" => IDS_MAX,
+            "trace" => rows + 1,
+            _ => rows,
+        },
+        details: OwnedValue::list([subject, &search, cursor]),
+        ..Query::new(Op::Survey)
+    };
+    if Survey::of(&query).is_none() {
+        return refuse(wamp::NO_SUCH_PROCEDURE, "the data plane has no such list");
+    }
+    Ok(query)
+}
+
+impl<'a> Survey<'a> {
+    /// `None`: the query is no survey that this version knows.
+    pub fn of(query: &'a Query) -> Option<Self> {
+        let terms = query.details.as_list().filter(|_| query.op == Op::Survey)?;
+        let [subject, search, cursor] = terms else { return None };
+        let subject = match subject.as_str()? {
+            "sessions" => Subject::Sessions,
+            "registrations" | "subscriptions" => Subject::Routes,
+            "refusals" => Subject::Refusals,
+            "shards" => Subject::Shards,
+            "trace" => Subject::Trace,
+            "trace_start" => Subject::TraceStart,
+            _ => return None,
+        };
+        Some(Self { subject, query, search: search.as_str()?, cursor: cursor.as_str()? })
+    }
+
+    /// Whether the answer is the same in every realm.
+    pub(crate) const fn spans_realms(self) -> bool {
+        matches!(self.subject, Subject::Refusals | Subject::Shards)
+    }
+
+    /// Whether the search is a part of a user's name, in any case.
+    fn is_in_name(self, name: &str) -> bool {
+        name.contains(self.search) || folded(name).contains(&folded(self.search))
+    }
+
+    /// Adds the session in `slot` if it is wanted.
+    pub(crate) fn check_session(
+        self,
+        router: &Router<impl SessionTable>,
+        slot: u32,
+        session: &SessionInfo<'_>,
+        part: &mut Part,
+    ) {
+        let identity = session.identity;
+        let is_wanted = (self.query.id == 0 || self.holds(router, slot, self.query.id))
+            && (self.is_in_name(&identity.authid)
+                || identity.authrole.contains(self.search)
+                || session.client_id.is_some_and(|id| id.contains(self.search))
+                || self.search.parse() == Ok(session.id)
+                || self.may_be_address() && session.origin.to_string().starts_with(self.search));
+        if is_wanted {
+            let row = OwnedValue::dict([
+                ("node", node(router)),
+                ("session", session.id.into()),
+                ("authid", (*identity.authid).into()),
+                ("authrole", (*identity.authrole).into()),
+                ("transport", router.cx.clients.transport(slot).into()),
+            ]);
+            self.offer(format!("{:016}", session.id), row, part);
+        }
+    }
+
+    /// Adds the route with this id and index if its URI has the text, or its pattern matches it.
+    pub(crate) fn check_route(
+        self,
+        router: &Router<impl SessionTable>,
+        realm: u32,
+        (id, at): (u64, u32),
+        part: &mut Part,
+    ) {
+        let found: Option<(&str, Match, usize, &str)> = match self.query.kind {
+            RouteKind::Topic => router
+                .broker
+                .listed(realm, at)
+                .map(|topic| (&*topic.uri, topic.policy, topic.subscribers.len(), "")),
+            RouteKind::Procedure => router
+                .dealer
+                .listed(realm, at)
+                .map(|held| (&*held.uri, held.policy, 1, held.options.wish.invoke.name())),
+        };
+        let Some((uri, policy, holders, invoke)) = found else { return };
+        let is_held = || {
+            let slot = router.cx.clients.ids().get(&self.query.session);
+            slot.is_some_and(|slot| self.holds(router, *slot, id))
+        };
+        // Most routes of a long table lie outside the page, and cost no allocation.
+        let is_before = uri < self.cursor && !self.cursor.starts_with(uri);
+        let is_beyond = part.more && part.rows().last().is_some_and(|(last, _)| uri > last.as_str());
+        let is_wanted = !is_before
+            && !is_beyond
+            && (uri.contains(self.search) || overlap((policy, uri), (Match::Exact, self.search)))
+            && (self.query.session == 0 || is_held());
+        if is_wanted {
+            let row = OwnedValue::dict([
+                ("holders", OwnedValue::from(holders)),
+                ("id", id.into()),
+                ("uri", uri.into()),
+                ("match", policy.name().into()),
+                ("invoke", invoke.into()),
+            ]);
+            self.offer(format!("{uri} {}", policy.name()), row, part);
+        }
+    }
+
+    pub fn refusals(self, router: &Router<impl SessionTable>) -> Part {
+        let (mut part, shard) = (Part::default(), shard_key(router));
+        for refusal in router.cx.clients.refusals() {
+            let (client, claimed) = (refusal.client.to_string(), &refusal.claimed);
+            let texts = [&client, &claimed.realm, &refusal.reason];
+            if self.is_in_name(&claimed.authid) || texts.iter().any(|text| text.contains(self.search)) {
+                let row = OwnedValue::dict([
+                    ("node", node(router)),
+                    ("at_ms", refusal.at_ms.into()),
+                    ("times", refusal.times.into()),
+                    ("client", client.into()),
+                    ("realm", claimed.realm.as_str().into()),
+                    ("authid", claimed.authid.as_str().into()),
+                    ("reason", refusal.reason.as_str().into()),
+                ]);
+                self.offer(
+                    format!("{:016x}-{shard}-{:016x}", !refusal.at_ms, !refusal.number),
+                    row,
+                    &mut part,
+                );
+            }
+        }
+        part
+    }
+
+    /// This shard's counters since its start.
+    pub fn shard(self, router: &Router<impl SessionTable>) -> Part {
+        let (mut part, core) = (Part::default(), &router.cx.core);
+        let row = OwnedValue::dict([
+            ("node", node(router)),
+            ("sessions", router.cx.clients.count().into()),
+            ("draining", core.draining.into()),
+            ("busy_us", core.metrics.get(Counter::BusyMicros).into()),
+            ("idle_us", core.metrics.get(Counter::IdleMicros).into()),
+            ("received", core.metrics.get(Counter::MessagesReceived).into()),
+            ("sent", core.metrics.get(Counter::MessagesSent).into()),
+            ("at_ms", core.unix_ms().into()),
+        ]);
+        self.offer(shard_key(router), row, &mut part);
+        part
+    }
+
+    fn may_be_address(self) -> bool {
+        self.search.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:".contains(&byte))
+    }
+
+    fn holds(self, router: &Router<impl SessionTable>, slot: u32, route: u64) -> bool {
+        match self.query.kind {
+            RouteKind::Topic => router.broker.is_subscribed(slot, route),
+            RouteKind::Procedure => router.dealer.is_callee(slot, route),
+        }
+    }
+
+    fn offer(self, key: String, row: OwnedValue, part: &mut Part) {
+        if key.as_str() > self.cursor {
+            part.add_row(key, row, self.query.limit.min(ROWS_MAX as usize));
+        }
+    }
+}
+
+/// Rows name their node by the epoch of its data plane, which `/cluster` shows.
+fn node(router: &Router<impl SessionTable>) -> OwnedValue {
+    format!("{:016x}", router.cx.core.config.epoch.0).into()
+}
+
+fn shard_key(router: &Router<impl SessionTable>) -> String {
+    format!("{:016x}-{:03}", router.cx.core.config.epoch.0, router.cx.core.me.0)
+}
+
+/// Limit on the rows of a page. So many of the longest fit a packed part.
+pub(super) const ROWS_MAX: u64 = 50;

@@ -1,0 +1,117 @@
+//! Frames that carry something for other parts of the shard: queries of the meta API, sessions on connections
+//! of other nodes, MQTT's client ids, and back-pressure.
+//!
+//! For a session, the id of a frame is the port number of the connection at its node; the extra is one byte,
+//! the operation.
+
+use crate::core::Core;
+use crate::mesh::{ToPort, ToSeat};
+use crate::relay::Relay;
+use crate::relay::circuit::Phase;
+use crate::relay::frames::BadFrame;
+use crate::relay::lanes::{LaneState, Queued};
+use base::ids::RealmId;
+use codec::wamp::{Payload, Serializer};
+use model::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
+
+/// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
+/// are closed, and the clients reconnect when there is room.
+const CARRIED_QUEUE_PART: usize = 2;
+
+pub(super) fn put(kind: Kind, (realm, id): (RealmId, u64), extra: &[u8], bytes: &[u8], out: &mut Vec<u8>) {
+    let payload = Payload { args: Some(bytes), kwargs: None };
+    let serializer = Serializer::MsgPack;
+    Content { kind, realm, id, uri: "", extra: &[extra], progress: false, serializer, payload }.put(out);
+}
+
+pub fn unpack<'a, T>(frame: &Frame<'a>, op: fn(u8) -> Option<T>) -> Result<(T, &'a [u8]), BadFrame> {
+    let &[number] = frame.extra else { return Err(BadFrame::Extra) };
+    Ok((op(number).ok_or(BadFrame::Extra)?, frame.payload.args.ok_or(BadFrame::Extra)?))
+}
+
+impl Relay {
+    /// Sends a query to one shard of a node. Returns false if that is impossible.
+    pub fn ask(&mut self, core: &mut Core, node: u16, realm: RealmId, token: u64, packed: &[u8]) -> bool {
+        let (at, bytes) = (self.lane_of(node, token as u32), BARE_BYTES + packed.len());
+        self.lane_send(core, at, bytes, 0, |out| put(Kind::Ask, (realm, token), &[], packed, out))
+            == Queued::Yes
+    }
+
+    /// Answers a query of another node if its circuit still exists.
+    pub fn tell(&mut self, core: &mut Core, slot: u32, circuit: u64, token: u64, packed: &[u8]) {
+        if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
+            self.circuit_reply(core, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
+        }
+    }
+
+    /// The frame version of a lane's circuit, if it has an open one.
+    pub(super) fn open_version(&self, lane: usize) -> Option<u16> {
+        let LaneState::Linked { slot, open: true } = self.lanes.get(lane)?.as_ref()?.state else {
+            return None;
+        };
+        let circuit = self.circuits.get(slot).filter(|circuit| matches!(circuit.phase, Phase::Open))?;
+        Some(circuit.version)
+    }
+
+    /// Sends client ids to a node, if it is connected now and knows MQTT.
+    pub fn send_client_ids(&mut self, core: &mut Core, node: u16, token: u64, packed: &[u8]) -> Queued {
+        let at = self.lane_of(node, 0);
+        if self.open_version(at).is_none_or(|version| version < MQTT_VERSION) {
+            return Queued::Down;
+        }
+        let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
+        self.lane_send(core, at, BARE_BYTES + packed.len(), 0, put)
+    }
+
+    /// Answers the client ids of another node if its circuit still exists.
+    pub fn answer_client_ids(
+        &mut self,
+        core: &mut Core,
+        (slot, circuit, token): (u32, u64, u64),
+        packed: &[u8],
+    ) {
+        if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
+            self.circuit_reply(core, slot, |out| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out));
+        }
+    }
+
+    /// Asks another node to hold a connection back or release it, if its version supports that.
+    pub fn hold(&mut self, core: &mut Core, lane: u32, name: u64, on: bool) {
+        let Some(Some(lane)) = self.lanes.get(lane as usize) else { return };
+        let LaneState::Linked { slot, open: true } = lane.state else { return };
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        if !matches!(circuit.phase, Phase::Open) || circuit.version < HOLD_VERSION {
+            return;
+        }
+        let bytes =
+            circuit.out.append(&mut core.pool, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
+        self.queued_bytes += bytes;
+        self.mark_dirty(slot);
+    }
+
+    /// Sends an operation to a session of another node. Returns false if that is impossible.
+    pub fn send_to_seat(&mut self, core: &mut Core, at: usize, port: u64, op: ToSeat, bytes: &[u8]) -> bool {
+        // `Gone` is never refused: its session must learn that the connection is lost.
+        let bytes_max = if op == ToSeat::Gone { 0 } else { BARE_BYTES + 1 + bytes.len() };
+        let put = |out: &mut Vec<u8>| put(Kind::ToSeat, (RealmId(0), port), &[op as u8], bytes, out);
+        self.lane_send(core, at, bytes_max, 0, put) == Queued::Yes
+    }
+
+    /// Sends an operation to a connection of another node, by circuit and port. False: that is impossible.
+    pub fn send_to_port(
+        &mut self,
+        core: &mut Core,
+        (slot, circuit, port): (u32, u64, u64),
+        op: ToPort,
+        bytes: &[u8],
+    ) -> bool {
+        let queue_max = self.config.as_ref().map_or(0, |config| config.queue_max);
+        let Some(guest) = self.circuits.get(slot).filter(|guest| guest.id == circuit) else { return false };
+        let waits = guest.queued_bytes();
+        if op == ToPort::Frames && waits > 0 && waits + bytes.len() > queue_max / CARRIED_QUEUE_PART {
+            return false;
+        }
+        self.circuit_reply(core, slot, |out| put(Kind::ToPort, (RealmId(0), port), &[op as u8], bytes, out));
+        true
+    }
+}

@@ -1,0 +1,366 @@
+//! Lanes: the connections that this shard keeps to other nodes, and their queues.
+
+use crate::core::Core;
+use crate::core::pool::Pool;
+use crate::core::queue::SendQueue;
+use crate::relay::circuit::{Circuit, Phase, Role};
+use crate::relay::faults::Fault;
+use crate::relay::open::Callers;
+use crate::relay::output::{Dial, Output};
+use crate::relay::{
+    BACKOFF_MAX, BACKOFF_MIN, FIRST_HOLD_TIME, FIRST_PAUSE_MAX, HANDSHAKE_TIME_MAX, HOLD_TIME, Loss, Relay,
+};
+use base::ids::BootEpoch;
+use base::uri::wamp;
+use bytes::Bytes;
+use identity::ConnId;
+use model::metrics::Counter;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LaneState {
+    /// It connects at this time.
+    Waiting { until: Instant },
+    /// The driver connects it.
+    Dialing(Dial),
+    /// It has the circuit in this slot, whose handshake may not be complete.
+    Linked { slot: u32, open: bool },
+}
+
+/// One of the connections to a node.
+#[derive(Debug)]
+pub struct Lane {
+    pub node: u16,
+    pub address: SocketAddr,
+    pub epoch: BootEpoch,
+    pub state: LaneState,
+    /// Number of the last successful connection attempt.
+    pub attempt: u64,
+    /// Failed attempts since a circuit was last open.
+    failures: u32,
+    /// When the last open circuit was lost.
+    pub(crate) down_since: Instant,
+    /// Until then new frames are queued until a circuit opens.
+    holds_until: Instant,
+    /// No circuit was open yet.
+    is_new: bool,
+    /// Its port has refused a connection since the last open circuit.
+    has_ended: bool,
+    pub fault: Fault,
+    /// Requests may be sent to the node; otherwise it is only watched.
+    pub is_used: bool,
+    /// The data plane counts as reachable: see [`crate::relay::reach`].
+    pub(crate) is_reachable: bool,
+    /// Frames that wait for a circuit.
+    held: SendQueue,
+    held_events: u64,
+    pub calls: Callers,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Queued {
+    Yes,
+    /// The queue is full because the node is too slow.
+    Full,
+    /// There is no connection to the node.
+    Down,
+}
+
+impl Lane {
+    pub const fn is_open(&self) -> bool {
+        matches!(self.state, LaneState::Linked { open: true, .. })
+    }
+
+    fn holds(&self, now: Instant) -> bool {
+        now < self.holds_until
+    }
+}
+
+impl Relay {
+    /// The lane for a session's requests to a node.
+    #[inline]
+    pub fn lane_of(&self, node: u16, slot: u32) -> usize {
+        match self.config.as_ref().map_or(1, |config| config.connections) {
+            1 => usize::from(node),
+            connections => usize::from(node) * connections + slot as usize % connections,
+        }
+    }
+
+    /// Updates the lanes for a new list of nodes. A node that restarts gets new ones.
+    pub(crate) fn follow_nodes(&mut self, core: &mut Core) {
+        let Some(config) = &self.config else { return };
+        let connections = config.connections;
+        if self.finishing {
+            return;
+        }
+        let (live, connected) = (core.nodes.live(), core.nodes.connected());
+        for at in 0..self.lanes.len() {
+            let Some(lane) = &mut self.lanes[at] else { continue };
+            let node = core.nodes.get(lane.node).filter(|_| connected.contains(lane.node));
+            let was_used = std::mem::replace(&mut lane.is_used, live.contains(lane.node));
+            // Connect at once to a node that is back, whatever the back-off of its lane.
+            let pauses = lane.is_used && !was_used && !lane.is_reachable;
+            let stays = node.is_some_and(|node| node.epoch == lane.epoch && node.relay == Some(lane.address));
+            if !stays || pauses {
+                self.lane_remove(core, at, false);
+            }
+        }
+        for index in connected.iter() {
+            let Some(node) = core.nodes.get(index) else { continue };
+            let (epoch, Some(address)) = (node.epoch, node.relay) else { continue };
+            let first = usize::from(index) * connections;
+            if self.lanes.len() < first + connections {
+                self.lanes.resize_with(first + connections, || None);
+            }
+            for at in first..first + connections {
+                if self.lanes[at].is_none() {
+                    self.lanes[at] = Some(Box::new(Lane {
+                        node: index,
+                        address,
+                        epoch,
+                        state: LaneState::Waiting { until: core.now },
+                        attempt: 0,
+                        failures: 0,
+                        down_since: core.now,
+                        holds_until: core.now + FIRST_HOLD_TIME,
+                        is_new: true,
+                        has_ended: false,
+                        fault: Fault::default(),
+                        is_used: core.nodes.live().contains(index),
+                        is_reachable: false,
+                        held: SendQueue::default(),
+                        held_events: 0,
+                        calls: Callers::default(),
+                    }));
+                    self.lane_dial(core, at);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn lane_dial(&mut self, core: &mut Core, at: usize) {
+        self.last_dial += 1;
+        let dial = Dial(self.last_dial);
+        let Some(lane) = self.lanes.get_mut(at).and_then(Option::as_mut) else { return };
+        lane.state = LaneState::Dialing(dial);
+        let address = lane.address;
+        core.metrics.count(Counter::RelayDials);
+        self.outputs.push_back(Output::Connect { dial, address });
+    }
+
+    fn dialing(&self, dial: Dial) -> Option<usize> {
+        let mut lanes = self.lanes.iter();
+        lanes.position(|lane| lane.as_ref().is_some_and(|lane| lane.state == LaneState::Dialing(dial)))
+    }
+
+    pub fn lane_connected(&mut self, core: &mut Core, dial: Dial, conn: ConnId) -> bool {
+        let Some(at) = self.dialing(dial) else { return false };
+        let Some(lane) = self.lanes[at].as_mut() else { return false };
+        lane.state = LaneState::Linked { slot: conn.slot, open: false };
+        lane.attempt = dial.0;
+        let deadline = core.now + HANDSHAKE_TIME_MAX;
+        let role = (Role::Lane(at), lane.address.ip().into());
+        let id = self.circuit_id();
+        self.circuits.insert(conn.slot, Circuit::new(conn.generation, id, role, core.now, deadline));
+        self.schedule(deadline);
+        self.begin(core, conn.slot)
+    }
+
+    pub fn lane_dial_failed(&mut self, core: &mut Core, dial: Dial, error: &io::Error) {
+        if let Some(at) = self.dialing(dial) {
+            self.set_lane_reachable(at, false);
+            if let Some(lane) = &mut self.lanes[at] {
+                lane.has_ended |= !lane.is_new && error.kind() == io::ErrorKind::ConnectionRefused;
+            }
+            self.lane_fault(at, error);
+            self.lane_back_off(core, at, "");
+        }
+    }
+
+    /// Sets whether the lane reaches its data plane: see [`crate::relay::reach`].
+    pub(crate) fn set_lane_reachable(&mut self, at: usize, is_reachable: bool) {
+        if let Some(Some(lane)) = self.lanes.get_mut(at) {
+            self.reach_changed |= std::mem::replace(&mut lane.is_reachable, is_reachable) != is_reachable;
+        }
+    }
+
+    /// Whether the data plane of a node has ended, whatever the control plane says. Silence is no proof.
+    pub fn has_ended(&self, node: u16) -> bool {
+        let lane = self.lanes.get(self.lane_of(node, 0)).and_then(Option::as_ref);
+        lane.is_some_and(|lane| lane.has_ended)
+    }
+
+    /// Schedules the next attempt to connect. `reason` applies if none was recorded.
+    fn lane_back_off(&mut self, core: &mut Core, at: usize, reason: &str) {
+        self.log_fault(core, at, reason);
+        let Some(lane) = self.lanes[at].as_mut() else { return };
+        let pause_max = if lane.is_new && lane.holds(core.now) { FIRST_PAUSE_MAX } else { BACKOFF_MAX };
+        let pause = (BACKOFF_MIN * 2u32.pow(lane.failures.min(10))).min(pause_max);
+        let until = core.now + pause + pause.mul_f64(core.rng.f64() / 2.0);
+        lane.failures += 1;
+        lane.state = LaneState::Waiting { until };
+        self.schedule(until);
+    }
+
+    /// Uses a circuit that has opened, and sends what was queued.
+    pub(crate) fn lane_ready(&mut self, core: &mut Core, at: usize, slot: u32) {
+        self.end_fault(core, at);
+        let Some(lane) = self.lanes[at].as_mut() else { return };
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        lane.state = LaneState::Linked { slot, open: true };
+        (lane.failures, lane.is_new, lane.has_ended) = (0, false, false);
+        self.uninformed.insert(lane.node);
+        circuit.events_queued += std::mem::take(&mut lane.held_events);
+        circuit.out.append_all(std::mem::take(&mut lane.held));
+        self.set_lane_reachable(at, true);
+    }
+
+    /// Handles the loss of a lane's circuit: frames under way are lost, and open calls get an error.
+    pub(crate) fn lane_lost(&mut self, core: &mut Core, at: usize) {
+        let now = core.now;
+        let Some(lane) = self.lanes[at].as_mut() else { return };
+        let was_open = matches!(lane.state, LaneState::Linked { open: true, .. });
+        if was_open {
+            (lane.down_since, lane.holds_until) = (now, now + HOLD_TIME);
+            self.schedule(now + HOLD_TIME);
+            self.lane_fail(core, at, wamp::CANCELED, "the connection to the callee's node was lost");
+        } else {
+            self.set_lane_reachable(at, false);
+        }
+        let reason = if was_open { "the connection was lost" } else { "the other end closed the connection" };
+        self.lane_back_off(core, at, reason);
+    }
+
+    /// Drops queued frames, and fails the calls that wait for an answer.
+    fn lane_fail(&mut self, core: &mut Core, at: usize, uri: &'static str, text: &'static str) {
+        let Some(lane) = self.lanes[at].as_mut() else { return };
+        self.queued_bytes -= lane.held.clear(&mut core.pool);
+        core.metrics.add(Counter::DroppedRelayDown, std::mem::take(&mut lane.held_events));
+        let node = lane.node;
+        let calls = lane.calls.drain();
+        core.metrics.add(Counter::RelayCallsLost, calls.len() as u64);
+        self.routes_lost(node, at);
+        self.losses.push(Loss::Lane { node, at, calls, uri, text });
+    }
+
+    /// Removes a lane. `flush`: queued frames are still sent.
+    pub(crate) fn lane_remove(&mut self, core: &mut Core, at: usize, flush: bool) {
+        let Some(lane) = self.lanes.get(at).and_then(Option::as_ref) else { return };
+        let state = lane.state;
+        self.lane_fail(core, at, wamp::CANCELED, "the callee's node is gone");
+        self.set_lane_reachable(at, false);
+        self.lanes[at] = None;
+        if let (LaneState::Linked { slot, .. }, false) = (state, flush) {
+            self.drop_circuit(core, slot);
+        }
+    }
+
+    /// Queues a frame that `write` appends, with at most `bytes_max` bytes. With 0 the frame must be short,
+    /// and is accepted even if the queue is full. `events` is the number of events in it.
+    #[inline]
+    pub(crate) fn lane_send(
+        &mut self,
+        core: &mut Core,
+        at: usize,
+        bytes_max: usize,
+        events: u64,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Queued {
+        self.lane_append(core, at, bytes_max, events, |out, pool| {
+            out.append(pool, |out| {
+                out.reserve(bytes_max);
+                write(out);
+            })
+        })
+    }
+
+    /// Queues a frame whose bytes several lanes share.
+    pub(crate) fn lane_share(&mut self, core: &mut Core, at: usize, frame: &Bytes, events: u64) -> Queued {
+        self.lane_append(core, at, frame.len(), events, |out, pool| {
+            out.append_shared(pool, frame.clone());
+            frame.len()
+        })
+    }
+
+    /// `append` returns the number of bytes it appends.
+    #[inline]
+    fn lane_append(
+        &mut self,
+        core: &mut Core,
+        at: usize,
+        bytes_max: usize,
+        events: u64,
+        append: impl FnOnce(&mut SendQueue, &mut Pool) -> usize,
+    ) -> Queued {
+        let is_crowded = self.queued_bytes + bytes_max > self.memory_max / 2;
+        let (queue_max, fits) =
+            if is_crowded { self.crowded(bytes_max) } else { (self.lane_queue_max, true) };
+        let Some(Some(lane)) = self.lanes.get_mut(at) else { return Queued::Down };
+        let circuit = match lane.state {
+            LaneState::Linked { slot, open: true } => self
+                .circuits
+                .get_mut(slot)
+                .filter(|circuit| matches!(circuit.phase, Phase::Open))
+                .map(|circuit| (slot, circuit)),
+            _ => None,
+        };
+        let (out, count, queued, flush) = match circuit {
+            Some((slot, circuit)) => {
+                let queued = circuit.queued_bytes();
+                (&mut circuit.out, &mut circuit.events_queued, queued, Some((slot, &mut circuit.dirty)))
+            }
+            None if lane.holds(core.now) => {
+                let queued = lane.held.bytes();
+                (&mut lane.held, &mut lane.held_events, queued, None)
+            }
+            None => return Queued::Down,
+        };
+        // An empty queue accepts a frame of any length. `bytes_max` is 0 if it must not be refused.
+        if (queued + bytes_max > queue_max && queued > 0 || !fits) && bytes_max > 0 {
+            if is_crowded {
+                core.metrics.count(Counter::RelayMemoryFull);
+            }
+            return Queued::Full;
+        }
+        self.queued_bytes += append(out, &mut core.pool);
+        *count += events;
+        core.metrics.count(Counter::RelayFramesSent);
+        match flush {
+            Some((_, true)) => {}
+            Some((slot, dirty)) => {
+                *dirty = true;
+                self.dirty.push(slot);
+            }
+            None => {
+                let until = lane.down_since + HOLD_TIME;
+                self.schedule(until);
+            }
+        }
+        Queued::Yes
+    }
+
+    /// Handles the expired timers of a lane. Returns when to call this again.
+    pub(crate) fn lane_timeout(&mut self, core: &mut Core, at: usize) -> Option<Instant> {
+        let now = core.now;
+        let lane = self.lanes[at].as_ref()?;
+        let open = matches!(lane.state, LaneState::Linked { open: true, .. });
+        let idle = lane.held.is_empty() && lane.calls.is_empty() && !lane.is_reachable;
+        if !open && !idle && !lane.holds(now) {
+            // It has held its frames for too long.
+            self.set_lane_reachable(at, false);
+            self.lane_fail(core, at, wamp::UNAVAILABLE, "the callee's node cannot be reached");
+        }
+        let lane = self.lanes[at].as_ref()?;
+        let hold = (!open && lane.holds(now)).then_some(lane.holds_until);
+        match lane.state {
+            LaneState::Waiting { until } if until <= now => {
+                self.lane_dial(core, at);
+                hold
+            }
+            LaneState::Waiting { until } => Some(hold.map_or(until, |hold| hold.min(until))),
+            LaneState::Dialing(_) | LaneState::Linked { .. } => hold,
+        }
+    }
+}

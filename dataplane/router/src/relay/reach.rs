@@ -1,0 +1,35 @@
+//! Tells the control plane which data planes this shard can reach.
+//!
+//! If only the control plane of a node is down, the others keep sending to its data plane as long as they
+//! reach it. So a connection that breaks and reopens at once must not count, while the loss of a data plane
+//! must show within moments:
+//! ```text
+//! open ── broken ──▶ still reachable ── open again ──▶ reachable
+//!   └ silent for SILENCE_MAX   └ refused, or HOLD_TIME over
+//!        └───────────────────────┴──▶ unreachable ── open ──▶ reachable
+//! ```
+
+use crate::core::Core;
+use crate::relay::Relay;
+use crate::uplink::FeedUp;
+
+impl Relay {
+    /// Starts over with a new circuit to the control plane, which will send a new list of nodes to watch.
+    pub(crate) fn restart_reach_reports(&mut self, core: &mut Core) {
+        core.nodes.watch(&[]);
+        self.reach_changed = self.config.is_some();
+    }
+
+    /// The reachable data planes, if they have changed.
+    pub(crate) fn next_reach_report(&mut self, core: &mut Core) -> Option<FeedUp> {
+        if !std::mem::take(&mut self.reach_changed) {
+            return None;
+        }
+        let lanes = self.lanes.iter().flatten().filter(|lane| lane.is_reachable);
+        let mut nodes: Vec<_> =
+            lanes.filter_map(|lane| Some((core.nodes.get(lane.node)?.id, lane.epoch))).collect();
+        // The lanes to a node are adjacent.
+        nodes.dedup();
+        Some(FeedUp::Reached { shard: core.me, nodes })
+    }
+}

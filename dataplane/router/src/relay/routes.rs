@@ -1,0 +1,197 @@
+//! Tells other nodes about this shard's routes directly, ahead of the control planes, and waits until they
+//! are in force there. [`crate::routes::provisional`] is the other end.
+//!
+//! ```text
+//! shard ─ Route ─▶ guest ─ mesh ─▶ every shard of its node
+//!       ◀ RouteAck ─────◀ RouteAck
+//! ```
+//! Only nodes with an open connection and a version that has these frames are waited for. One that takes
+//! longer than [`CONFIRM_TIME`] is not waited for again until it has answered.
+//!
+//! Invariants: a shard's updates take one lane to each node, so they arrive in order, or that node learns
+//! that some are missing. Routes are confirmed in the order of their tokens.
+
+use crate::core::Core;
+use crate::core::nodes::NodeSet;
+use crate::mesh::RouteSource;
+use crate::relay::Relay;
+use crate::relay::carry::put;
+use crate::relay::frames::Frames;
+use crate::relay::lanes::Queued;
+use base::ids::{RealmId, ShardId, ShardSet};
+use base::log_limiter::LogLimiter;
+use model::metrics::Counter;
+use model::relay::{BARE_BYTES, Kind, ROUTES_VERSION, RouteUpdate, put_bare};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Default)]
+pub(super) struct RouteExchange {
+    /// This shard's routes that are not confirmed yet, by token.
+    sent: BTreeMap<u64, Sent>,
+    /// Their tokens, by the id of the frame.
+    tokens: BTreeMap<u64, u64>,
+    /// Other nodes' routes that other shards have yet to apply, by token.
+    received: BTreeMap<u64, Received>,
+    last_id: u64,
+    /// Nodes that are not waited for.
+    late: NodeSet,
+    /// Nodes that were sent [`Kind::RoutesVoid`] and no route since.
+    voided: NodeSet,
+    log_limiter: LogLimiter<1>,
+}
+
+#[derive(Debug)]
+struct Sent {
+    id: u64,
+    missing: NodeSet,
+    deadline: Instant,
+}
+
+#[derive(Debug)]
+struct Received {
+    slot: u32,
+    circuit: u64,
+    id: u64,
+    missing: ShardSet,
+}
+
+impl Relay {
+    /// Sends a route to the live nodes. If it wants an acknowledgement, `token` stands for it until
+    /// [`Relay::next_confirmed`] returns it.
+    pub(crate) fn send_route(
+        &mut self,
+        core: &mut Core,
+        realm: RealmId,
+        update: &RouteUpdate<'_>,
+        token: u64,
+    ) {
+        let nodes = core.nodes.connected();
+        if nodes.is_empty() {
+            return;
+        }
+        self.routes.last_id += 1;
+        let (id, packed) = (self.routes.last_id, update.pack());
+        let mut missing = NodeSet::EMPTY;
+        for node in nodes.iter() {
+            // A node that is taken for dead may still use earlier routes, so it gets all updates.
+            if self.send_route_to(core, node, (realm, id), &packed) && core.nodes.live().contains(node) {
+                missing.insert(node);
+            }
+        }
+        let missing = missing.minus(self.routes.late);
+        if update.wants_ack && !missing.is_empty() {
+            let deadline = core.now + CONFIRM_TIME;
+            self.routes.sent.insert(token, Sent { id, missing, deadline });
+            self.routes.tokens.insert(id, token);
+            self.schedule(deadline);
+        }
+    }
+
+    fn send_route_to(&mut self, core: &mut Core, node: u16, head: (RealmId, u64), packed: &[u8]) -> bool {
+        let at = self.lane_of(node, 0);
+        if self.open_version(at).is_none_or(|version| version < ROUTES_VERSION) {
+            return false;
+        }
+        let write = |out: &mut Vec<u8>| put(Kind::Route, head, &[], packed, out);
+        if self.lane_send(core, at, BARE_BYTES + packed.len(), 0, write) == Queued::Yes {
+            self.routes.voided.remove(node);
+            return true;
+        }
+        if !self.routes.voided.contains(node) {
+            self.routes.voided.insert(node);
+            self.lane_send(core, at, 0, 0, |out| put_bare(out, Kind::RoutesVoid, head.1));
+        }
+        false
+    }
+
+    /// Whether no node is waited for to confirm the route of this token.
+    pub(crate) fn is_confirmed(&self, token: u64) -> bool {
+        !self.routes.sent.contains_key(&token)
+    }
+
+    /// The token of the oldest route, if it waits no longer.
+    pub(crate) fn next_confirmed(&mut self) -> Option<u64> {
+        let oldest = self.routes.sent.first_entry().filter(|oldest| oldest.get().missing.is_empty())?;
+        let (token, sent) = oldest.remove_entry();
+        self.routes.tokens.remove(&sent.id);
+        Some(token)
+    }
+
+    /// Handles [`Kind::RouteAck`].
+    pub(crate) fn route_confirmed(&mut self, lane: usize, id: u64) {
+        let Some(node) = self.node_of(lane) else { return };
+        self.routes.late.remove(node);
+        if let Some(sent) = self.routes.tokens.get(&id).and_then(|token| self.routes.sent.get_mut(token)) {
+            sent.missing.remove(node);
+        }
+    }
+
+    /// A lane has lost its frames, so their acknowledgements will not come.
+    pub(super) fn routes_lost(&mut self, node: u16, lane: usize) {
+        if lane == self.lane_of(node, 0) {
+            self.routes.late.remove(node);
+            self.routes.sent.values_mut().for_each(|sent| sent.missing.remove(node));
+        }
+    }
+
+    /// Stops waiting for nodes that are late. Returns when to call this and [`Relay::next_confirmed`] again.
+    pub(super) fn routes_timeout(&mut self, core: &mut Core) -> Option<Instant> {
+        let routes = &mut self.routes;
+        let Sent { missing, deadline, .. } = *routes.sent.first_key_value()?.1;
+        if !missing.is_empty() && core.now < deadline {
+            return Some(deadline);
+        }
+        for node in missing.iter() {
+            routes.late.insert(node);
+            routes.sent.values_mut().for_each(|sent| sent.missing.remove(node));
+            core.metrics.count(Counter::RelayRoutesLate);
+            if let Some(node) = core.nodes.get(node)
+                && routes.log_limiter.admit(core.now, 0).is_some()
+            {
+                tracing::warn!(
+                    node = %node.id,
+                    "a node does not confirm new subscriptions and registrations in time, so its first \
+                     messages may miss them; check its load and the network"
+                );
+            }
+        }
+        Some(core.now)
+    }
+
+    /// Notes that a guest has sent the route frame `id`. Returns the shard that it speaks for.
+    pub(crate) fn route_source(&mut self, slot: u32, id: u64) -> Option<RouteSource> {
+        let guest = self.circuits.get_mut(slot)?;
+        guest.last_route = id;
+        guest.route_source()
+    }
+
+    /// Acknowledges a guest's route once the other shards have acknowledged `token`.
+    pub(crate) fn confirm_route(&mut self, core: &mut Core, guest: &Frames, id: u64, token: u64) {
+        let received = Received { slot: guest.slot, circuit: guest.id, id, missing: core.others() };
+        self.routes.received.insert(token, received);
+        self.route_applied(core, token, core.me);
+    }
+
+    /// A shard has applied the route of another node. Returns false if `token` stands for none.
+    pub(crate) fn route_applied(&mut self, core: &mut Core, token: u64, shard: ShardId) -> bool {
+        let Some(received) = self.routes.received.get_mut(&token) else { return false };
+        received.missing = received.missing.without(shard);
+        if received.missing.is_empty()
+            && let Some(Received { slot, circuit, id, .. }) = self.routes.received.remove(&token)
+            && self.circuits.get(slot).is_some_and(|guest| guest.id == circuit)
+        {
+            self.circuit_reply(core, slot, |out| put_bare(out, Kind::RouteAck, id));
+        }
+        true
+    }
+}
+
+impl RouteExchange {
+    pub fn unconfirmed(&self) -> usize {
+        self.sent.len()
+    }
+}
+
+/// How long the answer to a SUBSCRIBE, REGISTER or UNREGISTER waits for another node.
+const CONFIRM_TIME: Duration = Duration::from_secs(1);

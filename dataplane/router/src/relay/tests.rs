@@ -1,0 +1,308 @@
+//! Tests of one shard's lanes and circuits, without a peer.
+
+use crate::core::config::RouterConfig;
+use crate::dispatch::Router;
+use crate::dispatch::tests::{Lines, config};
+use crate::mesh::{Item, LaneName};
+use crate::relay::lanes::Queued;
+use crate::relay::output::Dial;
+use crate::relay::*;
+use crate::uplink::FeedUp;
+use base::ids::{BootEpoch, NodeId, ShardId};
+use identity::Origin;
+use model::keys::ClusterKeys;
+use model::noise::{Entropy, Purpose, Terms};
+use model::relay::LENGTH_BYTES;
+use model::uplink::Peer;
+use std::io;
+
+const QUEUE_MAX: usize = 100_000;
+const MEMORY_MAX: u64 = 1 << 20;
+const CONN: ConnId = ConnId { slot: 5, generation: 1 };
+
+pub(crate) type Shard = Router<Lines>;
+
+impl Shard {
+    fn at<T>(&mut self, now: Instant, act: impl FnOnce(&mut Relay, &mut Core) -> T) -> T {
+        self.cx.core.set_now(now);
+        act(&mut self.cx.relay, &mut self.cx.core)
+    }
+
+    fn timeout(&mut self, now: Instant) {
+        self.cx.core.set_now(now);
+        self.relay_timeout();
+    }
+
+    /// Takes bytes that complete no frame.
+    fn receive(&mut self, now: Instant, conn: ConnId, bytes: &[u8]) {
+        self.at(now, |relay, core| {
+            let bytes = relay.receive(core, conn, bytes);
+            let mut frames = relay.take_frames(conn.slot).expect("a circuit");
+            let done = frames.each(&bytes, |_, _| unreachable!("no frame is complete"));
+            relay.put_frames(core, frames, done);
+            relay.hold_partial(core, conn);
+        });
+    }
+}
+
+fn shard(now: Instant, shards: usize) -> Shard {
+    shard_with(now, shards, 1)
+}
+
+pub(crate) fn shard_with(now: Instant, shards: usize, connections: usize) -> Shard {
+    let keys = ClusterKeys::parse(&"5a".repeat(32)).expect("a key");
+    let relay = Some(RelayConfig {
+        terms: Terms { keys, env: "test".into(), purpose: Purpose::Relay },
+        connections,
+        queue_max: QUEUE_MAX,
+        tls: None,
+        entropy: Entropy::new([1; 32]),
+    });
+    Router::new(RouterConfig { memory_max: MEMORY_MAX, ..config(shards) }, relay, Lines::default(), now)
+}
+
+fn peer() -> Peer {
+    Peer { node: NodeId([2; 16]), epoch: BootEpoch(2), relay: "127.0.0.1:9000".to_owned() }
+}
+
+/// The first lane to a live node.
+pub(crate) fn lane(shard: &mut Shard, now: Instant) -> usize {
+    shard.cx.core.set_now(now);
+    shard.take_peers(&[peer()]);
+    shard.cx.relay.lane_of(shard.cx.core.nodes.live().iter().next().expect("a node"), 0)
+}
+
+fn dialled(shard: &mut Shard) -> Option<Dial> {
+    std::iter::from_fn(|| shard.cx.relay.poll(&mut shard.cx.core)).find_map(|output| match output {
+        Output::Connect { dial, .. } => Some(dial),
+        _ => None,
+    })
+}
+
+/// Accepts a connection of another node and completes its handshake.
+fn guest(shard: &mut Shard, now: Instant) {
+    assert!(shard.at(now, |relay, core| relay.accept(core, CONN, Origin::Hidden)));
+    let circuit = shard.cx.relay.circuit_mut(CONN).expect("a link");
+    circuit.phase = Phase::Open;
+}
+
+fn is_linked(shard: &mut Shard) -> bool {
+    shard.cx.relay.circuit_mut(CONN).is_some()
+}
+
+#[test]
+fn lanes_reconnect_with_limited_pauses() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    lane(&mut shard, now);
+    let mut dial = dialled(&mut shard).expect("it connects");
+    for _ in 0..12 {
+        shard.at(now, |relay, core| {
+            relay.lane_dial_failed(core, dial, &io::ErrorKind::ConnectionRefused.into())
+        });
+        let failed = now;
+        dial = (0..100)
+            .find_map(|_| {
+                now = shard.cx.relay.deadline().expect("it will connect again").max(now);
+                shard.timeout(now);
+                dialled(&mut shard)
+            })
+            .expect("it connects again");
+        let pause = now - failed;
+        assert!((BACKOFF_MIN..=BACKOFF_MAX * 3 / 2).contains(&pause), "{pause:?}");
+    }
+}
+
+#[test]
+fn frames_without_a_circuit_are_held_within_limits() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    let at = lane(&mut shard, now);
+    let send = |shard: &mut Shard| {
+        shard.cx.relay.lane_send(&mut shard.cx.core, at, 1_000, 1, |out| out.extend_from_slice(&[0; 1_000]))
+    };
+    for _ in 0..QUEUE_MAX / 1_000 {
+        assert_eq!(send(&mut shard), Queued::Yes);
+    }
+    assert_eq!(send(&mut shard), Queued::Full);
+    assert_eq!(shard.cx.relay.queued_bytes, QUEUE_MAX);
+    now += FIRST_HOLD_TIME;
+    shard.timeout(now);
+    assert_eq!(send(&mut shard), Queued::Down);
+    assert_eq!(shard.cx.relay.queued_bytes, 0);
+    assert_eq!(shard.cx.core.metrics.get(Counter::DroppedRelayDown), (QUEUE_MAX / 1_000) as u64);
+}
+
+#[test]
+fn a_circuit_with_too_long_a_frame_is_closed() {
+    let now = Instant::now();
+    let mut shard = shard(now, 1);
+    guest(&mut shard, now);
+    let frame_bytes = MEMORY_MAX as u32 * 4;
+    shard.receive(now, CONN, &frame_bytes.to_le_bytes());
+    let mut received = LENGTH_BYTES;
+    while is_linked(&mut shard) {
+        assert_eq!(shard.cx.core.partial_bytes, received);
+        assert!(received <= MEMORY_MAX as usize / 2, "{received}");
+        received += shard.cx.core.config.memory_max as usize / 16;
+        shard.receive(now, CONN, &vec![0; MEMORY_MAX as usize / 16]);
+    }
+    assert_eq!(shard.cx.core.partial_bytes, 0);
+}
+
+#[test]
+fn a_paused_circuit_does_not_time_out() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    guest(&mut shard, now);
+    // The shard pauses a circuit when it is short of memory.
+    shard.cx.relay.circuit_mut(CONN).expect("a link").paused = true;
+    let mut pass = |shard: &mut Shard| {
+        now += PING_INTERVAL;
+        shard.timeout(now);
+        is_linked(shard)
+    };
+    for _ in 0..10 {
+        assert!(pass(&mut shard));
+    }
+    let at = shard.cx.core.now;
+    assert!(shard.cx.relay.unpause(CONN, at));
+    assert!(pass(&mut shard), "reading has just resumed");
+    let silent = (0..10).find(|_| !pass(&mut shard));
+    assert_eq!(silent, Some(2), "it is silent now");
+}
+
+#[test]
+fn closing_an_older_connection_sends_barriers() {
+    let now = Instant::now();
+    let mut shard = shard(now, 3);
+    guest(&mut shard, now);
+    let lane = LaneName { epoch: BootEpoch(2), shard: 0, lane: 0 };
+    shard.cx.relay.circuit_mut(CONN).expect("a link").lane = Some((lane, 7));
+    for (attempt, gives_up) in [(7, false), (8, true), (9, false)] {
+        shard.cx.relay.succeeds(&mut shard.cx.core, ShardId(1), lane, attempt, attempt * 10);
+        let mut sent_to = |to| shard.cx.core.neighbours.take(ShardId(to)).items().to_vec();
+        let (new, other) = (sent_to(1), sent_to(2));
+        let [Item::Succeeded { token, barriers }] = new[..] else { panic!("{new:?}") };
+        assert_eq!((token, barriers), (attempt * 10, u8::from(gives_up)));
+        let barrier = matches!(other[..], [Item::Barrier { origin: ShardId(1), token: 80 }]);
+        assert_eq!((barrier, other.len()), (gives_up, usize::from(gives_up)), "{other:?}");
+    }
+    assert!(!is_linked(&mut shard));
+}
+
+/// The number of data planes reported as reachable, if there is a report.
+fn reported_reach(shard: &mut Shard) -> Option<usize> {
+    std::iter::from_fn(|| shard.cx.relay.next_reach_report(&mut shard.cx.core)).find_map(|up| match up {
+        FeedUp::Reached { nodes, .. } => Some(nodes.len()),
+        _ => None,
+    })
+}
+
+/// Connects the lane at `at` and completes its handshake.
+fn open(shard: &mut Shard, now: Instant, at: usize) {
+    let dial = dialled(shard).expect("it connects");
+    assert!(shard.at(now, |relay, core| relay.lane_connected(core, dial, CONN)));
+    let circuit = shard.cx.relay.circuit_mut(CONN).expect("a link");
+    (circuit.phase, circuit.ping_at) = (Phase::Open, now + PING_INTERVAL);
+    shard.cx.relay.schedule(now + PING_INTERVAL);
+    shard.cx.relay.lane_ready(&mut shard.cx.core, at, CONN.slot);
+}
+
+#[test]
+fn a_data_plane_is_reachable_until_its_loss_shows() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    let at = lane(&mut shard, now);
+    shard.restart_reports();
+    assert_eq!(reported_reach(&mut shard), Some(0));
+    open(&mut shard, now, at);
+    assert_eq!((reported_reach(&mut shard), reported_reach(&mut shard)), (Some(1), None), "reported once");
+    // The connection breaks and is there again.
+    shard.at(now, |relay, core| relay.closed(core, CONN));
+    now += BACKOFF_MIN * 2;
+    shard.timeout(now);
+    open(&mut shard, now, at);
+    assert_eq!(reported_reach(&mut shard), None, "nothing has changed");
+    // The process has died: the next connection is refused.
+    shard.at(now, |relay, core| relay.closed(core, CONN));
+    now += BACKOFF_MIN * 2;
+    shard.timeout(now);
+    let dial = dialled(&mut shard).expect("it connects again");
+    shard.at(now, |relay, core| relay.lane_dial_failed(core, dial, &io::ErrorKind::ConnectionRefused.into()));
+    assert_eq!(reported_reach(&mut shard), Some(0));
+    // The network has died: the other end falls silent.
+    now += BACKOFF_MAX;
+    shard.timeout(now);
+    open(&mut shard, now, at);
+    assert_eq!(reported_reach(&mut shard), Some(1));
+    let cut = now;
+    while reported_reach(&mut shard).is_none() {
+        now = shard.cx.relay.deadline().expect("a timer is set").max(now);
+        shard.timeout(now);
+    }
+    assert_eq!(now - cut, SILENCE_MAX);
+}
+
+#[test]
+fn watched_nodes_are_connected_but_not_live() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    shard.cx.core.set_now(now);
+    shard.take_watched(&[peer()]);
+    let failed = dialled(&mut shard).expect("it connects");
+    shard.at(now, |relay, core| {
+        relay.lane_dial_failed(core, failed, &io::ErrorKind::ConnectionRefused.into())
+    });
+    assert!(shard.cx.core.nodes.live().is_empty() && dialled(&mut shard).is_none());
+    // It is live again, so the lane connects without a pause.
+    let at = lane(&mut shard, now);
+    open(&mut shard, now, at);
+    assert_eq!(reported_reach(&mut shard), Some(1));
+    // It is down again, but its data plane is not: the connection stays as long as the node is watched.
+    now += PING_INTERVAL;
+    shard.cx.core.set_now(now);
+    shard.take_peers(&[]);
+    assert!(is_linked(&mut shard) && shard.cx.core.nodes.live().is_empty());
+    lane(&mut shard, now);
+    shard.cx.core.set_now(now);
+    shard.take_watched(&[]);
+    assert!(is_linked(&mut shard));
+    shard.cx.core.set_now(now);
+    shard.take_peers(&[]);
+    assert!(!is_linked(&mut shard));
+    assert_eq!(reported_reach(&mut shard), Some(0));
+}
+
+#[test]
+fn unacknowledged_events_of_a_silent_node_count_as_lost() {
+    let mut now = Instant::now();
+    let mut shard = shard(now, 1);
+    let at = lane(&mut shard, now);
+    open(&mut shard, now, at);
+    let send = |shard: &mut Shard, now| {
+        assert_eq!(
+            shard.cx.relay.lane_send(&mut shard.cx.core, at, 10, 1, |out| out.extend_from_slice(&[0; 10])),
+            Queued::Yes
+        );
+        while let Some(output) = shard.cx.relay.poll(&mut shard.cx.core) {
+            if let Output::Send(conn) = output {
+                let _sent = shard.cx.relay.take_send(&mut shard.cx.core, conn);
+                shard.at(now, |relay, core| relay.sent(core, conn, true));
+            }
+        }
+    };
+    (0..5).for_each(|_| send(&mut shard, now));
+    // The ping after them is answered, the next one is not.
+    now += PING_INTERVAL;
+    shard.timeout(now);
+    let ping = shard.cx.relay.last_ping;
+    send(&mut shard, now);
+    shard.cx.relay.circuit_ponged(&mut shard.cx.core, CONN.slot, ping);
+    (0..2).for_each(|_| send(&mut shard, now));
+    while shard.cx.relay.circuit_mut(CONN).is_some() {
+        now = shard.cx.relay.deadline().expect("a timer is set").max(now);
+        shard.timeout(now);
+    }
+    assert_eq!(shard.cx.core.metrics.get(Counter::DroppedRelayLost), 3);
+}

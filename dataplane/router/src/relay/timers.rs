@@ -1,0 +1,109 @@
+//! Timers of lanes and circuits.
+//!
+//! They are few, and pings are sent every second, so all of them are checked at the earliest deadline of any.
+
+use crate::core::Core;
+use crate::relay::STALL_MIN;
+use crate::relay::circuit::{Phase, Role};
+use crate::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
+use model::metrics::Counter;
+use model::relay::{Kind, put_bare};
+use std::time::Instant;
+
+impl Relay {
+    pub fn timeout(&mut self, core: &mut Core) {
+        let Some(due) = self.next.filter(|due| *due <= core.now) else { return };
+        let late = core.now - due;
+        if late > STALL_MIN {
+            self.stall = self.stalled_since(core.now).map(|since| (since, core.now));
+        }
+        if late > SUSPENSION_MIN {
+            // The process was suspended: it could not hear the other ends.
+            for circuit in self.circuits.values_mut() {
+                circuit.received_at += late;
+                circuit.deadline += late;
+            }
+        }
+        self.next = None;
+        let mut next: Option<Instant> = None;
+        let mut earliest = |at: Option<Instant>| next = [next, at].into_iter().flatten().min();
+        for at in 0..self.lanes.len() {
+            earliest(self.lane_timeout(core, at));
+        }
+        for slot in self.circuits.slots() {
+            earliest(self.circuit_timeout(core, slot));
+        }
+        earliest(self.routes_timeout(core));
+        if let Some(next) = next {
+            self.schedule(next);
+        }
+    }
+
+    /// The earliest start of a stall that has just ended, so that input may be that old. Pings set a timer
+    /// at least once in [`PING_INTERVAL`].
+    pub fn stalled_since(&self, now: Instant) -> Option<Instant> {
+        let overdue = self.next.filter(|due| now > *due + STALL_MIN);
+        let recent = self.stall.filter(|(_, end)| now < *end + PING_INTERVAL).map(|(since, _)| since);
+        overdue.map(|due| due.checked_sub(PING_INTERVAL).unwrap_or(due)).or(recent)
+    }
+
+    /// Handles the expired timers of a circuit. Returns when to call this again.
+    fn circuit_timeout(&mut self, core: &mut Core, slot: u32) -> Option<Instant> {
+        let now = core.now;
+        let circuit = self.circuits.get_mut(slot)?;
+        let silent_at = if circuit.paused { now + SILENCE_MAX } else { circuit.received_at + SILENCE_MAX };
+        let ends_at = if matches!(circuit.phase, Phase::Open) { silent_at } else { circuit.deadline };
+        if ends_at <= now {
+            // Events that were sent but not acknowledged by a pong are lost too.
+            circuit.events_queued += circuit.events_sent;
+            let is_greeting = !matches!(circuit.phase, Phase::Open | Phase::Closing);
+            if let Role::Lane(at) = circuit.role {
+                self.set_lane_reachable(at, false);
+            }
+            if is_greeting {
+                self.circuit_fault(core, slot, &"the other end has not answered the handshake in time");
+            }
+            self.drop_circuit(core, slot);
+            return None;
+        }
+        if !matches!(circuit.phase, Phase::Open) {
+            return Some(ends_at);
+        }
+        if circuit.ping_at <= now {
+            circuit.ping_at = now + PING_INTERVAL;
+            let ping_at = circuit.ping_at;
+            self.circuit_ping(core, slot);
+            return Some(ends_at.min(ping_at));
+        }
+        Some(ends_at.min(circuit.ping_at))
+    }
+
+    /// Pings the other end, and so measures the round trip. Only one ping is under way at a time.
+    fn circuit_ping(&mut self, core: &mut Core, slot: u32) {
+        let now = core.now;
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        if circuit.sending {
+            // Queued bytes will show the other end that this node is alive.
+            return;
+        }
+        self.last_ping += 1;
+        let id = self.last_ping;
+        circuit.pinged = Some((id, now));
+        circuit.events_pinged = circuit.events_sent + circuit.events_queued;
+        self.queued_bytes += circuit.out.append(&mut core.pool, |out| put_bare(out, Kind::Ping, id));
+        core.metrics.count(Counter::RelayFramesSent);
+        self.mark_dirty(slot);
+    }
+
+    pub(crate) fn circuit_ponged(&mut self, core: &mut Core, slot: u32, id: u64) {
+        let now = core.now;
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        if let Some((_, since)) = circuit.pinged.take_if(|(pinged, _)| *pinged == id) {
+            // Everything sent before the ping has arrived.
+            circuit.events_sent =
+                circuit.events_sent.saturating_sub(std::mem::take(&mut circuit.events_pinged));
+            core.metrics.count(Counter::RelayRoundTrips);
+            core.metrics.add(Counter::RelayRoundTripMicros, (now - since).as_micros() as u64);
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Routes: which sessions of this shard, other shards and other nodes want an event or take a call.
+//!
+//! ```text
+//! (realm, URI) ─▶ cache ─ miss ─▶ resolve: this shard's routes, provisional routes, overlay, snapshot
+//! ```
+
+pub(crate) mod cache;
+pub(crate) mod changes;
+pub mod groups;
+pub(crate) mod ids;
+pub mod lasting;
+pub mod overlay;
+pub(crate) mod precedence;
+pub(crate) mod provisional;
+pub mod realm;
+pub mod resolve;
+pub mod spread;
+
+use crate::core::Core;
+use crate::core::nodes::NodeSet;
+use crate::routes::changes::Changes;
+use base::ids::{Match, RealmId, RouteKind, ShardId, route_id};
+use base::uri::{UriRule, is_reserved, is_valid};
+use cache::Cache;
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
+use lasting::Interests;
+use model::coordination::TOPICS;
+use model::metrics::Counter;
+use provisional::Sweeper;
+use realm::Realm;
+use resolve::{
+    Callee, Folded, Resolved, Sharer, elsewhere, for_each_remote, resolve_procedure, resolve_topic,
+};
+
+/// Marks the realm of cached routes to the router's own topics, to which clients cannot publish.
+const ROUTER_TOPICS: u32 = 1 << 31;
+
+/// Meta event topics for the first holder of a subscription or registration, and for each holder.
+pub(crate) const fn creation_topics(kind: RouteKind) -> [&'static str; 2] {
+    match kind {
+        RouteKind::Topic => ["wamp.subscription.on_create", "wamp.subscription.on_subscribe"],
+        RouteKind::Procedure => ["wamp.registration.on_create", "wamp.registration.on_register"],
+    }
+}
+
+/// Meta event topics for each holder that gives it up, and for the last one.
+pub const fn endings(kind: RouteKind) -> [&'static str; 2] {
+    match kind {
+        RouteKind::Topic => ["wamp.subscription.on_unsubscribe", "wamp.subscription.on_delete"],
+        RouteKind::Procedure => ["wamp.registration.on_unregister", "wamp.registration.on_delete"],
+    }
+}
+
+#[derive(Debug)]
+pub struct Routes {
+    me: ShardId,
+    shards: usize,
+    pub realms: Vec<Realm>,
+    index: HashMap<RealmId, u32, RandomState>,
+    /// The routes of the snapshot in use.
+    pub folded: Folded,
+    pub changes: Changes,
+    /// Increases with each change that may affect cached routes of all realms.
+    pub generation: u64,
+    pub cache: Cache,
+    pub interests: Interests,
+    sweeper: Sweeper,
+}
+
+impl Routes {
+    pub fn new(core: &Core) -> Self {
+        Self {
+            me: core.me,
+            shards: core.config.shards,
+            realms: Vec::new(),
+            index: HashMap::with_hasher(core.hasher.clone()),
+            folded: Folded::default(),
+            changes: Changes::default(),
+            generation: 0,
+            interests: Interests::default(),
+            sweeper: Sweeper::default(),
+            cache: Cache::new(core.hasher.clone()),
+        }
+    }
+
+    /// The index of a realm, which never changes.
+    #[inline]
+    pub fn find(&self, id: RealmId) -> Option<u32> {
+        self.index.get(&id).copied()
+    }
+
+    /// The index of a realm. Adds the realm if another shard knows it before its snapshot arrives here.
+    pub fn realm_of(&mut self, id: RealmId) -> u32 {
+        if let Some(index) = self.index.get(&id) {
+            return *index;
+        }
+        let index = self.realms.len() as u32;
+        self.realms.push(Realm::new(id));
+        self.index.insert(id, index);
+        index
+    }
+
+    /// The home shard of a route, which manages its registrations or stores its events.
+    pub(crate) fn home(&self, realm: u32, kind: RouteKind, policy: Match, uri: &str) -> ShardId {
+        let id = route_id(self.realms[realm as usize].id, kind, policy, uri);
+        ShardId((id % self.shards as u64) as u8)
+    }
+
+    pub fn uri_rule(&self, realm: u32) -> UriRule {
+        let settings = self.realms[realm as usize].settings.as_ref();
+        settings.map_or_else(Default::default, |settings| settings.uri_rule)
+    }
+
+    /// The version that a cached route must have. It is the sum of two numbers that only grow.
+    #[inline]
+    pub fn version(&self, realm: u32) -> u64 {
+        self.realms[realm as usize].version + self.generation
+    }
+
+    /// Invalidates cached routes after another shard or node has changed a route.
+    pub fn changed(&mut self, realm: u32, kind: RouteKind, policy: Match, uri: &str) {
+        match policy {
+            Match::Exact => {
+                self.cache.forget(realm, kind, uri);
+                self.follow_member(realm, uri);
+                if is_reserved(uri) {
+                    self.cache.forget(realm | ROUTER_TOPICS, kind, uri);
+                }
+            }
+            Match::Prefix | Match::Wildcard => _ = self.changing(realm),
+        }
+    }
+
+    /// Whether another shard or a live node is known to have this route.
+    pub(crate) fn is_elsewhere(&self, realm: u32, route: (RouteKind, Match, &str)) -> bool {
+        let found = elsewhere(&self.realms[realm as usize], &self.folded, route);
+        !found.nodes.is_empty() || !found.shards.without(self.me).is_empty()
+    }
+
+    /// The cached route of a topic, or `None` if sessions cannot publish to it.
+    #[inline]
+    pub fn topic(&mut self, core: &mut Core, realm: u32, topic: &str) -> Option<usize> {
+        self.find_or_resolve(core, (realm, RouteKind::Topic, topic), resolve_topic)
+    }
+
+    /// Like [`Routes::topic`], but checks the index `guess` first.
+    #[inline(always)]
+    pub fn topic_near(&mut self, core: &mut Core, realm: u32, topic: &str, guess: &mut u32) -> Option<usize> {
+        if self.cache.is_at(*guess, realm, RouteKind::Topic, topic, self.version(realm)) {
+            core.metrics.count(Counter::RouteCacheHits);
+        } else {
+            *guess = self.topic(core, realm, topic)? as u32;
+        }
+        Some(*guess as usize)
+    }
+
+    /// Like [`Routes::topic`], but includes the router's own topics.
+    #[inline]
+    pub(crate) fn any_topic(&mut self, core: &mut Core, realm: u32, topic: &str) -> Option<usize> {
+        self.topic(core, realm, topic).or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
+    }
+
+    /// The cached route of one of the router's own topics.
+    fn router_topic(&mut self, realm: u32, topic: &str) -> usize {
+        let (key, version) = (realm | ROUTER_TOPICS, self.version(realm));
+        if let Some(at) = self.cache.find(key, RouteKind::Topic, topic, version) {
+            return at;
+        }
+        let resolved = resolve_topic(&self.realms[realm as usize], &self.folded, self.me, topic);
+        self.cache.put(key, RouteKind::Topic, topic, version, resolved)
+    }
+
+    /// The cached route of one of the router's own topics, if it has subscribers.
+    pub(crate) fn subscribed_router_topic(&mut self, realm: u32, topic: &str) -> Option<usize> {
+        let at = self.router_topic(realm, topic);
+        let resolved = self.cache.get(at);
+        let subscribed_router_topic =
+            !resolved.topics.is_empty() || !resolved.shards.is_empty() || !resolved.nodes.is_empty();
+        subscribed_router_topic.then_some(at)
+    }
+
+    /// Whether one of these [`creation_topics`] or [`endings`] has subscribers.
+    pub(crate) fn is_any_heard(&mut self, realm: u32, topics: [&str; 2]) -> bool {
+        topics.into_iter().any(|topic| self.subscribed_router_topic(realm, topic).is_some())
+    }
+
+    /// The other live nodes with the route of exactly this topic.
+    pub(crate) fn nodes_with(&self, realm: u32, topic: &str) -> NodeSet {
+        elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Topic, Match::Exact, topic)).nodes
+    }
+
+    /// The other live nodes with exactly this registration.
+    pub(crate) fn holders(&self, realm: u32, policy: Match, uri: &str) -> NodeSet {
+        elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Procedure, policy, uri)).nodes
+    }
+
+    /// Those of [`Routes::holders`] whose callees share it, by ascending node.
+    pub(crate) fn sharers(&self, realm: u32, policy: Match, uri: &str) -> Vec<Sharer> {
+        resolve::sharers(&self.realms[realm as usize], &self.folded, policy, uri)
+    }
+
+    /// Calls `found` for each matching topic pattern of other shards and live nodes, for some of them twice.
+    pub(crate) fn for_each_elsewhere(&self, realm: u32, uri: &str, mut found: impl FnMut(&str)) {
+        let realm = &self.realms[realm as usize];
+        for_each_remote(realm, &self.folded, RouteKind::Topic, uri, |_, pattern, from| {
+            let nodes = from.nodes.intersection(self.folded.live);
+            if !from.shards.without(self.me).is_empty() || !nodes.is_empty() {
+                found(pattern);
+            }
+        });
+    }
+
+    /// A realm whose local topics or procedures are about to change, which invalidates its cached routes.
+    pub(crate) fn changing(&mut self, realm: u32) -> &mut Realm {
+        let realm = &mut self.realms[realm as usize];
+        realm.version += 1;
+        realm
+    }
+
+    /// The callee of a procedure and the index of its cached route, or `None` if the URI is invalid.
+    #[inline]
+    pub fn callee(&mut self, core: &mut Core, realm: u32, procedure: &str) -> Option<(Callee, usize)> {
+        let at = self.find_or_resolve(core, (realm, RouteKind::Procedure, procedure), resolve_procedure)?;
+        Some((self.cache.get(at).callee, at))
+    }
+
+    /// Like [`Routes::callee`], but checks the index `guess` first.
+    #[inline]
+    pub(crate) fn callee_near(
+        &mut self,
+        core: &mut Core,
+        realm: u32,
+        uri: &str,
+        guess: &mut u32,
+    ) -> Option<Callee> {
+        if self.cache.is_at(*guess, realm, RouteKind::Procedure, uri, self.version(realm)) {
+            core.metrics.count(Counter::RouteCacheHits);
+            return Some(self.cache.get(*guess as usize).callee);
+        }
+        let (callee, at) = self.callee(core, realm, uri)?;
+        *guess = at as u32;
+        Some(callee)
+    }
+
+    /// The other nodes whose callees share a procedure, and the number of earlier requests for them.
+    pub(crate) fn sharers_of(&mut self, core: &mut Core, realm: u32, procedure: &str) -> (Vec<Sharer>, u32) {
+        let Some((_, at)) = self.callee(core, realm, procedure) else { return (Vec::new(), 0) };
+        let resolved = self.cache.get(at);
+        resolved.turn = resolved.turn.wrapping_add(1);
+        (resolved.sharers.clone(), resolved.turn)
+    }
+
+    #[inline]
+    fn find_or_resolve(
+        &mut self,
+        core: &mut Core,
+        (realm, kind, uri): (u32, RouteKind, &str),
+        resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
+    ) -> Option<usize> {
+        let version = self.version(realm);
+        if let Some(at) = self.cache.find(realm, kind, uri, version) {
+            core.metrics.count(Counter::RouteCacheHits);
+            return Some(at);
+        }
+        self.resolve_anew(core, (realm, kind, uri), resolve)
+    }
+
+    #[inline(never)]
+    fn resolve_anew(
+        &mut self,
+        core: &mut Core,
+        (realm, kind, uri): (u32, RouteKind, &str),
+        resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
+    ) -> Option<usize> {
+        // Only the router publishes to its own topics.
+        if kind == RouteKind::Topic && (is_reserved(uri) || TOPICS.contains(&uri))
+            || !is_valid(uri, self.uri_rule(realm))
+        {
+            return None;
+        }
+        core.metrics.count(Counter::RouteCacheMisses);
+        let resolved = resolve(&self.realms[realm as usize], &self.folded, self.me, uri);
+        self.cache.fit(self.folded.len());
+        Some(self.cache.put(realm, kind, uri, self.version(realm), resolved))
+    }
+}

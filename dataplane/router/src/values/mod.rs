@@ -1,0 +1,181 @@
+//! Publications, calls and answers as passed between sessions, broker, dealer and relay. Payloads are
+//! borrowed from the buffers in which they were received.
+
+pub(crate) mod address;
+mod body;
+pub mod details;
+pub mod extra;
+pub mod mqtt;
+pub mod options;
+pub mod properties;
+
+use crate::mesh::{Caller, Terms};
+use crate::values::extra::Extra;
+use crate::values::mqtt::Delivery;
+use base::ids::{RealmId, ShardId};
+use codec::mqtt::Qos;
+use codec::wamp::encode::Field;
+use codec::wamp::{Payload, Plain, Serializer};
+
+/// Trust level of every publication (WAMP, advanced profile, "Publication Trust Levels"); nothing raises it
+/// yet.
+pub const TRUST: (&str, Field<'static>) = ("trustlevel", Field::UInt(0));
+
+/// A publication for subscribers of this shard.
+#[derive(Clone, Copy)]
+pub struct Published<'a> {
+    pub topic: &'a str,
+    pub publication: u64,
+    /// Packed audience and event details.
+    pub extra: &'a [u8],
+    pub from: Serializer,
+    pub payload: Payload<'a>,
+    /// The complete message for subscribers of exactly this topic, if it arrived as one.
+    pub encoded: Option<&'a [u8]>,
+    /// Its publisher asked for an acknowledgement, which counts as QoS 1.
+    pub(crate) is_acknowledged: bool,
+}
+
+impl<'a> Published<'a> {
+    #[inline]
+    pub fn new(
+        topic: &'a str,
+        publication: u64,
+        extra: &'a [u8],
+        from: Serializer,
+        payload: Payload<'a>,
+    ) -> Self {
+        Self { topic, publication, extra, from, payload, encoded: None, is_acknowledged: false }
+    }
+
+    /// How MQTT clients get it.
+    #[inline]
+    pub fn delivery(&self) -> Delivery<'a> {
+        let qos = if self.is_acknowledged { Qos::One } else { Qos::Zero };
+        extra::mqtt(self.extra).unwrap_or(Delivery { qos, ..Delivery::default() })
+    }
+}
+
+/// An event for subscribers of one subscription.
+#[derive(Clone, Copy)]
+pub struct Event<'a> {
+    pub subscription: u64,
+    pub publication: u64,
+    /// The topic, for subscribers of a pattern.
+    pub topic: Option<&'a str>,
+    /// Further details of the event.
+    pub extra: Option<&'a Extra<'a>>,
+    /// The event was retained by its topic.
+    pub retained: bool,
+    pub from: Serializer,
+    pub payload: Payload<'a>,
+    /// The complete WAMP message in `from`, as encoded by another node.
+    pub encoded: Option<&'a [u8]>,
+}
+
+impl<'a> Event<'a> {
+    /// One of a burst.
+    pub fn plain((subscription, from): (u64, Serializer), &Plain { id, payload }: &Plain<'a>) -> Self {
+        Self {
+            subscription,
+            publication: id,
+            topic: None,
+            extra: None,
+            retained: false,
+            from,
+            payload,
+            encoded: None,
+        }
+    }
+}
+
+/// A publication for other nodes.
+#[derive(Clone, Copy)]
+pub struct Publication<'a> {
+    pub realm: RealmId,
+    /// Subscription id of the exact topic.
+    pub subscription: u64,
+    pub published: &'a Published<'a>,
+    /// The publisher waits for the other nodes to acknowledge it.
+    pub(crate) wants_ack: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Calling<'a> {
+    pub caller: Caller,
+    pub terms: Terms,
+    /// Hash of the routing key; valid if [`Terms::KEYED`] is set.
+    pub key: u64,
+    /// Packed identity of the caller; empty if it is anonymous.
+    pub who: &'a [u8],
+    /// Packed attributes of payload passthru mode.
+    pub ppt: &'a [u8],
+    pub from: Serializer,
+    pub payload: &'a Payload<'a>,
+}
+
+/// The route a call has taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    Nowhere,
+    /// To a session of this shard.
+    Here {
+        slot: u32,
+        invocation: u64,
+    },
+    /// Waits until this procedure's REGISTERED has been sent.
+    Held(u32),
+    /// Waits until this group's REGISTERED has been sent.
+    HeldByGroup(u32),
+    /// To a callee chosen by this shard; the index of the shared call.
+    Shared(u32),
+    Shard(ShardId),
+    /// To the router itself, which queries other shards under this token.
+    Asked(u64),
+    /// To the names, locks, groups or stores of the control plane, under this number.
+    Coordination(u64),
+    /// To another node, by lane and the call's id on it.
+    Lane {
+        at: usize,
+        id: u64,
+    },
+}
+
+/// The kind of an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Answer<'a> {
+    /// A progressive result.
+    Progress,
+    Result,
+    Error(&'a str),
+}
+
+/// The answer to a call.
+#[derive(Clone, Copy, Debug)]
+pub struct Answering<'a> {
+    pub kind: Answer<'a>,
+    /// Packed attributes of payload passthru mode.
+    pub ppt: &'a [u8],
+    pub from: Serializer,
+    pub payload: &'a Payload<'a>,
+}
+
+/// What a session can and may do as a caller and a callee.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Abilities {
+    pub calls_max: u32,
+    pub invocations_max: u32,
+    pub registrations_max: u32,
+    /// May send progressive results.
+    pub gives_progress: bool,
+    /// Accepts progressive call invocations.
+    pub takes_parts: bool,
+    /// Accepts payloads in passthru mode.
+    pub takes_passthru: bool,
+    /// Accepts INTERRUPT.
+    pub is_interruptible: bool,
+    /// Wants the trust level of callers.
+    pub wants_trust: bool,
+    /// Has a connected client; otherwise it gets no calls.
+    pub is_attached: bool,
+}

@@ -1,0 +1,413 @@
+//! Parses the options and details of requests. A known key with a value of the wrong type is a protocol
+//! violation in a strict realm and ignored in a compatible one. Null counts as absent in both.
+
+use crate::mesh::{CancelMode, Terms, Wish};
+use base::ids::Match;
+use codec::wamp::encode::Field;
+use codec::wamp::{Dict, Value, message};
+use model::share::{Invoke, routing_key};
+
+/// An invalid value for a known option. The text is sent in ABORT.
+#[derive(Debug)]
+pub struct BadOption(pub String);
+
+pub fn is_text(value: &Value<'_>, text: &str) -> bool {
+    matches!(value, Value::Str(found) if **found == *text)
+}
+
+/// The options of one message.
+#[derive(Clone, Copy)]
+struct Options<'a> {
+    message: &'static str,
+    dict: &'a Dict<'a>,
+    strict: bool,
+}
+
+impl Options<'_> {
+    fn bad<T>(self, key: &str, allowed: &str) -> Result<T, BadOption> {
+        Err(BadOption(format!("{}.Options.{key} must be {allowed}", self.message)))
+    }
+
+    fn flag(self, key: &str, default: bool) -> Result<bool, BadOption> {
+        match self.dict.get(key) {
+            Some(Value::Bool(value)) => Ok(value),
+            Some(_) if self.strict => self.bad(key, "a boolean"),
+            _ => Ok(default),
+        }
+    }
+
+    /// A number; 0 if absent.
+    fn number(self, key: &str, allowed: &str) -> Result<u32, BadOption> {
+        match self.dict.get(key) {
+            Some(Value::UInt(value)) => Ok(u32::try_from(value).unwrap_or(u32::MAX)),
+            Some(_) if self.strict => self.bad(key, allowed),
+            _ => Ok(0),
+        }
+    }
+}
+
+/// Packed attributes of payload passthru mode (WAMP, advanced profile, "Payload Passthru Mode") and of
+/// payload codecs: `length u16 │ text` for each key of [`PASSTHRU`] and, if there is a codec, of [`CODEC`].
+/// Empty if neither is used.
+pub type Passthru = Vec<u8>;
+
+/// The keys of payload passthru mode; the first one is required.
+const PASSTHRU: [&str; 4] = ["ppt_scheme", "ppt_serializer", "ppt_cipher", "ppt_keyid"];
+/// The keys of the codec with which Autobahn turns a payload into one string; the first one is required.
+const CODEC: [&str; 3] = [message::CODEC, "enc_key", "enc_serializer"];
+/// Maximum length of their values, in bytes.
+const PASSTHRU_TEXT_MAX: usize = 1_024;
+const ABSENT: u16 = u16::MAX;
+/// Flag in the length of a byte string; only `enc_key` may be one.
+const BYTES: u16 = 1 << 15;
+/// Maximum length of packed attributes.
+pub(crate) const PASSTHRU_BYTES_MAX: usize = (PASSTHRU.len() + CODEC.len()) * (2 + PASSTHRU_TEXT_MAX);
+
+/// Packs the attributes without interpreting their values.
+pub fn passthru(dict: &Dict<'_>, message: &'static str, strict: bool) -> Result<Passthru, BadOption> {
+    let is_used = matches!(dict.get(PASSTHRU[0]), Some(Value::Str(scheme)) if !scheme.is_empty());
+    let has_codec = message::has_codec(dict);
+    let mut packed = Vec::new();
+    if dict.is_empty() || !is_used && !has_codec && !strict {
+        return Ok(packed);
+    }
+    let keys = PASSTHRU.into_iter().map(|key| (key, is_used));
+    for (key, is_used) in keys.chain(CODEC.into_iter().map(|key| (key, has_codec))) {
+        let value = match dict.get(key) {
+            Some(Value::Str(text)) if text.len() <= PASSTHRU_TEXT_MAX => Some((0, text.as_bytes().to_vec())),
+            Some(Value::Bin(bytes)) if key == CODEC[1] && bytes.len() <= PASSTHRU_TEXT_MAX => {
+                Some((BYTES, bytes.to_vec()))
+            }
+            // An attribute that is too long cannot be ignored: without it the payload might be misread.
+            Some(value) if strict || matches!(value, Value::Str(_) | Value::Bin(_)) => {
+                let allowed = format!("a string of at most {PASSTHRU_TEXT_MAX} bytes");
+                return Err(BadOption(format!("{message}.Options.{key} must be {allowed}")));
+            }
+            _ => None,
+        };
+        match value.filter(|_| is_used) {
+            Some((kind, bytes)) => {
+                packed.extend_from_slice(&(bytes.len() as u16 | kind).to_le_bytes());
+                packed.extend_from_slice(&bytes);
+            }
+            None if is_used || has_codec => packed.extend_from_slice(&ABSENT.to_le_bytes()),
+            None => {}
+        }
+    }
+    Ok(packed)
+}
+
+/// The option and detail that brings a request's `Idempotency-Key` to its callee.
+pub const IDEMPOTENCY_KEY: &str = "_idempotency_key";
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+/// Packed attributes that are all absent.
+const NO_ATTRIBUTES: &[u8] = &[u8::MAX; 2 * (PASSTHRU.len() + CODEC.len())];
+
+/// Packs the idempotency key of a call, if any. It follows the attributes, where older nodes ignore it.
+#[cold]
+pub fn idempotency_key(dict: &Dict<'_>) -> Passthru {
+    match dict.get(IDEMPOTENCY_KEY) {
+        Some(Value::Str(key)) if key.len() <= IDEMPOTENCY_KEY_BYTES_MAX => {
+            [NO_ATTRIBUTES, &(key.len() as u16).to_le_bytes(), key.as_bytes()].concat()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether packed attributes say something about the payload.
+pub(crate) fn is_passthru(packed: &[u8]) -> bool {
+    !packed.is_empty() && !packed.starts_with(NO_ATTRIBUTES)
+}
+
+/// All keys that [`unpacked`] reads, absent. Every build ignores bytes that follow these keys.
+pub(super) const NO_KEYS: &[u8] = &[u8::MAX; NO_ATTRIBUTES.len() + 2];
+
+/// Splits packed attributes into their keys, the bytes that would complete those, and the rest.
+pub(super) fn split_attributes(packed: &[u8]) -> (&[u8], &'static [u8], &[u8]) {
+    if let Some(rest) = packed.strip_prefix(NO_KEYS) {
+        return (&[], NO_KEYS, rest);
+    }
+    let (mut missing, mut rest) = (NO_KEYS, packed);
+    while let ([_, _, fewer @ ..], Some((length, after))) = (missing, rest.split_first_chunk()) {
+        let length = u16::from_le_bytes(*length);
+        let length = if length == ABSENT { 0 } else { length & !BYTES };
+        (missing, rest) = (fewer, after.get(length.into()..).unwrap_or_default());
+    }
+    (&packed[..packed.len() - rest.len()], missing, rest)
+}
+
+/// Unpacks the attributes. Stops early if the bytes are malformed.
+pub fn unpacked(mut packed: &[u8]) -> impl Iterator<Item = (&'static str, Field<'_>)> {
+    PASSTHRU.into_iter().chain(CODEC).chain([IDEMPOTENCY_KEY]).filter_map(move |key| {
+        let (length, rest) = packed.split_first_chunk::<2>()?;
+        let length = u16::from_le_bytes(*length);
+        if length == ABSENT {
+            packed = rest;
+            return None;
+        }
+        let (text, rest) = rest.split_at_checked((length & !BYTES).into())?;
+        packed = rest;
+        let is_text = length & BYTES == 0;
+        Some((key, if is_text { Field::Str(std::str::from_utf8(text).ok()?) } else { Field::Bin(text) }))
+    })
+}
+
+/// Reads the options of CALL except for routing keys and passthru attributes.
+#[inline]
+pub fn call_terms(dict: &Dict<'_>, strict: bool) -> Result<Terms, BadOption> {
+    if dict.is_empty() {
+        return Ok(Terms::default());
+    }
+    let options = Options { message: "CALL", dict, strict };
+    let set = |on: bool, flag: u8| if on { flag } else { 0 };
+    let flags = set(options.flag("receive_progress", false)?, Terms::RECEIVE_PROGRESS)
+        | set(options.flag("progress", false)?, Terms::PROGRESS)
+        | set(options.flag("disclose_me", false)?, Terms::DISCLOSE);
+    Ok(Terms { flags, timeout_ms: options.number("timeout", "milliseconds")?, session: 0 })
+}
+
+/// Reads the routing key of a CALL, which selects a callee of a shared registration, and whether only that
+/// callee may get the call (WAMP, advanced profile, "Sharded Registration"): flags of [`Terms`] and a hash.
+pub fn call_key(dict: &Dict<'_>, strict: bool) -> Result<(u8, u64), BadOption> {
+    let options = Options { message: "CALL", dict, strict };
+    let (mut flags, mut hash) = (0, 0);
+    for (key, value) in dict.iter() {
+        match (&*key, value) {
+            ("runmode" | "rkey" | "_routing_key", Value::Null) => {}
+            ("runmode", mode) if is_text(&mode, "partition") => flags |= Terms::PARTITION,
+            ("runmode", _) if strict => return options.bad("runmode", "\"partition\""),
+            ("_routing_key", _) if flags & Terms::KEYED != 0 => {}
+            ("rkey" | "_routing_key", value) => match key_hash(&value) {
+                Some(found) => (flags, hash) = (flags | Terms::KEYED, found),
+                None if strict => return options.bad(&key, "a string or an integer"),
+                None => {}
+            },
+            _ => {}
+        }
+    }
+    Ok((flags, hash))
+}
+
+/// The hash of a routing or resource key. An integer counts as its decimal digits.
+pub(crate) fn key_hash(value: &Value<'_>) -> Option<u64> {
+    match value {
+        Value::Str(text) => Some(routing_key(text.as_bytes())),
+        Value::UInt(number) => Some(routing_key(number.to_string().as_bytes())),
+        Value::Int(number) => Some(routing_key(number.to_string().as_bytes())),
+        _ => None,
+    }
+}
+
+/// Whether a YIELD is a progressive result.
+#[inline]
+pub fn is_progress(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOption> {
+    Options { message: "YIELD", dict, strict }.flag("progress", false)
+}
+
+/// Reads the options of REGISTER except for the matching policy.
+pub fn register_options(dict: &Dict<'_>, strict: bool) -> Result<RegisterOptions, BadOption> {
+    if dict.is_empty() {
+        return Ok(RegisterOptions::default());
+    }
+    let options = Options { message: "REGISTER", dict, strict };
+    Ok(RegisterOptions {
+        disclose_caller: options.flag("disclose_caller", false)?,
+        forward_timeout: options.flag("forward_timeout", false)?,
+        wish: Wish {
+            invoke: invoke(options)?,
+            concurrency: match options.number("concurrency", "a number from 0 on")? {
+                0 => options.number("x_concurrency", "a number from 0 on")?,
+                bound => bound,
+            },
+            force: options.flag("force_reregister", false)?,
+            prefer_local: options.flag("_prefer_local", true)?,
+        },
+    })
+}
+
+/// The invocation policy (WAMP, advanced profile, "Shared Registration").
+fn invoke(options: Options<'_>) -> Result<Invoke, BadOption> {
+    match options.dict.get("invoke") {
+        Some(Value::Str(name)) => match Invoke::named(&name) {
+            Some(invoke) => Ok(invoke),
+            // Refused even in compatible realms: another policy would send calls to the wrong callees.
+            None => options.bad("invoke", "a policy such as \"single\", \"roundrobin\" or \"random\""),
+        },
+        Some(_) if options.strict => options.bad("invoke", "a policy such as \"single\""),
+        _ => Ok(Invoke::Single),
+    }
+}
+
+/// Whether SUBSCRIBE requests the retained events of its topic.
+pub fn get_retained(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOption> {
+    Options { message: "SUBSCRIBE", dict, strict }.flag("get_retained", false)
+}
+
+/// The hash of the node key in SUBSCRIBE, if there is one.
+pub fn node_key(dict: &Dict<'_>, strict: bool) -> Result<Option<u64>, BadOption> {
+    match dict.get("nkey") {
+        Some(Value::Str(text)) => Ok(Some(key_number(text.as_bytes()))),
+        Some(_) if strict => Options { message: "SUBSCRIBE", dict, strict }.bad("nkey", "a string"),
+        _ => Ok(None),
+    }
+}
+
+/// The matching policy of SUBSCRIBE or REGISTER.
+pub fn policy(options: &Dict<'_>, message: &str, strict: bool) -> Result<Match, BadOption> {
+    match options.get("match") {
+        Some(Value::Str(name)) if *name == *"exact" => Ok(Match::Exact),
+        Some(Value::Str(name)) if *name == *"prefix" => Ok(Match::Prefix),
+        Some(Value::Str(name)) if *name == *"wildcard" => Ok(Match::Wildcard),
+        // Other names are refused even in compatible realms, because another policy would deliver the wrong
+        // events.
+        Some(value) if strict || matches!(value, Value::Str(_)) => {
+            Err(BadOption(format!("{message}.Options.match must be \"exact\", \"prefix\" or \"wildcard\"")))
+        }
+        _ => Ok(Match::Exact),
+    }
+}
+
+/// CANCEL.Options.mode; `killnowait` by default.
+pub fn cancel_mode(dict: &Dict<'_>, strict: bool) -> Result<CancelMode, BadOption> {
+    let Some(value) = dict.get("mode") else { return Ok(CancelMode::KillNoWait) };
+    let modes = [CancelMode::Skip, CancelMode::Kill, CancelMode::KillNoWait];
+    match modes.into_iter().find(|mode| is_text(&value, mode.name())) {
+        None if strict => {
+            let text = "CANCEL.Options.mode must be \"skip\", \"kill\" or \"killnowait\"";
+            Err(BadOption(text.to_owned()))
+        }
+        mode => Ok(mode.unwrap_or(CancelMode::KillNoWait)),
+    }
+}
+
+/// The options of REGISTER except for the matching policy.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RegisterOptions {
+    /// Every INVOCATION discloses the caller.
+    pub disclose_caller: bool,
+    /// INVOCATION contains the call's timeout.
+    pub forward_timeout: bool,
+    pub wish: Wish,
+}
+
+/// Number of bits of a node key that are reported to other shards and nodes.
+pub(crate) const KEY_BITS: u32 = 48;
+
+/// The hash of a node key, equal on all nodes.
+pub(crate) fn key_number(text: &[u8]) -> u64 {
+    routing_key(text) & ((1 << KEY_BITS) - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codec::wamp::{Message, Serializer, decode};
+
+    fn with<T>(options: &str, read: impl FnOnce(&Dict<'_>) -> T) -> T {
+        let call = format!("[48, 1, {options}, \"a.b\"]");
+        match decode(Serializer::Json, call.as_bytes()).expect("a message") {
+            Message::Call { options, .. } => read(&options),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn passthru_attributes_come_back_as_they_were() {
+        let text = r#"{"ppt_scheme": "mqtt", "ppt_keyid": "k", "ppt_serializer": "native", "other": 1}"#;
+        let packed = with(text, |dict| passthru(dict, "CALL", true)).unwrap();
+        let all: Vec<_> = unpacked(&packed).collect();
+        let text = |key, text| (key, Field::Str(text));
+        assert_eq!(
+            all,
+            [text("ppt_scheme", "mqtt"), text("ppt_serializer", "native"), text("ppt_keyid", "k")]
+        );
+        // Other nodes read it.
+        assert_eq!(packed, b"\x04\0mqtt\x06\0native\xff\xff\x01\0k");
+        assert!(packed.len() <= PASSTHRU_BYTES_MAX);
+        for strict in [false, true] {
+            let read = |text: &str| with(text, |dict| passthru(dict, "CALL", strict));
+            assert!(read(r#"{"ppt_keyid": "k"}"#).unwrap().is_empty());
+            assert!(read(r#"{"ppt_scheme": "", "ppt_cipher": null}"#).unwrap().is_empty());
+            let long = format!(r#"{{"ppt_scheme": "x", "ppt_cipher": "{}"}}"#, "c".repeat(1_025));
+            assert!(read(&long).is_err());
+            for wrong in
+                [r#"{"ppt_scheme": 1}"#, r#"{"ppt_keyid": []}"#, r#"{"ppt_scheme": "x", "ppt_cipher": 1}"#]
+            {
+                let packed = read(wrong);
+                assert_eq!(packed.is_err(), strict, "{wrong}");
+                assert!(packed.is_err() || unpacked(&packed.unwrap()).all(|(key, _)| key == "ppt_scheme"));
+            }
+        }
+        for cut in 0..packed.len() {
+            assert!(unpacked(&packed[..cut]).count() <= 3);
+        }
+    }
+
+    #[test]
+    fn attributes_of_a_codec_follow_those_of_payload_passthru_mode() {
+        for strict in [false, true] {
+            let packed = |text: &str| with(text, |dict| passthru(dict, "CALL", strict)).unwrap();
+            let alone = packed(r#"{"enc_algo": "cryptobox", "enc_key": "\u0000AQI="}"#);
+            assert_eq!(alone, b"\xff\xff\xff\xff\xff\xff\xff\xff\x09\0cryptobox\x02\x80\x01\x02\xff\xff");
+            let all: Vec<_> = unpacked(&alone).collect();
+            assert_eq!(all, [("enc_algo", Field::Str("cryptobox")), ("enc_key", Field::Bin(&[1, 2]))]);
+            let both = packed(r#"{"enc_algo": "x", "enc_serializer": "json", "ppt_scheme": "y"}"#);
+            let keys: Vec<_> = unpacked(&both).map(|(key, _)| key).collect();
+            assert_eq!(keys, ["ppt_scheme", "enc_algo", "enc_serializer"]);
+            assert!(packed(r#"{"enc_serializer": "json"}"#).is_empty());
+        }
+    }
+
+    #[test]
+    fn wrong_types_are_refused_in_strict_realms_only() {
+        let text = r#"{"receive_progress": true, "timeout": 1500, "disclose_me": true}"#;
+        let terms = with(text, |dict| call_terms(dict, true)).unwrap();
+        assert_eq!((terms.timeout_ms, terms.flags), (1_500, Terms::RECEIVE_PROGRESS | Terms::DISCLOSE));
+        let wrong = r#"{"progress": 1, "timeout": "soon"}"#;
+        assert_eq!(with(wrong, |dict| call_terms(dict, false)).unwrap(), Terms::default());
+        assert!(with(wrong, |dict| call_terms(dict, true)).is_err());
+        let long = with(r#"{"timeout": 99999999999}"#, |dict| call_terms(dict, true)).unwrap();
+        assert_eq!(long.timeout_ms, u32::MAX);
+    }
+
+    #[test]
+    fn sharing_options_are_read() {
+        let text =
+            r#"{"invoke": "qlls", "x_concurrency": 3, "force_reregister": true, "_prefer_local": false}"#;
+        let wish = with(text, |dict| register_options(dict, true)).unwrap().wish;
+        let expected =
+            Wish { invoke: Invoke::LeastLoadedSample, concurrency: 3, force: true, prefer_local: false };
+        assert_eq!(wish, expected);
+        assert!(with("{}", |dict| register_options(dict, true)).unwrap().wish.is_direct());
+        for strict in [false, true] {
+            assert!(with(r#"{"invoke": "all"}"#, |dict| register_options(dict, strict)).is_err());
+            let odd = with(r#"{"invoke": 3, "concurrency": -1}"#, |dict| register_options(dict, strict));
+            assert_eq!(odd.is_err(), strict);
+        }
+    }
+
+    #[test]
+    fn routing_keys_are_text_or_numbers() {
+        let read = |text: &str, strict| with(text, |dict| call_key(dict, strict));
+        let key = read(r#"{"runmode": "partition", "rkey": "a"}"#, true).unwrap();
+        assert_eq!(key, (Terms::KEYED | Terms::PARTITION, routing_key(b"a")));
+        assert_eq!(read(r#"{"_routing_key": 12}"#, true).unwrap(), (Terms::KEYED, routing_key(b"12")));
+        assert_eq!(read(r#"{"rkey": -1}"#, true).unwrap(), (Terms::KEYED, routing_key(b"-1")));
+        for odd in [r#"{"rkey": [1]}"#, r#"{"runmode": "all"}"#] {
+            assert!(read(odd, true).is_err());
+            assert_eq!(read(odd, false).unwrap(), (0, 0));
+        }
+    }
+
+    #[test]
+    fn cancel_modes_are_read_by_name() {
+        for mode in [CancelMode::Skip, CancelMode::Kill, CancelMode::KillNoWait] {
+            let read = with(&format!(r#"{{"mode": "{}"}}"#, mode.name()), |dict| cancel_mode(dict, true));
+            assert_eq!(read.unwrap(), mode);
+            assert_eq!(CancelMode::from_number(mode as u8), Some(mode));
+        }
+        assert_eq!(with("{}", |dict| cancel_mode(dict, true)).unwrap(), CancelMode::KillNoWait);
+        assert!(with(r#"{"mode": "x"}"#, |dict| cancel_mode(dict, true)).is_err());
+        assert_eq!(CancelMode::from_number(3), None);
+    }
+}

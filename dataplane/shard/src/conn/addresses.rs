@@ -1,0 +1,87 @@
+//! Limits on the connections of one address.
+
+use crate::conn::Conn;
+use crate::conn::conns::Conns;
+use crate::usage::{Place, Subject};
+use identity::Origin;
+use model::metrics::Counter;
+use router::core::Core;
+use std::collections::BTreeMap;
+
+/// The connections that count against a limit of their address, by slot.
+#[derive(Debug, Default)]
+pub(crate) struct Addresses {
+    connections: BTreeMap<u32, Place>,
+    logins: BTreeMap<u32, Place>,
+    /// The peers of connections whose origin is that of a forwarded request.
+    pub(super) proxies: BTreeMap<u32, Origin>,
+}
+
+impl Conns {
+    /// Whether a connection that was just accepted may stay. Behind a proxy, the client's address is counted
+    /// when it comes with the first bytes.
+    pub(crate) fn admit_peer(&mut self, core: &mut Core, conn: &Conn) -> bool {
+        let listener = &self.config.listeners[usize::from(conn.listener)];
+        match conn.origin {
+            origin if !listener.proxy_protocol && super::forwarded::is_proxy(listener, origin) => true,
+            origin if !listener.proxy_protocol => self.admit_address(core, conn.id.slot, origin),
+            Origin::Ip(address) if !listener.trusts_proxy(address) => {
+                core.metrics.count(Counter::ProxyHeadersRefused);
+                self.log_refusal(core, conn.origin, &"it is not in listener.proxy_from");
+                false
+            }
+            _ => true,
+        }
+    }
+
+    /// Counts a new connection. Returns false if its address has too many, and logs that.
+    pub(crate) fn admit_address(&mut self, core: &mut Core, slot: u32, origin: Origin) -> bool {
+        let Some(network) = origin.network() else { return true };
+        let limits = &core.config.limits;
+        let take = |subject, max: u32, refusal| {
+            let place = (max > 0).then(|| self.config.usage.take(core.now, subject));
+            if place.as_ref().is_some_and(|place| place.exceeds(max)) { Err(refusal) } else { Ok(place) }
+        };
+        let connection = take(
+            Subject::Connections(network),
+            limits.address_connections_max,
+            (Counter::LimitedAddressConnections, "it has reached limits.address_connections_max"),
+        );
+        let login = take(
+            Subject::Logins(network),
+            limits.address_logins_max,
+            (Counter::LimitedAddressLogins, "it has reached limits.address_logins_max"),
+        );
+        match (connection, login) {
+            (Ok(connection), Ok(login)) => {
+                self.addresses.connections.extend(connection.map(|place| (slot, place)));
+                self.addresses.logins.extend(login.map(|place| (slot, place)));
+                true
+            }
+            (Err((counter, reason)), _) | (_, Err((counter, reason))) => {
+                core.metrics.count(counter);
+                core.metrics.count(Counter::ConnectionsRefused);
+                self.log_refusal(core, origin, &reason);
+                false
+            }
+        }
+    }
+
+    /// Stops counting a connection as a pending login.
+    pub(crate) fn uncount_login(&mut self, slot: u32) {
+        self.logins -= 1;
+        self.credentials.remove(&slot);
+        self.addresses.logins.remove(&slot);
+    }
+}
+
+impl Addresses {
+    pub fn closed(&mut self, slot: u32) {
+        self.connections.remove(&slot);
+        self.proxies.remove(&slot);
+    }
+
+    pub fn len(&self) -> usize {
+        self.connections.len() + self.logins.len() + self.proxies.len()
+    }
+}

@@ -1,0 +1,171 @@
+//! Connections with TLS: what is received is decrypted before anything else sees it, and what is sent is
+//! encrypted when the driver takes it.
+
+use crate::conn::conns::Conns;
+use crate::conn::{Conn, Phase, mqtt};
+use crate::output::Output;
+use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
+use codec::transport::rawsocket;
+use identity::ConnId;
+use router::core::Core;
+use router::core::pool::{Segment, SendBuf};
+use std::time::Duration;
+
+/// Output that is encrypted at once; the rest follows when this was sent.
+pub(crate) const SEAL_BYTES: usize = 256 << 10;
+/// Estimated cost of the answer to a client's handshake.
+const GREETING_NS: usize = 200_000;
+/// How long a client that has closed its end of TLS may take to close the connection.
+const END_TIME: Duration = Duration::from_secs(1);
+
+/// Fatal alert `handshake_failure` (RFC 8446, 6.2), for clients that speak TLS where it is not spoken.
+const ALERT: [u8; 7] = [21, 3, 1, 0, 2, 2, 40];
+/// For clients that speak HTTP where TLS is spoken.
+const NO_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 46\r\n\
+    Connection: close\r\n\r\nThis port speaks TLS: use wss:// or https://.\n";
+
+impl Conn {
+    /// What TLS tells of the client, for login: its certificate, the name it asked for, the channel binding.
+    /// `None` without TLS, and for transports made of HTTP requests.
+    pub fn tls_identity(&self) -> Option<TlsIdentity> {
+        self.tls.as_ref()?.identity()
+    }
+
+    /// Whether the driver should take something to send.
+    #[inline]
+    pub fn wants_send(&self) -> bool {
+        let has_output = !self.out.is_empty();
+        self.tls.as_ref().map_or(has_output, |tls| tls.wants_send(has_output))
+    }
+
+    /// Tells the client that nothing follows. Returns true if that has yet to be sent.
+    #[cold]
+    pub fn end_tls(&mut self) -> bool {
+        self.tls.as_mut().is_some_and(|tls| tls.close())
+    }
+
+    /// The client has closed its end of TLS and had time to close the connection.
+    pub fn has_left_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_ended())
+    }
+
+    /// Encrypts output if the connection has TLS.
+    pub fn seal(&mut self, core: &mut Core, buf: SendBuf) -> SendBuf {
+        match &mut self.tls {
+            Some(tls) => seal(tls, core, buf),
+            None => buf,
+        }
+    }
+}
+
+pub(crate) fn seal(tls: &mut ClientTls, core: &mut Core, buf: SendBuf) -> SendBuf {
+    if tls.is_offloaded() && tls.passes(buf.bytes()) {
+        return buf;
+    }
+    let mut sealed = core.pool.buffer();
+    tls.seal(buf.segments.iter().map(Segment::as_slice), &mut sealed);
+    core.pool.recycle(buf);
+    let mut buf = core.pool.send_buf();
+    buf.segments.push(Segment::Owned(sealed));
+    buf
+}
+
+impl Conns {
+    pub(crate) fn tls_of(&mut self, id: ConnId) -> Option<&mut ClientTls> {
+        self.get(id)?.tls.as_deref_mut()
+    }
+
+    /// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
+    pub(crate) fn begin_tls(&mut self, core: &Core, conn: &mut Conn) -> bool {
+        let Some(config) = self.config.tls.of(usize::from(conn.listener)) else { return true };
+        let for_kernel = self.config.listeners[usize::from(conn.listener)].tls_kernel;
+        let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
+        match tls {
+            Ok(tls) => {
+                conn.tls = Some(Box::new(tls));
+                true
+            }
+            Err(error) => {
+                self.log_refusal(core, conn.origin, &error);
+                false
+            }
+        }
+    }
+
+    /// Decrypts received bytes and appends what the client said to `plain`. False: the connection has broken
+    /// after its handshake.
+    pub(crate) fn decrypt(
+        &mut self,
+        core: &mut Core,
+        id: ConnId,
+        bytes: &mut [u8],
+        plain: &mut Vec<u8>,
+    ) -> bool {
+        let slot = id.slot;
+        let conn = self.at(slot);
+        if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+            return true;
+        }
+        let bytes = match !conn.proxy_header_read && self.listener(slot).proxy_protocol {
+            true => match self.read_proxy_header(core, slot, bytes) {
+                Some(rest) => rest,
+                None => return true,
+            },
+            false => bytes,
+        };
+        let conn = self.at(slot);
+        let Some(tls) = &mut conn.tls else { return true };
+        let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());
+        let received = tls.receive(bytes, plain);
+        let is_ended = tls.is_ended();
+        if was_greeting && tls.wants_send(false) {
+            core.budget.spend(GREETING_NS);
+        }
+        match received {
+            Ok(()) => {}
+            Err(refusal) if was_greeting => {
+                self.refuse_tls(core, slot, &refusal, bytes);
+                return true;
+            }
+            Err(_) => return false,
+        }
+        let wants_offload = was_greeting && tls.wants_offload();
+        // Bytes after the last record must not extend the deadline.
+        if is_ended && !was_ended {
+            conn.end_tls();
+            self.set_deadline(core, slot, END_TIME);
+        }
+        if wants_offload {
+            self.outputs.push_back(Output::OffloadTls(id));
+        }
+        if self.at(slot).wants_send() {
+            self.mark_dirty(slot);
+        }
+        true
+    }
+
+    #[cold]
+    fn refuse_tls(&mut self, core: &mut Core, slot: u32, refusal: &TlsRefusal, bytes: &[u8]) {
+        self.refused(core, slot, refusal);
+        if *refusal == TlsRefusal::NoTls {
+            self.at(slot).tls = None;
+            if !matches!(bytes.first(), Some(&(rawsocket::MAGIC | mqtt::CONNECT))) {
+                self.push_bytes(core, slot, NO_TLS);
+            }
+        }
+        self.close(core, slot, 1002);
+    }
+
+    /// Refuses a client that speaks TLS to a listener without it. Returns false if it does not.
+    #[inline]
+    pub(crate) fn refuses_hello(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) -> bool {
+        let conn = self.at(slot);
+        let is_hello = bytes.first() == Some(&HELLO) && conn.handshake.is_empty() && conn.tls.is_none();
+        if is_hello {
+            self.refused(core, slot, &"it speaks TLS, which this listener does not: set tls_certificate");
+            self.push_bytes(core, slot, &ALERT);
+            self.close(core, slot, 1002);
+        }
+        is_hello
+    }
+}

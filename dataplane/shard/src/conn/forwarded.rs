@@ -1,0 +1,70 @@
+//! Clients behind the HTTP proxies of `listener.trusted_proxies`.
+//!
+//! A proxy sends the requests of many clients on one connection, so its origin is the current request's.
+
+use crate::conn::Conn;
+use crate::conn::conns::Conns;
+use codec::transport::forwarded;
+use codec::transport::proxy::Source;
+use identity::Origin;
+use model::config::Listener;
+use model::security::Network;
+use router::core::Core;
+use std::net::{IpAddr, Ipv4Addr};
+
+impl Conns {
+    /// Sets the origin of a connection by the head of a request, if a trusted proxy has sent it. Returns
+    /// whether one has.
+    #[inline]
+    pub(crate) fn follow_proxy(&mut self, slot: u32, head: &[u8]) -> bool {
+        let Conn { listener, origin, .. } = *self.peek(slot);
+        let listener = &self.config.listeners[usize::from(listener)];
+        if listener.trusted_proxies.is_empty() {
+            return false;
+        }
+        let peer = self.addresses.proxies.get(&slot).copied().unwrap_or(origin);
+        if !is_proxy(listener, peer) {
+            return false;
+        }
+        self.addresses.proxies.insert(slot, peer);
+        self.at(slot).origin = match forwarded::source(head, |hop| trusts(listener, hop)) {
+            Source::Client(ip) => ip.into(),
+            Source::Hidden => Origin::Hidden,
+            Source::Proxy => peer,
+        };
+        true
+    }
+
+    /// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
+    pub(crate) fn admit_forwarded(&mut self, core: &mut Core, slot: u32, head: &[u8]) -> bool {
+        let is_forwarded = self.follow_proxy(slot, head);
+        let origin = self.at(slot).origin;
+        !is_forwarded || self.admit_address(core, slot, origin)
+    }
+
+    /// Makes a connection its proxy's again.
+    pub(crate) fn forget_forwarded(&mut self, slot: u32) {
+        if let Some(peer) = self.addresses.proxies.remove(&slot) {
+            self.at(slot).origin = peer;
+        }
+    }
+
+    /// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
+    pub(crate) fn admit_unless_proxy(&mut self, core: &mut Core, slot: u32) -> bool {
+        let conn = self.at(slot);
+        let origin = conn.origin;
+        is_proxy(self.listener(slot), origin) || self.admit_address(core, slot, origin)
+    }
+}
+
+pub(super) fn is_proxy(listener: &Listener, peer: Origin) -> bool {
+    match peer {
+        Origin::Ip(ip) => trusts(listener, ip),
+        Origin::Unix { .. } => trusts(listener, Ipv4Addr::LOCALHOST.into()),
+        Origin::Hidden | Origin::Page(_) => false,
+    }
+}
+
+fn trusts(listener: &Listener, address: IpAddr) -> bool {
+    listener.trusted_proxies.iter().any(|text| text.parse::<Network>().is_ok_and(|it| it.contains(address)))
+}

@@ -1,0 +1,285 @@
+//! Queues messages within the limits for slow receivers, closes connections, and checks the node's limits.
+
+use crate::config::ShardConfig;
+use crate::conn::conns::Conns;
+use crate::conn::ready::Ready;
+use crate::conn::{Conn, Phase};
+use crate::output::Output;
+use base::limits::LOGIN_PLACE_BYTES;
+use bytes::Bytes;
+use codec::transport::{FrameKind, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame, write_message};
+use codec::wamp::Serializer;
+use identity::ConnId;
+use model::config::SlowPolicy;
+use model::metrics::Counter;
+use router::core::Core;
+use std::time::Duration;
+
+/// How long a closing connection may take to read what is queued, and then to close its end.
+const FLUSH_TIME: Duration = Duration::from_secs(3);
+const LINGER_TIME: Duration = Duration::from_secs(1);
+
+/// What to do with a message when its receiver is slow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Class {
+    /// Dropped according to the slow-receiver policy.
+    Event,
+    /// Refused when the queue is full, which fails the call.
+    Invocation,
+    /// Never dropped; if there is no room, the session is closed.
+    Reply,
+}
+
+/// The result of queuing a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Queued {
+    Yes,
+    /// Longer than the peer accepts.
+    TooLarge,
+    /// No room. Lost events have been counted.
+    Full,
+    /// The receiver's serializer cannot express the payload.
+    Untranslatable,
+    /// No room; the connection is closed after the current input.
+    Overflow,
+}
+
+/// The state that queuing changes, borrowed separately from the connections.
+pub(crate) struct Queues<'a> {
+    pub core: &'a mut Core,
+    pub config: &'a ShardConfig,
+    pub ready: &'a mut Ready,
+    pub overflowed: &'a mut Vec<ConnId>,
+    pub queued_bytes: &'a mut usize,
+    pub kept_bytes: &'a mut usize,
+}
+
+impl Queues<'_> {
+    /// The length up to which a queue takes everything.
+    #[inline]
+    pub fn queue_max(&self) -> usize {
+        self.core.config.slow_receiver.queue_max as usize
+    }
+
+    /// Queues an encoded message.
+    #[inline]
+    pub fn push(&mut self, conn: &mut Conn, class: Class, message: &[u8]) -> Queued {
+        let bytes = message.len() + HEADER_BYTES_MAX;
+        match self.make_room(conn, class, message.len(), bytes) {
+            Queued::Yes => {}
+            refused => return refused,
+        }
+        let (framing, serializer) = (conn.framing, conn.serializer);
+        let queued = conn.out.append(&mut self.core.pool, |out| {
+            out.reserve(bytes);
+            write_message(framing, serializer, message, out);
+        });
+        self.queued(conn, class, queued)
+    }
+
+    /// Queues a message that `write` encodes directly into the queue.
+    #[inline]
+    pub fn push_with(
+        &mut self,
+        conn: &mut Conn,
+        class: Class,
+        write: impl FnOnce(Serializer, &mut Vec<u8>),
+    ) -> Queued {
+        let (framing, serializer) = (conn.framing, conn.serializer);
+        let message_max = conn.peer_message_max as usize;
+        let room = self.queue_max().saturating_sub(conn.out.bytes());
+        let mut refused = None;
+        let queued = conn.out.append(&mut self.core.pool, |out| {
+            let start = out.len();
+            out.extend_from_slice(&[0; HEADER_ROOM]);
+            write(serializer, out);
+            let message = &out[start + HEADER_ROOM..];
+            if message.len() > message_max || message.len() + HEADER_BYTES_MAX > room {
+                refused = Some(message.to_vec());
+                out.truncate(start);
+            } else {
+                finish_frame(framing, serializer, start, out);
+            }
+        });
+        match refused {
+            None => self.queued(conn, class, queued),
+            Some(message) => self.push(conn, class, &message),
+        }
+    }
+
+    /// Queues the complete frame of a large event, shared with other receivers.
+    pub fn push_shared(&mut self, conn: &mut Conn, frame: Bytes, message_bytes: usize) -> Queued {
+        let bytes = frame.len();
+        match self.make_room(conn, Class::Event, message_bytes, bytes) {
+            Queued::Yes => {}
+            refused => return refused,
+        }
+        conn.out.append_shared(&mut self.core.pool, frame);
+        self.queued(conn, Class::Event, bytes)
+    }
+
+    #[inline]
+    fn queued(&mut self, conn: &mut Conn, class: Class, bytes: usize) -> Queued {
+        *self.queued_bytes += bytes;
+        if class == Class::Event {
+            conn.out.note_event();
+        }
+        self.core.metrics.count(Counter::MessagesSent);
+        if !conn.dirty {
+            conn.dirty = true;
+            self.ready.push(conn.id.slot);
+        }
+        Queued::Yes
+    }
+
+    /// Whether a message, whose frame has `bytes` bytes, can be queued. Makes room for it if need be.
+    #[inline]
+    pub fn make_room(&mut self, conn: &mut Conn, class: Class, message_bytes: usize, bytes: usize) -> Queued {
+        if message_bytes > conn.peer_message_max as usize {
+            Queued::TooLarge
+        } else if conn.out.bytes() + bytes > self.queue_max() {
+            self.handle_full_queue(conn, class, bytes)
+        } else {
+            Queued::Yes
+        }
+    }
+
+    /// Handles a full queue according to the message's class and the configured policy.
+    #[cold]
+    fn handle_full_queue(&mut self, conn: &mut Conn, class: Class, bytes: usize) -> Queued {
+        let queue_max = self.queue_max();
+        let queued = match (class, self.core.config.slow_receiver.policy) {
+            (Class::Reply, _) => {
+                let own = self.core.replies_max();
+                let most = if conn.is_detached() { own } else { own.max(self.core.kept_bytes_max()) };
+                if conn.out.bytes() + bytes > most { Queued::Overflow } else { Queued::Yes }
+            }
+            (Class::Invocation, _) => Queued::Full,
+            (Class::Event, SlowPolicy::Close) => Queued::Overflow,
+            (Class::Event, SlowPolicy::DropOldest) => {
+                let before = conn.out.bytes();
+                let keep = (queue_max - queue_max / 4).saturating_sub(bytes);
+                let dropped = conn.drop_oldest(keep);
+                *self.queued_bytes = *self.queued_bytes + conn.out.bytes() - before;
+                let fits = conn.out.bytes() + bytes <= queue_max;
+                self.core.metrics.add(Counter::DroppedSlow, dropped.events + u64::from(!fits));
+                conn.add_losses(u64::from(!fits));
+                if fits { Queued::Yes } else { Queued::Full }
+            }
+        };
+        if queued == Queued::Overflow {
+            self.overflowed.push(conn.id);
+        }
+        queued
+    }
+}
+
+impl Conns {
+    /// Closes a connection without a session after its queue has been sent.
+    pub(crate) fn close(&mut self, core: &mut Core, slot: u32, close_code: u16) {
+        let conn = self.at(slot);
+        if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+            return;
+        }
+        conn.note_close(close_code);
+        self.login_failed(core, slot);
+        let conn = self.at(slot);
+        let closes = conn.framing.is_websocket() && conn.phase != Phase::Opening;
+        conn.phase = Phase::Flushing;
+        conn.handshake = Vec::new();
+        if closes {
+            let code = close_code.to_be_bytes();
+            self.push_control(core, slot, FrameKind::Close, &code);
+        }
+        self.set_deadline(core, slot, FLUSH_TIME);
+        self.mark_dirty(slot);
+    }
+
+    /// Counts a pending login that ends without a session.
+    pub(crate) fn login_failed(&mut self, core: &mut Core, slot: u32) {
+        let conn = self.at(slot);
+        if conn.phase.is_login() {
+            core.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
+            self.uncount_login(slot);
+        }
+    }
+
+    /// Gives the peer a moment to close its end first, after everything was sent.
+    pub(crate) fn linger(&mut self, core: &Core, slot: u32) {
+        self.at(slot).phase = Phase::Lingering;
+        self.set_deadline(core, slot, LINGER_TIME);
+    }
+
+    /// Frees the slot of a connection and closes its socket.
+    pub fn remove(&mut self, core: &mut Core, slot: u32) {
+        self.login_failed(core, slot);
+        let conn = self.slots[slot as usize].take().expect("the slot is occupied");
+        self.len -= 1;
+        self.watches.remove(&slot);
+        _ = self.end_long_batch(core, slot);
+        self.addresses.closed(slot);
+        if conn.away.is_none() {
+            self.by_listener[usize::from(conn.listener)] -= u32::from(!conn.is_hosted());
+        } else {
+            self.seated -= 1;
+        }
+        self.queued_bytes -= conn.held_bytes();
+        core.partial_bytes -= conn.partial_bytes as usize;
+        self.login_places -= u32::from(conn.login_places);
+        self.context_bytes -= conn.context_bytes();
+        if conn.transport_kind().is_none() && !conn.is_hosted() {
+            self.outputs.push_back(Output::Close(conn.id));
+        }
+        self.ended_transports.extend(conn.http_end(false));
+    }
+
+    /// Updates the number of bytes buffered for a connection's incomplete message, or request (`http`).
+    /// Pausing does not help against too many of them, since none could complete. So beyond half of the
+    /// memory this returns false, and the caller must refuse the connection.
+    #[inline]
+    pub(crate) fn hold_partial(&mut self, core: &mut Core, id: ConnId, http: usize) -> bool {
+        let Some(conn) = self.get(id) else { return true };
+        let framed = match &conn.framer {
+            Some(framer) => framer.buffered_bytes(),
+            None => conn.mqtt.as_ref().map_or_else(|| conn.handshake.len(), |mqtt| mqtt.buffered_bytes()),
+        };
+        let held = framed + http + conn.postpone.as_ref().map_or(0, |bytes| bytes.len());
+        let before = std::mem::replace(&mut conn.partial_bytes, held as u32) as usize;
+        if held == before && conn.login_places == 0 {
+            return true;
+        }
+        let is_crowded = held > LOGIN_PLACE_BYTES && conn.phase.is_login() || conn.login_places > 0;
+        core.partial_bytes = core.partial_bytes + held - before;
+        let has_place = !is_crowded || self.take_login_places(core, id.slot, held);
+        let fits = core.partial_bytes as u64 <= core.config.memory_max / 2;
+        has_place && (held <= before || fits)
+    }
+
+    /// A pending login that buffers more than [`LOGIN_PLACE_BYTES`] takes up additional login places, so that
+    /// clients before login never use more memory in total than the limit on logins allows. Half of the
+    /// places stay reserved for the others. Returns false if not enough places are left.
+    #[cold]
+    fn take_login_places(&mut self, core: &Core, slot: u32, held: usize) -> bool {
+        let conn = self.at(slot);
+        let wanted = if conn.phase.is_login() { held.saturating_sub(1) / LOGIN_PLACE_BYTES } else { 0 };
+        let before = std::mem::replace(&mut conn.login_places, wanted as u16);
+        self.login_places = self.login_places + wanted as u32 - u32::from(before);
+        let room = core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32);
+        let is_more = wanted > usize::from(before);
+        !is_more || self.login_places <= room / 2 && self.logins + self.login_places <= room
+    }
+
+    /// Why this shard can accept no further connection on a listener, if one of its limits is reached.
+    pub fn has_no_room(&self, core: &Core, listener: usize) -> Option<&'static str> {
+        let share = |max: u32| max.div_ceil(core.config.shards as u32);
+        if self.by_listener.iter().sum::<u32>() >= share(self.config.descriptors) {
+            Some("the process has reached its limit of open files: raise it (ulimit -n, LimitNOFILE=)")
+        } else if self.by_listener[listener] >= share(self.config.listeners[listener].connections_max) {
+            Some("the listener has reached its limit of connections")
+        } else if self.logins + self.login_places >= share(core.config.limits.logins_pending_max) {
+            Some("too many logins are pending")
+        } else {
+            None
+        }
+    }
+}

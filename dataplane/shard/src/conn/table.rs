@@ -1,0 +1,90 @@
+//! Describes sessions and their connections to the router.
+
+use crate::conn::conns::Conns;
+use crate::conn::{Conn, Phase};
+use codec::transport::Framing;
+use codec::wamp::{OwnedValue, Serializer};
+use router::sessions::{Refusal, SessionInfo, SessionTable};
+use std::collections::BTreeMap;
+
+impl SessionTable for Conns {
+    fn slots_len(&self) -> usize {
+        self.slots.len()
+    }
+
+    fn count(&self) -> u32 {
+        self.sessions
+    }
+
+    fn ids(&self) -> &BTreeMap<u64, u32> {
+        &self.ids
+    }
+
+    fn info(&self, slot: u32) -> Option<SessionInfo<'_>> {
+        let conn = self.slots.get(slot as usize)?.as_deref()?;
+        let session = conn.session.as_deref()?;
+        Some(SessionInfo {
+            id: session.id,
+            realm: session.realm,
+            is_open: conn.phase == Phase::Open,
+            identity: &session.identity,
+            origin: conn.origin,
+            client_id: conn.mqtt.as_ref().map(|mqtt| &*mqtt.client_id),
+            details: &session.details,
+            off: session.rules.off,
+            serializer: conn.serializer,
+            wants_trust_level: conn.wants_trust_level,
+        })
+    }
+
+    fn transport(&self, slot: u32) -> Vec<(String, OwnedValue)> {
+        transport_details(self.peek(slot))
+    }
+
+    fn set_details(&mut self, slot: u32, details: Vec<(String, OwnedValue)>) {
+        self.session(slot).details = details;
+    }
+
+    fn outdate_rules(&mut self, slot: u32) {
+        let session = self.session(slot);
+        (session.rules_at, session.unrestricted_at) = (0, 0);
+    }
+
+    fn refusals(&self) -> impl Iterator<Item = &Refusal> {
+        self.refusals.recent()
+    }
+}
+
+pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
+    if let Some(mqtt) = &conn.mqtt {
+        let transport: [(&str, OwnedValue); 6] = [
+            ("type", if conn.framing.is_websocket() { "mqtt-websocket" } else { "mqtt" }.into()),
+            ("serializer", "bytes".into()),
+            ("peer", conn.origin.to_string().into()),
+            ("version", mqtt.version.name().into()),
+            ("client_id", (&*mqtt.client_id).into()),
+            ("keep_alive", u64::from(mqtt.keep_alive_s).into()),
+        ];
+        return transport.map(|(key, value)| (key.to_owned(), value)).into();
+    }
+    let transport = match (conn.transport_kind(), conn.shown_framing()) {
+        _ if conn.is_hosted() => "gateway",
+        (Some(kind), _) => kind.name(),
+        (None, Framing::RawSocket) => "rawsocket",
+        (None, _) => "websocket",
+    };
+    let transport: [(&str, OwnedValue); 3] = [
+        ("type", transport.into()),
+        ("serializer", serializer_name(conn.serializer).into()),
+        ("peer", conn.origin.to_string().into()),
+    ];
+    transport.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
+const fn serializer_name(serializer: Serializer) -> &'static str {
+    match serializer {
+        Serializer::Json => "json",
+        Serializer::MsgPack => "msgpack",
+        Serializer::Cbor => "cbor",
+    }
+}

@@ -1,0 +1,66 @@
+//! Postpones input that may be expensive to a later turn: a few KiB may inflate to the maximum message
+//! length, and a long message may have to be transcoded for its receivers. Once the turn's budget is spent,
+//! such input is kept, and its connection is not read until it has been handled.
+
+use crate::conn::conns::Conns;
+use identity::ConnId;
+use model::metrics::Counter;
+use router::core::Core;
+use std::time::Instant;
+
+/// After this many buffered bytes the next input may complete a long message.
+const LONG_BYTES_MIN: u32 = 64 << 10;
+
+impl Conns {
+    /// Whether input must be postponed: it may be expensive, and the turn's budget is spent or another such
+    /// input has just been handled.
+    #[inline]
+    pub(crate) fn must_postpone(&mut self, core: &Core, slot: u32) -> bool {
+        (core.budget.is_spent() || core.now < core.long_input_at) && {
+            let conn = self.at(slot);
+            conn.deflate.is_some() || conn.partial_bytes >= LONG_BYTES_MIN
+        }
+    }
+
+    /// Whether a step of a TLS handshake must wait for a later turn.
+    pub(crate) fn must_postpone_greeting(&mut self, core: &Core, slot: u32) -> bool {
+        core.budget.is_spent() && self.at(slot).tls.as_ref().is_some_and(|tls| tls.is_greeting())
+    }
+
+    /// When postponed input can be handled.
+    pub(crate) fn next_postponed(&self, core: &Core) -> Option<Instant> {
+        (!self.waiting.is_empty()).then(|| core.long_input_at.max(core.now))
+    }
+
+    /// Postpones received bytes to a later turn.
+    #[cold]
+    pub(crate) fn postpone(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) {
+        self.keep_input(slot, bytes);
+        self.wake_input(slot);
+        core.metrics.count(Counter::InflatesPutOff);
+    }
+
+    /// Keeps received bytes, and stops reading, until [`Conns::wake_input`].
+    pub(crate) fn keep_input(&mut self, slot: u32, bytes: &[u8]) {
+        let conn = self.at(slot);
+        conn.postpone.get_or_insert_default().extend_from_slice(bytes);
+        conn.paused = true;
+        self.is_put_off = true;
+    }
+
+    /// Has a job handle the input that was kept, if any.
+    pub(crate) fn wake_input(&mut self, slot: u32) {
+        let conn = self.at(slot);
+        let id = conn.postpone.is_some().then_some(conn.id);
+        self.waiting.extend(id);
+    }
+
+    /// Takes the input that has waited longest. `None` if its connection has ended.
+    pub fn take_waiting(&mut self) -> Option<(ConnId, Vec<u8>)> {
+        let id = self.waiting.pop_front()?;
+        let conn = self.get(id)?;
+        let bytes = conn.postpone.take()?;
+        conn.paused = false;
+        Some((id, *bytes))
+    }
+}

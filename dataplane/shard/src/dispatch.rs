@@ -1,0 +1,695 @@
+//! What goes to which part of a shard, and when work that waits goes on.
+
+use crate::Shard;
+use crate::conn::Phase;
+use crate::conn::away::Carrier;
+use crate::conn::handshake::Opened;
+use crate::conn::http_side::Http;
+use crate::output::{Flow, Output};
+use crate::pushback::memory::Memory;
+use crate::resume::port::Far;
+use crate::wamp::Sessions;
+use arrayvec::ArrayVec;
+use base::ids::{ShardId, ShardSet};
+use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
+use base::uri::wamp;
+use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, deflate};
+use codec::wamp::BURST_MAX;
+use identity::ConnId;
+use model::metrics::Counter;
+use model::relay::{self, Kind};
+use router::core::timers::Tick;
+use router::dealer::lost::LostCalls;
+use router::mesh::{Batch, Feeder, Item, ToPort, ToSeat};
+use router::meta::gather::Asker;
+use router::relay::Loss;
+use router::relay::carry::unpack;
+use router::relay::circuit::Role;
+use router::relay::frames::{BadFrame, Frames};
+
+/// What it takes to look at a connection whose time has come.
+const LOOK_NS: usize = 300;
+/// What it takes to unfold a byte.
+const INFLATE_NS: usize = 2;
+
+/// What clients send.
+impl Shard {
+    /// Handles received bytes and says whether the connection may be read further.
+    pub(super) fn receive_from_client(&mut self, conn: ConnId, bytes: &mut [u8]) -> Flow {
+        let core = &mut self.cx().core;
+        core.feeder = core.feeder_of(conn);
+        self.take_bytes(conn.slot, bytes);
+        self.cx().core.feeder = Feeder::Nobody;
+        self.hold_partial(conn);
+        self.end_input();
+        self.flow(conn)
+    }
+
+    /// As [`Shard::receive_from_client`], for a connection with TLS.
+    #[inline(never)]
+    pub(super) fn receive_encrypted(&mut self, conn: ConnId, bytes: &mut [u8]) -> Flow {
+        let cx = self.cx();
+        if cx.clients.must_postpone_greeting(&cx.core, conn.slot) {
+            cx.clients.postpone(&mut cx.core, conn.slot, bytes);
+            return self.flow(conn);
+        }
+        let mut plain = cx.core.pool.buffer();
+        let goes_on = cx.clients.decrypt(&mut cx.core, conn, bytes, &mut plain);
+        let mut flow = Flow::Continue;
+        if !plain.is_empty() {
+            flow = self.receive_from_client(conn, &mut plain);
+        }
+        let cx = self.cx();
+        cx.core.pool.put_back(plain);
+        let held =
+            cx.clients.get(conn).and_then(|state| state.tls.as_ref()).map_or(0, |tls| tls.held_bytes());
+        if !goes_on && cx.clients.get(conn).is_some() {
+            self.resumption.lose(&mut self.sessions, conn.slot);
+        } else if held > 0 {
+            self.hold_partial_beside(conn, held);
+        }
+        self.end_input();
+        flow
+    }
+
+    fn take_bytes(&mut self, slot: u32, bytes: &mut [u8]) {
+        let cx = &mut self.sessions.router.cx;
+        match cx.clients.at(slot).phase {
+            Phase::Opening => match cx.clients.open(&mut cx.core, slot, bytes) {
+                Opened::Nothing => {}
+                Opened::Rest(rest) => self.take_bytes(slot, rest),
+                Opened::Http(requests) => {
+                    self.transports.begin_http(&mut self.sessions, slot);
+                    self.receive_http(slot, &requests);
+                }
+                Opened::Gateway(requests) => self.gateway.begin(&mut self.sessions, slot, &requests),
+            },
+            Phase::Login | Phase::Resuming | Phase::Open | Phase::Carrying | Phase::Leaving => {
+                self.frames(slot, bytes);
+            }
+            Phase::Echo => cx.clients.echo(&mut cx.core, slot, bytes),
+            Phase::Http => self.receive_http(slot, bytes),
+            Phase::Flushing | Phase::Lingering => {}
+        }
+    }
+
+    /// Takes the frames out of received bytes and handles them, as long as the connection is read.
+    fn frames(&mut self, slot: u32, mut chunk: &mut [u8]) {
+        let cx = self.cx();
+        if cx.clients.must_postpone(&cx.core, slot) {
+            return cx.clients.postpone(&mut cx.core, slot, chunk);
+        }
+        let conn = cx.clients.at(slot);
+        let (id, framing) = (conn.id, conn.framing);
+        let Some(mut framer) = conn.framer.take() else { return self.sessions.receive_mqtt(slot, chunk) };
+        let mut whole = ArrayVec::<&[u8], BURST_MAX>::new();
+        loop {
+            whole.clear();
+            let cx = self.cx();
+            if !framing.is_batched() && cx.clients.at(slot).phase == Phase::Open {
+                framer.give_back(&mut cx.core.pool.spares);
+                while !whole.is_full()
+                    && let Some(message) = framer.next_whole(&mut chunk)
+                {
+                    whole.push(message);
+                }
+                if whole.is_empty() && !chunk.is_empty() {
+                    framer.borrow_from(&mut cx.core.pool.spares, chunk.len());
+                }
+            }
+            match if whole.is_empty() { framer.next(&mut chunk) } else { Ok(None) } {
+                Ok(None) if !whole.is_empty() => self.messages(id, &whole),
+                Ok(Some(Frame::Message(bytes))) => self.carried(slot, framing, bytes),
+                Ok(Some(Frame::Compressed(bytes))) => {
+                    self.compressed(slot, framing, bytes);
+                    let cx = self.cx();
+                    if !chunk.is_empty() && cx.core.budget.is_spent() && cx.clients.is_read(id) {
+                        cx.clients.put_back(slot, framer);
+                        return cx.clients.postpone(&mut cx.core, slot, chunk);
+                    }
+                }
+                Ok(Some(Frame::TooLarge(piece))) if framing.is_batched() => {
+                    self.long_batch(id, piece);
+                    let cx = self.cx();
+                    if !framer.is_inside_message()
+                        && let Err(error) = cx.clients.end_long_batch(&mut cx.core, slot)
+                        && cx.clients.is_read(id)
+                    {
+                        return self.bad_frame(slot, &error);
+                    }
+                }
+                Ok(Some(Frame::TooLarge(beginning))) => self.too_large(slot, beginning),
+                Ok(Some(Frame::Ping(payload))) => {
+                    let cx = self.cx();
+                    cx.clients.push_control(&mut cx.core, slot, FrameKind::Pong, payload);
+                }
+                Ok(Some(Frame::Pong(_))) => {}
+                Ok(Some(Frame::Close { code })) => {
+                    let code = if code == 1005 { 1000 } else { code };
+                    return self.resumption.handle_close(&mut self.sessions, slot, code);
+                }
+                Ok(None) => break,
+                Err(error) => return self.bad_frame(slot, &error),
+            }
+            let clients = &mut self.cx().clients;
+            if !clients.is_read(id) {
+                return;
+            }
+            if let Some(bound) = clients.new_bound.take() {
+                bound.hold(&mut framer);
+            }
+            if chunk.is_empty() && !whole.is_empty() {
+                break;
+            }
+        }
+        framer.give_back(&mut self.cx().core.pool.spares);
+        self.cx().clients.at(slot).framer = Some(framer);
+    }
+
+    /// Handles what one frame carried: a message, or a batch of them as long as the connection is read.
+    #[inline(always)]
+    fn carried(&mut self, slot: u32, framing: Framing, bytes: &[u8]) {
+        if framing.is_batched() {
+            self.batch(slot, framing, bytes, usize::MAX);
+        } else {
+            self.message(slot, bytes);
+        }
+    }
+
+    #[inline(never)]
+    fn batch(&mut self, slot: u32, framing: Framing, bytes: &[u8], message_max: usize) {
+        let conn = self.cx().clients.at(slot);
+        let (id, serializer) = (conn.id, conn.serializer);
+        if conn.phase == Phase::Login {
+            conn.framing = batch::dialect(serializer, bytes);
+        }
+        for message in batch::split(framing, serializer, bytes) {
+            match message {
+                Ok(message) if message.len() > message_max => self.too_large(slot, message),
+                Ok(message) => self.message(slot, message),
+                Err(error) => return self.bad_frame(slot, &error),
+            }
+            if !self.cx().clients.is_read(id) {
+                return;
+            }
+        }
+    }
+
+    /// Handles the messages that end in a piece of a batch that is longer than one message may be.
+    #[cold]
+    fn long_batch(&mut self, id: ConnId, mut piece: &[u8]) {
+        while self.cx().clients.is_read(id) {
+            let cx = self.cx();
+            match cx.clients.split_long_batch(&mut cx.core, id.slot, &mut piece) {
+                Some(BatchPart::Message(bytes)) => self.message(id.slot, &bytes),
+                Some(BatchPart::TooLarge(beginning)) => self.too_large(id.slot, &beginning),
+                None if cx.clients.long_batch_fits(&cx.core, id.slot) => return,
+                None => return self.refuse_partial(id.slot),
+            }
+        }
+    }
+
+    /// Handles messages that came together, as long as the connection is read.
+    #[inline]
+    fn messages(&mut self, id: ConnId, mut messages: &[&[u8]]) {
+        while let Some(first) = messages.first()
+            && let Some(conn) = self.cx().clients.get(id)
+        {
+            let count = match conn.phase {
+                Phase::Open => self.sessions.messages(id.slot, messages),
+                Phase::Flushing | Phase::Lingering => return,
+                _ => {
+                    self.rare_message(id.slot, first);
+                    1
+                }
+            };
+            messages = &messages[count..];
+        }
+    }
+
+    #[inline(always)]
+    fn message(&mut self, slot: u32, bytes: &[u8]) {
+        if self.cx().clients.at(slot).phase == Phase::Open {
+            self.sessions.message(slot, bytes);
+        } else {
+            self.rare_message(slot, bytes);
+        }
+    }
+
+    /// A message of a connection without a session of its own.
+    #[cold]
+    fn rare_message(&mut self, slot: u32, bytes: &[u8]) {
+        match self.cx().clients.at(slot).phase {
+            Phase::Carrying => return self.resumption.carry_message(&mut self.sessions, slot, bytes),
+            // It may not say anything now, and is closed.
+            Phase::Resuming => self.resumption.leave_port(&mut self.sessions, slot),
+            _ => {}
+        }
+        self.sessions.message(slot, bytes);
+        self.look_for_session();
+    }
+
+    /// Looks for the session that the current client wants to resume.
+    pub(super) fn look_for_session(&mut self) {
+        if let Some(wanted) = self.sessions.wanted.take() {
+            self.resumption.request_session(&mut self.sessions, &wanted);
+        }
+    }
+
+    /// Handles what a compressed message holds. Before login it is inflated to no more than
+    /// [`LOGIN_MESSAGE_BYTES_MAX`].
+    #[cold]
+    fn compressed(&mut self, slot: u32, framing: Framing, payload: &[u8]) {
+        let cx = self.cx();
+        let conn = cx.clients.at(slot);
+        // With context, and in a batch, the rest of a message over the bound is needed too.
+        let can_be_cut = conn.inflates_alone() && !framing.is_batched();
+        let listener = usize::from(conn.listener);
+        let is_member = matches!(conn.phase, Phase::Open | Phase::Carrying | Phase::Leaving);
+        let message_max = cx.clients.config.listeners[listener].message_max as usize;
+        let message_bytes_max = match (is_member, can_be_cut) {
+            (true, true) => message_max,
+            (true, false) => deflate::refusable_bytes_max(message_max as u32) as usize,
+            (false, _) => LOGIN_MESSAGE_BYTES_MAX,
+        };
+        let mut message = cx.clients.scratch.codecs.take_buffer();
+        let unfolded = cx.clients.inflate(slot, payload, message_bytes_max, &mut message);
+        // One that is refused has cost as much.
+        cx.core.budget.spend(message.len() * INFLATE_NS);
+        match unfolded {
+            Ok(()) if is_member && message.len() > message_max => {
+                cx.core.metrics.count(Counter::InflatesRefused);
+                match framing.is_batched() {
+                    true => self.batch(slot, framing, &message, message_max),
+                    false => self.too_large(slot, &message),
+                }
+            }
+            Ok(()) => {
+                cx.core.metrics.add(Counter::InflatedBytes, message.len() as u64);
+                self.carried(slot, framing, &message);
+            }
+            Err(error) => {
+                cx.core.metrics.count(Counter::InflatesRefused);
+                if matches!(error, FrameError::TooLarge { .. }) && can_be_cut && is_member {
+                    self.too_large(slot, &message);
+                } else {
+                    self.bad_frame(slot, &error);
+                }
+            }
+        }
+        self.cx().clients.scratch.codecs.keep_buffer(message);
+    }
+
+    /// A message over the bound, of which only the beginning is there.
+    #[cold]
+    fn too_large(&mut self, slot: u32, beginning: &[u8]) {
+        let cx = self.cx();
+        let (conn, message_max) = (cx.clients.peek(slot), cx.clients.listener(slot).message_max as usize);
+        let beginning = &beginning[..beginning.len().min(BEGINNING_BYTES_MAX)];
+        match conn.phase {
+            Phase::Open => self.sessions.refuse_too_large(slot, beginning, message_max),
+            Phase::Carrying => {
+                self.resumption.carry_too_large(&mut self.sessions, slot, beginning, message_max);
+            }
+            _ => {}
+        }
+    }
+
+    /// What came is no message, and nobody knows where the next one begins.
+    #[cold]
+    fn bad_frame(&mut self, slot: u32, error: &FrameError) {
+        if self.cx().clients.at(slot).phase == Phase::Carrying {
+            return self.resumption.carry_broken(&mut self.sessions, slot, error);
+        }
+        self.resumption.leave_port(&mut self.sessions, slot);
+        self.sessions.bad_frame(slot, error);
+    }
+
+    /// Takes what was put off, as far as this turn's budget goes.
+    pub(super) fn handle_postponed(&mut self) {
+        for _ in 0..self.cx().clients.waiting.len() {
+            let cx = self.cx();
+            if cx.core.budget.is_spent() {
+                return;
+            }
+            let Some((id, mut bytes)) = cx.clients.take_waiting() else { continue };
+            cx.core.neighbours.fed = ShardSet::EMPTY;
+            let flow = match cx.clients.at(id.slot).tls.as_ref().is_some_and(|tls| tls.is_greeting()) {
+                true => self.receive_encrypted(id, &mut bytes),
+                false => self.receive_from_client(id, &mut bytes),
+            };
+            let cx = self.cx();
+            if flow == Flow::Continue && cx.clients.get(id).is_some() {
+                cx.clients.outputs.push_back(Output::ResumeReads(id));
+            }
+        }
+    }
+
+    /// Counts what has come of an incomplete message.
+    #[inline]
+    pub(super) fn hold_partial(&mut self, conn: ConnId) {
+        self.hold_partial_beside(conn, 0);
+    }
+
+    /// As [`Shard::hold_partial`]; `encrypted` bytes are held by TLS.
+    #[inline]
+    fn hold_partial_beside(&mut self, conn: ConnId, encrypted: usize) {
+        let http = self.transports.buffered_bytes(conn.slot) + self.gateway.buffered_bytes(conn.slot);
+        let cx = self.cx();
+        if !cx.clients.hold_partial(&mut cx.core, conn, http + encrypted) {
+            self.refuse_partial(conn.slot);
+        }
+    }
+
+    #[cold]
+    fn refuse_partial(&mut self, slot: u32) {
+        let is_gateway = self.is_gateway(slot);
+        let cx = self.cx();
+        cx.core.metrics.count(Counter::LimitReached);
+        match cx.clients.at(slot).phase {
+            Phase::Open | Phase::Login => {
+                let text = "the node has no memory left for messages that come in pieces";
+                self.sessions.abort(slot, wamp::UNAVAILABLE, text);
+            }
+            Phase::Http if is_gateway => self.gateway.refuse_request(&mut self.sessions, slot),
+            Phase::Http => self.transports.refuse_request(&mut self.sessions, slot),
+            _ => self.resumption.hang_up(&mut self.sessions, slot, 1008),
+        }
+        let cx = self.cx();
+        let conn = cx.clients.at(slot);
+        conn.framer = None;
+        cx.core.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
+        cx.clients.login_places -= u32::from(std::mem::take(&mut cx.clients.at(slot).login_places));
+    }
+}
+
+/// HTTP connections, which change between the gateway and the transports as their requests demand.
+impl Shard {
+    fn is_gateway(&mut self, slot: u32) -> bool {
+        self.cx().clients.at(slot).http == Some(Http::Gateway)
+    }
+
+    #[inline(never)]
+    fn receive_http(&mut self, slot: u32, bytes: &[u8]) {
+        if !self.is_gateway(slot) {
+            self.transports.http(&mut self.sessions, slot, bytes);
+            self.pass_to_gateway(slot);
+        } else if let Some(mut unread) = self.gateway.receive(&mut self.sessions, slot, bytes) {
+            self.take_bytes(slot, &mut unread);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn sent_http(&mut self, slot: u32) {
+        if self.is_gateway(slot) {
+            return self.gateway.go_on(&mut self.sessions, slot);
+        }
+        self.transports.sent_http(&mut self.sessions, slot);
+        self.pass_to_gateway(slot);
+    }
+
+    /// Output was queued to a connection that is sending or has no socket.
+    #[inline(never)]
+    pub(super) fn queued_http(&mut self, slot: u32) {
+        match self.cx().clients.at(slot).http {
+            Some(Http::Hosted { host, .. }) => self.gateway.go_on(&mut self.sessions, host),
+            _ => self.transports.ready(&mut self.sessions, slot),
+        }
+        self.end_input();
+    }
+
+    fn pass_to_gateway(&mut self, slot: u32) {
+        if let Some(unread) = self.transports.take_misdirected(slot) {
+            self.gateway.begin(&mut self.sessions, slot, &unread);
+        }
+    }
+}
+
+/// What other shards and other nodes send.
+impl Shard {
+    /// Bytes came on a connection that is no client's.
+    #[inline]
+    pub(super) fn receive_from_node(&mut self, conn: ConnId, bytes: &[u8]) -> Flow {
+        let cx = self.cx();
+        let frames = cx.relay.receive(&mut cx.core, conn, bytes);
+        if !frames.is_empty()
+            && let Some(mut circuit) = cx.relay.take_frames(conn.slot)
+        {
+            let done = circuit.each(&frames, |circuit, frame| self.node_frame(circuit, frame));
+            let cx = self.cx();
+            cx.relay.put_frames(&mut cx.core, circuit, done);
+        }
+        let cx = self.cx();
+        cx.relay.hold_partial(&mut cx.core, conn);
+        self.end_input();
+        self.flow(conn)
+    }
+
+    #[inline]
+    fn node_frame(&mut self, circuit: &mut Frames, bytes: &[u8]) -> Result<(), BadFrame> {
+        let frame = relay::Frame::check(bytes)?;
+        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+        router.cx.core.metrics.count(Counter::RelayFramesReceived);
+        match (frame.kind, circuit.role) {
+            (Kind::Ask, Role::Guest) => {
+                let asker = Asker::Node { slot: circuit.slot, circuit: circuit.id, token: frame.id };
+                let query = frame.payload.args.ok_or(BadFrame::Extra)?;
+                known(meta.asked_by_node(router, asker, frame.realm, query))?;
+            }
+            // An answer that comes too late finds nobody.
+            (Kind::Tell, Role::Lane(at)) => {
+                let part = frame.payload.args.ok_or(BadFrame::Extra)?;
+                let node = router.cx.relay.node_of(at);
+                known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
+            }
+            (Kind::ToSeat, Role::Guest) => {
+                let (op, bytes) = unpack(&frame, ToSeat::from_number)?;
+                let from = (circuit.slot, circuit.id, frame.id);
+                let is_known = self.resumption.guest_to_seat(&mut self.sessions, from, op, bytes);
+                // What comes next is somebody else's.
+                self.cx().core.feeder = Feeder::Nobody;
+                known(is_known)?;
+            }
+            (Kind::ToPort, Role::Lane(at)) => {
+                let (op, bytes) = unpack(&frame, ToPort::from_number)?;
+                self.resumption.handle_port_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
+            }
+            (Kind::ClientIds, _) => self.sessions.titles_from_node(circuit, &frame)?,
+            (Kind::Hold, Role::Guest) => {
+                let &[on] = frame.extra else { return Err(BadFrame::Extra) };
+                let shards = router.cx.core.config.shards;
+                let is_ours =
+                    |feeder: &Feeder| matches!(feeder, Feeder::Here { shard, .. } if shard.index() < shards);
+                let feeder = Feeder::named(frame.id).filter(is_ours).ok_or(BadFrame::Extra)?;
+                pushback.hold_feeder(&mut router.cx, feeder, on != 0);
+            }
+            _ => router.node_frame(circuit, &frame)?,
+        }
+        self.sessions.settle();
+        Ok(())
+    }
+
+    /// Connections to other nodes are gone: whoever waits for something that they carried is told.
+    #[cold]
+    fn handle_losses(&mut self) {
+        for loss in std::mem::take(&mut self.cx().relay.losses) {
+            let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+            match loss {
+                Loss::Lane { node, at, calls, uri, text } => {
+                    router.dealer.lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), uri, text));
+                    router.broker.acks_lost(&mut router.cx, node, at);
+                    meta.queries_lost(router, node, at);
+                    self.resumption.ports_lost(&mut self.sessions, at);
+                }
+                Loss::Guest { slot, circuit, calls } => {
+                    pushback.clear_congestion(&mut router.cx, slot);
+                    router.abandon_guest(slot, circuit, calls);
+                    self.resumption.guest_ports_lost(&mut self.sessions, circuit);
+                }
+                Loss::Circuit { slot } => pushback.clear_congestion(&mut router.cx, slot),
+                Loss::Routes(source) => router.void_routes(source),
+            }
+        }
+        self.sessions.router.answer_confirmed();
+        self.sessions.settle();
+    }
+
+    #[inline]
+    pub(super) fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
+        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+        match *item {
+            Item::Hold { feeder, on } => pushback.hold_feeder(&mut router.cx, feeder, on),
+            Item::Ask { realm, token, query } => {
+                meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
+            }
+            Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
+            Item::ClientIds { token, is_answer, titles } => {
+                self.sessions.titles_from_shard(from, token, is_answer, batch.bytes(titles));
+            }
+            Item::ToSeat { port, op, bytes } => {
+                let carrier = Carrier { shard: from, port };
+                self.resumption.handle_for_seat(&mut self.sessions, carrier, op, batch.bytes(bytes));
+                self.cx().core.feeder = Feeder::Nobody;
+            }
+            Item::ToPort { port, op, bytes } => {
+                let bytes = batch.bytes(bytes);
+                self.resumption.handle_port_message(&mut self.sessions, Far::Shard(from), port, op, bytes);
+            }
+            Item::TransportRequest { .. } | Item::TransportAnswer { .. } => {
+                self.transports.mesh_http(&mut self.sessions, from, batch, item);
+            }
+            _ => router.mesh_item(from, batch, item),
+        }
+        self.sessions.settle();
+    }
+}
+
+/// What follows an input, and work that waits.
+impl Shard {
+    /// Ends an input: does what follows from it, closes the connections whose queues overflowed while it was
+    /// handled, and lets others be read again when there is room for what they send.
+    pub(super) fn end_input(&mut self) {
+        self.sessions.settle();
+        if !self.cx().relay.losses.is_empty() {
+            self.handle_losses();
+        }
+        self.sessions.advance_requests();
+        self.resumption.drop_broken_ports(&mut self.sessions);
+        self.sessions.take_notices();
+        if !self.cx().core.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
+            self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
+        }
+        while let Some(id) = self.cx().clients.overflowed.pop() {
+            if self.cx().clients.get(id).is_some() {
+                self.resumption.leave_port(&mut self.sessions, id.slot);
+                self.sessions.end_slow(id.slot);
+            }
+        }
+        while let Some(ended) = self.cx().clients.ended_transports.pop() {
+            self.transports.ended(&mut self.sessions, &ended);
+            self.gateway.ended(&mut self.sessions, &ended);
+        }
+        let has_clients = self.cx().clients.len > 0;
+        self.sessions.router.finish_drain(has_clients);
+        self.resume();
+    }
+
+    /// Whether a connection may be read further, after an input of it was handled.
+    #[inline]
+    fn flow(&mut self, conn: ConnId) -> Flow {
+        let Sessions { router, pushback, .. } = &mut self.sessions;
+        if std::mem::take(&mut router.cx.clients.is_put_off) {
+            return Flow::Pause;
+        }
+        pushback.flow(&mut router.cx, conn, self.resumption.stalled)
+    }
+
+    /// Resumes the paused connections once there is room again.
+    pub(super) fn resume(&mut self) {
+        self.cx().report_memory();
+        if !self.resumption.unacked_seats.is_empty() && !self.cx().is_short_of_memory() {
+            self.resumption.send_delayed_acks(&mut self.sessions);
+        }
+        self.wake_transports();
+        if self.cx().clients.paused.is_empty() || !self.cx().has_room() {
+            return;
+        }
+        for id in std::mem::take(&mut self.cx().clients.paused) {
+            let cx = self.cx();
+            if let Some(conn) = cx.clients.get(id) {
+                let port = conn.port;
+                if port != 0 && self.resumption.is_stalled(port) {
+                    self.cx().clients.paused.push(id);
+                    continue;
+                }
+                let conn = self.cx().clients.at(id.slot);
+                conn.paused = false;
+                match conn.transport_kind() {
+                    None => self.cx().clients.outputs.push_back(Output::ResumeReads(id)),
+                    Some(_) => self.transports.resume(&mut self.sessions, id.slot),
+                }
+            } else if cx.relay.unpause(id, cx.core.now) {
+                cx.clients.outputs.push_back(Output::ResumeReads(id));
+            }
+        }
+    }
+
+    /// Answers requests of transports that are held back no more.
+    #[inline]
+    pub(super) fn wake_transports(&mut self) {
+        while let Some(id) = self.cx().clients.resumed_transports.pop() {
+            self.transports.resume(&mut self.sessions, id.slot);
+        }
+    }
+
+    pub(super) fn continue_drain(&mut self) {
+        self.drain.go_on(&mut self.sessions, &mut self.resumption, &mut self.transports, &mut self.gateway);
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        let cx = &self.sessions.router.cx;
+        !cx.clients.due.is_empty() || cx.clients.timers.deadline().is_some_and(|at| at <= cx.core.tick)
+    }
+
+    /// Looks at connections whose time has come. Those of many sessions may come in one tick: they began
+    /// together, or were told to end together.
+    pub(super) fn check_due_connections(&mut self) {
+        let cx = self.cx();
+        if cx.clients.due.is_empty() {
+            cx.clients.timers.advance(cx.core.tick, &mut cx.clients.due);
+        }
+        while !self.cx().core.budget.is_spent()
+            && let Some(conn) = self.cx().clients.due.pop()
+        {
+            self.cx().core.budget.spend(LOOK_NS);
+            self.check_connection(conn);
+        }
+    }
+
+    /// A connection's entry in the timer wheel came up.
+    fn check_connection(&mut self, id: ConnId) {
+        let cx = self.cx();
+        let tick = cx.core.tick;
+        let Some(conn) = cx.clients.get(id) else { return };
+        if conn.scheduled > tick {
+            return;
+        }
+        if conn.has_left_tls() && conn.deadline <= tick {
+            return self.resumption.lose(&mut self.sessions, id.slot);
+        }
+        if conn.http == Some(Http::Gateway) {
+            return self.gateway.check(&mut self.sessions, id.slot);
+        }
+        if conn.http.is_some() {
+            return self.transports.check_http(&mut self.sessions, id.slot);
+        }
+        let deadline = conn.deadline;
+        match conn.phase {
+            _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
+            Phase::Open if conn.away.is_some() => self.resumption.check_seat(&mut self.sessions, id),
+            Phase::Open if conn.mqtt.is_some() => self.sessions.check_mqtt(id),
+            Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.core, id),
+            Phase::Resuming => {
+                conn.scheduled = Tick::MAX;
+                let port = conn.port;
+                self.resumption.close_port(&mut self.sessions, port);
+            }
+            Phase::Opening | Phase::Login | Phase::Http | Phase::Flushing | Phase::Lingering => {
+                if conn.phase.is_login() && !conn.served {
+                    cx.core.metrics.count(Counter::LoginTimeouts);
+                    cx.clients.refused(&cx.core, id.slot, &"it has not logged in in time");
+                }
+                self.resumption.forget(&mut self.sessions, id.slot);
+            }
+            Phase::Leaving => {
+                conn.scheduled = Tick::MAX;
+                self.sessions.hang_up(id.slot, 1000);
+            }
+        }
+    }
+}
+
+/// Another node has sent what no node packs, unless `is_known`.
+fn known(is_known: bool) -> Result<(), BadFrame> {
+    if is_known { Ok(()) } else { Err(BadFrame::Extra) }
+}

@@ -1,0 +1,106 @@
+//! Drains a shard: ends its sessions slot by slot, while those not yet reached are served as usual.
+
+use crate::conn::Phase;
+use crate::conn::http_side::Http;
+use crate::gateway::Gateway;
+use crate::http::Transports;
+use crate::resume::Resumption;
+use crate::wamp::Sessions;
+use base::uri::wamp;
+use router::core::Core;
+use router::core::timers::{TICK, Tick, ticks};
+use std::time::Duration;
+
+/// Estimated cost of checking a slot, and of ending the connection in it.
+const LOOK_NS: usize = 300;
+const END_NS: usize = 3_000;
+/// Close code of a server that shuts down (RFC 6455, 7.4.1).
+const GOING_AWAY: u16 = 1_001;
+
+/// The drain in progress, if any.
+#[derive(Debug, Default)]
+pub(crate) struct Drain(Option<Progress>);
+
+#[derive(Debug)]
+struct Progress {
+    /// Connections in lower slots have been notified.
+    next: u32,
+    /// The deadline for all clients to answer GOODBYE, including those notified late.
+    until: Tick,
+}
+
+impl Drain {
+    /// Whether some connections have not been notified yet.
+    pub fn is_under_way(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Starts draining. New connections are refused from now on.
+    pub fn begin(&mut self, core: &mut Core, wait: Duration) {
+        if !std::mem::replace(&mut core.draining, true) {
+            self.0 = Some(Progress { next: 0, until: core.tick + ticks(wait) });
+        }
+    }
+
+    /// Notifies further connections that the node shuts down, within the turn's budget.
+    pub fn go_on(
+        &mut self,
+        sessions: &mut Sessions,
+        resumption: &mut Resumption,
+        transports: &mut Transports,
+        gateway: &mut Gateway,
+    ) {
+        let Some(Progress { mut next, until }) = self.0.take() else { return };
+        while !sessions.router.cx.core.budget.is_spent() {
+            let Some(slot) = sessions.router.cx.clients.slots.get(next as usize) else { return };
+            sessions.router.cx.core.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
+            if let Some(phase) = slot.as_ref().map(|conn| conn.phase) {
+                end(sessions, resumption, transports, gateway, (next, phase), until);
+            }
+            next += 1;
+        }
+        self.0 = Some(Progress { next, until });
+    }
+}
+
+fn end(
+    sessions: &mut Sessions,
+    resumption: &mut Resumption,
+    transports: &mut Transports,
+    gateway: &mut Gateway,
+    (slot, phase): (u32, Phase),
+    until: Tick,
+) {
+    let left = TICK * until.saturating_sub(sessions.router.cx.core.tick).max(1);
+    let conn = sessions.router.cx.clients.at(slot);
+    match phase {
+        // Its host ends it after the current request.
+        _ if conn.is_hosted() => {}
+        Phase::Http if conn.http == Some(Http::Gateway) => gateway.drain(sessions, slot, left),
+        Phase::Login | Phase::Open if conn.mqtt.is_some() => {
+            sessions.redirect_mqtt(slot);
+            let cx = &mut sessions.router.cx;
+            cx.clients.set_deadline(&cx.core, slot, left);
+        }
+        Phase::Open => {
+            // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
+            if sessions.router.cx.clients.session(slot).strict {
+                sessions.leave(slot, wamp::SYSTEM_SHUTDOWN, "the node is shutting down");
+                if sessions.router.cx.clients.at(slot).transport_kind().is_some() {
+                    sessions.hang_up(slot, GOING_AWAY);
+                }
+            } else {
+                sessions.hang_up(slot, GOING_AWAY);
+            }
+            let cx = &mut sessions.router.cx;
+            cx.clients.set_deadline(&cx.core, slot, left);
+        }
+        // The session's own slot sends GOODBYE.
+        Phase::Carrying if resumption.carries_own(sessions, slot) => {}
+        Phase::Opening | Phase::Login | Phase::Resuming | Phase::Carrying | Phase::Echo => {
+            resumption.hang_up(sessions, slot, GOING_AWAY);
+        }
+        Phase::Http => transports.drain_connection(sessions, slot, left),
+        Phase::Leaving | Phase::Flushing | Phase::Lingering => {}
+    }
+}

@@ -1,0 +1,144 @@
+//! The API gateway: HTTP requests as calls and publications.
+//!
+//! ```text
+//! bytes ─▶ connection ─▶ routing ─▶ login ─▶ body ─▶ direct | actions ─▶ hosted session ─▶ dealer | broker
+//!   ◀───── respond ◀──────── replies ◀───────────────────────┴─ parked: endpoints | forward
+//! ```
+//! Invariants: a connection handles one request at a time and has at most one session; a body is read only
+//! after its login; a connection closes after a response unless its request was read to the end.
+
+mod actions;
+mod connection;
+mod direct;
+pub(crate) mod endpoints;
+pub(crate) mod forward;
+mod incoming;
+mod login;
+pub(crate) mod outcome;
+mod replies;
+mod respond;
+mod routing;
+
+use crate::conn::Phase;
+use crate::conn::http_side::{Ended, Http};
+use crate::wamp::Sessions;
+use connection::{Connection, Exchange};
+use endpoints::Endpoints;
+use forward::Forwards;
+use outcome::{Outcome, Token};
+use router::core::slots::{SlotPool, Slots};
+use std::time::Duration;
+
+/// The gateway's connections on one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Gateway {
+    connections: Slots<Connection>,
+    session_slots: SlotPool,
+    pub endpoints: Endpoints,
+    pub forwards: Forwards,
+}
+
+impl Gateway {
+    /// Takes over a connection, whose next request begins with `bytes`.
+    pub fn begin(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
+        let clients = &mut sessions.router.cx.clients;
+        if clients.at(slot).phase.is_login() {
+            clients.uncount_login(slot);
+        }
+        let conn = clients.at(slot);
+        (conn.phase, conn.http) = (Phase::Http, Some(Http::Gateway));
+        self.connections.insert(slot, Connection::holding(bytes));
+        self.go_on(sessions, slot);
+    }
+
+    /// Handles received bytes. If they begin a request for a WAMP transport, the connection is like a new one
+    /// again, and the bytes to open it with are returned.
+    pub fn receive(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) -> Option<Vec<u8>> {
+        let unread = self.exchange(sessions, slot)?.receive(bytes)?;
+        self.remove(sessions, slot);
+        let cx = &mut sessions.router.cx;
+        cx.clients.reopen(&mut cx.core, slot);
+        Some(unread)
+    }
+
+    /// Continues because output was sent, or because the connection's session has a reply.
+    pub fn go_on(&mut self, sessions: &mut Sessions, slot: u32) {
+        if let Some(mut exchange) = self.exchange(sessions, slot) {
+            exchange.go_on();
+        }
+    }
+
+    /// Answers a parked request, unless it has ended.
+    pub fn finish(&mut self, sessions: &mut Sessions, token: Token, outcome: Outcome) {
+        if let Some(mut exchange) = self.exchange(sessions, token.slot) {
+            exchange.finish(token, outcome);
+            exchange.go_on();
+        }
+    }
+
+    /// Handles the timer of a connection.
+    pub fn check(&mut self, sessions: &mut Sessions, slot: u32) {
+        if let Some(mut exchange) = self.exchange(sessions, slot) {
+            exchange.check();
+        }
+    }
+
+    /// Closes a connection after its current request; `wait` is the time left.
+    pub fn drain(&mut self, sessions: &mut Sessions, slot: u32, wait: Duration) {
+        if let Some(mut exchange) = self.exchange(sessions, slot) {
+            exchange.drain(wait);
+        }
+    }
+
+    /// Refuses an incomplete request because memory is short.
+    pub fn refuse_request(&mut self, sessions: &mut Sessions, slot: u32) {
+        if let Some(mut exchange) = self.exchange(sessions, slot) {
+            exchange.give_up(codec::http::Problem::Unavailable.into());
+        }
+    }
+
+    /// Cleans up after the end of a connection or of its session.
+    #[cold]
+    pub fn ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+        let slots = sessions.router.cx.clients.config.hosted_slots();
+        if !slots.contains(&ended.id.slot) {
+            self.remove(sessions, ended.id.slot);
+        } else if !ended.keeps_slot {
+            self.session_slots.give_back(ended.id.slot - slots.start);
+        }
+    }
+
+    /// Bytes buffered for requests that have not been handled yet.
+    #[inline]
+    pub fn buffered_bytes(&self, slot: u32) -> usize {
+        self.connections.get(slot).map_or(0, Connection::buffered_bytes)
+    }
+
+    /// Table sizes for the leak check.
+    pub fn remains(&self) -> [(&'static str, usize); 2] {
+        [("gateway connections", self.len()), ("gateway sessions", self.session_slots.len())]
+    }
+
+    pub const fn len(&self) -> usize {
+        self.connections.len()
+    }
+
+    fn remove(&mut self, sessions: &mut Sessions, slot: u32) {
+        if let Some(mut exchange) = self.exchange(sessions, slot) {
+            exchange.abandon();
+        }
+        self.connections.remove(slot);
+    }
+
+    fn exchange<'g>(&'g mut self, sessions: &'g mut Sessions, slot: u32) -> Option<Exchange<'g>> {
+        let Self { connections, session_slots, endpoints, forwards } = self;
+        Some(Exchange {
+            slot,
+            state: connections.get_mut(slot)?,
+            sessions,
+            session_slots,
+            endpoints,
+            forwards,
+        })
+    }
+}

@@ -1,0 +1,411 @@
+//! An HTTP transport: a session's connection without a socket.
+
+use crate::conn::http_side::{Ended, Http};
+use crate::conn::{Conn, Phase};
+use crate::http::staged::{Form, Staged};
+use crate::http::{Requester, Transports};
+use crate::output::Flow;
+use crate::wamp::Sessions;
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
+use codec::transport::{Framer, Framing, Role, batch};
+use model::metrics::Counter;
+use router::core::timers::{Tick, ticks};
+use router::mesh::{TransportAnswer, TransportRequest};
+use std::time::Duration;
+
+/// How long a transport is kept after its session has ended, for a client that still fetches messages.
+const FLUSH_TIME: Duration = Duration::from_secs(3);
+
+/// Close code of a transport that was never closed explicitly.
+const EXPIRED: u16 = 0;
+/// Close codes (RFC 6455, 7.4.1) of an intended end.
+const INTENDED: [u16; 2] = [1000, 1001];
+
+#[derive(Debug)]
+pub(crate) struct Transport {
+    kind: Kind,
+    secret: [u8; TransportId::SECRET_BYTES],
+    /// Framing of the request and response bodies.
+    framing: Framing,
+    staged: Staged,
+    /// The request whose response is in flight.
+    serving: Option<Requester>,
+    /// The request that gets the next messages.
+    waiting: Option<Requester>,
+    /// When the waiting poll times out; `None` for streams.
+    poll_until: Option<Tick>,
+    /// A request that is accepted only once there is room for further messages.
+    held: Option<Requester>,
+    /// A session has been established.
+    joined: bool,
+}
+
+impl Transport {
+    fn form(&self) -> Form {
+        match (self.kind, self.framing) {
+            (Kind::Events, _) => Form::Events,
+            (Kind::LongPoll, framing) if framing.is_batched() => Form::Batch(framing),
+            (Kind::LongPoll, _) => Form::Single,
+        }
+    }
+}
+
+impl Transports {
+    /// Opens a transport for the client connected in slot `connection`.
+    pub(crate) fn open_transport(
+        &mut self,
+        sessions: &mut Sessions,
+        connection: u32,
+        kind: Kind,
+        opening: Opening,
+    ) -> Option<TransportId> {
+        let cx = &mut sessions.router.cx;
+        let conn = cx.clients.at(connection);
+        let (listener, origin) = (conn.listener, conn.origin);
+        if cx.core.draining || cx.clients.has_no_room(&cx.core, usize::from(listener)).is_some() {
+            cx.core.metrics.count(Counter::ConnectionsRefused);
+            return None;
+        }
+        let Some(id) = self.slot_pool.take(cx.clients.config.transport_slots()) else {
+            cx.core.metrics.count(Counter::LimitReached);
+            return None;
+        };
+        if !cx.clients.admit_address(&mut cx.core, id.slot, origin) {
+            self.slot_pool.give_back(id.slot);
+            return None;
+        }
+        let http = cx.clients.config.http.as_mut().expect("transports exist only if HTTP is configured");
+        let secret = *http.entropy.draw().first_chunk().expect("the entropy source returns 32 bytes");
+        let serializer = opening.subprotocol.serializer;
+        let mut conn = Conn::new(id, listener, origin, cx.core.tick);
+        conn.proxy_header_read = true;
+        conn.phase = Phase::Login;
+        conn.serializer = serializer;
+        conn.sending = true;
+        conn.peer_message_max = MESSAGE_BYTES_MAX as u32;
+        // The framer receives no bytes; it only stores the message limit, as for other connections.
+        conn.framer =
+            Some(Framer::new(Framing::RawSocket, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX));
+        conn.http = Some(Http::Transport { kind, violated: false, close_code: EXPIRED });
+        let transport = Transport {
+            kind,
+            secret,
+            framing: opening.subprotocol.framing(),
+            staged: Staged::default(),
+            serving: None,
+            waiting: None,
+            poll_until: None,
+            held: None,
+            joined: false,
+        };
+        self.open.insert(id.slot, transport);
+        cx.clients.insert(&cx.core, conn);
+        cx.core.metrics.count(Counter::HttpTransportsOpened);
+        Some(TransportId { shard: cx.core.me.0, slot: id.slot, secret })
+    }
+
+    /// Whether this shard has a transport with this id.
+    pub(crate) fn has_transport(&self, sessions: &mut Sessions, kind: Kind, id: TransportId) -> bool {
+        let transport = self.open.get(id.slot);
+        let conn = sessions.router.cx.clients.slots.get(id.slot as usize).and_then(Option::as_ref);
+        transport.is_some_and(|transport| transport.secret == id.secret && transport.kind == kind)
+            && conn.is_some_and(|conn| !conn.gone)
+    }
+
+    /// Handles a request for a transport of this shard, or refuses it if there is none.
+    pub(crate) fn handle_request(
+        &mut self,
+        sessions: &mut Sessions,
+        from: Requester,
+        (kind, id): (Kind, TransportId),
+        ask: TransportRequest,
+        body: &[u8],
+    ) {
+        if !self.has_transport(sessions, kind, id) {
+            if !matches!(ask, TransportRequest::Taken | TransportRequest::Gone) {
+                self.respond(sessions, from, TransportAnswer::Refused(Problem::Transport), &[]);
+            }
+            return;
+        }
+        let conn = sessions.router.cx.clients.at(id.slot);
+        conn.last_heard = sessions.router.cx.core.tick;
+        match ask {
+            TransportRequest::Send(content) => self.handle_send(sessions, from, id.slot, content, body),
+            TransportRequest::Receive => self.handle_receive(sessions, from, id.slot),
+            TransportRequest::Close => {
+                conn.note_close(1000);
+                let polls = self.open.get_mut(id.slot).filter(|_| kind == Kind::LongPoll);
+                let waiting = polls.and_then(|transport| transport.waiting.take());
+                self.respond(sessions, from, TransportAnswer::Accepted, &[]);
+                // The client closed the transport itself, so its poll ends without an error.
+                if let Some(waiting) = waiting {
+                    self.respond(sessions, waiting, TransportAnswer::Empty, &[]);
+                }
+                sessions.forget(id.slot);
+            }
+            TransportRequest::Taken => self.messages_sent(sessions, from, id.slot),
+            TransportRequest::Gone => self.request_ended(sessions, from, id.slot),
+        }
+    }
+
+    fn handle_send(
+        &mut self,
+        sessions: &mut Sessions,
+        from: Requester,
+        slot: u32,
+        content: Content,
+        body: &[u8],
+    ) {
+        let cx = &mut sessions.router.cx;
+        let listener_max = cx.clients.listener(slot).message_max as usize;
+        let conn = cx.clients.at(slot);
+        let id = conn.id;
+        let bytes_max = match conn.phase {
+            Phase::Open | Phase::Leaving => listener_max,
+            _ => LOGIN_MESSAGE_BYTES_MAX,
+        };
+        let problem = match () {
+            () if !content.suits(conn.serializer) => Some(Problem::MediaType),
+            () if body.len() > bytes_max => Some(Problem::TooLarge),
+            // Some clients send the next message without waiting for the response.
+            () if conn.paused => Some(Problem::Unavailable),
+            () => None,
+        };
+        if let Some(problem) = problem {
+            return self.respond(sessions, from, TransportAnswer::Refused(problem), &[]);
+        }
+        let sender = cx.core.feeder_of(id);
+        let feeder = std::mem::replace(&mut cx.core.feeder, sender);
+        self.take_messages(sessions, slot, body);
+        sessions.router.cx.core.feeder = feeder;
+        let Some(conn) = sessions.router.cx.clients.get(id) else { return };
+        let (is_open, has_violated) = (conn.phase == Phase::Open, conn.has_violated());
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        transport.joined |= is_open;
+        if has_violated {
+            return self.respond(sessions, from, TransportAnswer::Refused(Problem::Violation), &[]);
+        }
+        if sessions.pushback.flow(&mut sessions.router.cx, id, false) == Flow::Continue {
+            self.respond(sessions, from, TransportAnswer::Accepted, &[]);
+        } else if let Some(transport) = self.open.get_mut(slot) {
+            transport.held = Some(from);
+        }
+    }
+
+    /// Handles the message or batch in a request body. Stops when the session no longer accepts input.
+    fn take_messages(&mut self, sessions: &mut Sessions, slot: u32, body: &[u8]) {
+        let conn = sessions.router.cx.clients.at(slot);
+        let (id, serializer) = (conn.id, conn.serializer);
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        if transport.framing.is_batched() {
+            transport.framing = batch::dialect(serializer, body);
+        }
+        for message in batch::split(transport.framing, serializer, body) {
+            if !sessions.router.cx.clients.is_read(id) {
+                return;
+            }
+            match message {
+                Ok(message) => sessions.message(slot, message),
+                Err(error) => return sessions.bad_frame(slot, &error),
+            }
+        }
+    }
+
+    /// Accepts the request that was held back, now that there is room.
+    pub(crate) fn resume(&mut self, sessions: &mut Sessions, slot: u32) {
+        if let Some(held) = self.open.get_mut(slot).and_then(|transport| transport.held.take()) {
+            self.respond(sessions, held, TransportAnswer::Accepted, &[]);
+        }
+    }
+
+    fn handle_receive(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+        let core = &sessions.router.cx.core;
+        let http = sessions
+            .router
+            .cx
+            .clients
+            .config
+            .http
+            .as_ref()
+            .expect("transports exist only if HTTP is configured");
+        let until = core.tick + ticks(http.settings.poll_timeout);
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        if transport.kind == Kind::LongPoll {
+            if transport.waiting.is_some() {
+                return self.respond(sessions, from, TransportAnswer::Refused(Problem::Busy), &[]);
+            }
+            (transport.waiting, transport.poll_until) = (Some(from), Some(until));
+            if until < sessions.router.cx.clients.at(slot).scheduled {
+                sessions.router.cx.clients.schedule(slot, until);
+            }
+        } else {
+            if let Some(before) = transport.waiting.replace(from) {
+                // After a network change, browsers open a new stream long before the old connection is known
+                // dead. Messages in flight on the old stream are sent again.
+                transport.serving = None;
+                self.respond(sessions, before, TransportAnswer::End, &[]);
+            }
+            self.respond(sessions, from, TransportAnswer::Begin, &[]);
+        }
+        self.ready(sessions, slot);
+    }
+
+    /// Removes messages that were sent and continues with the next ones.
+    fn messages_sent(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+        let transport = self.open.get_mut(slot);
+        let Some(transport) = transport.filter(|transport| transport.serving == Some(from)) else { return };
+        transport.serving = None;
+        let bytes = transport.staged.commit();
+        let cx = &mut sessions.router.cx;
+        if transport.staged.is_empty() {
+            transport.staged.recycle(&mut cx.core.pool);
+        }
+        cx.clients.at(slot).sending_bytes -= bytes as u32;
+        cx.clients.queued_bytes -= bytes;
+        sessions.pushback.relieve(cx, slot);
+        self.ready(sessions, slot);
+    }
+
+    /// Handles the end of a connection that had a request for this transport.
+    fn request_ended(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        // The messages of a broken response are still staged, and are sent again with another one.
+        for request in [&mut transport.serving, &mut transport.waiting, &mut transport.held] {
+            *request = request.filter(|request| *request != from);
+        }
+        if transport.waiting.is_none() {
+            transport.poll_until = None;
+        }
+        self.ready(sessions, slot);
+    }
+
+    /// Sends queued messages if a request waits for them, or closes a transport with nothing left to send.
+    pub(crate) fn ready(&mut self, sessions: &mut Sessions, slot: u32) {
+        let Some(Some(conn)) = sessions.router.cx.clients.slots.get_mut(slot as usize) else { return };
+        let (serializer, phase, queued) = (conn.serializer, conn.phase, conn.out.bytes());
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        if transport.serving.is_some() {
+            return;
+        }
+        if transport.staged.is_empty() && queued > 0 && transport.waiting.is_some() {
+            transport.staged = Staged::new(conn.out.take(&mut sessions.router.cx.core.pool));
+            conn.sending_bytes = queued as u32;
+        }
+        if transport.staged.is_empty() {
+            // A polling client gets time to close the transport itself; others see the end of the stream.
+            let lingers = transport.kind == Kind::LongPoll && !sessions.router.cx.core.draining;
+            if phase == Phase::Flushing && queued == 0 && !lingers {
+                sessions.forget(slot);
+            }
+            return;
+        }
+        let Some(to) = transport.waiting else { return };
+        let mut bytes = Vec::new();
+        transport.staged.take(transport.form(), serializer, &mut bytes);
+        transport.serving = Some(to);
+        let tell = match transport.kind {
+            Kind::Events => TransportAnswer::Events,
+            Kind::LongPoll => {
+                transport.waiting = None;
+                transport.poll_until = None;
+                TransportAnswer::Messages(serializer)
+            }
+        };
+        sessions.router.cx.core.metrics.add(Counter::BytesSent, bytes.len() as u64);
+        self.respond(sessions, to, tell, &bytes);
+    }
+
+    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions, slot: u32) {
+        let tick = sessions.router.cx.core.tick;
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        if transport.poll_until.is_some_and(|until| until <= tick) {
+            transport.poll_until = None;
+            if let Some(to) = transport.waiting.take() {
+                self.respond(sessions, to, TransportAnswer::Empty, &[]);
+            }
+            sessions.router.cx.clients.at(slot).last_heard = tick;
+        }
+        if sessions.router.cx.clients.at(slot).deadline <= tick && !self.handle_deadline(sessions, slot) {
+            return;
+        }
+        let conn = sessions.router.cx.clients.at(slot);
+        let deadline = conn.deadline;
+        let until = self.open.get(slot).and_then(|transport| transport.poll_until);
+        sessions.router.cx.clients.schedule(slot, until.map_or(deadline, |until| until.min(deadline)));
+    }
+
+    /// Handles the deadline of a transport. Returns false if the transport was removed.
+    fn handle_deadline(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
+        let Some(transport) = self.open.get(slot) else { return false };
+        let cx = &mut sessions.router.cx;
+        let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");
+        let idle = ticks(http.settings.idle_timeout);
+        let (tick, conn) = (cx.core.tick, cx.clients.at(slot));
+        let is_left = !conn.out.is_empty() || !transport.staged.is_empty();
+        let next = match conn.phase {
+            Phase::Open if transport.waiting.or(transport.serving).is_some() => tick + idle,
+            Phase::Open => conn.last_heard + idle,
+            // Kept as long as the client fetches the rest of the messages.
+            Phase::Flushing if is_left => conn.last_heard + ticks(FLUSH_TIME),
+            Phase::Leaving => {
+                sessions.hang_up(slot, 1000);
+                return true;
+            }
+            _ => tick,
+        };
+        if next > tick {
+            conn.deadline = next;
+            return true;
+        }
+        match conn.phase {
+            Phase::Login if transport.joined => conn.note_close(1000),
+            Phase::Login => cx.core.metrics.count(Counter::LoginTimeouts),
+            Phase::Open => cx.core.metrics.count(Counter::HttpTransportsExpired),
+            _ => {}
+        }
+        sessions.forget(slot);
+        false
+    }
+
+    /// Answers the requests that wait for a transport that has ended, and frees its slot unless it is kept.
+    pub(crate) fn transport_ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+        let slot = ended.id.slot;
+        let Some(transport) = self.open.get_mut(slot) else { return };
+        let (kind, held, waiting) = (transport.kind, transport.held.take(), transport.waiting.take());
+        if !ended.keeps_slot {
+            transport.staged.recycle(&mut sessions.router.cx.core.pool);
+            self.open.remove(slot);
+            self.slot_pool.give_back(slot);
+        }
+        if let Some(to) = held {
+            self.respond(sessions, to, TransportAnswer::Accepted, &[]);
+        }
+        match (waiting, kind) {
+            (None, _) => {}
+            (Some(to), Kind::LongPoll) => {
+                self.respond(sessions, to, TransportAnswer::Refused(Problem::Transport), &[])
+            }
+            (Some(to), Kind::Events) => {
+                let (name, text) = last_event(ended.close_code);
+                let mut event = Vec::new();
+                answer::event(name, text.as_bytes(), &mut event);
+                self.respond(sessions, to, TransportAnswer::End, &event);
+            }
+        }
+    }
+}
+
+/// Name and data of the last event in a stream.
+fn last_event(close_code: u16) -> (&'static str, String) {
+    match close_code {
+        code if INTENDED.contains(&code) => {
+            ("session_terminated", "{\"message\":\"the session has ended\"}".to_owned())
+        }
+        EXPIRED => ("transport_error", "{\"message\":\"no session began in time\"}".to_owned()),
+        code => {
+            let text = format!("{{\"message\":\"the router closed the transport\",\"code\":{code}}}");
+            ("transport_error", text)
+        }
+    }
+}

@@ -1,0 +1,658 @@
+//! All state of one core: connections, sessions, routes. Sans-IO: the driver in `io` feeds it and drains it.
+//!
+//! The driver's turn: hand over what was received (`receive`), accepted, sent, closed and what other shards
+//! sent (`mesh_in`), then `poll` until `None`, then move the mesh batches (`mesh_ready`, `take_batch`) and
+//! the feed.
+//!
+//! ```text
+//! receive ▶ conn (framing) ▶ login | session ▶ broker | dealer ▶ outbound ▶ poll, take_send
+//!                                               │      ▲
+//!                                        mesh_out      mesh_in (other shards)
+//! ```
+//! Invariants: a slot with a session is in phase `Open`; a subscriber's place in its topic and the topic in
+//! its session's table agree; what a peer sends changes only its own connection's phase.
+
+pub(crate) mod config;
+pub(crate) mod conn;
+pub(crate) mod dispatch;
+pub(crate) mod drain;
+pub mod feed;
+pub(crate) mod gateway;
+pub(crate) mod http;
+mod machine;
+pub(crate) mod mqtt;
+pub(crate) mod output;
+pub(crate) mod pushback;
+pub(crate) mod resume;
+pub mod secrets;
+pub(crate) mod session;
+pub(crate) mod tls;
+pub(crate) mod upkeep;
+pub mod usage;
+pub(crate) mod wamp;
+
+pub use crate::config::{HttpConfig, Renewal, ResumeConfig, ShardConfig};
+use crate::conn::conns::Conns;
+pub use crate::conn::vitals::{Acknowledged, Vitals};
+use crate::conn::{Conn, Phase};
+use crate::drain::Drain;
+use crate::feed::{FeedDown, FeedUp};
+use crate::gateway::Gateway;
+use crate::http::Transports;
+pub use crate::machine::Machine;
+pub use crate::output::{Flow, Output};
+use crate::resume::Resumption;
+pub use crate::tls::offload::SendKey;
+use crate::upkeep::Upkeep;
+use crate::wamp::Sessions;
+use auth::values::Request;
+use base::ids::{ShardId, ShardSet};
+pub use identity::ConnId;
+pub use identity::Origin;
+use model::metrics::{Counter, Gauge, Metrics};
+use router::Router;
+use router::context::Context;
+pub use router::core::pool::{Segment, SendBuf};
+use router::jobs::{Job, JobRotation};
+use router::mesh::Batch;
+pub use router::relay::RelayConfig;
+pub use router::relay::output::Dial;
+pub use router::relay::tls::{TlsConfig, TlsError};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// One core's state: the parts, and what goes to which of them.
+#[derive(Debug)]
+pub struct Shard {
+    sessions: Sessions,
+    resumption: Resumption,
+    transports: Transports,
+    gateway: Gateway,
+    upkeep: Upkeep,
+    drain: Drain,
+    jobs: JobRotation,
+    /// The control plane knows that the shard is drained.
+    drain_reported: bool,
+}
+
+impl Shard {
+    pub fn new(mut config: ShardConfig, now: Instant) -> Self {
+        let router = Router::new(config.for_router(), config.relay.take(), Conns::new(config), now);
+        Self {
+            resumption: Resumption::default(),
+            sessions: Sessions::new(router),
+            transports: Transports::default(),
+            gateway: Gateway::default(),
+            upkeep: Upkeep::default(),
+            drain: Drain::default(),
+            jobs: JobRotation::default(),
+            drain_reported: false,
+        }
+    }
+
+    #[inline]
+    fn cx(&mut self) -> &mut Context<Conns> {
+        &mut self.sessions.router.cx
+    }
+
+    /// True once a drain was asked for and the last connection is gone.
+    pub fn is_drained(&self) -> bool {
+        let cx = &self.sessions.router.cx;
+        cx.core.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.core.lines.is_settled()
+    }
+
+    /// The tables and sums that hold something for a session or a call, and how much. With no session left in
+    /// the cluster, what this names has leaked.
+    pub fn remains(&self) -> Vec<(&'static str, usize)> {
+        let mut all = self.sessions.remains();
+        all.extend(self.resumption.remains());
+        all.extend(self.gateway.remains());
+        all.retain(|(_, count)| *count > 0);
+        all
+    }
+
+    /// Some work waits for a turn.
+    fn has_jobs(&self) -> bool {
+        JOBS.iter().any(|job| (job.waits)(self))
+    }
+
+    /// One turn's share of the work that waits.
+    fn go_on(&mut self) {
+        self.cx().core.budget.spare();
+        for _ in 0..JOBS.len() {
+            if self.cx().core.budget.is_spent() {
+                return;
+            }
+            let job = self.jobs.next(&JOBS);
+            if (job.waits)(self) {
+                (job.go_on)(self);
+                self.sessions.settle();
+            }
+        }
+    }
+
+    /// Hands the metrics to the uplink thread.
+    fn report(&mut self) {
+        let Sessions { router, mqtt, .. } = &mut self.sessions;
+        let clients = &router.cx.clients;
+        router.report(&[
+            (Gauge::Connections, (clients.len - clients.seated) as u64),
+            (Gauge::Sessions, u64::from(clients.sessions)),
+            (Gauge::SessionsDetached, clients.detached as u64),
+            (Gauge::DetachedBytes, clients.kept_bytes as u64),
+            (Gauge::QueuedBytes, clients.queued_bytes as u64),
+            (Gauge::CompressionBytes, clients.context_bytes as u64),
+            (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
+            (Gauge::HttpTransports, self.transports.len() as u64),
+            (Gauge::GatewayConnections, self.gateway.len() as u64),
+            (Gauge::MqttConnections, mqtt.client_ids.len() as u64),
+            (Gauge::SnapshotVersion, self.upkeep.version.0),
+        ]);
+    }
+}
+
+impl Machine for Shard {
+    type Batch = Box<Batch>;
+
+    /// A connection was accepted on `config.listeners[listener]`, or on the relay's if there are no so many.
+    /// False: refused, the driver closes it (the shard has already counted it and holds nothing).
+    fn accept(&mut self, now: Instant, conn: ConnId, listener: usize, origin: Origin) -> bool {
+        let cx = self.cx();
+        cx.core.set_now(now);
+        if listener == cx.clients.config.listeners.len() {
+            return cx.relay.accept(&mut cx.core, conn, origin);
+        }
+        if cx.core.draining {
+            cx.core.metrics.count(Counter::ConnectionsRefused);
+            return false;
+        }
+        if let Some(reason) = cx.clients.has_no_room(&cx.core, listener) {
+            cx.core.metrics.count(Counter::ConnectionsRefused);
+            cx.clients.log_refusal(&cx.core, origin, &reason);
+            return false;
+        }
+        let mut state = Conn::new(conn, listener as u16, origin, cx.core.tick);
+        if !cx.clients.begin_tls(&cx.core, &mut state) {
+            cx.core.metrics.count(Counter::ConnectionsRefused);
+            return false;
+        }
+        if !cx.clients.admit_peer(&mut cx.core, &state) {
+            return false;
+        }
+        cx.core.metrics.count(Counter::ConnectionsAccepted);
+        cx.clients.insert(&cx.core, state);
+        true
+    }
+
+    /// A connection that [`Output::Connect`] asked for is there. False: nobody wants it any more, the driver
+    /// closes it.
+    fn connected(&mut self, now: Instant, dial: Dial, conn: ConnId) -> bool {
+        let cx = self.cx();
+        cx.core.set_now(now);
+        cx.relay.lane_connected(&mut cx.core, dial, conn)
+    }
+
+    /// A connection that [`Output::Connect`] asked for could not be made.
+    fn dial_failed(&mut self, now: Instant, dial: Dial, error: &io::Error) {
+        let cx = self.cx();
+        cx.core.set_now(now);
+        cx.relay.lane_dial_failed(&mut cx.core, dial, error);
+    }
+
+    /// Bytes came from the peer; they may be changed in place (unmasking).
+    fn receive(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> Flow {
+        self.resumption.stalled = false;
+        let cx = self.cx();
+        cx.core.set_now(now);
+        cx.core.neighbours.fed = ShardSet::EMPTY;
+        let tick = cx.core.tick;
+        let Some(state) = cx.clients.get(conn) else { return self.receive_from_node(conn, bytes) };
+        state.last_heard = tick;
+        state.pinged = false;
+        let is_encrypted = state.tls.is_some();
+        cx.core.metrics.add(Counter::BytesReceived, bytes.len() as u64);
+        if is_encrypted {
+            return self.receive_encrypted(conn, bytes);
+        }
+        self.receive_from_client(conn, bytes)
+    }
+
+    /// The peer closed, or the connection broke. The shard answers with [`Output::Close`].
+    fn closed(&mut self, now: Instant, conn: ConnId) {
+        let cx = self.cx();
+        cx.core.set_now(now);
+        if cx.clients.get(conn).is_some() {
+            self.resumption.lose(&mut self.sessions, conn.slot);
+        } else {
+            cx.relay.closed(&mut cx.core, conn);
+        }
+        self.end_input();
+    }
+
+    /// The connection's bytes to send, after [`Output::Send`].
+    fn take_send(&mut self, conn: ConnId) -> SendBuf {
+        let Sessions { router: Router { cx, .. }, pushback, .. } = &mut self.sessions;
+        if !pushback.has_crowds() {
+            return take_queue(cx, conn);
+        }
+        let rest = pushback.split(cx, conn);
+        let buf = take_queue(cx, conn);
+        if let (Some(rest), Some(state)) = (rest, cx.clients.get(conn)) {
+            state.out.append_all(rest);
+        }
+        pushback.relieve(cx, conn.slot);
+        self.wake_transports();
+        buf
+    }
+
+    /// A `SendBuf` went out whole (`ok`), or the connection broke.
+    fn sent(&mut self, now: Instant, conn: ConnId, buf: SendBuf, ok: bool) {
+        let cx = &mut self.sessions.router.cx;
+        cx.core.set_now(now);
+        cx.core.pool.recycle(buf);
+        let Some(state) = cx.clients.get(conn) else {
+            cx.relay.sent(&mut cx.core, conn, ok);
+            self.sessions.pushback.relieve(cx, conn.slot);
+            return self.end_input();
+        };
+        if state.away.is_some() {
+            return cx.clients.last_sent(&mut cx.core, conn, ok);
+        }
+        state.sending = false;
+        if state.paused && ok {
+            // Nothing can be heard of a peer that is not read; that it takes what it is sent shows that it
+            // lives.
+            state.last_heard = cx.core.tick;
+            state.pinged = false;
+        }
+        state.unacknowledged = true;
+        let sent = std::mem::take(&mut state.sending_bytes) as usize;
+        if !ok {
+            cx.clients.queued_bytes -= sent;
+            self.resumption.lose(&mut self.sessions, conn.slot);
+            return self.end_input();
+        }
+        let (speaks_http, carries) = (state.http.is_some(), state.phase == Phase::Carrying);
+        let awaits_room = state.mqtt.as_ref().is_some_and(|client| client.flow.awaits_room());
+        if state.wants_send() || state.phase == Phase::Flushing {
+            cx.clients.mark_dirty(conn.slot);
+        }
+        cx.clients.queued_bytes -= sent;
+        if speaks_http {
+            self.sent_http(conn.slot);
+            self.hold_partial(conn);
+            return self.end_input();
+        }
+        if awaits_room {
+            cx.clients.refill(&mut cx.core, conn.slot);
+            return self.end_input();
+        }
+        if carries {
+            self.resumption.port_drained(&mut self.sessions, conn.slot);
+        }
+        self.resume();
+    }
+
+    /// MQTT devices may publish, disconnect and close without reading their answers.
+    fn hears_out(&mut self, conn: ConnId) -> bool {
+        let clients = &mut self.cx().clients;
+        clients.is_read(conn) && clients.is_mqtt(conn.slot)
+    }
+
+    /// What the kernel knows of a connection, after [`Output::Examine`].
+    fn examined(&mut self, now: Instant, conn: ConnId, vitals: Vitals) {
+        let cx = &mut self.sessions.router.cx;
+        cx.core.set_now(now);
+        if !cx.clients.get(conn).is_some_and(|state| state.has_vitals()) {
+            return;
+        }
+        self.sessions.pushback.crowd_examined(cx, conn, vitals);
+        if cx.clients.is_mqtt(conn.slot) {
+            self.sessions.mqtt_examined(conn, vitals);
+            self.end_input();
+        } else if cx.clients.is_dead(&mut cx.core, conn, vitals) {
+            self.resumption.lose(&mut self.sessions, conn.slot);
+            self.end_input();
+        }
+    }
+
+    /// The key with which the kernel may encrypt a connection's sends, after [`Output::OffloadTls`].
+    fn take_tls_key(&mut self, conn: ConnId) -> Option<SendKey> {
+        self.cx().clients.tls_of(conn)?.take_key()
+    }
+
+    /// The kernel has accepted the key, so `take_send` returns plain bytes from now on.
+    fn tls_offloaded(&mut self, conn: ConnId) {
+        if let Some(tls) = self.cx().clients.tls_of(conn) {
+            tls.offloaded();
+        }
+    }
+
+    /// Whether the last `take_send` returned the alert that ends TLS.
+    fn sends_tls_alert(&mut self, conn: ConnId) -> bool {
+        self.cx().clients.tls_of(conn).is_some_and(|tls| tls.sends_alert())
+    }
+
+    /// A batch from another shard; it is emptied and may be kept for reuse.
+    fn mesh_in(&mut self, now: Instant, from: ShardId, batch: Box<Batch>) {
+        let cx = self.cx();
+        cx.core.set_now(now);
+        cx.core.metrics.count(Counter::MeshBatches);
+        cx.core.neighbours.fed = ShardSet::EMPTY;
+        for item in batch.items() {
+            self.mesh_item(from, &batch, item);
+        }
+        self.cx().core.neighbours.keep(batch);
+        self.end_input();
+    }
+
+    /// The shards something is to be sent to.
+    fn mesh_ready(&self) -> ShardSet {
+        self.sessions.router.cx.core.neighbours.ready
+    }
+
+    /// Takes all that waits for `to`. Only called when the queue to it has room.
+    fn take_batch(&mut self, to: ShardId) -> Box<Batch> {
+        let batch = self.cx().core.neighbours.take(to);
+        self.resume();
+        batch
+    }
+
+    /// The queues to these shards are full. Connections that feed them are paused until a later call leaves
+    /// them out.
+    fn mesh_full(&mut self, now: Instant, full: ShardSet) {
+        let core = &mut self.cx().core;
+        core.set_now(now);
+        core.neighbours.full = full;
+        self.resume();
+    }
+
+    /// Something from the uplink thread.
+    fn feed(&mut self, now: Instant, down: FeedDown) {
+        let router = &mut self.sessions.router;
+        router.cx.core.set_now(now);
+        match down {
+            FeedDown::Snapshot(snapshot) => self.upkeep.take_snapshot(&mut self.sessions, &snapshot),
+            FeedDown::Delta(delta) => self.upkeep.take_delta(&mut self.sessions, &delta),
+            FeedDown::Peers(peers) => router.take_peers(&peers),
+            FeedDown::Watch(peers) => router.take_watched(&peers),
+            FeedDown::Routes { first_seq, changes } => router.take_routes(first_seq, &changes),
+            FeedDown::Revoke { realm, policy, uri } => router.revoke(realm, policy, &uri),
+            FeedDown::Unroute { seq, node } => {
+                if router.take_unroute(seq, node) {
+                    self.upkeep.start_sweep();
+                }
+            }
+            FeedDown::Retained(topics) => router.broker.take_retained(&mut router.cx, topics),
+            FeedDown::Stored { numbers, refusal } => {
+                router.broker.take_stored(&mut router.cx, &numbers, refusal.as_deref());
+            }
+            FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
+            FeedDown::Apis(table) => router.cx.clients.apis = table,
+            FeedDown::Login(answer) if self.gateway.endpoints.checks_for(answer.conn) => {
+                self.gateway.password_checked(&mut self.sessions, *answer);
+            }
+            FeedDown::Login(answer) => {
+                self.sessions.take_login(*answer);
+                self.look_for_session();
+            }
+            FeedDown::Users(changes) => {
+                self.resumption.follow_users(&self.sessions, &changes);
+                self.sessions.follow_users(changes);
+            }
+            FeedDown::Confirm { number } => {
+                let shard = router.cx.core.me;
+                router.cx.core.reports.push_back(FeedUp::Confirmed { shard, number });
+            }
+            FeedDown::Answer { number, reply } if self.gateway.endpoints.has_ordered(number) => {
+                self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
+            }
+            FeedDown::Answer { number, .. } if self.sessions.rotations.has_ordered(number) => {
+                self.sessions.rotations.release(&mut self.sessions.router.cx.clients, number);
+            }
+            FeedDown::Answer { number, reply } => self.sessions.order_answered(number, &reply),
+            FeedDown::Ask { number, order } => {
+                let Sessions { router, meta, .. } = &mut self.sessions;
+                meta.asked_by_control(router, number, &order);
+            }
+            FeedDown::Coordination(news) => self.sessions.coordinated(news),
+            FeedDown::Inbox(news) => self.sessions.take_inbox_news(news),
+            FeedDown::Resync => router.restart_reports(),
+            FeedDown::Renewal(renewal) => self.sessions.renew(&renewal),
+            FeedDown::Stats => self.report(),
+            FeedDown::Drain => {
+                self.drain.begin(&mut router.cx.core, router.cx.clients.config.timeouts.drain);
+                self.continue_drain();
+            }
+        }
+        self.end_input();
+    }
+
+    /// The next thing for the uplink thread, at most one claims frame's worth. When the channel is full the
+    /// driver keeps what it took and calls again only after that was sent; claims wait in the shard up to a
+    /// bound and are then replaced by a whole resync.
+    fn take_feed(&mut self) -> Option<FeedUp> {
+        if let Some(up) = self.sessions.router.take_feed() {
+            return Some(up);
+        }
+        let is_storing = self.sessions.router.broker.retained.is_writing();
+        if !self.is_drained() || is_storing || std::mem::replace(&mut self.drain_reported, true) {
+            return None;
+        }
+        self.sessions.router.broker.forget_acks();
+        let mut remains = self.remains();
+        // Other shards give these back, some after this one is done.
+        remains.retain(|(name, _)| !["registrations given", "calls of other shards"].contains(name));
+        let shard = self.cx().core.me;
+        if !remains.is_empty() {
+            tracing::warn!(shard = shard.0, ?remains, "the shard is drained and still holds something");
+        }
+        Some(FeedUp::Drained { shard })
+    }
+
+    fn take_login(&mut self) -> Option<Request> {
+        self.cx().clients.login_requests.pop_front()
+    }
+
+    /// The next thing to do. Cheap when there is none.
+    #[inline]
+    fn poll(&mut self) -> Option<Output> {
+        loop {
+            let cx = &mut self.sessions.router.cx;
+            if let Some(output) = cx.clients.outputs.pop_front() {
+                return Some(output);
+            }
+            if let Some(output) = cx.relay.poll(&mut cx.core) {
+                return Some(output.into());
+            }
+            if !cx.relay.losses.is_empty() {
+                self.end_input();
+                continue;
+            }
+            let slot = cx.clients.ready.take()?;
+            let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { continue };
+            conn.dirty = false;
+            let id = conn.id;
+            if conn.sending {
+                if conn.http.is_some() {
+                    self.queued_http(slot);
+                } else if conn.away.is_some() {
+                    self.resumption.carry_on(&mut self.sessions, slot);
+                }
+                continue;
+            }
+            if conn.wants_send() {
+                conn.sending = true;
+                return Some(Output::Send(id));
+            }
+            if conn.phase == Phase::Flushing && conn.end_tls() {
+                conn.sending = true;
+                return Some(Output::Send(id));
+            }
+            if conn.phase == Phase::Flushing {
+                cx.clients.linger(&cx.core, slot);
+                return Some(Output::ShutdownWrite(id));
+            }
+        }
+    }
+
+    /// When [`Shard::timeout`] must be called at the latest.
+    fn deadline(&self) -> Option<Instant> {
+        let Sessions { router, meta, pushback, orders, .. } = &self.sessions;
+        let now = router.cx.core.now;
+        [
+            self.has_jobs().then_some(now),
+            router.cx.clients.next_postponed(&router.cx.core),
+            router.cx.clients.timers.deadline().map(|tick| router.cx.core.instant_of(tick)),
+            router.cx.relay.deadline(),
+            router.broker.deadline(),
+            router.dealer.deadline(),
+            meta.deadline(),
+            orders.deadline(),
+            router.cx.coordination.deadline(),
+            self.sessions.questions.deadline(),
+            self.sessions.next_expiry(),
+            pushback.deadline(now),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Time has passed; due timers act.
+    fn timeout(&mut self, now: Instant) {
+        self.cx().core.set_now(now);
+        self.go_on();
+        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+        pushback.end_holds(router);
+        meta.end_late_queries(router);
+        router.relay_timeout();
+        router.broker.end_late_acks(&mut router.cx);
+        self.sessions.end_late_orders();
+        self.sessions.repeat_titles();
+        self.sessions.end_head_starts();
+        self.sessions.check_coordination();
+        self.end_input();
+    }
+
+    /// What the time of day is, since 1970-01-01 UTC. A shard that is not told lives in 1970.
+    fn set_clock(&mut self, now: Instant, unix: Duration) {
+        self.cx().core.set_clock(now, unix);
+    }
+
+    /// Counters of the driver are added here.
+    fn metrics_mut(&mut self) -> &mut Metrics {
+        &mut self.cx().core.metrics
+    }
+}
+
+fn take_queue(cx: &mut Context<Conns>, conn: ConnId) -> SendBuf {
+    match cx.clients.take_queue(&mut cx.core, conn) {
+        Some(buf) => buf,
+        None => cx.relay.take_send(&mut cx.core, conn),
+    }
+}
+
+/// The kinds of work that can wait for a later turn.
+const JOBS: [Job<Shard>; 26] = [
+    Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
+    Job {
+        waits: |shard| shard.sessions.router.has_late_calls(),
+        go_on: |shard| shard.sessions.router.dealer.end_late_calls(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.upkeep.taking.is_some(),
+        go_on: |shard| shard.upkeep.take_realms(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| shard.upkeep.sweep.is_some(),
+        go_on: |shard| shard.upkeep.sweep_overlays(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.retained.has_arrivals(),
+        go_on: |shard| shard.sessions.router.broker.take_arrivals(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.broker.retained.scans.is_empty(),
+        go_on: |shard| shard.sessions.router.broker.scan_retained(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
+        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.core),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
+        go_on: |shard| shard.sessions.router.broker.continue_leaving(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.has_ended_acks(),
+        go_on: |shard| shard.sessions.router.broker.answer_ended_acks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.dealer.has_leaving(),
+        go_on: |shard| shard.sessions.router.dealer.continue_leaving(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.dealer.lost.is_empty(),
+        go_on: |shard| shard.sessions.router.dealer.end_lost_calls(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.broker.has_rechecks(),
+        go_on: |shard| shard.sessions.router.broker.continue_rechecks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| shard.sessions.router.dealer.has_rechecks(),
+        go_on: |shard| shard.sessions.router.dealer.continue_rechecks(&mut shard.sessions.router.cx),
+    },
+    Job {
+        waits: |shard| !shard.sessions.endings.is_empty(),
+        go_on: |shard| shard.sessions.end_more_sessions(),
+    },
+    Job {
+        waits: |shard| shard.sessions.has_users_to_follow(),
+        go_on: |shard| {
+            shard.sessions.follow_more_users();
+            while let Some(slot) = shard.sessions.recheck_certificates() {
+                shard.resumption.forget(&mut shard.sessions, slot);
+            }
+        },
+    },
+    Job {
+        waits: |shard| shard.sessions.has_expired_logins(),
+        go_on: |shard| shard.sessions.end_expired_logins(),
+    },
+    Job {
+        waits: |shard| shard.sessions.limited.has_uncounted(),
+        go_on: |shard| shard.sessions.count_more_sessions(),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.dealer.own.bridge_answers.is_empty(),
+        go_on: |shard| shard.gateway.take_forwarded(&mut shard.sessions),
+    },
+    Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
+    Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },
+    Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
+    Job {
+        waits: |shard| !shard.resumption.lost.is_empty(),
+        go_on: |shard| shard.resumption.give_up_ports(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| !shard.resumption.expired.is_empty(),
+        go_on: |shard| shard.resumption.end_expired(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| {
+            let cx = &shard.sessions.router.cx;
+            cx.clients.next_postponed(&cx.core).is_some_and(|at| at <= cx.core.now)
+        },
+        go_on: Shard::handle_postponed,
+    },
+    Job {
+        waits: |shard| !shard.sessions.meta.searches.is_empty(),
+        go_on: |shard| shard.sessions.meta.continue_searches(&mut shard.sessions.router),
+    },
+    Job {
+        waits: |shard| !shard.sessions.router.cx.left.is_empty(),
+        go_on: |shard| shard.sessions.free_slots(),
+    },
+];

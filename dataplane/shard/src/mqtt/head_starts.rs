@@ -1,0 +1,66 @@
+//! What the next connection of a client waits for: the last packets of the old one, and a will on its way
+//! through the disk to lasting sessions, since messages with QoS 0 take a shorter way.
+//!
+//! Invariant: each entry has one end, at most [`STORING_TIME_MAX`] after it last began.
+
+use crate::mqtt::client_ids::Name;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Default)]
+pub(super) struct HeadStarts {
+    by_name: BTreeMap<Name, HeadStart>,
+    ends: BTreeSet<(Instant, Name)>,
+}
+
+#[derive(Debug)]
+struct HeadStart {
+    end: Instant,
+    /// The tokens of the rounds that wait.
+    rounds: Vec<u64>,
+}
+
+impl HeadStarts {
+    pub fn begin(&mut self, name: Name, now: Instant) {
+        self.set_end(name, now + STORING_TIME_MAX);
+    }
+
+    /// The will is on disk, and the inbox is passing it on.
+    pub fn stored(&mut self, name: Name, now: Instant) {
+        if let Some(start) = self.by_name.get(&name) {
+            self.set_end(name, start.end.min(now + PASSING_TIME));
+        }
+    }
+
+    pub fn end(&mut self, name: Name, now: Instant) {
+        self.set_end(name, now);
+    }
+
+    fn set_end(&mut self, name: Name, end: Instant) {
+        let start = self.by_name.entry(name).or_insert(HeadStart { end, rounds: Vec::new() });
+        self.ends.remove(&(std::mem::replace(&mut start.end, end), name));
+        self.ends.insert((end, name));
+    }
+
+    /// Lets a round wait for the will of a name. False: it need not.
+    pub fn delay(&mut self, name: Name, round: u64) -> bool {
+        let start = self.by_name.get_mut(&name).filter(|start| start.rounds.len() < ROUNDS_MAX);
+        start.map(|start| start.rounds.push(round)).is_some()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.ends.first().map(|(end, _)| *end)
+    }
+
+    /// Removes a head start that is over. Returns its rounds.
+    pub fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
+        self.deadline().filter(|end| *end <= now)?;
+        Some(self.by_name.remove(&self.ends.pop_first()?.1)?.rounds)
+    }
+}
+
+const STORING_TIME_MAX: Duration = Duration::from_millis(500);
+/// Time for a stored will to reach other shards, and the disks of other nodes.
+const PASSING_TIME: Duration = Duration::from_millis(50);
+/// Rounds that wait for one will.
+const ROUNDS_MAX: usize = 8;

@@ -1,0 +1,44 @@
+//! Wills that the inbox keeps, for their delay or for the death of the node (MQTT 5, 3.1.3.2.2).
+//!
+//! A will is stored as a PUBLISH of MQTT 5, so its lifetime begins only when it is published.
+
+use crate::conn::mqtt::will::Will;
+use crate::wamp::Sessions;
+use base::ids::RealmId;
+use codec::mqtt::{Frame, PACKET_BYTES_MAX, Packet, Publish, Version};
+use model::inbox::{self, Body, Handed, Up};
+use router::core::lines::Sequel;
+
+impl Sessions {
+    /// Publishes wills that are due. The inbox offers them again if this shard cannot, or dies first.
+    pub(super) fn publish_wills(&mut self, ticket: u64, realm: RealmId, wills: &[(u8, Body)]) {
+        let cx = &self.router.cx;
+        let realm =
+            cx.routes.find(realm).filter(|realm| cx.routes.realms[*realm as usize].settings.is_some());
+        let Some(realm) = realm.filter(|_| !cx.core.draining && !cx.core.lines.is_crowded()) else {
+            return self.report_wills(ticket, 0);
+        };
+        wills.iter().filter_map(|(_, body)| read(body)).for_each(|will| self.publish_unowned(realm, &will));
+        if !self.router.cx.core.lines.follow_common(Sequel::Wills { ticket, count: wills.len() }) {
+            self.report_wills(ticket, wills.len());
+        }
+    }
+
+    pub(super) fn report_wills(&mut self, ticket: u64, count: usize) {
+        self.router.cx.core.lines.channel.send(&Up::Handed { ticket, outcomes: vec![Handed::Sent; count] });
+    }
+}
+
+pub(super) fn stored(will: &Will) -> inbox::Will {
+    let Will { ref topic, ref payload, ref properties, qos, retain, delay_s } = *will;
+    let mut bytes = Vec::new();
+    Publish { topic: topic.as_bytes(), qos, retain, dup: false, id: 1, properties, payload }
+        .write(Version::V5, &mut bytes);
+    inbox::Will { delay_s, body: Body(bytes.into()) }
+}
+
+fn read(body: &Body) -> Option<Will> {
+    let (frame, _) = Frame::read(&body.0, PACKET_BYTES_MAX).ok()??;
+    let Ok(Packet::Publish(message)) = Packet::read(frame, Version::V5) else { return None };
+    Some(message.into())
+}

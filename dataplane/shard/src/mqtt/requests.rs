@@ -1,0 +1,233 @@
+//! WAMP procedures answer MQTT requests (MQTT 5, 4.10).
+//!
+//! ```text
+//! PUBLISH with a response topic ─┬─▶ CALL, if its URI is registered ─▶ result or error ─▶ response topic
+//!                                └─▶ subscribers, as any message
+//! ```
+//! The call and the publication are permitted separately, and either is enough for an acknowledgement.
+//!
+//! Invariant: a response reaches others only if the grants let the requester publish to its topic.
+
+use crate::conn::conns::Conns;
+use crate::conn::mqtt::calls::{Calls, Progress, Reply};
+use crate::conn::mqtt::flow::Notice;
+use crate::conn::mqtt::window::first_ack;
+use crate::mqtt::reading::Received;
+use crate::mqtt::screening::{Passage, Screened, Turn};
+use crate::wamp::Sessions;
+use base::ids::Match;
+use base::uri::order_name;
+use codec::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::metrics::Counter;
+use model::security::{Coverage, Permission};
+use router::context::{Clients, Request, Sent};
+use router::mesh::{Caller, Terms};
+use router::rights::forbidden;
+use router::routes::resolve::Callee;
+use router::values::mqtt::{Delivery, Message};
+use router::values::{Answer, Answering, Calling};
+use std::time::Duration;
+
+impl Sessions {
+    /// Handles a message with a response topic.
+    ///
+    /// # Errors
+    /// The message is refused.
+    #[inline(never)]
+    pub(super) fn route_request(
+        &mut self,
+        slot: u32,
+        received: &Received<'_>,
+        mut turn: Turn,
+        buffer: &mut String,
+    ) -> Result<(), Error> {
+        received.check()?;
+        let realm = self.router.cx.clients.session(slot).realm;
+        let uri = self.uri_of(realm, received.message.topic, buffer)?;
+        let mut progress = match turn {
+            Turn::First if self.has_callee(realm, uri) => Progress::Asked,
+            Turn::First => Progress::NoCall,
+            Turn::Again(_) => self.router.cx.clients.calls(slot).progress,
+        };
+        if progress == Progress::Asked {
+            progress = match self.try_call(slot, (realm, uri), received, turn) {
+                // Another MQTT client may answer instead.
+                Err(error) if error.reason == Reason::NOT_AUTHORIZED && self.is_heard(realm, uri) => {
+                    Progress::NoCall
+                }
+                outcome => outcome?,
+            };
+            turn = Turn::Again(None);
+        }
+        self.router.cx.clients.calls(slot).progress = progress;
+        if progress == Progress::Asked {
+            return Ok(());
+        }
+        let qos = received.message.delivery.qos;
+        match self.route_message(slot, received, &[], turn, buffer) {
+            Err(error) if progress == Progress::NoCall => return Err(error),
+            Err(_) if qos != Qos::Zero => {
+                let unreleased = &mut self.router.cx.clients.mqtt(slot).flow.busy().unreleased;
+                unreleased.extend((qos == Qos::Two).then_some(received.id));
+                self.acknowledge(slot, first_ack(qos), received.id, Ok(()));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The router's own procedures are not for MQTT clients.
+    fn has_callee(&mut self, realm: u32, uri: &str) -> bool {
+        let cx = &mut self.router.cx;
+        let callee = cx.routes.callee(&mut cx.core, realm, uri);
+        order_name(uri).is_none() && callee.is_some_and(|(callee, _)| callee != Callee::Nobody)
+    }
+
+    fn is_heard(&mut self, realm: u32, uri: &str) -> bool {
+        let cx = &mut self.router.cx;
+        cx.routes.topic(&mut cx.core, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
+    }
+
+    fn is_granted(&mut self, slot: u32, permission: Permission, uri: &str) -> bool {
+        let realm = self.router.cx.clients.session(slot).realm;
+        self.router.cx.coverage(slot, realm, permission, (Match::Exact, uri)) == Coverage::Whole
+    }
+
+    fn try_call(
+        &mut self,
+        slot: u32,
+        (realm, uri): (u32, &str),
+        received: &Received<'_>,
+        turn: Turn,
+    ) -> Result<Progress, Error> {
+        let Message { ref delivery, payload, .. } = received.message;
+        let frame = Some(received.frame);
+        let request =
+            Screened { what: Request::Call, policy: Match::Exact, uri, retain: false, payload, frame };
+        let passage =
+            if self.needs_check(slot) { self.screen(slot, &request, turn)? } else { Passage::ByGrants };
+        let flags = match passage {
+            Passage::Waits => return Ok(Progress::Asked),
+            Passage::ByGrants if !self.is_granted(slot, Permission::Call, uri) => {
+                self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+                return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("call", uri)));
+            }
+            Passage::Approved { disclose: true } => Terms::DISCLOSE,
+            _ => 0,
+        };
+        let reply = self.reply_for(slot, (realm, uri), delivery)?;
+        let cx = &mut self.router.cx;
+        let (mut args, mut who) = (Vec::new(), Vec::new());
+        let (from, payload) = reply.format.payload(payload, &mut args);
+        let Some(request) = cx.clients.calls(slot).open(reply) else {
+            cx.core.metrics.count(Counter::LimitReached);
+            return Err(Error::new(Reason::QUOTA_EXCEEDED, "too many requests wait for their responses"));
+        };
+        let time = match delivery.expires_ms {
+            0 => RESPONSE_TIME,
+            expires_ms => Duration::from_millis(expires_ms.saturating_sub(cx.core.unix_ms())),
+        };
+        let timeout_ms = time
+            .min(cx.core.config.limits.call_timeout_max)
+            .as_millis()
+            .max(1)
+            .try_into()
+            .unwrap_or(u32::MAX);
+        let owner = cx.clients.owner(cx.core.me, slot);
+        let identity = &cx.clients.session(slot).identity;
+        if !identity.is_anonymous() {
+            identity.disclosed(owner.session).pack(&mut who);
+        }
+        let (caller, terms) =
+            (Caller { owner, request }, Terms { session: owner.session, timeout_ms, flags });
+        let calling = Calling { caller, terms, key: 0, who: &who, ppt: &[], from, payload: &payload };
+        let called = self.router.dealer.call(cx, realm, uri, &calling, &mut 0);
+        called.map(|_| Progress::Called).map_err(|violation| Error::protocol(violation.text))
+    }
+
+    fn reply_for(
+        &mut self,
+        slot: u32,
+        (realm, uri): (u32, &str),
+        delivery: &Delivery<'_>,
+    ) -> Result<Reply, Error> {
+        let properties = PublishProperties::read(delivery.properties)?;
+        let (topic, mut target) = (properties.response_topic.unwrap_or_default(), String::new());
+        let target = self.uri_of(realm, topic, &mut target)?;
+        let cx = &mut self.router.cx;
+        if cx.routes.topic(&mut cx.core, realm, target).is_none() {
+            return Err(Error::new(
+                Reason::TOPIC_NAME_INVALID,
+                "this realm does not allow the response topic",
+            ));
+        }
+        if !self.is_granted(slot, Permission::Publish, target)
+            && self.router.broker.own_receivers(&mut self.router.cx, slot, (realm, target)).is_empty()
+        {
+            let words = "subscribe to the response topic first: this session may not publish to it";
+            return Err(Error::new(Reason::NOT_AUTHORIZED, words));
+        }
+        Ok(Reply {
+            topic: topic.to_owned(),
+            correlation_data: properties.correlation_data.map(<[u8]>::to_vec),
+            qos: delivery.qos,
+            format: self.router.cx.routes.realms[realm as usize].rules.mqtt().format(uri),
+        })
+    }
+
+    /// Publishes the response to a request of the client in `slot`, or sends it to that client alone.
+    pub(super) fn respond(&mut self, slot: u32, response: &mqtt::Message) {
+        let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
+        let Ok(uri) = self.uri_of(realm, &response.topic, &mut uri) else { return };
+        let properties = response.properties.encode();
+        let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
+        let message = Message { topic: &response.topic, delivery, payload: &response.payload };
+        if self.is_granted(slot, Permission::Publish, uri) {
+            self.publish_unasked(u32::MAX, realm, &message);
+        } else {
+            let cx = &mut self.router.cx;
+            let receivers = self.router.broker.own_receivers(cx, slot, (realm, uri));
+            cx.clients.messages(&mut cx.core, &message.as_run(), &receivers, false);
+        }
+    }
+}
+
+impl Conns {
+    fn calls(&mut self, slot: u32) -> &mut Calls {
+        self.mqtt(slot).flow.calls.get_or_insert_default()
+    }
+
+    /// Turns the answer to a call of an MQTT client into its response.
+    #[cold]
+    pub(crate) fn answer_mqtt(&mut self, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+        let (calls, mut out) = (self.calls(slot), Vec::new());
+        let Some(Reply { format, .. }) = calls.get(request) else { return Sent::Yes };
+        let Some(payload) = format.bytes(answering.from, *answering.payload, &mut out) else {
+            return Sent::Untranslatable;
+        };
+        let user = match answering.kind {
+            Answer::Progress => return Sent::Yes,
+            Answer::Result => Vec::new(),
+            Answer::Error(uri) => vec![(ERROR_PROPERTY.to_owned(), uri.to_owned())],
+        };
+        if let Some(Reply { topic, correlation_data, qos, .. }) = calls.close(request) {
+            let properties = Properties { correlation_data, user, ..Properties::default() };
+            let response = mqtt::Message { properties, ..mqtt::Message::new(&topic, payload, qos) };
+            self.notify(slot, Notice::Response(Box::new(response)));
+        }
+        Sent::Yes
+    }
+
+    /// Responds with an error of the router.
+    pub(super) fn fail_request(&mut self, slot: u32, request: u64, uri: &str, text: &str) {
+        let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
+        let payload = &Payload { args: Some(&args), kwargs: None };
+        self.answer_mqtt(slot, request, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
+    }
+}
+
+/// How long a request without a message expiry waits for its procedure.
+const RESPONSE_TIME: Duration = Duration::from_secs(30);
+/// The user property of a response that holds the URI of an error.
+const ERROR_PROPERTY: &str = "wamp_error";

@@ -1,0 +1,140 @@
+//! Applies traces, rate limits, rules and the authoriser of a realm to MQTT's requests.
+
+use crate::conn::mqtt::Stage;
+use crate::wamp::Sessions;
+use crate::wamp::authorizing::Ruling;
+use crate::wamp::gates::{Fate, Verdict};
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::mqtt::{Error, Frame, Reason};
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::features::{Feature, FeatureSet};
+use model::security::Permission;
+use router::context::Request;
+
+/// Whether a request is new or has waited at its gate.
+#[derive(Clone, Copy)]
+pub(super) enum Turn {
+    First,
+    Again(Option<Verdict>),
+}
+
+/// A publication, or one filter of a SUBSCRIBE.
+#[derive(Clone, Copy)]
+pub(super) struct Screened<'a> {
+    pub what: Request,
+    pub policy: Match,
+    pub uri: &'a str,
+    pub retain: bool,
+    pub payload: &'a [u8],
+    /// The PUBLISH, to handle again after a wait.
+    pub frame: Option<Frame<'a>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Passage {
+    /// The grants decide.
+    ByGrants,
+    /// The authoriser has allowed it. `disclose`: WAMP subscribers learn who has published.
+    Approved { disclose: bool },
+    /// It comes again in [`Sessions::mqtt_released`]. Until then the client's packets wait.
+    Waits,
+}
+
+impl Sessions {
+    /// # Errors
+    /// The request is refused.
+    #[inline(never)]
+    pub(super) fn screen(&mut self, slot: u32, request: &Screened<'_>, turn: Turn) -> Result<Passage, Error> {
+        let Screened { what, policy, uri, retain, payload, frame } = *request;
+        let (name, permission) = match what {
+            Request::Publish => ("PUBLISH", Permission::Publish),
+            Request::Call => ("PUBLISH", Permission::Call),
+            _ => ("SUBSCRIBE", Permission::Subscribe),
+        };
+        let verdict = match turn {
+            Turn::First => {
+                let bytes = frame.map_or(uri.len(), |frame| frame.body.len());
+                self.meta.traces.record_named(&mut self.router, slot, (name, Some(uri)), bytes);
+                self.renew_rules(slot);
+                if let Some(words) = self.spend_request(slot) {
+                    return Err(Error::new(Reason::QUOTA_EXCEEDED, words));
+                }
+                None
+            }
+            Turn::Again(verdict) => verdict,
+        };
+        self.check_rules(slot, what, (policy, uri), retain, payload)?;
+        let Some(mut action) = self.undecided_action(slot, permission, policy, uri, &[]) else {
+            return Ok(Passage::ByGrants);
+        };
+        if retain {
+            action.options = OwnedValue::dict([("retain", true)]).to_bytes(Serializer::MsgPack);
+        }
+        let fate = match self.gates.is_busy(slot) {
+            true => Fate::Unchecked,
+            false => match self.rule_on(slot, action, frame.is_none(), verdict) {
+                Ruling::Allowed { disclose } => return Ok(Passage::Approved { disclose }),
+                Ruling::Refused(uri, text) => return Err(refusal(what, uri, &text)),
+                Ruling::Asked => Fate::Asked,
+            },
+        };
+        self.hold_mqtt(slot);
+        self.hold_back(
+            slot,
+            &frame.map_or_else(Vec::new, |frame| [&[frame.first], frame.body].concat()),
+            fate,
+        );
+        Ok(Passage::Waits)
+    }
+
+    pub(super) fn check_rules(
+        &mut self,
+        slot: u32,
+        what: Request,
+        (policy, uri): (Match, &str),
+        retain: bool,
+        payload: &[u8],
+    ) -> Result<(), Error> {
+        let features = match policy {
+            Match::Exact if retain => FeatureSet::of(Feature::EventRetention),
+            Match::Exact => FeatureSet::EMPTY,
+            Match::Prefix | Match::Wildcard => FeatureSet::of(Feature::PatternBasedSubscription),
+        };
+        let rules = &self.router.cx.clients.session(slot).rules;
+        let refused = rules.refusal(features, uri, Payload { args: Some(payload), kwargs: None });
+        let Some((error, text)) = refused.or_else(|| rules.api_refusal(uri, RouteKind::Topic)) else {
+            return Ok(());
+        };
+        self.count_refusal(error);
+        Err(refusal(what, error, &text))
+    }
+
+    /// Goes on with a request that has waited at its gate: a will, the PUBLISH in `held`, or a filter.
+    pub(crate) fn mqtt_released(&mut self, slot: u32, held: &[u8], verdict: Option<Verdict>) {
+        self.release_mqtt(slot);
+        if self.router.cx.clients.mqtt(slot).stage == Stage::Claim {
+            return self.admit_will(slot, verdict);
+        }
+        let Some((&first, body)) = held.split_first() else {
+            return self.continue_filters(slot, Turn::Again(verdict));
+        };
+        let outcome = self.handle_message(slot, Frame { first, body }, &mut &[][..], Turn::Again(verdict));
+        self.end_packet(slot, outcome);
+    }
+}
+
+/// The reason code for one of the router's errors.
+pub(super) fn refusal(what: Request, uri: &str, text: &str) -> Error {
+    let reason = match (uri, what) {
+        (wamp::NO_SUCH_SUBSCRIPTION, _) => return Error::new(Reason::NO_SUBSCRIPTION_EXISTED, ""),
+        (wamp::NOT_AUTHORIZED, _) => Reason::NOT_AUTHORIZED,
+        (wamp::INVALID_URI, Request::Publish | Request::Call) => Reason::TOPIC_NAME_INVALID,
+        (wamp::INVALID_URI, _) => Reason::TOPIC_FILTER_INVALID,
+        (wamp::FEATURE_NOT_SUPPORTED, Request::Publish) => Reason::RETAIN_NOT_SUPPORTED,
+        (wamp::FEATURE_NOT_SUPPORTED, _) => Reason::WILDCARDS_NOT_SUPPORTED,
+        (wamp::UNAVAILABLE | wamp::PAYLOAD_SIZE_EXCEEDED, _) => Reason::QUOTA_EXCEEDED,
+        _ => Reason::UNSPECIFIED_ERROR,
+    };
+    Error::new(reason, text.to_owned())
+}

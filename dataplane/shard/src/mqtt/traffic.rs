@@ -1,0 +1,139 @@
+//! Dispatches the packets that carry messages and subscriptions, and the broker's answers to them.
+
+use crate::conn::conns::Conns;
+use crate::conn::mqtt::flow::Notice;
+use crate::mqtt::screening::{Turn, refusal};
+use crate::wamp::Sessions;
+use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
+use model::metrics::Counter;
+use router::broker::retained::reached_limit;
+use router::context::{Request, Tell};
+use router::core::Core;
+
+impl Sessions {
+    /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
+    /// packet, which has `length` bytes. Returns the bytes that it has used.
+    #[inline]
+    pub(super) fn mqtt_traffic(&mut self, slot: u32, bytes: &[u8], frame: Frame<'_>, length: usize) -> usize {
+        self.router.cx.core.metrics.count(Counter::MessagesReceived);
+        let mut rest = &bytes[length..];
+        let outcome = match frame.kind() {
+            Kind::Publish => self.handle_message(slot, frame, &mut rest, Turn::First),
+            Kind::Pubrel => self.handle_release(slot, frame),
+            Kind::Subscribe | Kind::Unsubscribe => self.handle_filters(slot, frame, &mut rest),
+            _ => match self.router.cx.clients.take_pubacks(slot, bytes) {
+                0 => self.handle_ack(slot, frame),
+                count => {
+                    rest = &bytes[count * length..];
+                    let cx = &mut self.router.cx;
+                    cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
+                    cx.clients.refill(&mut cx.core, slot);
+                    Ok(())
+                }
+            },
+        };
+        self.end_packet(slot, outcome);
+        bytes.len() - rest.len()
+    }
+
+    fn handle_ack(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+        let cx = &mut self.router.cx;
+        let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
+        cx.clients.take_ack(&mut cx.core, slot, ack)?;
+        cx.clients.refill(&mut cx.core, slot);
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn end_packet(&mut self, slot: u32, outcome: Result<(), Error>) {
+        if let Err(error) = outcome {
+            self.bad_packet(slot, &error);
+        }
+        self.take_notices();
+    }
+
+    #[inline]
+    pub(crate) fn take_notices(&mut self) {
+        while !self.router.cx.clients.post.notices.is_empty() {
+            self.take_each_notice();
+        }
+    }
+
+    #[inline(never)]
+    fn take_each_notice(&mut self) {
+        let mut notices = std::mem::take(&mut self.router.cx.clients.post.notices);
+        for (id, notice) in notices.drain(..) {
+            if self.router.cx.clients.get(id).is_some_and(|conn| conn.session.is_some()) {
+                self.flow_notice(id.slot, notice);
+                self.settle();
+            }
+        }
+        notices.append(&mut self.router.cx.clients.post.notices);
+        self.router.cx.clients.post.notices = notices;
+    }
+
+    fn flow_notice(&mut self, slot: u32, notice: Notice) {
+        match notice {
+            Notice::Room => self.router.broker.resume_pages(&mut self.router.cx, slot),
+            Notice::Response(response) => self.respond(slot, &response),
+            Notice::Filter => {
+                self.release_mqtt(slot);
+                self.continue_filters(slot, Turn::First);
+            }
+            Notice::Ended { token } => self.router.broker.drop_copy(&mut self.router.cx, slot, token),
+            Notice::Answered => self.release_mqtt(slot),
+            Notice::Stored { id, step } => self.store_step(slot, id, step),
+            Notice::Refused(refused) => {
+                self.router.cx.clients.log_refused_filter(&self.router.cx.core, slot, &refused.0, &refused.1);
+            }
+            Notice::Fault(error) => self.end_mqtt(slot, error.reason, &error.words),
+        }
+    }
+}
+
+impl Conns {
+    /// [`Clients::tell`](router::context::Clients::tell) for an MQTT client.
+    #[inline(never)]
+    pub(crate) fn tell_mqtt(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
+        match message {
+            Tell::Published { request, .. } => self.answer_owed(core, slot, request, Ok(())),
+            Tell::Refused { what: what @ Request::Publish, request, uri, text } => {
+                let error = refusal(what, uri, text);
+                self.log_refused_message(core, slot, None, &error);
+                // The message was delivered. Without an acknowledgement, a client that cannot be told of the
+                // limit would have it delivered again at each reconnect.
+                let is_settled = !self.mqtt(slot).version.is_v5() && reached_limit(text).is_some();
+                self.answer_owed(core, slot, request, if is_settled { Ok(()) } else { Err(error) });
+            }
+            Tell::Refused { what: Request::Call, request, uri, text } => {
+                self.fail_request(slot, request, uri, text)
+            }
+            Tell::Subscribed { .. } | Tell::Ended { .. } => self.decide_filter(slot, Ok(())),
+            Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), uri, text, .. } => {
+                self.decide_filter(slot, Err(refusal(what, uri, text)));
+            }
+            // MQTT has no packet for this. The client learns which one it was when it subscribes again.
+            Tell::Unsubscribed { reason, .. } => {
+                let words = format!("a subscription was revoked ({reason})");
+                self.notify(slot, Notice::Fault(Error::new(Reason::NOT_AUTHORIZED, words)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the outcome of the current filter of a client.
+    pub(super) fn decide_filter(&mut self, slot: u32, outcome: Result<(), Error>) {
+        let Some(filters) = &mut self.mqtt(slot).flow.filters else { return };
+        let refusal = outcome.as_ref().err().filter(|error| error.reason.is_error());
+        let refused =
+            filters.current().zip(refusal).map(|(asked, error)| (asked.filter.clone(), error.clone()));
+        filters.decide(outcome);
+        let awaits_broker = std::mem::take(&mut filters.awaits_broker);
+        if let Some(refused) = refused {
+            self.notify(slot, Notice::Refused(Box::new(refused)));
+        }
+        if awaits_broker {
+            self.notify(slot, Notice::Filter);
+        }
+    }
+}

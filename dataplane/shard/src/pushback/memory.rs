@@ -1,0 +1,77 @@
+//! Checks whether there is memory for further input.
+
+use crate::conn::conns::Conns;
+use crate::conn::vitals::STALL_TIME_MIN;
+use router::context::Context;
+use router::core::timers::ticks;
+use router::mesh::Item;
+
+/// The memory of clients and relay together.
+pub(crate) trait Memory {
+    /// Bytes that count against `memory.max`.
+    fn memory(&self) -> u64;
+
+    /// More input would exceed a limit.
+    fn is_short_of_memory(&self) -> bool;
+
+    /// Tells the other shards when this one runs short of memory and when it has recovered. Their connections
+    /// that send to this shard cannot be paused from here.
+    fn report_memory(&mut self);
+
+    /// Ends the MQTT clients that acknowledge nothing while memory is short. Many of them could fill it for
+    /// good, each within its own limit.
+    fn check_backlogs(&mut self);
+
+    /// Paused connections may be read again.
+    fn has_room(&self) -> bool;
+}
+
+impl Memory for Context<Conns> {
+    fn memory(&self) -> u64 {
+        (self.clients.queued_bytes
+            + self.core.partial_bytes
+            + self.clients.context_bytes
+            + self.relay.queued_bytes) as u64
+    }
+
+    fn is_short_of_memory(&self) -> bool {
+        let is_short = self.memory() > self.core.config.memory_max || !self.core.neighbours.short.is_empty();
+        is_short || self.core.neighbours.is_backlogged(self.core.neighbours.full)
+    }
+
+    fn report_memory(&mut self) {
+        let short = if self.core.neighbours.reported_short {
+            !has_room_again(self)
+        } else {
+            self.memory() > self.core.config.memory_max
+        };
+        if std::mem::replace(&mut self.core.neighbours.reported_short, short) == short {
+            return;
+        }
+        for shard in self.core.others().iter() {
+            self.core.mesh(shard).push(Item::Memory { short });
+        }
+    }
+
+    fn check_backlogs(&mut self) {
+        let (is_short, tick) = (!has_room_again(self), self.core.tick);
+        let Conns { slots, post, overflowed, .. } = &mut self.clients;
+        post.lagging.retain(|slot| {
+            let Some(Some(conn)) = slots.get(*slot as usize) else { return false };
+            if is_short && conn.blocked_since().is_some_and(|since| tick - since >= ticks(STALL_TIME_MIN)) {
+                overflowed.push(conn.id);
+            }
+            conn.backlog_bytes() > 0
+        });
+    }
+
+    fn has_room(&self) -> bool {
+        let neighbours = &self.core.neighbours;
+        has_room_again(self) && neighbours.short.is_empty() && !neighbours.is_backlogged(neighbours.full)
+    }
+}
+
+/// Enough queued bytes were sent to accept input again.
+fn has_room_again(cx: &Context<Conns>) -> bool {
+    cx.memory() <= cx.core.config.memory_max / 4 * 3
+}

@@ -1,0 +1,329 @@
+//! Seats: slots of sessions that are detached or carried by another connection.
+
+use crate::conn::Phase;
+use crate::conn::away::{Carrier, TAKEN_OVER_CODE};
+use crate::conn::outbound::Outbound;
+use crate::pushback::memory::Memory;
+use crate::resume::ask::Ask;
+use crate::resume::{FRAMES_WINDOW, LAST_OUTPUT_TIME, Resumption};
+use crate::wamp::Sessions;
+use codec::transport::{FrameKind, write_header};
+use identity::ConnId;
+use model::features::Feature;
+use model::metrics::Counter;
+use router::core::timers::{TICK, Tick, ticks};
+use router::mesh::{Feeder, ToPort, ToSeat};
+use std::time::Duration;
+
+/// Timer interval of carried sessions. Nothing is due here: the shard of the port watches the connection.
+const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
+
+impl Resumption {
+    /// Handles a broken connection: detaches its session if it can be resumed, otherwise ends it.
+    pub(crate) fn lose(&mut self, sessions: &mut Sessions, slot: u32) {
+        let has_left = sessions.router.cx.clients.at(slot).away.is_some();
+        if has_left || self.detach(sessions, slot, Outbound::default()) {
+            sessions.router.cx.clients.park(&mut sessions.router.cx.core, slot);
+        } else {
+            self.forget(sessions, slot);
+        }
+    }
+
+    /// Detaches a session that has lost its own connection or the one that carried it. `last` is sent on its
+    /// own connection before that closes. Returns false if the session cannot be detached.
+    pub(crate) fn detach(&mut self, sessions: &mut Sessions, slot: u32, last: Outbound) -> bool {
+        if !self.may_wait(sessions, slot) {
+            return false;
+        }
+        sessions.publish_testaments(slot, false);
+        let cx = &mut sessions.router.cx;
+        if cx.clients.at(slot).session.is_none() {
+            return false;
+        }
+        let (conns, _, mut queues) = cx.clients.queues(&mut cx.core);
+        if let Some(conn) = &mut conns[slot as usize] {
+            let bytes_max = queues.kept_room(0);
+            queues.drop_kept(conn, bytes_max);
+        }
+        if cx.clients.at(slot).away.is_none() {
+            cx.clients.release_socket(&mut cx.core, slot, last);
+        }
+        cx.clients.detached += 1;
+        cx.core.metrics.count(Counter::SessionsDetached);
+        let window = cx.clients.config.resume.window;
+        let until = cx.core.tick + ticks(window);
+        let conn = cx.clients.at(slot);
+        conn.keeps_events = true;
+        let away = conn.away.as_mut().expect("the session has left its own connection");
+        (away.carrier, away.in_flight, away.unacked, away.until) = (None, false, 0, until);
+        let is_parked = away.parked;
+        cx.clients.session(slot).is_detached = true;
+        sessions.set_abilities(slot);
+        let cx = &mut sessions.router.cx;
+        let (conns, _, mut queues) = cx.clients.queues(&mut cx.core);
+        if let Some(conn) = &mut conns[slot as usize] {
+            queues.count_kept(conn);
+        }
+        cx.clients.set_deadline(&cx.core, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
+        sessions.interrupt_streams(slot);
+        true
+    }
+
+    fn may_wait(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
+        let conn = sessions.router.cx.clients.at(slot);
+        let session = conn.session.as_ref().filter(|_| conn.phase == Phase::Open);
+        if !session.is_some_and(|session| session.token.is_some() && !session.is_detached) {
+            return false;
+        }
+        sessions.renew_rules(slot);
+        let cx = &mut sessions.router.cx;
+        let is_full = cx.clients.detached >= cx.clients.config.resume.sessions_max;
+        if is_full {
+            cx.core.metrics.count(Counter::LimitReached);
+        }
+        let is_off = cx.clients.session(slot).rules.off.has(Feature::SessionResumption);
+        !is_off && !is_full && !cx.core.draining
+    }
+
+    /// Handles a message from a port that carries or requests a session of this shard.
+    pub(crate) fn handle_for_seat(
+        &mut self,
+        sessions: &mut Sessions,
+        carrier: Carrier,
+        op: ToSeat,
+        bytes: &[u8],
+    ) {
+        if op == ToSeat::Ask {
+            let slot = Ask::unpack(bytes).and_then(|ask| Some((self.seat_of(sessions, &ask)?, ask)));
+            return match slot {
+                Some((slot, ask)) => self.take_seat(sessions, slot, carrier, &ask),
+                None => self.send_to_port(sessions, carrier, ToPort::Refused, &[]),
+            };
+        }
+        let Some(slot) = self.seats.get(&carrier).copied() else { return };
+        match op {
+            ToSeat::Ask => {}
+            ToSeat::Message => self.seat_message(sessions, slot, carrier, bytes),
+            ToSeat::TooLarge => {
+                let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
+                sessions.refuse_too_large(slot, beginning, u32::from_le_bytes(*message_max) as usize);
+            }
+            ToSeat::Taken => {
+                if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                    away.in_flight = false;
+                }
+                sessions.router.cx.clients.mark_dirty(slot);
+            }
+            ToSeat::Gone => {
+                self.seats.remove(&carrier);
+                if !self.detach(sessions, slot, Outbound::default()) {
+                    if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                        away.carrier = None;
+                    }
+                    self.forget(sessions, slot);
+                }
+            }
+            ToSeat::Broken => {
+                let Some((code, text)) = bytes.split_first_chunk::<2>() else { return };
+                if sessions.router.cx.clients.at(slot).phase == Phase::Open {
+                    sessions.violation(slot, &String::from_utf8_lossy(text));
+                }
+                if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                    away.close_code = u16::from_le_bytes(*code);
+                }
+            }
+        }
+    }
+
+    /// The slot of the requested session if the client may resume it.
+    fn seat_of(&self, sessions: &mut Sessions, ask: &Ask<'_>) -> Option<u32> {
+        let cx = &mut sessions.router.cx;
+        let slot = *cx.clients.ids.get(&ask.session)?;
+        let conn = cx.clients.slots.get(slot as usize)?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
+        let session = conn.session.as_ref()?;
+        let is_on = !session.rules.off.has(Feature::SessionResumption);
+        let before = conn.away.as_ref().and_then(|away| away.token_before);
+        let is_right = is_on
+            && [session.token, before].into_iter().flatten().any(|token| token.is(&ask.token))
+            && cx.routes.realms[session.realm as usize].id == ask.realm
+            && conn.serializer == ask.serializer
+            && session.identity.pack_for_call(session.id) == ask.who;
+        (is_right && !cx.core.draining).then_some(slot)
+    }
+
+    /// Gives the session to the connection of `carrier`, and takes it from any other.
+    fn take_seat(&mut self, sessions: &mut Sessions, slot: u32, carrier: Carrier, ask: &Ask<'_>) {
+        let cx = &mut sessions.router.cx;
+        cx.clients.clear_detached(slot);
+        if cx.clients.at(slot).away.is_none() {
+            // The old connection is broken without the router knowing, or the client has abandoned it.
+            cx.clients.release_socket(&mut cx.core, slot, Outbound::default());
+            cx.clients.park(&mut cx.core, slot);
+        }
+        let token = cx.clients.config.resume_token();
+        let conn = cx.clients.at(slot);
+        let used = conn.session.as_ref().and_then(|session| session.token);
+        (conn.peer_message_max, conn.origin) = (ask.peer_message_max, ask.origin);
+        let mut before = None;
+        if let Some(away) = &mut conn.away {
+            before = away.carrier.replace(carrier);
+            (away.in_flight, away.unacked, away.framing) = (false, 0, ask.framing);
+            // A client that used the previous token never received the current one.
+            if used.is_some_and(|used| used.is(&ask.token)) {
+                away.token_before = used;
+            }
+        }
+        let session = cx.clients.session(slot);
+        session.token = Some(token);
+        session.is_detached = false;
+        session.may_skip_ids = true;
+        sessions.set_abilities(slot);
+        sessions.router.cx.clients.at(slot).keeps_events = false;
+        self.seats.insert(carrier, slot);
+        if let Some(before) = before {
+            self.seats.remove(&before);
+            self.send_to_port(sessions, before, ToPort::End, &TAKEN_OVER_CODE.to_le_bytes());
+        }
+        let cx = &mut sessions.router.cx;
+        cx.core.metrics.count(Counter::SessionsResumed);
+        let mut waits = std::mem::take(&mut cx.clients.at(slot).out);
+        cx.clients.queued_bytes -= waits.bytes();
+        sessions.drop_forbidden_events(slot, &mut waits);
+        sessions.push_welcome(slot, Some(true), &[]);
+        let cx = &mut sessions.router.cx;
+        cx.clients.queued_bytes += waits.bytes();
+        cx.clients.at(slot).out.append_all(waits);
+        cx.clients.mark_dirty(slot);
+        cx.clients.set_deadline(&cx.core, slot, CARRIED_INTERVAL);
+        // The queued events follow.
+        self.send_to_port(sessions, carrier, ToPort::Accepted, &[]);
+        sessions.interrupt_streams(slot);
+    }
+
+    fn seat_message(&mut self, sessions: &mut Sessions, slot: u32, carrier: Carrier, bytes: &[u8]) {
+        let cx = &mut sessions.router.cx;
+        let conn = cx.clients.at(slot);
+        let seat = conn.id;
+        if let Some(away) = &mut conn.away {
+            away.token_before = None;
+        }
+        if cx.core.feeder == Feeder::Nobody {
+            cx.core.feeder = cx.core.feeder_of(seat);
+        }
+        sessions.message(slot, bytes);
+        let cx = &mut sessions.router.cx;
+        let is_short = cx.is_short_of_memory() || sessions.pushback.is_held(cx, seat);
+        let Some(away) = cx.clients.get(seat).and_then(|conn| conn.away.as_mut()) else { return };
+        if away.carrier != Some(carrier) {
+            return;
+        }
+        if !is_short {
+            let handled = (bytes.len() as u32).to_le_bytes();
+            return self.send_to_port(sessions, carrier, ToPort::Handled, &handled);
+        }
+        if away.unacked == 0 {
+            self.unacked_seats.push(seat);
+        }
+        away.unacked += bytes.len();
+    }
+
+    /// Sends the acknowledgements that were delayed because memory was short.
+    pub(crate) fn send_delayed_acks(&mut self, sessions: &mut Sessions) {
+        for id in std::mem::take(&mut self.unacked_seats) {
+            if sessions.pushback.is_held(&mut sessions.router.cx, id) {
+                self.unacked_seats.push(id);
+                continue;
+            }
+            let conn = sessions.router.cx.clients.get(id);
+            let Some(away) = conn.and_then(|conn| conn.away.as_mut()) else { continue };
+            let handled = (std::mem::take(&mut away.unacked) as u32).to_le_bytes();
+            if let Some(carrier) = away.carrier {
+                self.send_to_port(sessions, carrier, ToPort::Handled, &handled);
+            }
+        }
+    }
+
+    /// Sends queued frames of a carried session to its port, up to the window.
+    #[cold]
+    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions, slot: u32) {
+        let cx = &mut sessions.router.cx;
+        let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
+        let (phase, framing) = (conn.phase, conn.framing);
+        let Some(away) = &mut conn.away else { return };
+        let Some(carrier) = away.carrier.filter(|_| away.in_flight || !conn.out.is_empty()) else {
+            if phase == Phase::Flushing {
+                self.forget(sessions, slot);
+            }
+            return;
+        };
+        if away.in_flight {
+            return;
+        }
+        away.in_flight = true;
+        let frames = conn.out.take_front(&mut cx.core.pool, framing, FRAMES_WINDOW);
+        cx.clients.queued_bytes -= frames.len();
+        sessions.pushback.relieve(cx, slot);
+        self.send_to_port(sessions, carrier, ToPort::Frames, &frames);
+    }
+
+    /// Tells the port that carries a session that the session's slot is about to be freed.
+    pub(crate) fn leave_seat(&mut self, sessions: &mut Sessions, slot: u32) {
+        let cx = &mut sessions.router.cx;
+        let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { return };
+        let Some(away) = &mut conn.away else { return };
+        let (carrier, code) = (away.carrier.take(), away.close_code);
+        cx.clients.queued_bytes -= away.last.clear(&mut cx.core.pool);
+        if let Some(carrier) = carrier {
+            self.seats.remove(&carrier);
+            self.send_to_port(sessions, carrier, ToPort::End, &code.to_le_bytes());
+        }
+    }
+
+    /// Handles a WebSocket close frame without GOODBYE.
+    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions, slot: u32, code: u16) {
+        let conn = sessions.router.cx.clients.at(slot);
+        let (framing, serializer) = (conn.framing, conn.serializer);
+        if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {
+            let mut last = Outbound::default();
+            last.append(&mut sessions.router.cx.core.pool, |out| {
+                write_header(framing, serializer, FrameKind::Close, 2, out);
+                out.extend_from_slice(&code.to_be_bytes());
+            });
+            if self.detach(sessions, slot, last) {
+                return;
+            }
+        }
+        self.hang_up(sessions, slot, code);
+    }
+
+    /// Handles the timer of a session that is detached or carried.
+    pub(crate) fn check_seat(&mut self, sessions: &mut Sessions, id: ConnId) {
+        let cx = &mut sessions.router.cx;
+        cx.clients.park(&mut cx.core, id.slot);
+        let tick = cx.core.tick;
+        let conn = cx.clients.at(id.slot);
+        conn.scheduled = Tick::MAX;
+        let Some(away) = &conn.away else { return };
+        if away.carrier.is_some() {
+            return cx.clients.set_deadline(&cx.core, id.slot, CARRIED_INTERVAL);
+        }
+        if away.until > tick {
+            let left = TICK * (away.until - tick);
+            return cx.clients.set_deadline(&cx.core, id.slot, left);
+        }
+        self.expired.push_back(id);
+    }
+
+    /// Ends detached sessions whose window has expired.
+    pub(crate) fn end_expired(&mut self, sessions: &mut Sessions) {
+        while !sessions.router.cx.core.budget.is_spent() {
+            let Some(id) = self.expired.pop_front() else { return };
+            let tick = sessions.router.cx.core.tick;
+            let Some(conn) = sessions.router.cx.clients.get(id) else { continue };
+            if conn.is_detached() && conn.away.as_ref().is_some_and(|away| away.until <= tick) {
+                sessions.router.cx.core.metrics.count(Counter::SessionsExpired);
+                self.forget(sessions, id.slot);
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Applies snapshots and deltas: opens, changes and closes realms, and sweeps obsolete overlay entries.
+
+use crate::feed::{FeedUp, SharedSnapshot};
+use crate::wamp::Sessions;
+use base::ids::SnapshotVersion;
+use base::uri::{UriRule, wamp};
+use model::history::History;
+use model::metrics::Counter;
+use model::snapshot::{Delta, RealmView};
+use router::jobs::Budget;
+use router::meta::endings::{Ending, SessionFilter};
+use router::routes::overlay::Sweep;
+use router::routes::realm::Settings;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Estimated cost of opening or closing a realm, and of checking an overlay entry.
+const REALM_NS: usize = 500;
+const ENTRY_NS: usize = 250;
+/// The cost of a realm without overlay entries, in entries.
+const REALM_ENTRIES: usize = 2;
+/// The cost of checking a member of a shared subscription, in entries.
+const MEMBER_ENTRIES: usize = 6;
+
+/// Progress of applying the current snapshot.
+#[derive(Debug, Default)]
+pub(crate) struct Upkeep {
+    /// Version of the current snapshot.
+    pub version: SnapshotVersion,
+    pub taking: Option<Taking>,
+    /// Realm and position of the overlay sweep; `None` if it is complete.
+    pub sweep: Option<(usize, Sweep)>,
+    /// Deltas received while a snapshot is being applied; they are applied after it.
+    deltas: VecDeque<Arc<Delta>>,
+}
+
+/// A snapshot whose routes are in use while its realms are still being applied.
+#[derive(Debug)]
+pub(crate) struct Taking {
+    snapshot: SharedSnapshot,
+    /// Number of the snapshot's realms that are open.
+    opened: usize,
+    /// Number of this shard's realms that have been checked.
+    checked: usize,
+}
+
+impl Upkeep {
+    pub(crate) fn take_snapshot(&mut self, sessions: &mut Sessions, snapshot: &SharedSnapshot) {
+        let cx = &mut sessions.router.cx;
+        let process = (cx.core.config.epoch, cx.core.config.shards);
+        if cx.routes.folded.take(snapshot, process, &mut cx.core.nodes, cx.routes.changes.span()) {
+            cx.routes.generation += 1;
+            self.start_sweep();
+        }
+        self.taking = Some(Taking { snapshot: snapshot.clone(), opened: 0, checked: 0 });
+        self.deltas.clear();
+        if self.version == SnapshotVersion::default() {
+            // Connections are accepted from now on and must find their realms and retained events.
+            while sessions.router.broker.retained.has_arrivals() {
+                sessions.router.cx.core.budget = Budget::new();
+                sessions.router.broker.take_arrivals(&mut sessions.router.cx);
+            }
+            while self.taking.is_some() {
+                sessions.router.cx.core.budget = Budget::new();
+                self.take_realms(sessions);
+            }
+            while self.sweep.is_some() {
+                sessions.router.cx.core.budget = Budget::new();
+                self.sweep_overlays(sessions);
+            }
+        }
+        self.take_realms(sessions);
+        self.sweep_overlays(sessions);
+    }
+
+    /// Opens and closes realms according to the current snapshot.
+    pub(crate) fn take_realms(&mut self, sessions: &mut Sessions) {
+        let Some(mut taking) = self.taking.take() else { return };
+        let snapshot = taking.snapshot.clone();
+        let steps = sessions.router.cx.core.budget.steps(REALM_NS);
+        let mut left = steps;
+        for realm in snapshot.realms_from(taking.opened).take(left) {
+            self.open_realm(sessions, &realm, snapshot.histories(realm.id).collect());
+            taking.opened += 1;
+            left -= 1;
+        }
+        let end = sessions.router.cx.routes.realms.len().min(taking.checked + left);
+        sessions.router.cx.core.budget.spend((steps - left + end - taking.checked) * REALM_NS);
+        for index in taking.checked..end {
+            let realm = &sessions.router.cx.routes.realms[index];
+            if realm.settings.is_some() && snapshot.realm(realm.id).is_none() {
+                self.close_realm(sessions, index as u32);
+            }
+        }
+        taking.checked = end;
+        if left > 0 && end == sessions.router.cx.routes.realms.len() {
+            self.taken(sessions, snapshot.version());
+            for delta in std::mem::take(&mut self.deltas) {
+                self.apply_delta(sessions, &delta);
+            }
+        } else {
+            self.taking = Some(taking);
+        }
+    }
+
+    /// Starts removing obsolete overlay entries.
+    pub(crate) fn start_sweep(&mut self) {
+        self.sweep = Some((0, Sweep::default()));
+    }
+
+    /// Removes overlay entries that the current snapshot contains, and follows its shared subscriptions.
+    pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions) {
+        let Some((mut index, mut sweep)) = self.sweep.take() else { return };
+        let cx = &mut sessions.router.cx;
+        let steps = cx.core.budget.steps(ENTRY_NS);
+        let mut left = steps;
+        while index < cx.routes.realms.len() {
+            while left > 0 && cx.routes.sweep_member(index as u32, &mut sweep.member) {
+                left = left.saturating_sub(MEMBER_ENTRIES);
+            }
+            let looked_at = cx.routes.realms[index].overlay.sweep(&mut sweep, &cx.routes.folded, left);
+            // Even an empty realm costs as much as some entries.
+            left = left.saturating_sub(looked_at.max(REALM_ENTRIES));
+            if sweep.is_done() {
+                (index, sweep) = (index + 1, Sweep::default());
+            }
+            if left == 0 {
+                self.sweep = Some((index, sweep));
+                break;
+            }
+        }
+        cx.core.budget.spend((steps - left) * ENTRY_NS);
+    }
+
+    /// Applies a delta, which changes realms only. The uplink thread has checked that it is the next one.
+    pub(crate) fn take_delta(&mut self, sessions: &mut Sessions, delta: &Arc<Delta>) {
+        if self.taking.is_some() {
+            self.deltas.push_back(delta.clone());
+        } else {
+            self.apply_delta(sessions, delta);
+        }
+    }
+
+    fn apply_delta(&mut self, sessions: &mut Sessions, delta: &Delta) {
+        for realm in &delta.realms_put {
+            self.open_realm(sessions, &realm.view(), realm.histories.clone());
+        }
+        for id in &delta.realms_removed {
+            if let Some(index) = sessions.router.cx.routes.find(*id) {
+                self.close_realm(sessions, index);
+            }
+        }
+        self.taken(sessions, delta.version);
+    }
+
+    fn taken(&mut self, sessions: &mut Sessions, version: SnapshotVersion) {
+        self.version = version;
+        let cx = &mut sessions.router.cx;
+        cx.core.metrics.count(Counter::SnapshotsTaken);
+        cx.core.reports.retain(|up| !matches!(up, FeedUp::Taken { .. }));
+        cx.core.reports.push_back(FeedUp::Taken { shard: cx.core.me, version });
+    }
+
+    fn open_realm(&mut self, sessions: &mut Sessions, realm: &RealmView<'_>, histories: Vec<History>) {
+        let RealmView { id, name, strict, uri_strict, anonymous, rules } = *realm;
+        let cx = &mut sessions.router.cx;
+        let known = cx.routes.realms.len();
+        let index = cx.routes.realm_of(id) as usize;
+        if index == known {
+            // The snapshot may have members of its shared subscriptions.
+            self.sweep.get_or_insert((index, Sweep::default()));
+        }
+        let uri_rule = if uri_strict { UriRule::Strict } else { UriRule::Loose };
+        let realm = &mut cx.routes.realms[index];
+        let same = |old: &Settings| {
+            *old.name == *name
+                && (old.strict, old.uri_rule, old.anonymous) == (strict, uri_rule, anonymous)
+                && old.histories == histories
+        };
+        let recheck = realm.settings.as_ref().is_some_and(|old| old.anonymous != anonymous);
+        if !realm.settings.as_ref().is_some_and(same) {
+            realm.settings = Some(Settings { name: name.into(), strict, uri_rule, anonymous, histories });
+            realm.version += 1;
+            sessions.router.broker.keep_histories(cx, index as u32);
+        }
+        let realm = &mut cx.routes.realms[index];
+        let before = realm.rules.mqtt().clone();
+        realm.rules.set(rules, anonymous);
+        let now = realm.rules.mqtt();
+        if realm.sessions > 0 && (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
+            sessions.meta.endings.push(Ending {
+                realm: index as u32,
+                whom: SessionFilter::Mqtt,
+                except: 0,
+                reason: wamp::KILLED.to_owned(),
+                message: "the MQTT settings of the realm have changed".to_owned(),
+                silent: false,
+                counter: None,
+                limit: 0,
+                asker: None,
+            });
+        }
+        if recheck {
+            sessions.recheck_logins(index as u32);
+        }
+    }
+
+    /// Removes a realm: ends its sessions and refuses new ones.
+    fn close_realm(&mut self, sessions: &mut Sessions, index: u32) {
+        sessions.router.broker.retained.forget(index);
+        let realm = &mut sessions.router.cx.routes.realms[index as usize];
+        realm.settings = None;
+        realm.version += 1;
+        sessions.router.broker.keep_histories(&mut sessions.router.cx, index);
+        if sessions.router.cx.routes.realms[index as usize].sessions == 0 {
+            return;
+        }
+        let ending = Ending {
+            realm: index,
+            whom: SessionFilter::All,
+            except: 0,
+            reason: wamp::CLOSE_REALM.to_owned(),
+            message: "the realm was removed".to_owned(),
+            silent: true,
+            counter: None,
+            limit: 0,
+            asker: None,
+        };
+        sessions.meta.endings.push(ending);
+    }
+}

@@ -1,0 +1,130 @@
+//! Ends many sessions together: those killed by the meta API, and those of a removed realm.
+//!
+//! Ending a session notifies its peers, other shards and the control plane, so the work is spread over
+//! several turns. Sessions that join later are unaffected.
+
+use crate::conn::Phase;
+use crate::session::Session;
+use crate::wamp::Sessions;
+use model::metrics::Counter;
+use router::meta::endings::{Ending, SessionFilter};
+use router::meta::query::Part;
+use std::time::Duration;
+
+/// Estimated cost of checking a session.
+const LOOK_NS: usize = 300;
+/// Estimated cost of checking a login against the rules of its realm.
+const RECHECK_NS: usize = 1_000;
+/// Maximum number of endings in progress that callers wait for; further ones are refused.
+const ENDINGS_MAX: usize = 64;
+/// How long such a client may take to answer GOODBYE.
+pub(crate) const GOODBYE_TIME: Duration = Duration::from_secs(2);
+
+/// An ending in progress.
+#[derive(Debug)]
+pub(crate) struct EndingProgress {
+    ending: Ending,
+    /// Only sessions that joined earlier are ended; see [`Session::join_order`].
+    before: u64,
+    /// Sessions up to this id have been checked.
+    after: u64,
+    part: Part,
+}
+
+impl Sessions {
+    /// Ends matching sessions as far as this turn's budget allows, and the rest in later turns. Returns the
+    /// result if all are done; otherwise the asker gets it later.
+    pub(crate) fn end_sessions(&mut self, ending: Ending) -> Option<Part> {
+        if ending.asker.is_some() && self.endings.len() >= ENDINGS_MAX {
+            self.router.cx.core.metrics.count(Counter::LimitReached);
+            return Some(Part { partial: true, ..Part::default() });
+        }
+        if let SessionFilter::Session(id) = ending.whom {
+            if let Some(&slot) = self.router.cx.clients.ids.get(&id) {
+                self.end_target(slot, &ending);
+            }
+            return None;
+        }
+        let mut progress =
+            EndingProgress { ending, before: self.router.cx.core.token(), after: 0, part: Part::default() };
+        if self.endings.is_empty() && self.continue_ending(&mut progress) {
+            return Some(progress.part);
+        }
+        self.endings.push_back(progress);
+        None
+    }
+
+    /// Continues the endings in progress.
+    pub(crate) fn end_more_sessions(&mut self) {
+        while !self.router.cx.core.budget.is_spent()
+            && let Some(mut progress) = self.endings.pop_front()
+        {
+            if !self.continue_ending(&mut progress) {
+                self.endings.push_front(progress);
+                return;
+            }
+            let EndingProgress { ending, part, .. } = progress;
+            if let Some((shard, token)) = ending.asker {
+                self.meta.answer_shard(&mut self.router, shard, token, part);
+            }
+        }
+    }
+
+    /// Returns true when all matching sessions have ended.
+    fn continue_ending(&mut self, progress: &mut EndingProgress) -> bool {
+        while !self.router.cx.core.budget.is_spent() {
+            let mut later = self.router.cx.clients.ids.range(progress.after.saturating_add(1)..);
+            let Some((&id, &slot)) = later.next() else {
+                progress.part.bound(progress.ending.limit);
+                return true;
+            };
+            progress.after = id;
+            self.router.cx.core.budget.spend(LOOK_NS);
+            if self.is_target(slot, progress) {
+                progress.part.count += 1;
+                // One id more than requested shows that there are more.
+                if progress.part.ids[0].len() <= progress.ending.limit {
+                    progress.part.ids[0].push(id);
+                }
+                self.end_target(slot, &progress.ending);
+            }
+        }
+        false
+    }
+
+    fn is_target(&self, slot: u32, EndingProgress { ending, before, .. }: &EndingProgress) -> bool {
+        let Some(Some(conn)) = self.router.cx.clients.slots.get(slot as usize) else { return false };
+        let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else {
+            return false;
+        };
+        let Session { id, realm, join_order, ref identity, .. } = *session;
+        let is_whom = match &ending.whom {
+            SessionFilter::All | SessionFilter::Refused => true,
+            SessionFilter::Mqtt => conn.mqtt.is_some(),
+            SessionFilter::Session(session) => id == *session,
+            SessionFilter::Authid(authid) => identity.name().is(authid),
+            SessionFilter::Authrole(authrole) => identity.authrole == *authrole,
+        };
+        realm == ending.realm && join_order < *before && id != ending.except && is_whom
+    }
+
+    fn end_target(&mut self, slot: u32, ending: &Ending) {
+        if ending.whom == SessionFilter::Refused {
+            self.router.cx.core.budget.spend(RECHECK_NS);
+            return self.recheck_login(slot);
+        }
+        if ending.silent {
+            let session = self.router.cx.clients.session(slot);
+            session.silent = true;
+            session.testaments = Vec::new();
+            if let Some(mqtt) = &mut self.router.cx.clients.at(slot).mqtt {
+                mqtt.will = None;
+            }
+        }
+        if let Some(counter) = ending.counter {
+            self.router.cx.core.metrics.count(counter);
+        }
+        self.leave(slot, &ending.reason, &ending.message);
+        self.router.cx.clients.set_deadline(&self.router.cx.core, slot, GOODBYE_TIME);
+    }
+}

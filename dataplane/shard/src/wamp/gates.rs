@@ -1,0 +1,164 @@
+//! The messages of sessions that wait for the authoriser or for answers to earlier requests, and the
+//! authoriser's cached verdicts.
+//!
+//! Invariants: messages leave a gate in the order in which they came. A gate that holds any either waits or
+//! is listed as ready.
+
+use codec::wamp::OwnedValue;
+use router::rights::approvals::Action;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+#[derive(Debug, Default)]
+pub(crate) struct Gates {
+    by_slot: BTreeMap<u32, Gate>,
+    /// Slots whose gates have work to do.
+    pub(super) ready: VecDeque<u32>,
+    /// The slot whose oldest message is being handled, ahead of the others.
+    pub(super) releasing: Option<u32>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    realm: u32,
+    pub held: VecDeque<Held>,
+    pub held_bytes: usize,
+    /// Approvals to ask about again, before any message.
+    pub reviews: Vec<Action>,
+    pub is_asking: bool,
+    /// Code and request id of the oldest message, while it waits for the answers to earlier requests.
+    pub next_in_line: Option<(u64, u64)>,
+    /// The verdict on the last review, or without one on the oldest message.
+    pub verdict: Option<Verdict>,
+    /// The authoriser or the session's identity has changed since the last verdict.
+    pub is_outdated: bool,
+    /// A review has taken an approval away, and what the session holds has not been checked since.
+    pub has_losses: bool,
+    /// Its client is not read.
+    pub is_paused: bool,
+    /// When unused approvals were last dropped.
+    pub swept_at: Option<Instant>,
+    cache: BTreeMap<Action, (Verdict, Instant)>,
+    cache_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Held {
+    pub bytes: Vec<u8>,
+    pub fate: Fate,
+}
+
+/// The next step for a held message.
+#[derive(Debug)]
+pub(crate) enum Fate {
+    /// Everything: it has only waited for its turn.
+    Unchecked,
+    /// It has been counted against the limits, and needs the verdict.
+    Asked,
+    /// It cannot be read and gets this error in its turn.
+    Refused(&'static str, String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Given {
+        allow: bool,
+        disclose: bool,
+        cache: bool,
+    },
+    /// The authoriser raised an error, or its answer cannot be read.
+    Failed,
+    /// It gave no answer.
+    Absent,
+}
+
+impl Verdict {
+    pub fn read(answer: &OwnedValue) -> Self {
+        let flag = |key| answer.get(key).and_then(OwnedValue::as_bool);
+        let (disclose, cache) = (flag("disclose") == Some(true), flag("cache") == Some(true));
+        answer.as_bool().or(flag("allow")).map_or(Self::Failed, |allow| Self::Given {
+            allow,
+            disclose,
+            cache,
+        })
+    }
+}
+
+impl Gates {
+    pub(super) fn get(&mut self, slot: u32) -> Option<&mut Gate> {
+        self.by_slot.get_mut(&slot)
+    }
+
+    pub(super) fn get_or_make(&mut self, slot: u32, realm: u32) -> &mut Gate {
+        self.by_slot.entry(slot).or_insert_with(|| Gate { realm, ..Gate::default() })
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) -> Option<Gate> {
+        self.by_slot.remove(&slot)
+    }
+
+    /// Whether a new message of this session must wait.
+    pub fn is_busy(&self, slot: u32) -> bool {
+        self.releasing != Some(slot) && self.by_slot.get(&slot).is_some_and(Gate::is_busy)
+    }
+
+    pub fn outdate(&mut self, slot: u32) {
+        if let Some(gate) = self.get(slot) {
+            gate.is_outdated = true;
+            self.ready.push_back(slot);
+        }
+    }
+
+    pub fn outdate_realm(&mut self, realm: u32) {
+        for (slot, gate) in self.by_slot.iter_mut().filter(|(_, gate)| gate.realm == realm) {
+            gate.is_outdated = true;
+            self.ready.push_back(*slot);
+        }
+    }
+
+    pub fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_slot.len()
+    }
+}
+
+impl Gate {
+    pub fn waits(&self) -> bool {
+        self.is_asking || self.next_in_line.is_some()
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.is_outdated || !self.held.is_empty() || !self.reviews.is_empty()
+    }
+
+    pub fn cached(&self, action: &Action, now: Instant) -> Option<Verdict> {
+        self.cache.get(action).filter(|(_, until)| now < *until).map(|(verdict, _)| *verdict)
+    }
+
+    pub fn cache(&mut self, action: Action, verdict: Verdict, until: Instant) {
+        let bytes = action.uri.len() + action.options.len() + ENTRY_BYTES;
+        if self.cache_bytes + bytes > CACHE_BYTES_MAX {
+            self.clear_cache();
+        }
+        if self.cache.insert(action, (verdict, until)).is_none() {
+            self.cache_bytes += bytes;
+        }
+    }
+
+    pub fn clear_cache(&mut self) {
+        (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
+    }
+}
+
+impl Held {
+    pub fn size(&self) -> usize {
+        self.bytes.len() + size_of::<Self>()
+    }
+}
+
+/// A session's cache is emptied at this size, which is about a thousand verdicts.
+const CACHE_BYTES_MAX: usize = 128 << 10;
+const ENTRY_BYTES: usize = 96;

@@ -1,0 +1,157 @@
+//! Limits on the sessions and requests of an address, a user and a realm.
+
+use crate::usage::{Place, Subject};
+use crate::wamp::Sessions;
+use base::uri::wamp;
+use codec::wamp::Message;
+use identity::Identity;
+use model::metrics::Counter;
+use router::context::Violation;
+use router::core::slots::Slots;
+use router::rights::rechecks::Rechecks;
+
+/// The sessions to which a limit applies.
+#[derive(Debug, Default)]
+pub(crate) struct Limited {
+    sessions: Slots<Places>,
+    /// Slots whose sessions may be older than a limit.
+    uncounted: Rechecks,
+}
+
+#[derive(Debug, Default)]
+struct Places {
+    address: Option<Place>,
+    user: Option<Place>,
+    realm: Option<Place>,
+}
+
+impl Limited {
+    /// Counts the sessions in so many slots again, because a limit has changed.
+    pub fn recount(&mut self, slots: usize) {
+        self.uncounted.add_all(slots);
+    }
+
+    pub fn has_uncounted(&self) -> bool {
+        !self.uncounted.are_done()
+    }
+
+    pub fn forget(&mut self, slot: u32) {
+        self.sessions.remove(slot);
+    }
+
+    pub fn len(&self) -> usize {
+        self.sessions.len()
+    }
+}
+
+impl Sessions {
+    /// Counts a session against each limit that is set for it, once.
+    pub(super) fn count_session(&mut self, slot: u32, realm: u32, identity: &Identity) {
+        let cx = &mut self.router.cx;
+        let (core, realm) = (&cx.core, &cx.routes.realms[realm as usize]);
+        let limits = realm.limits;
+        let network = cx.clients.at(slot).origin.network();
+        let by_address = network.filter(|_| core.config.limits.address_message_rate_max > 0);
+        let by_user = limits.user_sessions_max | limits.user_message_rate_max > 0 && !identity.is_anonymous();
+        let by_realm = limits.sessions_max | limits.message_rate_max > 0;
+        let held = self.limited.sessions.remove(slot).map_or_else(Places::default, |held| *held);
+        if by_address.is_none() && !by_user && !by_realm || identity.is_bridge() {
+            return;
+        }
+        let take = |held: Option<Place>, subject| {
+            held.unwrap_or_else(|| cx.clients.config.usage.take(core.now, subject))
+        };
+        let places = Places {
+            // A session that is resumed elsewhere stays with the address at which it began.
+            address: by_address.map(|network| take(held.address, Subject::Address(network))),
+            user: by_user.then(|| take(held.user, Subject::User(realm.id, identity.owner()))),
+            realm: by_realm.then(|| take(held.realm, Subject::Realm(realm.id))),
+        };
+        self.limited.sessions.insert(slot, places);
+    }
+
+    /// Counts a new session. Returns false if it is one too many; its client has been refused then.
+    pub(crate) fn admit_session(&mut self, slot: u32, realm: u32, identity: &Identity) -> bool {
+        self.count_session(slot, realm, identity);
+        let Some(places) = self.limited.sessions.get(slot) else { return true };
+        let limits = self.router.cx.routes.realms[realm as usize].limits;
+        let all = [
+            (&places.user, limits.user_sessions_max, Counter::LimitedUserSessions, "user"),
+            (&places.realm, limits.sessions_max, Counter::LimitedRealmSessions, "realm"),
+        ];
+        let exceeded =
+            all.into_iter().find(|(place, max, ..)| place.as_ref().is_some_and(|it| it.exceeds(*max)));
+        let Some((_, max, counter, subject)) = exceeded else { return true };
+        self.limited.forget(slot);
+        self.router.cx.core.metrics.count(counter);
+        self.router.cx.clients.at(slot).note_limited();
+        self.abort(
+            slot,
+            wamp::UNAVAILABLE,
+            &format!("this {subject} has reached its limit of sessions ({max})"),
+        );
+        false
+    }
+
+    pub(crate) fn count_more_sessions(&mut self) {
+        while !self.router.cx.core.budget.is_spent()
+            && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots.len())
+        {
+            self.router.cx.core.budget.spend(COUNT_NS);
+            if self.router.cx.clients.has_session(slot) {
+                self.renew_rules(slot);
+            }
+        }
+    }
+
+    /// Requests a second of the session's address, user and realm; 0 is no limit.
+    pub(super) fn rates(&mut self, slot: u32) -> [u32; 3] {
+        let cx = &mut self.router.cx;
+        let limits = &cx.routes.realms[cx.clients.session(slot).realm as usize].limits;
+        [
+            cx.core.config.limits.address_message_rate_max,
+            limits.user_message_rate_max,
+            limits.message_rate_max,
+        ]
+    }
+
+    /// Counts a request. Returns false if it is one too many; it has been refused then.
+    pub(super) fn admit_request(&mut self, slot: u32, message: &Message<'_>) -> Result<bool, Violation> {
+        use Message::{Call, Publish, Register, Subscribe};
+        if !matches!(message, Publish { .. } | Call { .. } | Subscribe { .. } | Register { .. }) {
+            return Ok(true);
+        }
+        // The traffic of others must not let a session expire.
+        if matches!(message, Call { procedure, .. } if **procedure == *"wamp.session.renew_token") {
+            return Ok(true);
+        }
+        let Some(text) = self.spend_request(slot) else { return Ok(true) };
+        self.refuse_any(slot, message, wamp::UNAVAILABLE, text).map(|()| false)
+    }
+
+    /// Counts a request against the rates of its session. Returns the words for one too many.
+    pub(crate) fn spend_request(&mut self, slot: u32) -> Option<&'static str> {
+        let rates = self.rates(slot);
+        let Places { address, user, realm } = self.limited.sessions.get(slot)?;
+        let core = &mut self.router.cx.core;
+        let now_ns = self.router.cx.clients.config.usage.nanos(core.now);
+        let all = || [address, user, realm].into_iter().zip(rates);
+        let at = all().position(|(place, rate)| place.as_ref().is_some_and(|it| !it.spend(now_ns, rate)))?;
+        for (place, rate) in all().take(at) {
+            place.iter().for_each(|place| place.refund(rate));
+        }
+        let (counter, text) = TOO_MANY[at];
+        core.metrics.count(counter);
+        self.router.cx.clients.at(slot).note_limited();
+        Some(text)
+    }
+}
+
+/// In the order of [`Sessions::rates`].
+const TOO_MANY: [(Counter, &str); 3] = [
+    (Counter::LimitedAddressMessages, "this address has reached its limit of requests a second"),
+    (Counter::LimitedUserMessages, "this user has reached its limit of requests a second"),
+    (Counter::LimitedRealmMessages, "this realm has reached its limit of requests a second"),
+];
+/// Estimated cost of counting a session.
+const COUNT_NS: usize = 1_000;

@@ -1,0 +1,265 @@
+//! Permissions of publishers, callers, subscribers and callees.
+
+use crate::conn::outbound::Outbound;
+use crate::feed::RealmPolicy;
+use crate::session::rules::is_set;
+use crate::wamp::Sessions;
+use base::ids::{Match, RouteKind};
+use base::uri::wamp;
+use codec::wamp::{Dict, OwnedValue};
+use model::metrics::Counter;
+use model::names::is_name_procedure;
+use model::security::{Coverage, Permission};
+use router::context::{Request, Violation};
+use router::dealer::calls::CallState;
+use router::meta::procedures::{Arguments, Refused, refuse};
+use router::rights::forbidden;
+
+impl Sessions {
+    /// Puts the permissions of a realm in force. The realm itself may come later.
+    pub(crate) fn take_policy(&mut self, policy: &RealmPolicy) {
+        self.rotations.follow(policy);
+        let routes = &mut self.router.cx.routes;
+        let index = routes.realm_of(policy.realm) as usize;
+        let realm = &mut routes.realms[index];
+        realm.needs_login = policy.needs_login;
+        if std::mem::replace(&mut realm.limits, policy.limits) != policy.limits {
+            realm.rules.renew();
+            self.limited.recount(self.router.cx.clients.slots.len());
+        }
+        if realm.rights.are_open() && policy.policy.is_none() {
+            return;
+        }
+        let authorizer = realm.rights.authorizer().cloned();
+        realm.rights.set(policy.policy.clone());
+        if realm.rights.authorizer() != authorizer.as_ref() {
+            self.gates.outdate_realm(index as u32);
+        }
+        // Each session gets its new rights before its next message.
+        realm.rules.renew();
+        self.router.broker.recheck_all();
+        self.router.dealer.recheck_all();
+    }
+
+    /// Whether the session in a slot has to be checked at all.
+    #[inline]
+    pub(crate) fn is_guarded(&mut self, slot: u32) -> bool {
+        self.router.cx.clients.session(slot).rights.is_some()
+    }
+
+    /// Whether a session may publish to a topic or call a procedure. For the last one that it used, this is a
+    /// comparison. For others it is a look-up in the route cache, which the message would need anyway.
+    #[inline]
+    pub(crate) fn may_use(&mut self, slot: u32, kind: RouteKind, uri: &str) -> bool {
+        let cx = &mut self.router.cx;
+        let session = cx.clients.session(slot);
+        let (last, noted, permission) = match kind {
+            RouteKind::Topic => (&mut session.last_topic, &mut session.may_publish, Permission::Publish),
+            RouteKind::Procedure => (&mut session.last_procedure, &mut session.may_call, Permission::Call),
+        };
+        let cache = &cx.routes.cache;
+        if *noted == cache.filling && cache.names(*last, session.realm, kind, uri) {
+            return true;
+        }
+        let Some(rights) = &session.rights else { return true };
+        if let Some(at) = cache.find_allowed(session.realm, kind, uri, rights.number) {
+            (*last, *noted) = (at, cache.filling);
+            return true;
+        }
+        rights.allows(permission, uri)
+    }
+
+    /// Remembers the place in the route cache of a URI that the session may use.
+    #[inline]
+    pub(crate) fn note_use(&mut self, slot: u32, kind: RouteKind, uri: &str, at: u32) {
+        let cx = &mut self.router.cx;
+        let session = cx.clients.session(slot);
+        let (last, noted) = match kind {
+            RouteKind::Topic => (&mut session.last_topic, &mut session.may_publish),
+            RouteKind::Procedure => (&mut session.last_procedure, &mut session.may_call),
+        };
+        let cache = &mut cx.routes.cache;
+        if (*last, *noted) == (at, cache.filling) {
+            return;
+        }
+        let is_known = cache.names(at, session.realm, kind, uri);
+        (*last, *noted) = (at, if is_known { cache.filling } else { 0 });
+        if let Some(rights) = session.rights.as_ref().filter(|_| is_known) {
+            cache.allow(at, rights.number);
+        }
+    }
+
+    /// Whether a session may publish like this. If not, it has been answered where it wants an answer.
+    #[inline]
+    pub(crate) fn permits_publish(
+        &mut self,
+        slot: u32,
+        request: u64,
+        options: &Dict<'_>,
+        topic: &str,
+    ) -> bool {
+        if !self.may_use(slot, RouteKind::Topic, topic) {
+            self.refuse_publish(
+                slot,
+                request,
+                options,
+                wamp::NOT_AUTHORIZED,
+                &forbidden("publish to", topic),
+            );
+            return false;
+        }
+        if !options.is_empty()
+            && is_set(options, "disclose_me")
+            && !self.may_disclose(slot, Permission::DisclosePublisher, topic)
+        {
+            let (uri, text) = undisclosed(topic);
+            self.refuse_publish(slot, request, options, uri, &text);
+            return false;
+        }
+        true
+    }
+
+    #[cold]
+    fn refuse_publish(&mut self, slot: u32, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
+        self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        if is_set(options, "acknowledge") {
+            self.router.cx.refuse(slot, Request::Publish, request, uri, text);
+        }
+    }
+
+    /// Whether a session may call a procedure like this. If not, the call has been answered.
+    ///
+    /// # Errors
+    /// The client breaks the protocol.
+    #[inline]
+    pub(crate) fn permits_call(
+        &mut self,
+        slot: u32,
+        request: u64,
+        options: &Dict<'_>,
+        procedure: &str,
+    ) -> Result<bool, Violation> {
+        // The router checks calls of its own procedures when it has read their arguments.
+        if !self.may_use(slot, RouteKind::Procedure, procedure)
+            && (!procedure.starts_with("wamp.") || is_name_procedure(procedure))
+        {
+            return self.refuse_forbidden_call(
+                slot,
+                request,
+                options,
+                wamp::NOT_AUTHORIZED,
+                &forbidden("call", procedure),
+            );
+        }
+        if !options.is_empty()
+            && is_set(options, "disclose_me")
+            && !self.may_disclose(slot, Permission::DiscloseCaller, procedure)
+        {
+            let (uri, text) = undisclosed(procedure);
+            return self.refuse_forbidden_call(slot, request, options, uri, &text);
+        }
+        Ok(true)
+    }
+
+    #[cold]
+    fn refuse_forbidden_call(
+        &mut self,
+        slot: u32,
+        request: u64,
+        options: &Dict<'_>,
+        uri: &str,
+        text: &str,
+    ) -> Result<bool, Violation> {
+        if self.router.dealer.state_of(slot, request) != CallState::Unfinished {
+            self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+        }
+        self.refuse_call(slot, (request, is_set(options, "progress")), uri, text)?;
+        Ok(false)
+    }
+
+    #[cold]
+    fn may_disclose(&mut self, slot: u32, permission: Permission, uri: &str) -> bool {
+        let rights = &self.router.cx.clients.session(slot).rights;
+        rights.as_ref().is_none_or(|rights| rights.allows(permission, uri))
+    }
+
+    /// Checks a call of one of the router's procedures. Each session may ask about itself.
+    ///
+    /// # Errors
+    /// The session may not call it.
+    pub(crate) fn permit_router_call(
+        &mut self,
+        slot: u32,
+        procedure: &str,
+        given: &Arguments,
+    ) -> Result<(), Refused> {
+        let session = self.router.cx.clients.session(slot);
+        let Some(rights) = &session.rights else { return Ok(()) };
+        let is_about_itself = procedure == "wamp.session.get"
+            && given.at(0).and_then(OwnedValue::as_whole) == Some(session.id)
+            && !rights.denies(Permission::Call, procedure);
+        if is_about_itself || rights.allows(Permission::Call, procedure) {
+            return Ok(());
+        }
+        self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+        refuse(wamp::NOT_AUTHORIZED, forbidden("call", procedure))
+    }
+
+    /// Gives a session the rights that follow from its identity, whose groups have changed. They hold at
+    /// once; what the session may not hold any more is revoked in slices.
+    pub(crate) fn groups_changed(&mut self, slot: u32) {
+        let cx = &mut self.router.cx;
+        let session = cx.clients.session(slot);
+        let rights = cx.routes.realms[session.realm as usize].rights.of(&session.identity);
+        session.set_rights(rights);
+        self.router.broker.recheck(slot);
+        self.router.dealer.recheck(slot);
+    }
+
+    /// Drops events that were kept for a detached session and that it may not get any more.
+    pub(crate) fn drop_forbidden_events(&mut self, slot: u32, kept: &mut Outbound) {
+        let (cx, broker) = (&mut self.router.cx, &self.router.broker);
+        let conn = cx.clients.at(slot);
+        let form = (conn.framing, conn.serializer);
+        let realm = cx.clients.session(slot).realm;
+        if cx.routes.realms[realm as usize].rights.are_open() {
+            return;
+        }
+        kept.retain_events(form, |subscription, topic| broker.may_get_kept(cx, slot, subscription, topic));
+    }
+
+    /// Whether a session may subscribe or register. If not, it has been answered. If a denial cuts into a
+    /// subscription, its events are checked one by one, but a registration must be allowed as a whole.
+    pub(crate) fn permits_holding(
+        &mut self,
+        slot: u32,
+        request: u64,
+        kind: RouteKind,
+        (policy, uri): (Match, &str),
+    ) -> bool {
+        let cx = &mut self.router.cx;
+        let realm = cx.clients.session(slot).realm;
+        let (permission, least, action) = match kind {
+            RouteKind::Topic => (Permission::Subscribe, Coverage::Part, "subscribe to"),
+            RouteKind::Procedure => (Permission::Register, Coverage::Whole, "register"),
+        };
+        let coverage = cx.coverage(slot, realm, permission, (policy, uri));
+        if coverage == Coverage::Whole || coverage == least {
+            return true;
+        }
+        let (what, counter) = match kind {
+            RouteKind::Topic => (Request::Subscribe, Counter::ForbiddenSubscribes),
+            RouteKind::Procedure => (Request::Register, Counter::ForbiddenRegisters),
+        };
+        cx.core.metrics.count(counter);
+        cx.refuse(slot, what, request, wamp::NOT_AUTHORIZED, &forbidden(action, uri));
+        false
+    }
+}
+
+fn undisclosed(uri: &str) -> (&'static str, String) {
+    (wamp::OPTION_DISALLOWED_DISCLOSE_ME, forbidden("disclose itself to", uri))
+}
+
+#[cfg(test)]
+mod tests;
