@@ -7,8 +7,8 @@ use crate::relay::Relay;
 use crate::rights::RealmRights;
 use crate::routes::spread::Waiting;
 use crate::routes::{Routes, creation_topics};
+use crate::values::delivery::{Message, Receiver, Run};
 use crate::values::details::Details;
-use crate::values::mqtt::{Message, Receiver, Run};
 use crate::values::options::BadOption;
 use crate::values::{Answering, Event};
 use base::ids::{Match, RouteKind};
@@ -34,15 +34,15 @@ pub trait Clients {
     /// Sends an event to each of these sessions except the one in slot `except`.
     fn event(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32);
 
-    /// Sends messages to MQTT clients, each once: the receivers of one slot are neighbours. `retained`: they
-    /// have just subscribed.
+    /// Sends messages to subscribers with options, each once: the receivers of one slot are neighbours.
+    /// `retained`: they have just subscribed.
     fn messages(&mut self, _core: &mut Core, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
-    /// Says whether pages of retained messages are to come for an MQTT client. Its live messages wait for
+    /// Says whether pages of retained messages are to come for a session. Its live messages wait for
     /// them.
     fn expect_pages(&mut self, _core: &mut Core, _slot: u32, _more: bool) {}
 
-    /// Whether an MQTT client can take a page of retained messages. If not, it resumes them when it can.
+    /// Whether a session can take a page of retained messages. If not, it resumes them when it can.
     fn has_room(&mut self, _slot: u32) -> bool {
         true
     }
@@ -132,6 +132,20 @@ pub enum Request {
     Call,
 }
 
+/// Why the router refuses a request. Each front end maps it to an error of its protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RouterError {
+    InvalidUri,
+    NotAuthorized,
+    /// A limit is reached, or a node or the store has failed. The request may succeed later.
+    Unavailable,
+    /// The event was delivered, but a limit keeps it from being retained. Repeating it changes nothing.
+    RetainLimit,
+    NoSuchSubscription,
+    NoSuchRegistration,
+    ProcedureExists,
+}
+
 /// Answers to requests, and messages that sessions get without a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Tell<'a> {
@@ -154,6 +168,12 @@ pub enum Tell<'a> {
     },
     Refused {
         what: Request,
+        request: u64,
+        error: RouterError,
+        text: &'a str,
+    },
+    /// A call has failed. Its error is a URI, as those of callees and other nodes are.
+    CallFailed {
         request: u64,
         uri: &'a str,
         text: &'a str,
@@ -245,8 +265,8 @@ impl<C: Clients> Context<C> {
     }
 
     /// Answers a request with an error.
-    pub fn refuse(&mut self, slot: u32, what: Request, request: u64, uri: &str, text: &str) {
-        self.tell(slot, Tell::Refused { what, request, uri, text });
+    pub fn refuse(&mut self, slot: u32, what: Request, request: u64, error: RouterError, text: &str) {
+        self.tell(slot, Tell::Refused { what, request, error, text });
     }
 
     /// Whether the session in a slot may do this with all URIs of a pattern.

@@ -43,9 +43,9 @@ impl Terms {
     pub const PROGRESS: u8 = 2;
     /// The caller asks to be disclosed to the callee.
     pub const DISCLOSE: u8 = 4;
-    pub(crate) const KEYED: u8 = 8;
+    pub const KEYED: u8 = 8;
     /// Only the callee that the routing key selects may handle the call.
-    pub(crate) const PARTITION: u8 = 16;
+    pub const PARTITION: u8 = 16;
     /// The call must not leave this node.
     pub(crate) const STAYS: u8 = 32;
     /// The caller's shard stops timing the call if the callee enforces the timeout, which [`Item::TimeCeded`]
@@ -107,10 +107,10 @@ impl Feeder {
 pub struct Wish {
     pub invoke: Invoke,
     /// Maximum number of concurrent calls; 0 means no limit.
-    pub(crate) concurrency: u32,
+    pub concurrency: u32,
     pub force: bool,
     /// Callees on the caller's node are preferred if the policy allows it.
-    pub(crate) prefer_local: bool,
+    pub prefer_local: bool,
 }
 
 impl Wish {

@@ -116,7 +116,8 @@ impl RealmRules {
         true
     }
 
-    pub fn mqtt(&self) -> &Rc<Space> {
+    /// The mapping between topic names and URIs.
+    pub fn space(&self) -> &Rc<Space> {
         &self.mqtt
     }
 

@@ -184,9 +184,9 @@ impl Upkeep {
             sessions.router.broker.keep_histories(cx, index as u32);
         }
         let realm = &mut cx.routes.realms[index];
-        let before = realm.rules.mqtt().clone();
+        let before = realm.rules.space().clone();
         realm.rules.set(rules, anonymous);
-        let now = realm.rules.mqtt();
+        let now = realm.rules.space();
         if realm.sessions > 0 && (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
             sessions.meta.endings.push(Ending {
                 realm: index as u32,

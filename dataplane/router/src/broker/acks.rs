@@ -5,11 +5,11 @@ use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
 use crate::broker::retained::reached_limit;
 use crate::broker::storing::Waiting;
+use crate::context::RouterError;
 use crate::context::{Clients, Context, Request, Tell};
 use crate::core::IdMap;
 use crate::core::nodes::NodeSet;
 use crate::mesh::{Item, Owner};
-use base::uri::wamp;
 use foldhash::fast::RandomState;
 use model::metrics::Counter;
 use std::collections::VecDeque;
@@ -95,7 +95,7 @@ impl Ack {
         let at_work =
             store_answered_at.filter(|_| self.missing.is_empty()).map(|answered_at| answered_at + ACK_TIME);
         let at = at_work.map_or(self.deadline, |at| at.clamp(self.deadline, self.deadline + STORE_TIME_MAX));
-        (self.deposit != Deposited::ByMqtt).then_some(at)
+        (self.deposit != Deposited::Untimed).then_some(at)
     }
 }
 
@@ -126,7 +126,7 @@ impl Broker {
         is_retained: bool,
         deposit: Deposited,
     ) -> bool {
-        let (taken, refused) = if deposit == Deposited::ByMqtt { (NodeSet::EMPTY, None) } else { sent };
+        let (taken, refused) = if deposit == Deposited::Untimed { (NodeSet::EMPTY, None) } else { sent };
         let owner = Owner { shard: cx.core.me, slot, session: self.subscriber(slot).session };
         if let Some(node) = refused {
             self.answer(cx, owner, request, Outcome::Unpublished(node, "cannot be handed the event"));
@@ -137,13 +137,13 @@ impl Broker {
             return false;
         }
         // Deposits have a limit of their own.
-        if self.acks.open.len() >= ACKS_MAX && deposit != Deposited::ByMqtt {
+        if self.acks.open.len() >= ACKS_MAX && deposit != Deposited::Untimed {
             if !taken.is_empty() {
                 cx.core.metrics.count(Counter::RelayAcksFailed);
             }
             cx.core.metrics.count(Counter::LimitReached);
             let text = "too many publications wait to be acknowledged";
-            cx.refuse(slot, Request::Publish, request, wamp::UNAVAILABLE, text);
+            cx.refuse(slot, Request::Publish, request, RouterError::Unavailable, text);
             return false;
         }
         let deadline = cx.core.now + ACK_TIME;
@@ -194,7 +194,7 @@ impl Broker {
             self.acks.open.remove(&publication);
             return self.undeposited(cx, owner, request, reason);
         }
-        if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::ByMqtt {
+        if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::Untimed {
             ack.deadline = cx.core.now + ACK_TIME;
             self.acks.next.get_or_insert(ack.deadline);
         }
@@ -204,7 +204,7 @@ impl Broker {
     fn undeposited(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
         if self.subscriber_of(owner).is_some() {
             let text = format!("the event was published, but lasting MQTT sessions may not get it: {reason}");
-            cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+            cx.refuse(owner.slot, Request::Publish, request, RouterError::Unavailable, &text);
         }
     }
 
@@ -213,7 +213,8 @@ impl Broker {
         cx.core.metrics.count(Counter::RetainedUnstored);
         if self.subscriber_of(owner).is_some() {
             let text = format!("the event was published, and is not retained for certain: {reason}");
-            cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+            let error = reached_limit(reason).map_or(RouterError::Unavailable, |_| RouterError::RetainLimit);
+            cx.refuse(owner.slot, Request::Publish, request, error, &text);
         }
     }
 
@@ -245,7 +246,7 @@ impl Broker {
                 if self.subscriber_of(owner).is_some() {
                     let name = cx.core.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
                     let text = format!("node {name} {what}; other subscribers may have it");
-                    cx.refuse(owner.slot, Request::Publish, request, wamp::UNAVAILABLE, &text);
+                    cx.refuse(owner.slot, Request::Publish, request, RouterError::Unavailable, &text);
                 }
             }
             Outcome::Unstored => {

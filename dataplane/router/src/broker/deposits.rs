@@ -1,19 +1,19 @@
-//! Hands publications to the inbox, which stores them for lasting MQTT sessions.
+//! Hands publications to the inbox, which stores them for persistent subscribers.
 //!
 //! A deposited publication is still routed to all other receivers. Its live copy carries a mark, by which
 //! lasting sessions skip it. Invariant: its publisher is acknowledged only after the inbox has stored it.
 
 use crate::broker::Broker;
 use crate::broker::publish::Publish;
+use crate::context::RouterError;
 use crate::context::{self, Clients, Context};
 use crate::core::Core;
 use crate::core::lines::Sequel;
 use crate::values::Published;
-use crate::values::extra::with_mqtt;
-use crate::values::mqtt::{Delivery, Source};
+use crate::values::delivery::Qos;
+use crate::values::delivery::{Delivery, Source};
+use crate::values::extra::with_delivery;
 use base::ids::RealmId;
-use base::uri::wamp;
-use codec::mqtt::Qos;
 use model::inbox::{Deposit, Request};
 use model::metrics::Counter;
 
@@ -26,10 +26,10 @@ const DEPOSIT_NS: usize = 1_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Deposited {
     No,
-    ByWamp,
+    Timed,
     /// The publisher waits for the inbox without a time limit, and for no other node: after an error it would
     /// give up a message that is stored, or send it as a new one.
-    ByMqtt,
+    Untimed,
     /// Too much waits for the inbox, so the publisher got an error. The publication must not be routed.
     Refused,
 }
@@ -86,7 +86,7 @@ impl Broker {
                 return Deposited::No;
             }
             let text = "too many messages wait to be stored for lasting MQTT sessions";
-            cx.refuse(slot, context::Request::Publish, request, wamp::UNAVAILABLE, text);
+            cx.refuse(slot, context::Request::Publish, request, RouterError::Unavailable, text);
             return Deposited::Refused;
         }
         let request = match packet {
@@ -94,7 +94,7 @@ impl Broker {
             _ => {
                 let stamped = std::mem::take(marked);
                 let live = if stamped.is_empty() { extra } else { &stamped };
-                with_mqtt(live, &Delivery { is_deposited: has_lasting, ..delivery }, marked);
+                with_delivery(live, &Delivery { is_deposited: has_lasting, ..delivery }, marked);
                 let deposit = deposit_of(&mut cx.core, cx.routes.realms[realm as usize].id, &published);
                 Request::Deposit(Deposit {
                     uri: has_lasting.then(|| topic.to_owned()),
@@ -110,14 +110,14 @@ impl Broker {
         if is_awaited && cx.core.lines.is_crowded() {
             cx.core.crowded(INBOX);
         }
-        if delivery.source == Source::default() { Deposited::ByWamp } else { Deposited::ByMqtt }
+        if delivery.source == Source::default() { Deposited::Timed } else { Deposited::Untimed }
     }
 }
 
 /// The deposit of a publication, still without receivers.
 pub(super) fn deposit_of(core: &mut Core, realm: RealmId, published: &Published<'_>) -> Deposit {
     let (delivery, mut extra, mut buffer) = (published.delivery(), core.pool.buffer(), core.pool.buffer());
-    with_mqtt(published.extra, &Delivery { source: Source::default(), ..delivery }, &mut extra);
+    with_delivery(published.extra, &Delivery { source: Source::default(), ..delivery }, &mut extra);
     let body = Published { extra: &extra, ..*published }.to_body(&mut buffer);
     core.pool.put_back(buffer);
     core.pool.put_back(extra);

@@ -39,10 +39,10 @@ impl Kept {
         Extra::parse(&self.extra).is_some_and(|extra| extra.is_restricted())
     }
 
-    /// Whether it is an MQTT message without payload. That is stored as an event that has expired.
+    /// Whether it is a retained message without payload. That is stored as an event that has expired.
     pub(crate) fn clears(&self) -> bool {
         (self.serializer, self.payload()) == (Serializer::MsgPack, NO_BYTES)
-            && extra::mqtt(&self.extra).is_some_and(|delivery| delivery.is_retained_by_mqtt())
+            && extra::delivery(&self.extra).is_some_and(|delivery| delivery.is_retained_message())
     }
 
     pub(crate) fn is_live(&self, now: Instant) -> bool {

@@ -2,13 +2,13 @@
 
 pub(crate) mod acks;
 pub mod deposits;
+mod gather;
 pub(crate) mod history;
 pub(crate) mod kept;
 pub(crate) mod keys;
 mod levels;
 pub(crate) mod marks;
 pub mod memberships;
-mod mqtt;
 mod pages;
 mod pieces;
 pub mod publish;
@@ -26,10 +26,11 @@ use crate::core::{Core, IdMap};
 use crate::mesh::Owner;
 use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
-use crate::values::mqtt::Wanted;
+use crate::values::delivery::Wanted;
 use acks::Acks;
 use base::ids::{Match, RealmId, RouteKind};
 use foldhash::fast::RandomState;
+use gather::{Filtered, Gathered};
 use hashbrown::HashMap;
 use history::{Histories, Stamps};
 use identity::Identity;
@@ -37,7 +38,6 @@ use keys::Keys;
 use marks::Marks;
 use memberships::Memberships;
 use model::uplink::Claim;
-use mqtt::{Filtered, Gathered};
 use pages::Pages;
 use rechecks::TopicChecks;
 use replay::Held;
@@ -57,7 +57,7 @@ pub struct Broker {
     pub subscriptions: u64,
     /// Topics whose routes other shards or nodes have yet to acknowledge, by token.
     awaited: IdMap<u32>,
-    /// MQTT clients whose SUBACK waits for other nodes: the token of the route, slot and session.
+    /// Subscribers with options that wait for other nodes: the token of the route, slot and session.
     confirming: BTreeSet<(u64, u32, u64)>,
     acks: Acks,
     pub retained: Retained,
@@ -84,7 +84,7 @@ struct Subscriber {
     subscriptions: IdMap<Subscribed>,
     /// Number of SUBSCRIBEs that are not answered yet.
     pending: usize,
-    /// The token of the latest route of its MQTT filters that other nodes had not confirmed.
+    /// The token of the latest route of its filters that other nodes had not confirmed.
     unconfirmed: u64,
     /// Pending SUBSCRIBEs with options of their own.
     asked: Vec<Asked>,
@@ -102,7 +102,7 @@ struct Asked {
     request: u64,
     get_retained: bool,
     node_key: Option<u64>,
-    mqtt: Option<Wanted>,
+    options: Option<Wanted>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -128,7 +128,7 @@ pub struct Topic {
     keys: Keys,
     /// Slots of the subscribed sessions.
     pub(crate) subscribers: Vec<u32>,
-    mqtt: Option<Box<Filtered>>,
+    filtered: Option<Box<Filtered>>,
     /// Set if the topic stands for one member of a shared subscription.
     membership: Option<Box<Membership>>,
     /// Number of subscribers with events held back.

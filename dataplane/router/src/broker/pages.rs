@@ -1,4 +1,4 @@
-//! Delivery of retained messages to new MQTT subscriptions: all of them, at the client's pace.
+//! Delivery of retained messages to new subscriptions with options: all of them, at the client's pace.
 //!
 //! ```text
 //! ask a home shard ─▶ a page ─▶ its next page, or the next shard ─▶ done ─▶ in a cluster: late values
@@ -18,8 +18,8 @@ use crate::broker::scans::{ReplayId, Scan};
 use crate::context::{Clients, Context, Tell};
 use crate::mesh::{Item, Owner};
 use crate::values::Published;
+use crate::values::delivery::{Delivery, Receiver, Source};
 use crate::values::extra::Extra;
-use crate::values::mqtt::{Delivery, Receiver, Source};
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
@@ -208,8 +208,8 @@ impl Broker {
         if let Some(line) = self.pages.lines.get_mut(&id.0.slot) {
             line.round_bytes += MESSAGE_BYTES + published.payload.bytes_len();
         }
-        // A WAMP client can retain an event without payload, which MQTT rules out (MQTT-3.3.1-7).
-        let space = cx.routes.realms[self.topics[index as usize].realm as usize].rules.mqtt();
+        // An event can be retained without payload, but a retained message is never empty.
+        let space = cx.routes.realms[self.topics[index as usize].realm as usize].rules.space();
         let Published { topic, from, payload, .. } = *published;
         if payload.bytes_len() > EMPTY_BYTES_MAX
             || space.format(topic).bytes(from, payload, &mut Vec::new()).is_none_or(|bytes| !bytes.is_empty())

@@ -2,15 +2,16 @@
 
 use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
+use crate::context::RouterError;
 use crate::context::{Clients, Context, Request};
 use crate::core::nodes::NodeSet;
 use crate::core::text::shorten;
 use crate::mesh::Item;
+use crate::routes::resolve::Resolved;
 use crate::values::address::Address;
 use crate::values::extra::Extra;
 use crate::values::{Event, Publication, Published};
 use base::ids::{Match, RouteKind, ShardSet};
-use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
 use model::metrics::Counter;
 use model::relay::Frame;
@@ -45,14 +46,14 @@ impl Broker {
         let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else {
             if acknowledge {
                 let text = format!("topic {:?} cannot be published to", shorten(topic));
-                cx.refuse(slot, Request::Publish, request, wamp::INVALID_URI, &text);
+                cx.refuse(slot, Request::Publish, request, RouterError::InvalidUri, &text);
             }
             return;
         };
         cx.core.metrics.count(Counter::Publishes);
         let publication = cx.core.global_id();
         let resolved = cx.routes.cache.get(at);
-        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        let remote = Remote::of(realm, resolved);
         if resolved.nodes_down > 0 {
             cx.core.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
         }
@@ -79,23 +80,16 @@ impl Broker {
             is_acknowledged: acknowledge,
         };
         self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
-        pass_to_shards(cx, realm, shards, &published);
-        let mut sent = if nodes.is_empty() {
-            (nodes, None)
-        } else {
-            let realm = cx.routes.realms[realm as usize].id;
-            let wants_ack = acknowledge && deposited != Deposited::ByMqtt;
-            let event = Publication { realm, subscription, published: &published, wants_ack };
-            cx.relay.publish(&mut cx.core, slot, nodes, &event)
-        };
-        if acknowledge && has_groups && deposited != Deposited::ByMqtt {
+        let wants_ack = acknowledge && deposited != Deposited::Untimed;
+        let mut sent = remote.forward(cx, slot, &published, wants_ack);
+        if acknowledge && has_groups && deposited != Deposited::Untimed {
             sent = self.await_members(cx, slot, (realm, publication), sent);
         }
         let is_awaited = acknowledge
             && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
         if let Some(ttl) = retain {
-            // An MQTT client gets its own retained messages.
-            let is_excluded = exclude_me && !published.delivery().is_retained_by_mqtt();
+            // Only a retained event excludes its publisher.
+            let is_excluded = exclude_me && !published.delivery().is_retained_message();
             let except = if is_excluded { self.subscriber(slot).session } else { 0 };
             self.retain(cx, (slot, realm), &Published { extra, ..published }, except, ttl, is_awaited);
         }
@@ -120,11 +114,11 @@ impl Broker {
         {
             return false;
         }
-        let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
+        let remote = Remote::of(realm, resolved);
         // A session with two matching subscriptions gets each event for both before the next.
         let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
         let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
-        let only = only.filter(|it| it.mqtt.is_none());
+        let only = only.filter(|it| it.filtered.is_none());
         cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
         cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
         burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
@@ -132,7 +126,7 @@ impl Broker {
         if let Some(only) = only {
             cx.clients.events(&mut cx.core, (only.id, from), burst, &only.subscribers, slot);
         }
-        if is_delivered && shards.is_empty() && nodes.is_empty() {
+        if is_delivered && remote.shards.is_empty() && remote.nodes.is_empty() {
             return true;
         }
         for &Plain { id: publication, payload } in &*burst {
@@ -140,12 +134,7 @@ impl Broker {
             if !is_delivered {
                 self.deliver(cx, at, &published, slot);
             }
-            pass_to_shards(cx, realm, shards, &published);
-            if !nodes.is_empty() {
-                let realm = cx.routes.realms[realm as usize].id;
-                let event = Publication { realm, subscription, published: &published, wants_ack: false };
-                cx.relay.publish(&mut cx.core, slot, nodes, &event);
-            }
+            remote.forward(cx, slot, &published, false);
         }
         true
     }
@@ -197,7 +186,7 @@ impl Broker {
         };
         let is_for_some = extra.is_some_and(|extra| extra.is_restricted() || extra.resource_key.is_some());
         let is_for_all = !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes);
-        if topic.mqtt.is_some() {
+        if topic.filtered.is_some() {
             return self.gather(cx, index, (published, &event), is_for_all, except);
         }
         if is_for_all {
@@ -341,15 +330,42 @@ impl Broker {
         nodes: NodeSet,
         published: &Published<'_>,
     ) {
-        let resolved = cx.routes.cache.get(at);
-        let (shards, subscription) = (resolved.shards, resolved.subscription);
+        let remote = Remote { nodes, ..Remote::of(realm, cx.routes.cache.at(at)) };
         self.deliver(cx, at, published, u32::MAX);
-        pass_to_shards(cx, realm, shards, published);
-        if !nodes.is_empty() {
-            let realm = cx.routes.realms[realm as usize].id;
-            let event = Publication { realm, subscription, published, wants_ack: false };
-            cx.relay.publish(&mut cx.core, slot, nodes, &event);
+        remote.forward(cx, slot, published, false);
+    }
+}
+
+/// The other shards and nodes with subscribers of a topic.
+pub(super) struct Remote {
+    realm: u32,
+    shards: ShardSet,
+    nodes: NodeSet,
+    subscription: u64,
+}
+
+impl Remote {
+    #[inline(always)]
+    pub fn of(realm: u32, resolved: &Resolved) -> Self {
+        Self { realm, shards: resolved.shards, nodes: resolved.nodes, subscription: resolved.subscription }
+    }
+
+    /// Sends each of them a publication. Returns the nodes that took it, and one that refused it.
+    #[inline(always)]
+    pub fn forward(
+        &self,
+        cx: &mut Context<impl Clients>,
+        slot: u32,
+        published: &Published<'_>,
+        wants_ack: bool,
+    ) -> (NodeSet, Option<u16>) {
+        pass_to_shards(cx, self.realm, self.shards, published);
+        if self.nodes.is_empty() {
+            return (self.nodes, None);
         }
+        let realm = cx.routes.realms[self.realm as usize].id;
+        let event = Publication { realm, subscription: self.subscription, published, wants_ack };
+        cx.relay.publish(&mut cx.core, slot, self.nodes, &event)
     }
 }
 

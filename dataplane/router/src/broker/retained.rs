@@ -46,7 +46,7 @@ const TOO_MANY: &str = "limits.retained_max is reached";
 const NO_MEMORY: &str = "limits.retained_memory_max is reached";
 
 /// The limit that a refusal ends with, if any. Publishing the event again would meet the same limit.
-pub fn reached_limit(refusal: &str) -> Option<&'static str> {
+pub(super) fn reached_limit(refusal: &str) -> Option<&'static str> {
     [TOO_LONG, TOO_MANY, NO_MEMORY].into_iter().find(|limit| refusal.ends_with(limit))
 }
 

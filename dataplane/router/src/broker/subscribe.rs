@@ -1,20 +1,21 @@
 //! Subscribing and unsubscribing. A SUBSCRIBE is answered once all shards and nodes route to this one.
 //!
-//! An MQTT filter waits only for the shards. Its SUBACK then waits for the nodes, once for all its filters.
+//! A subscription with options waits only for the shards. The whole request then waits for the nodes once.
 
+use crate::broker::gather::Filtered;
 use crate::broker::keys::{Keys, NODE_KEYS_MAX};
-use crate::broker::mqtt::Filtered;
 use crate::broker::shared::members::Joining;
 use crate::broker::{Asked, Broker, Subscribed, Subscriber, Topic};
+use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::core::text::shorten;
 use crate::mesh::Owner;
 use crate::rights::forbidden;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::routes::{creation_topics, endings};
-use crate::values::mqtt::Wanted;
+use crate::values::delivery::Wanted;
 use base::ids::{Match, RouteKind, ShardId, route_id};
-use base::uri::{is_valid_filter, is_valid_pattern, wamp};
+use base::uri::{is_valid_filter, is_valid_pattern};
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
 use model::uplink::Claim;
@@ -31,8 +32,8 @@ pub struct Subscribe<'a> {
     pub get_retained: bool,
     /// Node key, see [`super::keys`].
     pub node_key: Option<u64>,
-    /// Set for the filter of an MQTT client; replaces the options with which it holds the topic.
-    pub mqtt: Option<Wanted>,
+    /// Set for a subscriber of messages; replaces the options with which it holds the topic.
+    pub options: Option<Wanted>,
     pub shared: Option<Joining<'a>>,
 }
 
@@ -45,14 +46,14 @@ impl Broker {
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
-        let Subscribe { realm, policy, uri, get_retained, node_key, mqtt, shared } = *wanted;
+        let Subscribe { realm, policy, uri, get_retained, node_key, options, shared } = *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Subscribe, request, error, text);
         };
-        let is_valid = if mqtt.is_some() { is_valid_filter } else { is_valid_pattern };
+        let is_valid = if options.is_some() { is_valid_filter } else { is_valid_pattern };
         if !is_valid(uri, policy, cx.routes.uri_rule(realm)) {
             let text = format!("{:?} is not a valid {} topic", shorten(uri), policy.name());
-            return refuse(cx, wamp::INVALID_URI, &text);
+            return refuse(cx, RouterError::InvalidUri, &text);
         }
         let known = match shared {
             Some(joining) => {
@@ -66,7 +67,7 @@ impl Broker {
         if !replaces && subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
             cx.core.metrics.count(Counter::LimitReached);
             let text = format!("this session may hold {subscriptions_max} subscriptions");
-            return refuse(cx, wamp::UNAVAILABLE, &text);
+            return refuse(cx, RouterError::Unavailable, &text);
         }
         let topic = match shared {
             Some(joining) => self.add_member(cx, (slot, request), wanted, joining, known),
@@ -79,17 +80,17 @@ impl Broker {
             cx.core.metrics.count(Counter::IdCollisions);
             self.drop_topic_if_unused(cx, topic);
             let text = "its subscription id belongs to another subscription of this session";
-            return refuse(cx, wamp::UNAVAILABLE, text);
+            return refuse(cx, RouterError::Unavailable, text);
         }
         let owner = Owner { shard: cx.core.me, slot, session: subscriber.session };
         let waiting = Waiting { owner, request };
-        if get_retained || node_key.is_some() || mqtt.is_some() {
-            subscriber.asked.push(Asked { request, get_retained, node_key, mqtt });
+        if get_retained || node_key.is_some() || options.is_some() {
+            subscriber.asked.push(Asked { request, get_retained, node_key, options });
         }
         let asks = known.is_none() && shared.is_none() && cx.must_ask_holders(realm, RouteKind::Topic);
         let token = self.topics[topic as usize].route_acks.token;
         let mut awaits_nodes = !cx.relay.is_confirmed(token);
-        if mqtt.is_some() && std::mem::take(&mut awaits_nodes) {
+        if options.is_some() && std::mem::take(&mut awaits_nodes) {
             let unconfirmed = &mut self.subscriber(slot).unconfirmed;
             *unconfirmed = token.max(*unconfirmed);
         }
@@ -153,7 +154,7 @@ impl Broker {
             kept: false,
             keys: Keys::default(),
             subscribers: Vec::new(),
-            mqtt: None,
+            filtered: None,
             membership: None,
             holding: 0,
             checked_at: cx.routes.realms[realm as usize].rights.version,
@@ -192,7 +193,7 @@ impl Broker {
         }
     }
 
-    /// Whether the SUBACK of an MQTT client must wait for other nodes. If so, [`Tell::Subscribed`] follows.
+    /// Whether a subscriber with options must wait for other nodes. If so, [`Tell::Subscribed`] follows.
     pub fn awaits_nodes(&mut self, cx: &Context<impl Clients>, slot: u32) -> bool {
         let subscriber = self.subscriber(slot);
         let (token, session) = (std::mem::take(&mut subscriber.unconfirmed), subscriber.session);
@@ -209,11 +210,11 @@ impl Broker {
         if cx.relay.is_confirmed(token) {
             self.awaited.remove(&token);
         } else {
-            let is_mqtt = |slot| {
+            let has_options = |slot| {
                 let subscriber: Option<&Subscriber> = self.subscribers.get(slot);
-                subscriber.and_then(|it| it.asked.first()).is_some_and(|asked| asked.mqtt.is_some())
+                subscriber.and_then(|it| it.asked.first()).is_some_and(|asked| asked.options.is_some())
             };
-            route_acks.waiting = ready.extract_if(.., |waiting| !is_mqtt(waiting.owner.slot)).collect();
+            route_acks.waiting = ready.extract_if(.., |waiting| !has_options(waiting.owner.slot)).collect();
         }
         ready.into_iter().for_each(|waiting| self.subscribed(cx, topic, waiting));
         self.drop_topic_if_unused(cx, topic);
@@ -262,7 +263,7 @@ impl Broker {
             // The topic stays: other subscribers hold it with their keys.
             cx.core.metrics.count(Counter::LimitReached);
             let text = format!("a subscription may have {NODE_KEYS_MAX} node keys on each shard");
-            return cx.refuse(slot, Request::Subscribe, request, wamp::UNAVAILABLE, &text);
+            return cx.refuse(slot, Request::Subscribe, request, RouterError::Unavailable, &text);
         }
         let added = !subscriber.subscriptions.contains_key(&subscription);
         if added {
@@ -272,7 +273,7 @@ impl Broker {
                 Coverage::Part => _ = state.cut.insert(slot),
                 Coverage::None => {
                     let text = forbidden("subscribe to", &state.uri);
-                    return cx.refuse(slot, Request::Subscribe, request, wamp::NOT_AUTHORIZED, &text);
+                    return cx.refuse(slot, Request::Subscribe, request, RouterError::NotAuthorized, &text);
                 }
             }
             let place = state.subscribers.len() as u32;
@@ -281,10 +282,10 @@ impl Broker {
             self.subscriptions += 1;
         }
         if let Some(held) = subscriber.subscriptions.get(&subscription).filter(|held| held.topic == topic) {
-            let wanted = asked.and_then(|asked| asked.mqtt);
-            Filtered::set(&mut state.mqtt, held.place, state.subscribers.len(), wanted);
+            let wanted = asked.and_then(|asked| asked.options);
+            Filtered::set(&mut state.filtered, held.place, state.subscribers.len(), wanted);
         }
-        let is_paged = asked.is_some_and(|asked| asked.get_retained && asked.mqtt.is_some());
+        let is_paged = asked.is_some_and(|asked| asked.get_retained && asked.options.is_some());
         if !is_paged {
             cx.tell(slot, Tell::Subscribed { request, subscription });
         }
@@ -304,7 +305,7 @@ impl Broker {
         }
     }
 
-    /// Delivers the retained messages of an MQTT subscription that was made without them.
+    /// Delivers the retained messages of a subscription that was made without them.
     pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: u32, subscription: u64) {
         if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
             self.begin_pages(cx, slot, held.topic, None);
@@ -327,7 +328,7 @@ impl Broker {
             }
             None => {
                 let text = format!("this session holds no subscription {subscription}");
-                cx.refuse(slot, Request::Unsubscribe, request, wamp::NO_SUCH_SUBSCRIPTION, &text);
+                cx.refuse(slot, Request::Unsubscribe, request, RouterError::NoSuchSubscription, &text);
             }
         }
     }
@@ -361,7 +362,7 @@ impl Broker {
         let state = &mut self.topics[topic as usize];
         let id = state.id;
         let slot = state.subscribers.swap_remove(place as usize);
-        Filtered::remove(&mut state.mqtt, place);
+        Filtered::remove(&mut state.filtered, place);
         if !state.cut.is_empty() {
             state.cut.remove(&slot);
         }

@@ -1,6 +1,6 @@
 //! Calls on their way from callers to callees. [`super::answers`] is the way back.
 
-use crate::context::{Clients, Context, Invocation, Request, Sent, Violation};
+use crate::context::{Clients, Context, Invocation, Sent, Tell, Violation};
 use crate::core::text::shorten;
 use crate::dealer::own::is_own;
 use crate::dealer::rechecks::Stream;
@@ -564,7 +564,7 @@ pub fn repeated_call(request: u64) -> Violation {
 
 pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str, text: &str) {
     cx.core.metrics.count(Counter::CallsFailed);
-    cx.refuse(slot, Request::Call, request, uri, text);
+    cx.tell(slot, Tell::CallFailed { request, uri, text });
 }
 
 fn pass_call(

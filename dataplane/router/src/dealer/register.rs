@@ -7,6 +7,7 @@
 //! Calls go directly to the shard of a single callee. If the registration is shared or counts its calls, they
 //! go through its home shard ([`super::groups`]).
 
+use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::core::text::shorten;
 use crate::dealer::calls::is_order;
@@ -85,17 +86,17 @@ impl Dealer {
             || !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm))
         {
             let text = format!("{:?} cannot be registered as {}", shorten(uri), policy.name());
-            return refuse(cx, wamp::INVALID_URI, &text);
+            return refuse(cx, RouterError::InvalidUri, &text);
         }
         if self.names.forbid(slot, uri) {
-            return refuse(cx, wamp::NOT_AUTHORIZED, NOT_OWNER);
+            return refuse(cx, RouterError::NotAuthorized, NOT_OWNER);
         }
         let party = self.party(slot);
         let registrations_max = party.abilities.registrations_max;
         if party.registrations.len() + party.pending >= registrations_max as usize {
             cx.core.metrics.count(Counter::LimitReached);
             let text = format!("this session may hold {registrations_max} registrations");
-            return refuse(cx, wamp::UNAVAILABLE, &text);
+            return refuse(cx, RouterError::Unavailable, &text);
         }
         let id = route_id(cx.routes.realms[realm as usize].id, RouteKind::Procedure, policy, uri);
         let held_already = party.registrations.get(&id).copied();
@@ -103,7 +104,7 @@ impl Dealer {
             && !options.wish.force
         {
             let text = format!("this session has registered {uri} already");
-            return refuse(cx, wamp::PROCEDURE_ALREADY_EXISTS, &text);
+            return refuse(cx, RouterError::ProcedureExists, &text);
         }
         // The route of a name's previous owner may still be known here.
         options.wish.force |= is_name;
@@ -152,7 +153,7 @@ impl Dealer {
             party.pending -= 1;
             self.release(cx, (realm, policy, &uri), grant, 0);
             let text = forbidden("register", &uri);
-            return cx.refuse(slot, Request::Register, waiting.request, wamp::NOT_AUTHORIZED, &text);
+            return cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, &text);
         }
         let detailed = policy != Match::Exact || options.disclose_caller || party.abilities.wants_trust;
         let realm_id = cx.routes.realms[realm as usize].id;
@@ -165,7 +166,7 @@ impl Dealer {
             }
             cx.core.metrics.count(Counter::IdCollisions);
             let text = "its registration id belongs to another registration of this session";
-            return cx.refuse(slot, Request::Register, waiting.request, wamp::UNAVAILABLE, text);
+            return cx.refuse(slot, Request::Register, waiting.request, RouterError::Unavailable, text);
         }
         let is_direct = options.wish.is_direct();
         options.wish.force |= is_direct && replaces_stale(cx, (realm, policy, &uri), options.wish);
@@ -282,7 +283,7 @@ impl Dealer {
         let known = held.filter(|index| self.procedures[*index as usize].route_acks.missing.is_empty());
         let Some(index) = known else {
             let text = format!("this session holds no registration {registration}");
-            return cx.refuse(slot, Request::Unregister, request, wamp::NO_SUCH_REGISTRATION, &text);
+            return cx.refuse(slot, Request::Unregister, request, RouterError::NoSuchRegistration, &text);
         };
         let party = self.party(slot);
         party.registrations.remove(&registration);
@@ -400,7 +401,7 @@ impl Dealer {
             }
             for waiting in waiting {
                 if reason == wamp::NOT_AUTHORIZED {
-                    cx.refuse(slot, Request::Register, waiting.request, reason, message);
+                    cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, message);
                 } else {
                     already_registered(cx, slot, waiting.request, &procedure.uri);
                 }
@@ -475,5 +476,5 @@ impl Dealer {
 
 fn already_registered(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str) {
     let text = format!("procedure {uri} is already registered");
-    cx.refuse(slot, Request::Register, request, wamp::PROCEDURE_ALREADY_EXISTS, &text);
+    cx.refuse(slot, Request::Register, request, RouterError::ProcedureExists, &text);
 }

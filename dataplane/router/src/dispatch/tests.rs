@@ -47,7 +47,7 @@ impl Clients for Lines {
     fn tell(&mut self, _: &mut Core, slot: u32, message: Tell<'_>) {
         let text = match message {
             Tell::Subscribed { request, .. } | Tell::Registered { request, .. } => format!("done {request}"),
-            Tell::Refused { request, uri, .. } => format!("refused {request} {uri}"),
+            Tell::CallFailed { request, uri, .. } => format!("refused {request} {uri}"),
             other => format!("{other:?}"),
         };
         self.0.push(format!("{slot}: {text}"));
@@ -116,7 +116,7 @@ fn events_reach_subscribers_of_another_front_end() {
         get_retained: false,
         node_key: None,
         shared: None,
-        mqtt: None,
+        options: None,
     };
     for slot in 0..2 {
         broker.subscribe(&mut cx, slot, 1, &wanted);

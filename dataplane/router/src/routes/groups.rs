@@ -76,6 +76,11 @@ impl GroupId {
     }
 }
 
+/// The filter in a group's full name.
+pub(crate) fn filter_of(name: &str) -> Option<&str> {
+    Filter::parse(name).ok().map(|it| it.filter)
+}
+
 impl<'a> Entry<'a> {
     pub fn route(&self) -> String {
         let Self {

@@ -10,7 +10,7 @@
 //! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
 use crate::values::address::Address;
-use crate::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
+use crate::values::delivery::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::values::options::{
     BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
 };
@@ -217,7 +217,7 @@ pub(crate) fn with_stamp(packed: &[u8], stamp: u64) -> Vec<u8> {
 }
 
 /// Writes packed options to `out`, with `delivery` as MQTT's part.
-pub fn with_mqtt(packed: &[u8], delivery: &Delivery<'_>, out: &mut Vec<u8>) {
+pub fn with_delivery(packed: &[u8], delivery: &Delivery<'_>, out: &mut Vec<u8>) {
     out.clear();
     if packed.is_empty() && delivery.is_plain() {
         return;
@@ -237,7 +237,7 @@ pub fn with_mqtt(packed: &[u8], delivery: &Delivery<'_>, out: &mut Vec<u8>) {
 }
 
 /// MQTT's part of packed options.
-pub fn mqtt(packed: &[u8]) -> Option<Delivery<'_>> {
+pub fn delivery(packed: &[u8]) -> Option<Delivery<'_>> {
     let (_, [_, attributes, _]) = around_passthru(packed)?;
     Delivery::unpack(split_attributes(attributes).2)
 }
@@ -311,7 +311,7 @@ pub struct Extra<'a> {
     pub(crate) is_for_members: bool,
     /// Packed attributes of payload passthru mode and payload codecs.
     pub ppt: &'a [u8],
-    pub mqtt: Option<Delivery<'a>>,
+    pub delivery: Option<Delivery<'a>>,
     /// Its properties as a detail, once a WAMP subscriber has needed them.
     properties: OnceCell<Option<Box<OwnedValue>>>,
     sessions: [Option<Sessions<'a>>; SESSION_LISTS],
@@ -351,7 +351,7 @@ impl<'a> Extra<'a> {
         }
         if flags & PASSTHRU != 0 {
             let (keys, _, rest) = split_attributes(take_bytes(from)?);
-            (extra.ppt, extra.mqtt) = (keys, Delivery::unpack(rest));
+            (extra.ppt, extra.delivery) = (keys, Delivery::unpack(rest));
         }
         for at in (0..LISTS.len()).filter(|at| flags & LIST << at != 0) {
             let count = usize::from(u16::from_le_bytes(take(from)?));
@@ -377,7 +377,7 @@ impl<'a> Extra<'a> {
     pub(crate) fn has_details(&self) -> bool {
         self.publisher.is_some()
             || !self.ppt.is_empty()
-            || self.mqtt.is_some_and(|it| !it.properties.is_empty())
+            || self.delivery.is_some_and(|it| !it.properties.is_empty())
     }
 
     /// The details of the event, by key.
@@ -385,7 +385,7 @@ impl<'a> Extra<'a> {
         let mut details = Vec::new();
         details.extend(self.publisher.iter().flat_map(|publisher| publisher.fields(PUBLISHER)));
         details.extend(unpacked(self.ppt));
-        if let Some(delivery) = &self.mqtt {
+        if let Some(delivery) = &self.delivery {
             let detail = self.properties.get_or_init(|| properties::detail(delivery).map(Box::new));
             details.extend(detail.as_deref().map(|detail| (properties::KEY, Field::Value(detail))));
         }
@@ -514,10 +514,10 @@ mod tests {
         let delivery = Delivery { expires_ms: 9, properties: b"\x01\x01", ..Delivery::default() };
         for options in ["{}", r#"{"disclose_me": true, "eligible": [7], "rkey": "a", "ppt_scheme": "x"}"#] {
             let (bytes, mut first, mut second) = (packed(options, true).unwrap(), Vec::new(), Vec::new());
-            with_mqtt(&bytes, &Delivery { retain: true, ..delivery }, &mut first);
-            with_mqtt(&with_stamp(&first, 5), &delivery, &mut second);
+            with_delivery(&bytes, &Delivery { retain: true, ..delivery }, &mut first);
+            with_delivery(&with_stamp(&first, 5), &delivery, &mut second);
             let (plain, extra) = (Extra::parse(&bytes).unwrap(), Extra::parse(&second).unwrap());
-            let read = extra.mqtt.unwrap();
+            let read = extra.delivery.unwrap();
             assert_eq!((read.retain, read.expires_ms, read.properties), (false, 9, delivery.properties));
             assert_eq!(
                 plain.admits(8, UserName { authid: "a", is_stored: true }, "b"),

@@ -3,15 +3,15 @@
 
 pub(crate) mod address;
 mod body;
+pub mod delivery;
 pub mod details;
 pub mod extra;
-pub mod mqtt;
 pub mod options;
 pub mod properties;
 
 use crate::mesh::{Caller, Terms};
+use crate::values::delivery::Delivery;
 use crate::values::extra::Extra;
-use crate::values::mqtt::Delivery;
 use base::ids::{RealmId, ShardId};
 use codec::mqtt::Qos;
 use codec::wamp::encode::Field;
@@ -48,11 +48,11 @@ impl<'a> Published<'a> {
         Self { topic, publication, extra, from, payload, encoded: None, is_acknowledged: false }
     }
 
-    /// How MQTT clients get it.
+    /// Its delivery level and properties.
     #[inline]
     pub fn delivery(&self) -> Delivery<'a> {
         let qos = if self.is_acknowledged { Qos::One } else { Qos::Zero };
-        extra::mqtt(self.extra).unwrap_or(Delivery { qos, ..Delivery::default() })
+        extra::delivery(self.extra).unwrap_or(Delivery { qos, ..Delivery::default() })
     }
 }
 

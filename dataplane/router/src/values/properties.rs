@@ -1,6 +1,6 @@
 //! The properties of MQTT messages for WAMP clients: `_mqtt` in the details of EVENT and options of PUBLISH.
 
-use crate::values::mqtt::Delivery;
+use crate::values::delivery::Delivery;
 use codec::mqtt::{Properties, PublishProperties, Qos, check_topic};
 use codec::wamp::{OwnedValue, Value};
 

@@ -109,7 +109,7 @@ impl Sessions {
         if cx.routes.realms[joining.realm as usize].settings.is_none() {
             return self.end_mqtt(slot, Reason::NOT_AUTHORIZED, "the realm was removed");
         }
-        if cx.routes.realms[joining.realm as usize].rules.mqtt().is_off {
+        if cx.routes.realms[joining.realm as usize].rules.space().is_off {
             return self.end_mqtt(slot, Reason::NOT_AUTHORIZED, "this realm admits no MQTT clients");
         }
         cx.clients.mqtt(slot).stage = Stage::Claim;

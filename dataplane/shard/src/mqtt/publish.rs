@@ -17,8 +17,8 @@ use router::broker::publish::Publish as Publication;
 use router::context::Request;
 use router::core::text::shorten;
 use router::rights::forbidden;
-use router::values::extra::{pack_publisher, with_mqtt};
-use router::values::mqtt::{Message, PROPERTIES_BYTES_MAX, Run, Source};
+use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Source};
+use router::values::extra::{pack_publisher, with_delivery};
 use std::time::Duration;
 
 /// Buffers reused from message to message.
@@ -175,7 +175,7 @@ impl Sessions {
 
     #[inline]
     pub(super) fn uri_of<'u>(&self, realm: u32, topic: &str, uri: &'u mut String) -> Result<&'u str, Error> {
-        let space = self.router.cx.routes.realms[realm as usize].rules.mqtt();
+        let space = self.router.cx.routes.realms[realm as usize].rules.space();
         space.uri(topic, uri).map_err(|error| Error::new(Reason::TOPIC_NAME_INVALID, error.to_string()))
     }
 
@@ -241,8 +241,8 @@ impl Sessions {
             let session = cx.clients.session(slot);
             publisher = pack_publisher(&session.identity.disclosed(session.id));
         }
-        with_mqtt(&publisher, delivery, &mut extra);
-        let format = cx.routes.realms[realm as usize].rules.mqtt().format(uri);
+        with_delivery(&publisher, delivery, &mut extra);
+        let format = cx.routes.realms[realm as usize].rules.space().format(uri);
         let (from, payload) = format.payload(message.payload, &mut args);
         let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.core.unix_ms()).max(1));
         let publication = Publication {

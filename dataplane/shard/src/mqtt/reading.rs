@@ -7,7 +7,7 @@ use base::uri::is_same;
 use codec::mqtt::{Error, Frame, Publish, PublishProperties, Qos, Reason, check_topic};
 use codec::wamp::BURST_MAX;
 use router::core::Core;
-use router::values::mqtt::{Delivery, Message, PROPERTIES_BYTES_MAX};
+use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
 /// The parts of a message that are not in its packet as they are.
 #[derive(Debug, Default)]

@@ -25,7 +25,7 @@ use router::context::{Clients, Request, Sent};
 use router::mesh::{Caller, Terms};
 use router::rights::forbidden;
 use router::routes::resolve::Callee;
-use router::values::mqtt::{Delivery, Message};
+use router::values::delivery::{Delivery, Message};
 use router::values::{Answer, Answering, Calling};
 use std::time::Duration;
 
@@ -172,7 +172,7 @@ impl Sessions {
             topic: topic.to_owned(),
             correlation_data: properties.correlation_data.map(<[u8]>::to_vec),
             qos: delivery.qos,
-            format: self.router.cx.routes.realms[realm as usize].rules.mqtt().format(uri),
+            format: self.router.cx.routes.realms[realm as usize].rules.space().format(uri),
         })
     }
 

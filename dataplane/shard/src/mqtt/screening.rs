@@ -127,7 +127,6 @@ impl Sessions {
 /// The reason code for one of the router's errors.
 pub(super) fn refusal(what: Request, uri: &str, text: &str) -> Error {
     let reason = match (uri, what) {
-        (wamp::NO_SUCH_SUBSCRIPTION, _) => return Error::new(Reason::NO_SUBSCRIPTION_EXISTED, ""),
         (wamp::NOT_AUTHORIZED, _) => Reason::NOT_AUTHORIZED,
         (wamp::INVALID_URI, Request::Publish | Request::Call) => Reason::TOPIC_NAME_INVALID,
         (wamp::INVALID_URI, _) => Reason::TOPIC_FILTER_INVALID,

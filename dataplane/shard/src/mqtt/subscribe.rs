@@ -18,7 +18,7 @@ use router::broker::shared::members::{Joining, member_id};
 use router::broker::subscribe::Subscribe;
 use router::context::Request;
 use router::routes::groups::Member;
-use router::values::mqtt::Wanted;
+use router::values::delivery::Wanted;
 
 /// Estimated cost of a filter.
 const FILTER_NS: usize = 3_000;
@@ -142,7 +142,7 @@ impl Sessions {
     ) -> Result<Passage, Error> {
         let (filter, mut uri) = (Filter::parse(&asked.filter)?, String::new());
         let cx = &mut self.router.cx;
-        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.mqtt();
+        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
         let pattern @ (policy, uri) = space
             .pattern(filter.filter, &mut uri)
             .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
@@ -179,14 +179,14 @@ impl Sessions {
             RetainHandling::IfNew => !self.router.broker.is_subscribed(slot, subscription),
             RetainHandling::Never => false,
         };
-        let (realm, mqtt) = (session.realm, Some(asked.wanted));
+        let (realm, options) = (session.realm, Some(asked.wanted));
         if asked.wanted.is_lasting
             && std::mem::take(&mut get_retained)
             && let Some(filters) = self.filters(slot)
         {
             filters.replays.push(subscription);
         }
-        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, mqtt, shared };
+        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, options, shared };
         self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
     }
 

@@ -2,11 +2,11 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Notice;
-use crate::mqtt::screening::{Turn, refusal};
+use crate::mqtt::screening::Turn;
 use crate::wamp::Sessions;
 use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
 use model::metrics::Counter;
-use router::broker::retained::reached_limit;
+use router::context::RouterError;
 use router::context::{Request, Tell};
 use router::core::Core;
 
@@ -97,20 +97,20 @@ impl Conns {
     pub(crate) fn tell_mqtt(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
         match message {
             Tell::Published { request, .. } => self.answer_owed(core, slot, request, Ok(())),
-            Tell::Refused { what: what @ Request::Publish, request, uri, text } => {
-                let error = refusal(what, uri, text);
+            Tell::Refused { what: what @ Request::Publish, request, error: cause, text } => {
+                let error = error_of(what, cause, text);
                 self.log_refused_message(core, slot, None, &error);
                 // The message was delivered. Without an acknowledgement, a client that cannot be told of the
                 // limit would have it delivered again at each reconnect.
-                let is_settled = !self.mqtt(slot).version.is_v5() && reached_limit(text).is_some();
+                let is_settled = !self.mqtt(slot).version.is_v5() && cause == RouterError::RetainLimit;
                 self.answer_owed(core, slot, request, if is_settled { Ok(()) } else { Err(error) });
             }
-            Tell::Refused { what: Request::Call, request, uri, text } => {
-                self.fail_request(slot, request, uri, text)
-            }
+            Tell::CallFailed { request, uri, text } => self.fail_request(slot, request, uri, text),
             Tell::Subscribed { .. } | Tell::Ended { .. } => self.decide_filter(slot, Ok(())),
-            Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), uri, text, .. } => {
-                self.decide_filter(slot, Err(refusal(what, uri, text)));
+            Tell::Refused {
+                what: what @ (Request::Subscribe | Request::Unsubscribe), error, text, ..
+            } => {
+                self.decide_filter(slot, Err(error_of(what, error, text)));
             }
             // MQTT has no packet for this. The client learns which one it was when it subscribes again.
             Tell::Unsubscribed { reason, .. } => {
@@ -136,4 +136,16 @@ impl Conns {
             self.notify(slot, Notice::Filter);
         }
     }
+}
+
+fn error_of(what: Request, error: RouterError, text: &str) -> Error {
+    let reason = match error {
+        RouterError::NoSuchSubscription => return Error::new(Reason::NO_SUBSCRIPTION_EXISTED, ""),
+        RouterError::NotAuthorized => Reason::NOT_AUTHORIZED,
+        RouterError::InvalidUri if what == Request::Publish => Reason::TOPIC_NAME_INVALID,
+        RouterError::InvalidUri => Reason::TOPIC_FILTER_INVALID,
+        RouterError::Unavailable | RouterError::RetainLimit => Reason::QUOTA_EXCEEDED,
+        RouterError::NoSuchRegistration | RouterError::ProcedureExists => Reason::UNSPECIFIED_ERROR,
+    };
+    Error::new(reason, text.to_owned())
 }

@@ -12,7 +12,7 @@ use model::security::Permission;
 use router::context::Request;
 use router::core::text::shorten;
 use router::rights::forbidden;
-use router::values::mqtt::{Delivery, Message, PROPERTIES_BYTES_MAX};
+use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
 impl Sessions {
     /// Goes on with a CONNECT if its will may be published. `verdict`: the authoriser's, after a wait.

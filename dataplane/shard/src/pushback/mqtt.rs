@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use crate::pushback::{FEEDERS_MAX, Pushback};
 use router::context::Context;
 use router::mesh::Feeder;
-use router::values::mqtt::Source;
+use router::values::delivery::Source;
 
 /// A publisher that adds no more to a backlog in [`super::CROWD_TIME`] is not paused.
 const LITTLE_BYTES: usize = 16 << 10;

@@ -11,6 +11,7 @@
 use crate::session::rules::is_set;
 use crate::wamp::Sessions;
 use crate::wamp::gates::{Fate, Gate, Held, Verdict};
+use crate::wamp::options::policy;
 use auth::values::{Decision, Question};
 use base::ids::{Match, RouteKind, route_id};
 use base::uri::wamp;
@@ -24,7 +25,6 @@ use router::meta::procedures::Arguments;
 use router::rights::approvals::Action;
 use router::rights::forbidden;
 use router::sessions::SessionTable;
-use router::values::options::policy;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

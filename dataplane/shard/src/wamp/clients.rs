@@ -12,12 +12,12 @@ use codec::wamp::message::code;
 use codec::wamp::{Burst, Payload, Plain, Serializer};
 use identity::Disclosed;
 use model::security::{Coverage, Permission};
-use router::context::{Clients, Invocation, Request, Sent, Tell};
+use router::context::{Clients, Invocation, Request, RouterError, Sent, Tell};
 use router::core::Core;
 use router::rights::RealmRights;
 use router::values::TRUST;
+use router::values::delivery::{Message, Receiver, Run};
 use router::values::details::Details;
-use router::values::mqtt::{Message, Receiver, Run};
 use router::values::options::unpacked;
 use router::values::{Answer, Answering, Event};
 
@@ -118,9 +118,10 @@ impl Clients for Conns {
             Tell::Published { request, publication } => ids(code::PUBLISHED, &[request, publication]),
             Tell::Ended { kind: RouteKind::Topic, request } => ids(code::UNSUBSCRIBED, &[request]),
             Tell::Ended { kind: RouteKind::Procedure, request } => ids(code::UNREGISTERED, &[request]),
-            Tell::Refused { what, request, uri, text } => {
-                self.error(core, slot, code_of(what), request, uri, text);
+            Tell::Refused { what, request, error, text } => {
+                self.error(core, slot, code_of(what), request, uri_of(error), text);
             }
+            Tell::CallFailed { request, uri, text } => self.error(core, slot, code::CALL, request, uri, text),
             Tell::Unsubscribed { subscription, reason } => {
                 if self.session(slot).features.has(Features::SUBSCRIBER_REVOCATION) {
                     let details =
@@ -207,6 +208,17 @@ impl Conns {
             Queued::TooLarge => Sent::TooLong(self.at(slot).peer_message_max),
             Queued::Untranslatable => Sent::Untranslatable,
         }
+    }
+}
+
+const fn uri_of(error: RouterError) -> &'static str {
+    match error {
+        RouterError::InvalidUri => wamp::INVALID_URI,
+        RouterError::NotAuthorized => wamp::NOT_AUTHORIZED,
+        RouterError::Unavailable | RouterError::RetainLimit => wamp::UNAVAILABLE,
+        RouterError::NoSuchSubscription => wamp::NO_SUCH_SUBSCRIPTION,
+        RouterError::NoSuchRegistration => wamp::NO_SUCH_REGISTRATION,
+        RouterError::ProcedureExists => wamp::PROCEDURE_ALREADY_EXISTS,
     }
 }
 

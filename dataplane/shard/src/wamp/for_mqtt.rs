@@ -2,8 +2,8 @@
 
 use codec::mqtt::Qos;
 use codec::wamp::Dict;
-use router::values::extra::{PublishOptions, with_mqtt};
-use router::values::mqtt::{Delivery, PROPERTIES_BYTES_MAX};
+use router::values::delivery::{Delivery, PROPERTIES_BYTES_MAX};
+use router::values::extra::{PublishOptions, with_delivery};
 use router::values::properties::{KEY, MqttOption};
 use std::time::Duration;
 
@@ -37,6 +37,6 @@ pub(super) fn pack(
         ..Delivery::default()
     };
     let mut out = Vec::new();
-    with_mqtt(&packed, &delivery, &mut out);
+    with_delivery(&packed, &delivery, &mut out);
     Ok(out)
 }

@@ -15,6 +15,7 @@ pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod messages;
 mod names;
+mod options;
 pub(crate) mod orders;
 pub(crate) mod permissions;
 pub(crate) mod questions;

@@ -6,10 +6,12 @@ use crate::session::rules::is_set;
 use crate::wamp::Sessions;
 use base::ids::{Match, RouteKind};
 use base::uri::wamp;
+use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue};
 use model::metrics::Counter;
 use model::names::is_name_procedure;
 use model::security::{Coverage, Permission};
+use router::context::RouterError;
 use router::context::{Request, Violation};
 use router::dealer::calls::CallState;
 use router::meta::procedures::{Arguments, Refused, refuse};
@@ -123,7 +125,7 @@ impl Sessions {
     fn refuse_publish(&mut self, slot: u32, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
         self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
         if is_set(options, "acknowledge") {
-            self.router.cx.refuse(slot, Request::Publish, request, uri, text);
+            self.router.cx.clients.error(&mut self.router.cx.core, slot, code::PUBLISH, request, uri, text);
         }
     }
 
@@ -252,7 +254,7 @@ impl Sessions {
             RouteKind::Procedure => (Request::Register, Counter::ForbiddenRegisters),
         };
         cx.core.metrics.count(counter);
-        cx.refuse(slot, what, request, wamp::NOT_AUTHORIZED, &forbidden(action, uri));
+        cx.refuse(slot, what, request, RouterError::NotAuthorized, &forbidden(action, uri));
         false
     }
 }

@@ -1,6 +1,7 @@
 //! Converts the requests of WAMP sessions for broker and dealer.
 
 use crate::session::features::Features;
+use crate::wamp::options::{self, call_key, call_terms, cancel_mode, is_progress, register_options};
 use crate::wamp::{Sessions, for_mqtt};
 use base::ids::RouteKind;
 use base::limits::AUDIENCE_ENTRIES_MAX;
@@ -11,14 +12,13 @@ use model::features::Feature;
 use model::metrics::Counter;
 use router::broker::publish::Publish;
 use router::broker::subscribe::Subscribe;
-use router::context::{Request, Violation};
+use router::context::Violation;
 use router::dealer::calls::Called;
 use router::dealer::register::Register;
 use router::mesh::{Caller, Terms};
 use router::values::extra::{self, Extra, PublishOptions, Refused};
-use router::values::options::{
-    self, call_key, call_terms, cancel_mode, is_progress, passthru, register_options,
-};
+use router::values::options::idempotency_key;
+use router::values::options::passthru;
 use router::values::{Answer, Answering, Calling};
 
 /// In a strict realm, using an unannounced feature is a violation.
@@ -99,7 +99,14 @@ impl Sessions {
                 self.router.cx.core.metrics.count(Counter::LimitReached);
                 if asked.acknowledge {
                     let text = format!("the lists of receivers may have {AUDIENCE_ENTRIES_MAX} entries");
-                    self.router.cx.refuse(slot, Request::Publish, request, wamp::INVALID_ARGUMENT, &text);
+                    self.router.cx.clients.error(
+                        &mut self.router.cx.core,
+                        slot,
+                        code::PUBLISH,
+                        request,
+                        wamp::INVALID_ARGUMENT,
+                        &text,
+                    );
                 }
                 return Ok(None);
             }
@@ -112,7 +119,14 @@ impl Sessions {
         }
         let packed = for_mqtt::pack(packed, asked, options, self.router.cx.core.unix_ms());
         if let (Err(text), true) = (&packed, asked.acknowledge) {
-            self.router.cx.refuse(slot, Request::Publish, request, wamp::INVALID_ARGUMENT, text);
+            self.router.cx.clients.error(
+                &mut self.router.cx.core,
+                slot,
+                code::PUBLISH,
+                request,
+                wamp::INVALID_ARGUMENT,
+                text,
+            );
         }
         Ok(packed.ok())
     }
@@ -137,7 +151,7 @@ impl Sessions {
             get_retained: options::get_retained(options, strict)?,
             node_key: options::node_key(options, strict)?,
             shared: None,
-            mqtt: None,
+            options: None,
         };
         self.router.broker.subscribe(&mut self.router.cx, slot, request, &wanted);
         Ok(())
@@ -238,7 +252,7 @@ impl Sessions {
             return Err(unannounced("CALL", "payload_passthru_mode"));
         }
         if ppt.is_empty() && self.router.cx.clients.at(slot).is_hosted() {
-            return Ok((terms, key, options::idempotency_key(options)));
+            return Ok((terms, key, idempotency_key(options)));
         }
         Ok((terms, key, ppt))
     }

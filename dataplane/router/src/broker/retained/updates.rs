@@ -90,7 +90,7 @@ impl Broker {
         match self.retained.put((realm, published.topic), (kept, origin), waiting, now, bounds) {
             Ok(()) => cx.core.metrics.count(Counter::EventsRetained),
             Err(reason) => {
-                // Most publishers ask for no answer, and MQTT 3 has none for this.
+                // Most publishers ask for no answer, and some protocols have none for this.
                 if self.retained.warned_at.is_none_or(|at| at + WARNING_INTERVAL <= now) {
                     self.retained.warned_at = Some(now);
                     tracing::warn!(topic = published.topic, "an event is not retained: {reason}");

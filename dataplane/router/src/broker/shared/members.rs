@@ -3,12 +3,12 @@
 
 use crate::broker::subscribe::Subscribe;
 use crate::broker::{Broker, Topic};
+use crate::context::RouterError;
 use crate::context::{Clients, Context, Request};
 use crate::routes::groups::{Entry, GroupId, Member, PATTERN_BYTES_MAX};
 use crate::routes::overlay::Source;
 use crate::routes::spread::{announce, withdraw};
 use base::ids::{Match, RealmId, RouteKind, route_id};
-use base::uri::wamp;
 use model::metrics::Counter;
 use model::uplink::Claim;
 
@@ -77,7 +77,7 @@ impl Broker {
         };
         if let Some(text) = limit {
             cx.core.metrics.count(Counter::LimitReached);
-            cx.refuse(slot, Request::Subscribe, request, wamp::UNAVAILABLE, &text);
+            cx.refuse(slot, Request::Subscribe, request, RouterError::Unavailable, &text);
             return None;
         }
         let index = self.add_topic(cx, realm, member.id, pattern);

@@ -1,4 +1,4 @@
-//! Shared subscriptions (MQTT 5, 4.8.2): one member of each matching group gets a message.
+//! Shared subscriptions, or queue groups: one member of each matching group gets a message.
 //!
 //! ```text
 //! publisher's shard ─ chooses ─┬─▶ member's shard ─▶ client    gone or not allowed: the next member
@@ -20,11 +20,11 @@ use crate::core::nodes::NodeSet;
 use crate::routes::groups::{GroupId, HEAD, Member};
 use crate::routes::overlay::Source;
 use crate::values::address::Address;
+use crate::values::delivery::Qos;
+use crate::values::delivery::{Message, Receiver};
 use crate::values::extra::Extra;
-use crate::values::mqtt::{Message, Receiver};
 use crate::values::{Publication, Published};
 use base::ids::ShardSet;
-use codec::mqtt::Qos;
 use codec::wamp::{Payload, Serializer};
 use model::inbox::Share;
 use model::metrics::Counter;
@@ -224,7 +224,7 @@ impl Broker {
             offer.address.was_denied = true;
             return None;
         }
-        let (space, delivery) = (cx.routes.realms[offer.realm as usize].rules.mqtt(), published.delivery());
+        let (space, delivery) = (cx.routes.realms[offer.realm as usize].rules.space(), published.delivery());
         let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.core.pool.buffer());
         let payload = space.format(published.topic).bytes(published.from, published.payload, &mut bytes);
         if let Some((topic, payload)) = space.topic(published.topic, &mut name).zip(payload) {

@@ -1,6 +1,6 @@
 //! The queues of lasting groups, which the inbox keeps.
 //!
-//! A group lasts while a stored session has its filter. For `mqtt.group_expiry`, each shard with members
+//! A group lasts while a stored session has its filter. For the configured expiry, each shard with members
 //! holds such a session itself: a keeper, which is never chosen and begins to expire when the last member
 //! leaves.
 
@@ -10,10 +10,9 @@ use crate::broker::shared::{NO_SLOT, Offer, Outcome, choice};
 use crate::context::{Clients, Context};
 use crate::core::Core;
 use crate::core::lines::Sequel;
-use crate::routes::groups::{Entry, GroupId};
+use crate::routes::groups::{Entry, GroupId, filter_of};
 use crate::values::Published;
 use base::ids::RealmId;
-use codec::mqtt;
 use model::inbox::{Body, Deposit, Filter, Handed, Open, Request};
 use model::metrics::Counter;
 use std::collections::BTreeMap;
@@ -130,9 +129,8 @@ impl Broker {
 }
 
 fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<(u32, GroupId)> {
-    let (index, filter, mut buffer) =
-        (cx.routes.find(realm)?, mqtt::Filter::parse(name).ok()?, String::new());
-    let pattern = cx.routes.realms[index as usize].rules.mqtt().pattern(filter.filter, &mut buffer).ok()?;
+    let (index, filter, mut buffer) = (cx.routes.find(realm)?, filter_of(name)?, String::new());
+    let pattern = cx.routes.realms[index as usize].rules.space().pattern(filter, &mut buffer).ok()?;
     Some((index, GroupId::of(realm, name, pattern)))
 }
 

@@ -8,7 +8,7 @@ use crate::broker::shared::{NO_SLOT, Offer};
 use crate::context::{Clients, Context};
 use crate::values::Published;
 use crate::values::address::Address;
-use codec::mqtt::Qos;
+use crate::values::delivery::Qos;
 use model::inbox::Body;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,7 +84,7 @@ impl Broker {
     }
 
     /// Gives the messages of a client whose connection ends to the other members, in order. `sent` has the
-    /// tokens of those that it may have received, which at QoS 2 nobody else may get (MQTT 5, 4.8.2).
+    /// tokens of those that it may have received, which at QoS 2 nobody else may get.
     pub fn hand_on(&mut self, cx: &mut Context<impl Clients>, slot: u32, sent: &BTreeSet<u64>) {
         self.retire_members(cx, slot);
         while let Some((&key, _)) =

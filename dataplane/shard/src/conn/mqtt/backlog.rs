@@ -5,7 +5,7 @@
 use crate::conn::mqtt::outlet::Sending;
 use router::core::pool::Pool;
 use router::core::timers::Tick;
-use router::values::mqtt::{Delivery, Message, Run};
+use router::values::delivery::{Delivery, Message, Run};
 use std::collections::VecDeque;
 
 /// A buffer of at least this length takes no further messages.

@@ -7,7 +7,7 @@ use crate::conn::mqtt::outlet::{Outlet, Parcel, Sending};
 use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
 use model::metrics::Counter;
 use router::core::Core;
-use router::values::mqtt::{Message, Receiver, Run};
+use router::values::delivery::{Message, Receiver, Run};
 use std::collections::BTreeSet;
 
 /// A client with fewer queued bytes has room for messages that can wait elsewhere.

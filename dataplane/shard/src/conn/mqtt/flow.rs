@@ -11,7 +11,7 @@ use codec::mqtt::{Error, Kind, Reason, RetainHandling};
 use foldhash::fast::RandomState;
 use hashbrown::HashSet;
 use router::core::timers::Tick;
-use router::values::mqtt::Wanted;
+use router::values::delivery::Wanted;
 
 #[derive(Debug, Default)]
 pub struct Flow {

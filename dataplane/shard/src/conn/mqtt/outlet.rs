@@ -22,7 +22,7 @@ use model::metrics::Counter;
 use router::core::Core;
 use router::core::lines::Sequel;
 use router::mesh::Feeder;
-use router::values::mqtt::{Run, Source};
+use router::values::delivery::{Run, Source};
 use std::collections::BTreeSet;
 
 /// Most bytes of a PUBLISH beside topic, payload, passed properties and identifiers.

@@ -8,7 +8,7 @@ use codec::topics::Space;
 use model::inbox::{Filter, Request};
 use model::metrics::Counter;
 use router::core::lines::Sequel;
-use router::values::mqtt::Wanted;
+use router::values::delivery::Wanted;
 
 impl Sessions {
     /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
@@ -29,7 +29,7 @@ impl Sessions {
     /// Goes on when all filters of a lasting session's packet, or all restored ones, have their outcomes.
     pub(crate) fn store_filters(&mut self, slot: u32) {
         let cx = &mut self.router.cx;
-        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.mqtt();
+        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
         let Some(filters) = cx.clients.mqtt(slot).flow.filters.as_deref() else { return };
         let outcomes = filters.asked.iter().zip(&filters.reasons);
         let granted = outcomes.map(|(asked, reason)| stored(space, asked).filter(|_| !reason.is_error()));

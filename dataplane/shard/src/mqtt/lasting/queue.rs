@@ -10,8 +10,8 @@ use model::security::{Coverage, Permission};
 use router::broker::deposits::INBOX;
 use router::core::lines::Sequel;
 use router::values::Published;
+use router::values::delivery::{self, Message};
 use router::values::extra::Extra;
-use router::values::mqtt::{self, Message};
 
 impl Sessions {
     /// Handles [`Down::Deliver`] or [`Down::Release`].
@@ -44,7 +44,7 @@ impl Sessions {
         let (cx, name, mut converted) = (&mut self.router.cx, &mut self.mqtt.lasting.topic, Vec::new());
         let session = cx.clients.session(slot);
         let (realm, who) = (session.realm, &session.identity);
-        let space = cx.routes.realms[realm as usize].rules.mqtt();
+        let space = cx.routes.realms[realm as usize].rules.space();
         let (uri, message) = if queued.packet > PACKET_ID_MAX {
             let message = sent_before(&queued.body)?;
             (space.uri(message.topic, name).ok()?, message)
@@ -91,6 +91,6 @@ impl Sessions {
 fn sent_before(body: &Body) -> Option<Message<'_>> {
     let (frame, _) = Frame::read(&body.0, PACKET_BYTES_MAX).ok()??;
     let Publish { topic, properties, payload, .. } = Publish::read(frame, Version::V5).ok()?;
-    let delivery = mqtt::Delivery { properties, ..mqtt::Delivery::default() };
+    let delivery = delivery::Delivery { properties, ..delivery::Delivery::default() };
     Some(Message { topic: str::from_utf8(topic).ok()?, delivery, payload })
 }

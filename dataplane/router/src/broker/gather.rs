@@ -1,21 +1,21 @@
-//! Subscribers and publishers that speak MQTT.
+//! Subscribers with options, who get messages of bytes instead of events.
 //!
 //! A client gets a message once, however many of its filters match. So the receivers of all matching topics
-//! are gathered first. Where all of them speak MQTT, a run of messages reaches them without becoming events.
+//! are gathered first. Where all of them have options, a run of messages is sent to them as it is.
 
 use crate::broker::Broker;
-use crate::broker::publish::pass_to_shards;
+use crate::broker::publish::Remote;
 use crate::context::{Clients, Context};
-use crate::values::extra::with_mqtt;
-use crate::values::mqtt::{Delivery, Receiver, Run, Wanted};
-use crate::values::{Event, Publication, Published};
-use codec::mqtt::Qos;
+use crate::values::delivery::Qos;
+use crate::values::delivery::{Delivery, Receiver, Run, Wanted};
+use crate::values::extra::with_delivery;
+use crate::values::{Event, Published};
 use model::metrics::Counter;
 
-/// The options of a topic's subscribers, while any of them speaks MQTT.
+/// The options of a topic's subscribers, while any of them has some.
 #[derive(Debug, Default)]
 pub(super) struct Filtered {
-    /// By place among the subscribers; `None` for those that speak WAMP.
+    /// By place among the subscribers; `None` for those that get events.
     wanted: Vec<Option<Wanted>>,
     count: usize,
 }
@@ -26,7 +26,7 @@ pub(super) struct Gathered {
     pub receivers: Vec<Receiver>,
     /// The receivers are of several topics, so a slot may be among them twice.
     may_overlap: bool,
-    /// Receivers that speak WAMP.
+    /// Receivers of events.
     others: Vec<u32>,
     topic: String,
 }
@@ -86,8 +86,8 @@ impl Broker {
         let resolved = cx.routes.cache.at(at);
         let is_simple = |index: &u32| {
             self.topics.get(*index as usize).is_some_and(|topic| {
-                let is_mqtt = topic.mqtt.as_ref().is_some_and(|mqtt| mqtt.count == mqtt.wanted.len());
-                is_mqtt && topic.holding == 0 && topic.is_free(&cx.routes)
+                let has_options = topic.filtered.as_ref().is_some_and(|it| it.count == it.wanted.len());
+                has_options && topic.holding == 0 && topic.is_free(&cx.routes)
             })
         };
         let is_kept = resolved.needs_stamp || resolved.has_history;
@@ -111,7 +111,10 @@ impl Broker {
         cx.core.metrics.add(Counter::RouteCacheHits, run.payloads.len() as u64 - 1);
         let resolved = cx.routes.cache.at(at);
         for topic in resolved.topics.iter().map(|index| &self.topics[*index as usize]) {
-            topic.mqtt.iter().for_each(|filtered| self.gathered.add_all(&topic.subscribers, filtered, slot));
+            topic
+                .filtered
+                .iter()
+                .for_each(|filtered| self.gathered.add_all(&topic.subscribers, filtered, slot));
         }
         if !resolved.shards.is_empty() || !resolved.nodes.is_empty() {
             pass_run_on(cx, slot, (realm, uri, at), run);
@@ -121,7 +124,7 @@ impl Broker {
         }
     }
 
-    /// Sends an event to the WAMP subscribers of a topic and gathers the others. `is_for_all`: none of them
+    /// Sends an event to the plain subscribers of a topic and gathers the others. `is_for_all`: none of them
     /// needs a check.
     #[inline(never)]
     pub(super) fn gather(
@@ -133,12 +136,12 @@ impl Broker {
         publisher: u32,
     ) {
         if !self.pages.is_empty()
-            && event.extra.is_some_and(|it| it.mqtt.is_some_and(|it| it.retain) && !it.is_restricted())
+            && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
         {
             self.note_renewed(cx.core.now, index, published.topic);
         }
         let topic = &self.topics[index as usize];
-        if let Some(filtered) = topic.mqtt.as_ref().filter(|_| is_for_all) {
+        if let Some(filtered) = topic.filtered.as_ref().filter(|_| is_for_all) {
             self.gathered.add_all(&topic.subscribers, filtered, publisher);
         } else {
             let wants_own = self.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
@@ -164,7 +167,7 @@ impl Broker {
         retained: bool,
     ) {
         let Some(&Receiver { slot, .. }) = self.gathered.receivers.first() else { return };
-        let space = cx.routes.realms[self.subscriber(slot).realm as usize].rules.mqtt();
+        let space = cx.routes.realms[self.subscriber(slot).realm as usize].rules.space();
         let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.core.pool.buffer());
         if let Some(topic) = space.topic(published.topic, &mut name) {
             match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
@@ -192,10 +195,10 @@ impl Broker {
         topics.into_iter().filter_map(own).map(|wanted| Receiver { slot, wanted }).collect()
     }
 
-    /// The options with which the session in `slot` holds a topic, if it does and speaks MQTT.
+    /// The options with which the session in `slot` holds a topic, if it does and has any.
     pub(super) fn wanted(&self, slot: u32, index: u32) -> Option<Wanted> {
         let topic = &self.topics[index as usize];
-        let filtered = topic.mqtt.as_ref()?;
+        let filtered = topic.filtered.as_ref()?;
         let held = self.subscribers.get(slot)?.subscriptions.get(&topic.id)?;
         (held.topic == index).then(|| filtered.wanted[held.place as usize])?
     }
@@ -209,20 +212,14 @@ fn pass_run_on(
     (realm, topic, at): (u32, &str, usize),
     run: &Run<'_>,
 ) {
-    let resolved = cx.routes.cache.at(at);
-    let (shards, nodes, subscription) = (resolved.shards, resolved.nodes, resolved.subscription);
-    let format = cx.routes.realms[realm as usize].rules.mqtt().format(topic);
+    let remote = Remote::of(realm, cx.routes.cache.at(at));
+    let format = cx.routes.realms[realm as usize].rules.space().format(topic);
     let (mut extra, mut args) = (cx.core.pool.buffer(), cx.core.pool.buffer());
-    with_mqtt(&[], run.delivery, &mut extra);
+    with_delivery(&[], run.delivery, &mut extra);
     for bytes in run.payloads {
         let ((from, payload), publication) = (format.payload(bytes, &mut args), cx.core.global_id());
         let published = Published::new(topic, publication, &extra, from, payload);
-        pass_to_shards(cx, realm, shards, &published);
-        if !nodes.is_empty() {
-            let realm = cx.routes.realms[realm as usize].id;
-            let event = Publication { realm, subscription, published: &published, wants_ack: false };
-            cx.relay.publish(&mut cx.core, slot, nodes, &event);
-        }
+        remote.forward(cx, slot, &published, false);
     }
     cx.core.pool.put_back(args);
     cx.core.pool.put_back(extra);

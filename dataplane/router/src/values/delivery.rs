@@ -1,8 +1,9 @@
-//! Messages and subscriptions of MQTT clients, as passed between their sessions and the broker.
+//! Messages of bytes and the options of their subscribers, as passed between sessions and the broker.
 
 use crate::mesh::Feeder;
 use crate::values::extra::take;
-use codec::mqtt::Qos;
+/// The delivery level: at most once, at least once or exactly once.
+pub use codec::mqtt::Qos;
 
 /// Most bytes of properties that a message passes on.
 pub const PROPERTIES_BYTES_MAX: usize = 24 << 10;
@@ -90,7 +91,7 @@ impl<'a> Delivery<'a> {
     }
 
     #[inline]
-    pub(crate) fn is_retained_by_mqtt(&self) -> bool {
+    pub(crate) fn is_retained_message(&self) -> bool {
         self.retain && !self.is_from_wamp
     }
 
