@@ -4,7 +4,6 @@ use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use crate::conn::http_side::is_for_gateway;
 use crate::conn::mqtt::CONNECT;
-use crate::shard::core::text::shorten;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
 use codec::http;
 use codec::transport::proxy::{self, Source};
@@ -14,6 +13,7 @@ use identity::Origin;
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
 use router::core::Core;
+use router::core::text::shorten;
 use std::borrow::Cow;
 
 /// A head up to this length is parsed whenever a piece of it arrives.

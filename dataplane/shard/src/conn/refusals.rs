@@ -4,12 +4,12 @@
 //! Anyone who can reach a port can cause these lines: they are rate-limited, and client text is escaped.
 
 use crate::conn::conns::Conns;
-use crate::shard::core::text::shorten;
 use base::log_limiter::LogLimiter;
 use codec::http::Problem;
 use codec::transport::upgrade::UpgradeError;
 use identity::Origin;
 use router::core::Core;
+use router::core::text::shorten;
 use router::core::text::shown;
 use router::sessions::Claimed;
 use router::sessions::Refusal;

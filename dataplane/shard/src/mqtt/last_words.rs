@@ -14,9 +14,9 @@
 use crate::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::mqtt::client_ids::Name;
 use crate::output::Output;
-use crate::shard::core::timers::ticks;
 use crate::wamp::Sessions;
 use identity::ConnId;
+use router::core::timers::ticks;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

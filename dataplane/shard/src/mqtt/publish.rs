@@ -6,7 +6,6 @@
 use crate::conn::mqtt::window::{first_ack, puback};
 use crate::mqtt::reading::{Parts, Received};
 use crate::mqtt::screening::{Passage, Screened, Turn};
-use crate::shard::values::Published;
 use crate::wamp::Sessions;
 use arrayvec::ArrayVec;
 use base::ids::{Match, RouteKind};
@@ -17,6 +16,7 @@ use router::broker::publish::Publish as Publication;
 use router::context::Request;
 use router::core::text::shorten;
 use router::rights::forbidden;
+use router::values::Published;
 use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Source};
 use router::values::extra::{pack_publisher, with_delivery};
 use std::time::Duration;
@@ -163,8 +163,8 @@ impl Sessions {
             return Ok(());
         }
         let (mut extra, mut args) = (Vec::new(), Vec::new());
-        with_mqtt(&[], delivery, &mut extra);
-        let format = cx.routes.realms[realm as usize].rules.mqtt().format(uri);
+        with_delivery(&[], delivery, &mut extra);
+        let format = cx.routes.realms[realm as usize].rules.space().format(uri);
         let (from, payload) = format.payload(payload, &mut args);
         let published = Published::new(uri, cx.core.global_id(), &extra, from, payload);
         self.router.broker.retain(cx, (slot, realm), &published, 0, None, true);
