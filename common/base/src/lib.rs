@@ -1,11 +1,14 @@
-//! Values and pure functions that every part needs: ids, URIs, patterns, limits, times.
+//! Values and pure functions that every part needs: ids, URIs, patterns, limits, times, deadlines.
 //!
 //! No IO, clock, thread or store: everything takes its input as arguments.
 
+pub mod backoff;
 pub mod binary;
 mod choice;
+pub mod deadlines;
 pub mod ids;
 mod labels;
+pub mod leaky_bucket;
 pub mod limits;
 pub mod log_limiter;
 pub mod pattern;
