@@ -4,6 +4,7 @@ use crate::callee::{BAD_GATEWAY, Call, CallError, Outcome, TOO_MANY_REQUESTS};
 use crate::client::{Client, Request, Response, parse_method, parse_url};
 use crate::headers;
 use crate::token::Tokens;
+use base::backoff::Backoff;
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Serializer};
 use http::Method;
@@ -34,7 +35,7 @@ impl Service {
 
     pub async fn perform(&self, client: &Client, call: Call) -> Outcome {
         let request = self.request(call).map_err(CallError::invalid)?;
-        let pauses = || (0..self.config.retries).map(|retry| FIRST_PAUSE * (1 << retry.min(4)));
+        let pauses = || (0..self.config.retries).map(|retry| RETRY.pause(retry));
         let Some(tokens) = &self.tokens else {
             return outcome(client, client.retrying(&request, pauses()).await?);
         };
@@ -130,5 +131,5 @@ fn outcome(client: &Client, response: Response) -> Outcome {
 }
 
 const HEADERS: &str = "_headers";
-const FIRST_PAUSE: Duration = Duration::from_millis(300);
+const RETRY: Backoff = Backoff { first: Duration::from_millis(300), max: Duration::from_millis(4_800) };
 const URL_BYTES_MAX: usize = 32 << 10;

@@ -1,16 +1,16 @@
 //! Limits the rate of outgoing bytes and queues what exceeds it. Sans-IO.
 //!
-//! A token bucket that may be overdrawn: an item passes whole while tokens are left, and later ones wait
-//! until the debt is paid. So items larger than the bucket pass too, and the average rate holds.
+//! The leaky bucket may overflow: an item passes whole while there is any room, and later ones wait until
+//! the excess has drained. So items larger than the bucket pass too, and the average rate holds.
 
+use base::leaky_bucket::LeakyBucket;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub struct Budget<T> {
     bytes_per_second: u64,
-    /// When the debt is paid; in the past while tokens are left.
-    paid_at: Instant,
+    bucket: LeakyBucket,
     waiting: VecDeque<(usize, T)>,
     waiting_bytes: u64,
 }
@@ -18,12 +18,13 @@ pub struct Budget<T> {
 impl<T> Budget<T> {
     pub fn new(now: Instant, bytes_per_second: u64) -> Self {
         let (waiting, waiting_bytes) = (VecDeque::new(), 0);
-        Self { bytes_per_second: bytes_per_second.max(1), paid_at: now, waiting, waiting_bytes }
+        let bucket = LeakyBucket { empty_at: now + BURST };
+        Self { bytes_per_second: bytes_per_second.max(1), bucket, waiting, waiting_bytes }
     }
 
-    /// Takes tokens for an item; false: it must wait.
+    /// Charges an item; false: it must wait.
     pub fn spend(&mut self, now: Instant, bytes: usize) -> bool {
-        let goes = self.waiting.is_empty() && self.paid_at <= now;
+        let goes = self.waiting.is_empty() && self.open_at() <= now;
         if goes {
             self.pay(now, bytes);
         }
@@ -32,7 +33,7 @@ impl<T> Budget<T> {
 
     /// How long an item queued now would wait.
     pub fn delay(&self, now: Instant) -> Duration {
-        self.paid_at.saturating_duration_since(now) + self.time_of(self.waiting_bytes)
+        self.open_at().saturating_duration_since(now) + self.time_of(self.waiting_bytes)
     }
 
     pub fn push(&mut self, bytes: usize, item: T) {
@@ -42,7 +43,7 @@ impl<T> Budget<T> {
 
     /// The oldest item, once it may be sent.
     pub fn pop(&mut self, now: Instant) -> Option<T> {
-        if self.paid_at > now {
+        if self.open_at() > now {
             return None;
         }
         let (bytes, item) = self.waiting.pop_front()?;
@@ -63,12 +64,16 @@ impl<T> Budget<T> {
 
     /// When to call [`Budget::pop`].
     pub fn deadline(&self) -> Option<Instant> {
-        (!self.waiting.is_empty()).then_some(self.paid_at)
+        (!self.waiting.is_empty()).then_some(self.open_at())
     }
 
     fn pay(&mut self, now: Instant, bytes: usize) {
-        let full_at = now.checked_sub(BURST).unwrap_or(now);
-        self.paid_at = self.paid_at.max(full_at) + self.time_of(bytes as u64);
+        self.bucket = self.bucket.charge(now, self.time_of(bytes as u64));
+    }
+
+    /// When the excess has drained; in the past while there is room.
+    fn open_at(&self) -> Instant {
+        self.bucket.empty_at - BURST
     }
 
     fn time_of(&self, bytes: u64) -> Duration {
@@ -76,7 +81,7 @@ impl<T> Budget<T> {
     }
 }
 
-/// Time over which a full bucket accumulates.
+/// Capacity of the bucket. It starts full, so there is no burst at first.
 const BURST: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! a due exchange is run unless the peer disconnects; at most [`HELD_MAX`] messages are delayed.
 
 use crate::budget::Budget;
+use base::backoff::Backoff;
 use base::binary::{Reader, RecordError, require};
 use base::ids::NodeId;
 use base::labels;
@@ -415,8 +416,7 @@ impl Exchanges {
             Some(_) if why == Abort::Busy => RETRY_MIN,
             Some(state) => {
                 state.failures = state.failures.saturating_add(1);
-                let longer = RETRY_MIN.saturating_mul(1 << (state.failures - 1).min(16));
-                longer.min(self.config.exchange_timer)
+                Backoff { first: RETRY_MIN, max: self.config.exchange_timer }.pause(state.failures - 1)
             }
             None => Duration::ZERO,
         };

@@ -9,14 +9,15 @@ use crate::context::{Context, Service};
 use crate::ledger::{Notice, Timed};
 use crate::state::{Command, Ruling};
 use crate::values::Outcome;
-use std::collections::{BTreeMap, BTreeSet};
+use base::deadlines::Deadlines;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub struct Expiry {
     /// The index of each timer's start, and its end.
     timers: BTreeMap<Timed, (u64, Instant)>,
-    running: BTreeSet<(Instant, Timed)>,
+    running: Deadlines<Timed>,
     expired: Backlog<(Timed, u64)>,
     is_leader: bool,
     /// The index and moment from which the leader measures elapsed time.
@@ -46,8 +47,7 @@ impl Service for Expiry {
         self.is_leader = cx.leading.is_some();
         self.measuring.take_if(|_| !self.is_leader || self.timers.is_empty());
         let Some(term) = cx.leading else { return };
-        while self.running.first().is_some_and(|(end, _)| *end <= cx.now) {
-            let (_, timed) = self.running.pop_first().expect("there is a first");
+        while let Some((timed, ())) = self.running.pop_due(cx.now) {
             let (started_at, _) = self.timers[&timed];
             self.expired.add((timed, started_at));
         }
@@ -64,7 +64,7 @@ impl Service for Expiry {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let end = self.running.first().map(|(end, _)| *end);
+        let end = self.running.earliest();
         let aging = self.measuring.map(|(_, from)| from + AGE_INTERVAL);
         [end, aging, self.expired.deadline()].into_iter().flatten().min().filter(|_| self.is_leader)
     }
@@ -77,13 +77,13 @@ impl Expiry {
             return;
         }
         if let Some((started_at, end)) = self.timers.remove(timed) {
-            self.running.remove(&(end, timed.clone()));
+            self.running.remove(end, timed.clone());
             self.expired.remove(&(timed.clone(), started_at));
         }
         if let Some(timer) = timer {
             let end = cx.now + Duration::from_millis(timer.left_ms);
             self.timers.insert(timed.clone(), (timer.started_at, end));
-            self.running.insert((end, timed.clone()));
+            self.running.insert(end, timed.clone());
         }
     }
 }

@@ -8,9 +8,10 @@ use crate::ledger::Notice;
 use crate::mirror::Mirror;
 use crate::state::{Answer, State};
 use crate::values::{BUSY, Outcome, Output, Refusal, UNAVAILABLE, decode};
+use base::deadlines::Deadlines;
 use consensus::{Consensus, Failure, Operation, Read};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
@@ -24,7 +25,7 @@ pub struct Replica {
     asked: BTreeMap<u64, Pending>,
     /// Answers, by the index they wait for and their id.
     parked: BTreeMap<(u64, u64), (Pending, Outcome, Instant)>,
-    parked_until: BTreeSet<(Instant, (u64, u64))>,
+    parked_until: Deadlines<(u64, u64)>,
     done: Vec<(Asker, Outcome)>,
     /// The index of the copy at the last turn.
     index: u64,
@@ -103,7 +104,7 @@ impl Replica {
 
     pub fn deadline(&self) -> Option<Instant> {
         let core = self.core.as_ref().and_then(Consensus::deadline);
-        let parked = self.parked_until.first().map(|(until, _)| *until);
+        let parked = self.parked_until.earliest();
         [core, parked, self.sync_at, self.mirror.deadline(parked.is_some())].into_iter().flatten().min()
     }
 
@@ -160,7 +161,7 @@ impl Replica {
         let key = (index.max(pending.read.map_or(0, |read| read.revision_min)), id);
         let until = if self.parked.len() < PARKED_MAX { now + CATCH_UP_TIMEOUT } else { now };
         self.parked.insert(key, (pending, outcome, until));
-        self.parked_until.insert((until, key));
+        self.parked_until.insert(until, key);
     }
 
     /// Returns whether the copy has reached an answer of the core.
@@ -168,12 +169,11 @@ impl Replica {
         let mut is_current = false;
         while let Some(entry) = self.parked.first_entry().filter(|entry| entry.key().0 <= self.index) {
             let (key, (pending, outcome, until)) = entry.remove_entry();
-            self.parked_until.remove(&(until, key));
+            self.parked_until.remove(until, key);
             is_current |= !pending.read.is_some_and(|read| read.is_local);
             self.done.push((pending.asker, outcome));
         }
-        while let Some(&(_, key)) = self.parked_until.first().filter(|(until, _)| *until <= now) {
-            self.parked_until.pop_first();
+        while let Some((key, ())) = self.parked_until.pop_due(now) {
             let (pending, ..) = self.parked.remove(&key).expect("each deadline has its answer");
             let refusal = match pending.read {
                 Some(_) => Refusal::new(UNAVAILABLE, format!("this node has not reached revision {}", key.0)),

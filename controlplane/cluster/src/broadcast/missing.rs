@@ -4,14 +4,15 @@
 //! one timer.
 
 use crate::broadcast::message::Id;
+use base::deadlines::Deadlines;
 use base::ids::NodeId;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct Missing {
     wanted: BTreeMap<Id, Wanted>,
-    timers: BTreeSet<(Instant, Id)>,
+    timers: Deadlines<Id>,
 }
 
 #[derive(Debug)]
@@ -22,7 +23,7 @@ struct Wanted {
     grafts: u8,
 }
 
-/// What to do about a payload whose timer has expired.
+/// The next step for a payload whose timer has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Due {
     /// Ask this peer; then call [`Missing::asked`].
@@ -44,7 +45,7 @@ impl Missing {
         if self.wanted.len() >= MISSING_MAX {
             return false;
         }
-        self.timers.insert((first_at, id));
+        self.timers.insert(first_at, id);
         let announcers = VecDeque::from([(peer, round)]);
         self.wanted.insert(id, Wanted { announcers, at: first_at, grafts: 0 });
         true
@@ -53,13 +54,13 @@ impl Missing {
     /// The payload arrived. Returns the peers that had announced it, with their hop counts.
     pub fn arrived(&mut self, id: &Id) -> VecDeque<(NodeId, u8)> {
         let Some(wanted) = self.wanted.remove(id) else { return VecDeque::new() };
-        self.timers.remove(&(wanted.at, *id));
+        self.timers.remove(wanted.at, *id);
         wanted.announcers
     }
 
     /// The next id whose timer has expired.
     pub fn due(&mut self, now: Instant) -> Option<Due> {
-        let (_, id) = *self.timers.first().filter(|(at, _)| *at <= now)?;
+        let id = *self.timers.peek_due(now)?;
         let wanted = self.wanted.get(&id).expect("a timer belongs to an id");
         let next = wanted.announcers.front().map(|(peer, _)| *peer);
         match next {
@@ -74,8 +75,7 @@ impl Missing {
     /// It was requested; the next peer is asked at `again_at`.
     pub fn asked(&mut self, id: Id, again_at: Instant) {
         let Some(wanted) = self.wanted.get_mut(&id) else { return };
-        self.timers.remove(&(wanted.at, id));
-        self.timers.insert((again_at, id));
+        self.timers.reschedule(id, Some(wanted.at), Some(again_at));
         wanted.at = again_at;
         wanted.grafts += 1;
         wanted.announcers.rotate_left(1);
@@ -89,7 +89,7 @@ impl Missing {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.earliest()
     }
 
     pub fn len(&self) -> usize {

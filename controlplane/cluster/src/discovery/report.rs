@@ -1,6 +1,7 @@
 //! Counts and logs the outcome of look-ups, and says when to look again.
 
 use crate::discovery::error::DiscoveryError;
+use base::backoff::Backoff;
 use base::log_limiter::LogLimiter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -52,7 +53,7 @@ impl Pause {
         self.failures = if failed { self.failures.saturating_add(1) } else { 0 };
         match self.failures {
             0 => AGAIN,
-            failures => (RETRY_MIN * 2u32.saturating_pow(failures.min(10) - 1)).min(AGAIN),
+            failures => Backoff { first: RETRY_MIN, max: AGAIN }.pause(failures - 1),
         }
     }
 }

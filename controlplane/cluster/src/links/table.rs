@@ -13,6 +13,7 @@
 
 use crate::links::hello::Hello;
 use crate::links::refusal::{DownReason, Refusal};
+use base::backoff::Backoff;
 use base::ids::{NODES_MAX, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -276,7 +277,7 @@ impl Table {
     /// Schedules the next attempt with exponential back-off and jitter.
     fn pause(&mut self, now: Instant, node: NodeId) {
         let Some(row) = self.rows.get_mut(&node).filter(|_| self.own < node) else { return };
-        let pause = (PAUSE_MIN * 2u32.saturating_pow(row.failures.min(10))).min(PAUSE_MAX);
+        let pause = Backoff { first: PAUSE_MIN, max: PAUSE_MAX }.pause(row.failures);
         row.dial_at = Some(now + pause / 2 + pause.mul_f64(self.jitter.random_range(0.0..0.5)));
     }
 }

@@ -13,6 +13,7 @@
 //! They grow over restarts of the control plane too: [`Publisher::new`] is given a number that the store has
 //! reserved, above all that were used before, so a clock that steps back does no harm.
 
+use base::backoff::Backoff;
 use base::ids::{RealmId, SnapshotVersion};
 use model::config::Config;
 use model::history::History;
@@ -236,7 +237,7 @@ impl Publisher {
         let Some(receiver) = &mut self.receiver else { return };
         receiver.flight = None;
         receiver.needs_full = true;
-        receiver.retry_at = Some(now + back_off(receiver.refusals));
+        receiver.retry_at = Some(now + RETRY.pause(receiver.refusals));
         receiver.refusals = receiver.refusals.saturating_add(1);
     }
 
@@ -343,11 +344,6 @@ impl Publisher {
     }
 }
 
-/// Waits after the first, second, ... refusal in a row.
-fn back_off(refusals: u32) -> Duration {
-    RETRY_MIN.saturating_mul(1 << refusals.min(16)).min(RETRY_MAX)
-}
-
 /// Quiet time after which changed routes are published.
 pub const QUIET: Duration = Duration::from_secs(2);
 /// Incomplete claims hold a full snapshot back for at most this long.
@@ -363,6 +359,7 @@ pub const TAKE_MAX: Duration = Duration::from_secs(10);
 /// Wait after the first refusal; each further one doubles it.
 pub const RETRY_MIN: Duration = Duration::from_millis(250);
 pub const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff { first: RETRY_MIN, max: RETRY_MAX };
 /// Beyond this size a change of realms travels as a full snapshot.
 pub const DELTA_BYTES_MAX: usize = 48 * 1_024;
 /// What a realm takes in a delta beside its texts, rounded up.
@@ -509,7 +506,7 @@ mod tests {
             at += ms(wait);
         }
         assert_eq!(publisher.counts().refused, 3);
-        assert_eq!(back_off(40), RETRY_MAX);
+        assert_eq!(RETRY.pause(40), RETRY_MAX);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::swim::replay::Window;
 use crate::swim::seal::Sealer;
 use crate::swim::settings::{HINT_BYTES_MAX, Settings};
 use crate::swim::timers::Timers;
+use base::backoff::Backoff;
 use bytes::Buf;
 use foca::{Codec, Foca, Header, Identity as _, Message, NoCustomBroadcast, Notification};
 use rand::SeedableRng;
@@ -82,7 +83,7 @@ pub struct Swim {
     /// The node whose packet came over its link: the answers go the same way.
     linked: Option<Uuid>,
     join_at: Instant,
-    join_pause: Duration,
+    join_retries: u32,
     alone: bool,
     left: bool,
     /// When a node other than the probed one was last heard.
@@ -160,7 +161,7 @@ impl Swim {
             probe: Probe::default(),
             linked: None,
             join_at: now,
-            join_pause: JOIN_PAUSE_MIN,
+            join_retries: 0,
             alone: true,
             left: false,
             heard_at: now,
@@ -243,7 +244,7 @@ impl Swim {
         if seeds != self.seeds {
             self.seeds = seeds;
             self.join_at = now;
-            self.join_pause = JOIN_PAUSE_MIN;
+            self.join_retries = 0;
         }
     }
 
@@ -257,7 +258,7 @@ impl Swim {
         }
         self.named = named;
         self.join_at = now;
-        self.join_pause = JOIN_PAUSE_MIN;
+        self.join_retries = 0;
         true
     }
 
@@ -525,8 +526,9 @@ impl Swim {
         for target in targets.into_iter().filter(|target| !living.contains(target)) {
             let _ = self.foca.announce(Identity::unknown_at(target), &mut self.effects);
         }
-        self.join_at = self.effects.now + if self.alone { self.join_pause } else { JOIN_PAUSE_MAX };
-        self.join_pause = (self.join_pause * 2).min(JOIN_PAUSE_MAX);
+        let pause = Backoff { first: JOIN_PAUSE_MIN, max: JOIN_PAUSE_MAX }.pause(self.join_retries);
+        self.join_at = self.effects.now + if self.alone { pause } else { JOIN_PAUSE_MAX };
+        self.join_retries = self.join_retries.saturating_add(1);
     }
 
     fn sweep(&mut self) {
@@ -563,7 +565,7 @@ impl Swim {
         }
         let alone = self.foca.num_members() == 0;
         if alone && !self.alone {
-            self.join_pause = JOIN_PAUSE_MIN;
+            self.join_retries = 0;
             self.join_at = self.effects.now + JOIN_PAUSE_MIN;
         }
         self.alone = alone;

@@ -6,8 +6,9 @@
 use crate::quota::Quota;
 use crate::streams::Streams;
 use crate::values::Refusal;
+use base::deadlines::Deadlines;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use store::entry::Entry;
 
 #[derive(Default)]
@@ -15,8 +16,8 @@ pub struct Table {
     live: BTreeMap<String, Entry>,
     /// Deleted and expired entries, without their values.
     dead: BTreeMap<String, Entry>,
-    ends: BTreeSet<(u64, String)>,
-    purges: BTreeSet<(u64, String)>,
+    ends: Deadlines<String, u64>,
+    purges: Deadlines<String, u64>,
     quota: Quota<REALM_BYTES_MAX, BYTES_MAX>,
     pub watches: Streams,
 }
@@ -56,7 +57,9 @@ impl Table {
                     self.watches.note(path, || change("put", path, &entry));
                 }
                 self.quota.add(realm_of(path), size(path, &entry));
-                self.ends.extend(entry.end_ms.map(|end| (end, path.to_owned())));
+                if let Some(end) = entry.end_ms {
+                    self.ends.insert(end, path.to_owned());
+                }
                 self.live.insert(path.to_owned(), entry);
             }
             entry => {
@@ -67,7 +70,7 @@ impl Table {
                     self.watches.note(path, || change(kind, path, &last));
                 }
                 if let Some(dead) = dead {
-                    self.purges.insert((purge_ms(&dead), path.to_owned()));
+                    self.purges.insert(purge_ms(&dead), path.to_owned());
                     self.dead.insert(path.to_owned(), dead);
                 }
             }
@@ -75,36 +78,36 @@ impl Table {
     }
 
     pub fn expire(&mut self, wall_ms: u64) {
-        while let Some((_, path)) = self.ends.first().filter(|(end, _)| *end <= wall_ms).cloned() {
+        while let Some(path) = self.ends.peek_due(wall_ms).cloned() {
             self.set(&path, self.live.get(&path).cloned(), wall_ms);
         }
     }
 
     pub fn next_end_ms(&self) -> Option<u64> {
-        self.ends.first().map(|(end, _)| *end)
+        self.ends.earliest()
     }
 
     /// A node of a later `rank` waits longer, so that usually only one purges an entry.
     pub fn next_purge_ms(&self, rank: usize) -> Option<u64> {
-        let (due_ms, _) = self.purges.first()?;
+        let due_ms = self.purges.earliest()?;
         let is_full = self.dead.len() > DEAD_MAX + rank * DEAD_PER_RANK;
         Some(if is_full { 0 } else { due_ms.saturating_add(rank as u64 * EXPIRED_KEPT_MS) })
     }
 
     /// Forgets the dead entry that is due first.
     pub fn purge(&mut self) -> Option<(String, Entry)> {
-        self.dead.remove_entry(&self.purges.pop_first()?.1)
+        self.dead.remove_entry(&self.purges.pop_due(u64::MAX)?.0)
     }
 
     /// Returns the entry if it was live.
     fn remove(&mut self, path: &str) -> Option<Entry> {
         if let Some((path, dead)) = self.dead.remove_entry(path) {
-            self.purges.remove(&(purge_ms(&dead), path));
+            self.purges.remove(purge_ms(&dead), path);
         }
         let (path, old) = self.live.remove_entry(path)?;
         self.quota.subtract(realm_of(&path), size(&path, &old));
         if let Some(end) = old.end_ms {
-            self.ends.remove(&(end, path));
+            self.ends.remove(end, path);
         }
         Some(old)
     }

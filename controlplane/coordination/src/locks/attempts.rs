@@ -11,6 +11,7 @@ use crate::backlog::Backlog;
 use crate::context::Context;
 use crate::locks::table::{denied, stale};
 use crate::values::{Holder, LockId, Loss, Outcome, Refusal, STALE_TOKEN, Ticket, UNAVAILABLE};
+use base::deadlines::Deadlines;
 use model::coordination::LOCK_LOST;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub struct Attempts {
     attempts: BTreeMap<Ticket, Attempt>,
-    deadlines: BTreeSet<(Instant, Ticket)>,
+    deadlines: Deadlines<Ticket>,
     pub withdrawals: Backlog<(LockId, Ticket)>,
 }
 
@@ -134,7 +135,7 @@ impl Attempts {
     }
 
     pub fn timeout(&mut self, cx: &mut Context) {
-        while let Some(&(_, ticket)) = self.deadlines.first().filter(|(at, _)| *at <= cx.now) {
+        while let Some(&ticket) = self.deadlines.peek_due(cx.now) {
             if let Attempt { lock, phase: Phase::Waiting, .. } = &self.attempts[&ticket] {
                 cx.reply(ticket.number, Ok(denied(cx.state.locks.all().get(lock))));
                 self.abandon(cx, ticket);
@@ -145,7 +146,7 @@ impl Attempts {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.withdrawals.deadline()).min()
+        self.deadlines.earliest().into_iter().chain(self.withdrawals.deadline()).min()
     }
 
     /// Drops an attempt without telling its caller.
@@ -193,10 +194,7 @@ impl Attempts {
 
     fn schedule(&mut self, ticket: Ticket, deadline: Option<Instant>) {
         let Some(attempt) = self.attempts.get_mut(&ticket) else { return };
-        if let Some(earlier) = std::mem::replace(&mut attempt.deadline, deadline) {
-            self.deadlines.remove(&(earlier, ticket));
-        }
-        self.deadlines.extend(deadline.map(|at| (at, ticket)));
+        self.deadlines.reschedule(ticket, std::mem::replace(&mut attempt.deadline, deadline), deadline);
     }
 }
 

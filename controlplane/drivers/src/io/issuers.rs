@@ -5,6 +5,7 @@
 
 use crate::io::driver::{Driver, Handle};
 use crate::io::fetch::{self, Content, FetchError};
+use base::backoff::Backoff;
 use local::security_files::read_bounded;
 use model::security::{VerifyingKey, jwks};
 use security::issuer::{KeySource, Keys, Target};
@@ -104,7 +105,7 @@ impl Fetcher {
 
     async fn refresh(self, source: KeySource, period: Duration) {
         let (KeySource::File(from) | KeySource::Url { url: from, .. }) = &source;
-        let (mut last, mut retry) = (Vec::new(), RETRY_MIN);
+        let (mut last, mut retry) = (Vec::new(), 0);
         let (sender, mut demands) = mpsc::channel(DEMANDS_MAX);
         self.demands.lock().await.insert(source.clone(), sender.clone());
         let (mut served, mut demanded) = (None::<Demand>, None::<Instant>);
@@ -115,13 +116,13 @@ impl Fetcher {
                         info!(from, keys = keys.len(), "fetched the keys of an issuer");
                         self.put(source.clone(), Some(keys.clone())).await;
                     }
-                    (last, retry) = (keys, RETRY_MIN);
+                    (last, retry) = (keys, 0);
                     period
                 }
                 Err(error) => {
                     warn!(from, %error, "cannot fetch the keys of an issuer; earlier ones stay in use");
-                    let next = (retry * 2).min(period).min(RETRY_MAX);
-                    std::mem::replace(&mut retry, next)
+                    retry += 1;
+                    Backoff { first: RETRY_MIN, max: period.min(RETRY_MAX) }.pause(retry - 1)
                 }
             };
             drop(served.take());

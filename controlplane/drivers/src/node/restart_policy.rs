@@ -3,6 +3,7 @@
 //! A dead data plane is restarted immediately, with back-off if it keeps dying soon after its start. One that
 //! never came up is given up, so that the operator sees the reason.
 
+use base::backoff::Backoff;
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ impl RestartPolicy {
 fn back_off(failures: u32) -> Duration {
     match failures {
         0..=2 => Duration::ZERO,
-        more => PAUSE_MIN.saturating_mul(1 << (more - 3).min(16)).min(PAUSE_MAX),
+        more => Backoff { first: PAUSE_MIN, max: PAUSE_MAX }.pause(more - 3),
     }
 }
 
