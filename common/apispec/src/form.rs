@@ -1,7 +1,7 @@
 //! Forms and query strings (`application/x-www-form-urlencoded`).
 
-use super::url::decode;
 use codec::wamp::OwnedValue;
+use percent_encoding::percent_decode;
 use std::collections::BTreeMap;
 
 /// A form whose size and text have been checked.
@@ -102,10 +102,11 @@ fn fields(
     text: impl Fn(Vec<u8>) -> Result<String, FormError>,
 ) -> Result<Vec<(String, OwnedValue)>, FormError> {
     let spaced: Vec<u8> = bytes.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    let text = |escaped: &[u8]| text(percent_decode(escaped).collect());
     let read = |field: &[u8]| {
         Ok(match memchr::memchr(b'=', field) {
-            Some(at) => (text(decode(&field[..at]))?, OwnedValue::Str(text(decode(&field[at + 1..]))?)),
-            None => (text(decode(field))?, OwnedValue::Bool(true)),
+            Some(at) => (text(&field[..at])?, OwnedValue::Str(text(&field[at + 1..])?)),
+            None => (text(field)?, OwnedValue::Bool(true)),
         })
     };
     spaced.split(|byte| *byte == b'&').filter(|field| !field.is_empty()).map(read).collect()

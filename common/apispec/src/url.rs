@@ -1,5 +1,7 @@
 //! Percent-encoding, and the normal form of paths (RFC 3986, 6.2.2).
 
+use codec::http::unescaped;
+use percent_encoding::{percent_decode, percent_encode_byte};
 use std::borrow::Cow;
 
 /// The one form of a path that routing, expressions and forwarding see: without dot segments, empty segments
@@ -13,12 +15,9 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     {
         return Some(Cow::Borrowed(path));
     }
-    if !rest.split('%').skip(1).all(|after| hex_pair(after.as_bytes()).is_some()) {
-        return None;
-    }
     let mut normal = String::with_capacity(path.len());
     for segment in rest.split('/') {
-        match String::from_utf8(decode(segment.as_bytes())).ok()?.as_str() {
+        match &*unescaped(segment)? {
             "" | "." => {}
             ".." => normal.truncate(normal.rfind('/')?),
             text if text.contains(char::is_control) => return None,
@@ -35,31 +34,15 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
 }
 
 pub(super) fn decode_text(bytes: &[u8]) -> String {
-    String::from_utf8(decode(bytes)).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into())
-}
-
-pub(super) fn decode(mut bytes: &[u8]) -> Vec<u8> {
-    let mut decoded = Vec::with_capacity(bytes.len());
-    while let [first, rest @ ..] = bytes {
-        let escaped = if *first == b'%' { hex_pair(rest) } else { None };
-        decoded.push(escaped.unwrap_or(*first));
-        bytes = if escaped.is_some() { &rest[2..] } else { rest };
-    }
-    decoded
-}
-
-fn hex_pair(bytes: &[u8]) -> Option<u8> {
-    let digit = |at: usize| char::from(*bytes.get(at)?).to_digit(16);
-    Some((digit(0)? * 16 + digit(1)?) as u8)
+    percent_decode(bytes).decode_utf8_lossy().into_owned()
 }
 
 pub(super) fn encode(text: &str, keep: impl Fn(u8) -> bool) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789ABCDEF"[usize::from(nibble)]);
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         match keep(byte) {
             true => encoded.push(byte.into()),
-            false => encoded.extend(['%', digit(byte >> 4), digit(byte & 15)]),
+            false => encoded.push_str(percent_encode_byte(byte)),
         }
     }
     encoded

@@ -6,6 +6,7 @@ pub mod backoff;
 pub mod binary;
 mod choice;
 pub mod deadlines;
+pub mod hex;
 pub mod ids;
 mod labels;
 pub mod leaky_bucket;

@@ -49,19 +49,6 @@ pub fn pem(bytes: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(lines.into_bytes())
 }
 
-/// The `N` bytes of twice as many hexadecimal digits.
-pub fn hexadecimal<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
-    if text.len() != 2 * N {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
-        let [high, low] = pair.map(|digit| char::from(digit).to_digit(16));
-        *byte = (high? << 4 | low?) as u8;
-    }
-    Some(bytes)
-}
-
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
         let (before, rest) = bytes.split_at(error.valid_up_to());

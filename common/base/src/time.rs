@@ -1,103 +1,33 @@
 //! Times as text.
 
-const DAY_MS: u64 = 86_400_000;
-/// Days in 400, 100, 4 and 1 years of the Gregorian calendar.
-const DAYS_400: u64 = 146_097;
-const DAYS_100: u64 = 36_524;
-const DAYS_4: u64 = 1_461;
-const DAYS_1: u64 = 365;
-/// From 1600-03-01 to 1970-01-01. Years are counted from March, so that leap days come last.
-const DAYS_TO_1970: u64 = 135_080;
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
+
+/// The Gregorian calendar repeats after 400 years.
+const CYCLE_MS: u64 = 146_097 * 86_400_000;
 
 /// Formats a time as ISO 8601 in UTC: `2026-11-21T13:40:00.000Z`.
 pub fn iso_8601(unix_ms: u64) -> String {
-    let days = unix_ms / DAY_MS + DAYS_TO_1970;
-    let (cycles, rest) = (days / DAYS_400, days % DAYS_400);
-    let centuries = (rest / DAYS_100).min(3);
-    let rest = rest - centuries * DAYS_100;
-    let (fours, rest) = (rest / DAYS_4, rest % DAYS_4);
-    let ones = (rest / DAYS_1).min(3);
-    let day_of_year = rest - ones * DAYS_1;
-    // From March on, month lengths repeat the pattern 31, 30, 31, 30, 31.
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let year = 1_600 + 400 * cycles + 100 * centuries + 4 * fours + ones + u64::from(month >= 10);
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let ms = unix_ms % DAY_MS;
-    let (seconds, ms) = (ms / 1_000, ms % 1_000);
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    // `time` ends with the year 9999, but a token may expire later.
+    let at = OffsetDateTime::UNIX_EPOCH + Duration::milliseconds((unix_ms % CYCLE_MS).cast_signed());
+    let ((year, month, day), (hour, minute, second, ms)) = (at.to_calendar_date(), at.to_hms_milli());
+    let (year, month) = (year as u64 + unix_ms / CYCLE_MS * 400, u8::from(month));
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
 /// Parses an RFC 3339 time such as `2026-11-21T14:40:00.25+01:00`. Returns milliseconds since 1970-01-01 UTC,
 /// rounded down, and whether that is exact. A leap second counts as the first second of the next minute.
 pub fn rfc_3339(text: &str) -> Option<(i64, bool)> {
-    let (date, rest) = text.as_bytes().split_at_checked(10)?;
-    let (time, rest) = rest.split_at_checked(9)?;
-    let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else { return None };
-    let [b'T' | b't' | b' ', h0, h1, b':', n0, n1, b':', s0, s1] = *time else { return None };
-    let year = number(&[y0, y1])? * 100 + number(&[y2, y3])?;
-    let (month, day) = (number(&[m0, m1])?, number(&[d0, d1])?);
-    let (hour, minute, second) = (number(&[h0, h1])?, number(&[n0, n1])?, number(&[s0, s1])?);
-    if !(1..=12).contains(&month) || !(1..=days_of(year, month)).contains(&day) {
-        return None;
+    // `time` accepts any separator, and drops the fraction of a leap second and digits beyond nanoseconds.
+    text.get(10..11).filter(|separator| matches!(*separator, "T" | "t" | " "))?;
+    let (second, rest) = (text.get(17..19)?, &text[19..]);
+    if second == "60" {
+        return rfc_3339(&format!("{}59{rest}", &text[..17])).map(|(ms, is_exact)| (ms + 1_000, is_exact));
     }
-    let (fraction, zone) = match rest {
-        [b'.', rest @ ..] => {
-            let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-            if digits == 0 {
-                return None;
-            }
-            rest.split_at(digits)
-        }
-        _ => (&[][..], rest),
-    };
-    let offset_minutes = match *zone {
-        [b'Z' | b'z'] => 0,
-        [sign @ (b'+' | b'-'), h0, h1, b':', m0, m1] => {
-            let (hours, minutes) = (number(&[h0, h1])?, number(&[m0, m1])?);
-            if hours > 23 || minutes > 59 {
-                return None;
-            }
-            (hours * 60 + minutes) * if sign == b'+' { 1 } else { -1 }
-        }
-        _ => return None,
-    };
-    if hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    let digit = |at: usize| fraction.get(at).map_or(0, |digit| i64::from(digit - b'0'));
-    let ms = digit(0) * 100 + digit(1) * 10 + digit(2);
-    let is_whole = fraction.iter().skip(3).all(|digit| *digit == b'0');
-    let minutes = (days_to(year, month, day) * 24 + hour) * 60 + minute - offset_minutes;
-    Some(((minutes * 60 + second) * 1_000 + ms, is_whole))
-}
-
-fn number(digits: &[u8; 2]) -> Option<i64> {
-    let [tens, ones] = *digits;
-    let is_number = tens.is_ascii_digit() && ones.is_ascii_digit();
-    is_number.then(|| i64::from(tens - b'0') * 10 + i64::from(ones - b'0'))
-}
-
-const fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-const fn days_of(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Days from 1970-01-01 to a date; negative before it.
-fn days_to(year: i64, month: i64, day: i64) -> i64 {
-    // Number of leap days before January of a year from 0 on.
-    let leaps = |year: i64| (year + 3) / 4 - (year + 99) / 100 + (year + 399) / 400;
-    let years = (year - 1_970) * DAYS_1 as i64 + leaps(year) - leaps(1_970);
-    years + (1..month).map(|month| days_of(year, month)).sum::<i64>() + day - 1
+    let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    let fraction = rest.strip_prefix('.').unwrap_or_default().bytes().take_while(u8::is_ascii_digit);
+    let is_exact = fraction.skip(3).all(|digit| digit == b'0');
+    Some((at.unix_timestamp() * 1_000 + i64::from(at.millisecond()), is_exact))
 }
 
 #[cfg(test)]
@@ -116,6 +46,7 @@ mod tests {
             (1_795_268_400, "2026-11-21T13:40:00.000Z"),
             (4_107_542_400, "2100-03-01T00:00:00.000Z"),
             (4_107_456_000, "2100-02-28T00:00:00.000Z"),
+            (253_402_300_800, "10000-01-01T00:00:00.000Z"),
         ] {
             assert_eq!(iso_8601(seconds * 1_000), text);
         }
@@ -131,6 +62,8 @@ mod tests {
             ("2026-11-21 13:40:00.2504-00:00", 1_795_268_400_250, false),
             ("2000-02-29T00:00:00.0000000000000001Z", 951_782_400_000, false),
             ("2016-12-31T23:59:60Z", 1_483_228_800_000, true),
+            ("1970-01-01T00:00:60.5Z", 60_500, true),
+            ("9999-12-31T23:59:59-23:59", 253_402_387_139_000, true),
             ("0000-01-01T00:00:00Z", -62_167_219_200_000, true),
             ("9999-12-31T23:59:59Z", 253_402_300_799_000, true),
         ] {
@@ -141,6 +74,9 @@ mod tests {
             "2026-11-21",
             "2026-11-21T13:40:00",
             "2026-11-21T13:40Z",
+            "2026-11-21_13:40:00Z",
+            "2026-11-21T13:40:61Z",
+            "2026-11-21T13:40:00+01:60",
             "2026-13-01T00:00:00Z",
             "2025-02-29T00:00:00Z",
             "2026-11-21T24:00:00Z",

@@ -50,7 +50,7 @@ impl ClusterKeys {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let key = text::hexadecimal(line).ok_or(KeyError::Line { line: index + 1 })?;
+            let key = base::hex::decode_array(line).ok_or(KeyError::Line { line: index + 1 })?;
             if keys.len() == KEYS_MAX {
                 return Err(KeyError::Many);
             }

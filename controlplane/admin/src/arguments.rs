@@ -141,23 +141,7 @@ pub(super) fn parse_query(query: &str, declared: &[Parameter]) -> Map<String, Va
 
 /// Reads `a=b&c=%20d`. A key without `=` has the empty text.
 fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
-    let decode = |text: &str| {
-        let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-        while let [first, left @ ..] = rest {
-            let digits =
-                left.get(..2).filter(|_| *first == b'%').and_then(|two| std::str::from_utf8(two).ok());
-            match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-                Some(byte) => (out.push(byte), rest = &left[2..]),
-                None => (out.push(if *first == b'+' { b' ' } else { *first }), rest = left),
-            };
-        }
-        String::from_utf8_lossy(&out).into_owned()
-    };
-    let pairs = query
-        .split('&')
-        .filter(|pair| !pair.is_empty())
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.map(move |(key, value)| (decode(key), decode(value)))
+    form_urlencoded::parse(query.as_bytes()).into_owned()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::oauth::Chain;
 use crate::password::{PasswordOptions, Secrets};
 use crate::refusal::Refusal;
 use crate::slots::{self, Slots};
+use base::hex;
 use base::limits::URI_BYTES_MAX;
 use model::security::User;
 use serde_json::{Value, json};
@@ -31,7 +32,7 @@ pub struct StoredUser {
 impl StoredUser {
     pub fn read(name: &str, document: &Document) -> Self {
         let names = |prefix| document.elements(prefix).map(|(name, _)| name.to_owned()).collect();
-        let keys = document.elements("key/").filter_map(|(key, _)| parse_key(key));
+        let keys = document.elements("key/").filter_map(|(key, _)| hex::decode_array(key));
         let user = User {
             name: name.to_owned(),
             aliases: names("alias/"),
@@ -86,7 +87,7 @@ impl StoredUser {
         fields.insert("enabled".to_owned(), (!self.user.is_disabled).then(Vec::new));
         fields.extend(elements("alias/", aliases));
         fields.extend(elements("group/", groups));
-        let keys: Vec<_> = authorized_keys.iter().map(show_key).collect();
+        let keys: Vec<_> = authorized_keys.iter().map(|key| hex::encode(key)).collect();
         fields.extend(elements("key/", &keys));
         let tickets: Vec<_> = self.user.revoked_tickets.iter().map(u64::to_string).collect();
         fields.extend(elements("ticket/", &tickets));
@@ -130,7 +131,7 @@ impl StoredUser {
         if let Some(keys) = data.texts("authorized_keys", KEYS_MAX)? {
             let keys = keys.iter().map(|key| {
                 let error = || Refusal::invalid_value("a key in authorized_keys has 64 hexadecimal digits");
-                parse_key(key).ok_or_else(error)
+                hex::decode_array(key).ok_or_else(error)
             });
             user.authorized_keys = keys.collect::<Result<_, _>>()?;
             user.authorized_keys.sort_unstable();
@@ -161,7 +162,7 @@ impl StoredUser {
     /// It shows no secret.
     pub fn show(&self) -> Value {
         let user = &self.user;
-        let keys: Vec<_> = user.authorized_keys.iter().map(show_key).collect();
+        let keys: Vec<_> = user.authorized_keys.iter().map(|key| hex::encode(key)).collect();
         let mut shown = json!({
             "username": user.name,
             "aliases": user.aliases,
@@ -209,22 +210,6 @@ pub fn pack_meta(meta: &Value) -> Result<String, Refusal> {
 
 pub fn show_meta(meta: &str) -> Value {
     serde_json::from_str(meta).unwrap_or_else(|_| json!({}))
-}
-
-fn parse_key(hex: &str) -> Option<[u8; 32]> {
-    let mut key = [0; 32];
-    if hex.len() != 64 || !hex.is_ascii() {
-        return None;
-    }
-    for (at, byte) in key.iter_mut().enumerate() {
-        let digits = &hex[2 * at..2 * at + 2];
-        *byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
-    }
-    Some(key)
-}
-
-fn show_key(key: &[u8; 32]) -> String {
-    blake3::Hash::from_bytes(*key).to_hex().to_string()
 }
 
 pub const GROUPS_MAX: usize = 256;

@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_form_is_frozen() {
-        let hex: String = object().encode().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = base::hex::encode(&object().encode());
         assert_eq!(
             hex,
             concat!(
@@ -295,7 +295,7 @@ mod tests {
                 "b2eaebe3b5279e09ec9467cfca07b769"
             )
         );
-        let place: String = place(Kind::Realm, "realm1").iter().map(|byte| format!("{byte:02x}")).collect();
+        let place = base::hex::encode(&place(Kind::Realm, "realm1"));
         assert_eq!(place, "93f9b656df14cdd894b175b1ee2e9c3011ec024bccf776c176d9f2c2bd98c945");
     }
 

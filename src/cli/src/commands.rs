@@ -23,6 +23,7 @@ use local::admin::{LONG_ORDER_MAX, OPERATOR_FILE};
 use local::security_files;
 use model::config::{Config, RealmConfig};
 use model::process::chain;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -239,15 +240,8 @@ fn show_bytes(bytes: u64) -> String {
 }
 
 fn realm_path(name: &str) -> String {
-    let mut path = String::from("/realms/");
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'~') {
-            path.push(char::from(byte));
-        } else {
-            let _ = write!(path, "%{byte:02X}");
-        }
-    }
-    path
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'~');
+    format!("/realms/{}", utf8_percent_encode(name, ESCAPED))
 }
 
 /// One request; the answer's JSON.

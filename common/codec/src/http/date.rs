@@ -1,6 +1,6 @@
 //! The value of `Date` (RFC 9110, 5.6.7).
 
-use base::time::iso_8601;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// A time as HTTP writes it. Setting it again within the same second costs a comparison.
 #[derive(Clone, Default, Debug)]
@@ -11,15 +11,8 @@ pub struct Date {
 
 impl Date {
     pub fn at(unix_ms: u64) -> Self {
-        const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-        const MONTHS: [&str; 12] =
-            ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
         let second = (unix_ms / 1_000).min(LAST_SECOND);
-        let iso = iso_8601(second * 1_000);
-        let (year, day, time) = (&iso[..4], &iso[8..10], &iso[11..19]);
-        let month = MONTHS[iso[5..7].parse::<usize>().expect("two digits") - 1];
-        let weekday = DAYS[(second / 86_400 % 7) as usize];
-        Self { second, text: format!("{weekday}, {day} {month} {year} {time} GMT") }
+        Self { second, text: httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second)) }
     }
 
     pub fn set(&mut self, unix_ms: u64) {
@@ -33,5 +26,5 @@ impl Date {
     }
 }
 
-/// The end of the year 9999.
+/// The end of the year 9999; `httpdate` panics beyond it.
 const LAST_SECOND: u64 = 253_402_300_799;

@@ -1,6 +1,6 @@
 //! The id of a transport. It is a secret: whoever has it may use the transport.
 
-use base::text::hexadecimal;
+use base::hex;
 use std::fmt;
 
 /// The place of a transport on its node, and a secret. Its text has a fixed number of hexadecimal digits.
@@ -19,7 +19,7 @@ impl TransportId {
     /// Takes only what [`fmt::Display`] gives: digits in lower case.
     pub fn parse(text: &str) -> Option<Self> {
         let is_lower = !text.bytes().any(|digit| digit.is_ascii_uppercase());
-        hexadecimal(text).filter(|_| is_lower).map(Self::from_bytes)
+        hex::decode_array(text).filter(|_| is_lower).map(Self::from_bytes)
     }
 
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
@@ -38,7 +38,7 @@ impl TransportId {
 
 impl fmt::Display for TransportId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.to_bytes().iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", hex::display(&self.to_bytes()))
     }
 }
 

@@ -4,6 +4,7 @@ use super::head::{self, Length};
 use super::problem::Problem;
 use crate::transport::request::{authority_at, path_of};
 use base::limits::UPGRADE_HEADERS_MAX;
+use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
 /// Memory for the headers of one [`Request`].
@@ -123,15 +124,9 @@ pub fn requested_path(bytes: &[u8]) -> Option<&str> {
 
 /// Resolves percent escapes. `None` if one is malformed or the result is not UTF-8.
 pub fn unescaped(text: &str) -> Option<Cow<'_, str>> {
-    let Some((first, rest)) = text.split_once('%') else { return Some(text.into()) };
-    let mut bytes = first.as_bytes().to_vec();
-    for part in rest.split('%') {
-        let (digits, plain) = part.as_bytes().split_first_chunk::<2>()?;
-        let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));
-        bytes.push((high? * 16 + low?) as u8);
-        bytes.extend_from_slice(plain);
-    }
-    String::from_utf8(bytes).ok().map(Cow::Owned)
+    let is_escape = |rest: &str| rest.get(..2).and_then(base::hex::decode_array::<1>).is_some();
+    // The crate would keep a malformed escape as text.
+    text.split('%').skip(1).all(is_escape).then(|| percent_decode_str(text).decode_utf8().ok())?
 }
 
 /// Host and port of a URL.

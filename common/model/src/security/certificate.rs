@@ -1,141 +1,59 @@
 //! The names and dates in a certificate (X.509, RFC 5280). Nothing here verifies it.
 
-use base::time::rfc_3339;
 use std::ops::RangeInclusive;
+use x509_parser::nom::Parser;
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
+use x509_parser::prelude::{
+    ASN1Time, FromDer, GeneralName, SubjectAlternativeName, X509Certificate, X509CertificateParser,
+};
 
 /// Most names of one certificate.
 const NAMES_MAX: usize = 64;
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_ID: u8 = 0x06;
-const OCTET_STRING: u8 = 0x04;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-/// The tags of `[0]` (version), `[3]` (extensions) and, in a list of alternative names, of texts: e-mail
-/// address, DNS name and URI.
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-const TEXT_NAMES: [u8; 3] = [0x81, 0x82, 0x86];
-/// 2.5.4.3 and 2.5.29.17.
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
-
 /// The common name of the subject, then its alternative names that are text. Nothing if it is no certificate.
 pub fn names(certificate: &[u8]) -> Vec<String> {
-    find(certificate).unwrap_or_default()
+    find_names(certificate).unwrap_or_default()
 }
 
 /// When a certificate is valid, in milliseconds since 1970-01-01 UTC. Earlier dates count as 0.
 pub fn validity(certificate: &[u8]) -> Option<RangeInclusive<u64>> {
-    let (mut dates, _) = inner(fields_from_validity(certificate)?, SEQUENCE)?;
-    Some(take_time(&mut dates)?..=take_time(&mut dates)?)
+    let dates = parse(certificate)?.tbs_certificate.validity;
+    let unix_ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000;
+    Some(unix_ms(dates.not_before)..=unix_ms(dates.not_after))
 }
 
-/// RFC 5280, 4.1.2.5: `YYMMDDHHMMSSZ` for the years 1950 to 2049, else `YYYYMMDDHHMMSSZ`.
-fn take_time(bytes: &mut &[u8]) -> Option<u64> {
-    let (century, rest) = match element(bytes)? {
-        (UTC_TIME, text) => (if *text.first()? < b'5' { b"20" } else { b"19" }, text),
-        (GENERALIZED_TIME, text) => text.split_first_chunk()?,
-        _ => return None,
-    };
-    let mut text = century.to_vec();
-    for (digits, separator) in rest.chunks(2).zip(b"--T::Z") {
-        text.extend(digits);
-        text.push(*separator);
-    }
-    let (unix_ms, _) = rfc_3339(std::str::from_utf8(&text).ok()?)?;
-    Some(unix_ms.try_into().unwrap_or(0))
+/// Leaves the values of extensions unread, since only one is needed.
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?.1)
 }
 
-fn fields_from_validity(certificate: &[u8]) -> Option<&[u8]> {
-    let (mut certificate, _) = inner(certificate, SEQUENCE)?;
-    let mut fields = take(&mut certificate, SEQUENCE)?;
-    if fields.first() == Some(&VERSION) {
-        take(&mut fields, VERSION)?;
-    }
-    // Serial number, algorithm, issuer.
-    for _ in 0..3 {
-        element(&mut fields)?;
-    }
-    Some(fields)
-}
-
-fn find(certificate: &[u8]) -> Option<Vec<String>> {
-    let mut names = Vec::new();
-    let mut add = |bytes: &[u8]| {
-        let name = std::str::from_utf8(bytes).ok().filter(|name| !name.is_empty());
-        names.extend(name.filter(|_| names.len() < NAMES_MAX).map(str::to_owned));
-    };
-    let mut fields = fields_from_validity(certificate)?;
-    element(&mut fields)?;
-    let mut subject = take(&mut fields, SEQUENCE)?;
-    while !subject.is_empty() {
-        let mut set = take(&mut subject, SET)?;
-        while !set.is_empty() {
-            let mut attribute = take(&mut set, SEQUENCE)?;
-            if take(&mut attribute, OBJECT_ID)? == COMMON_NAME {
-                add(element(&mut attribute)?.1);
+fn find_names(der: &[u8]) -> Option<Vec<String>> {
+    let certificate = parse(der)?;
+    let common = certificate.subject().iter_common_name();
+    let mut names: Vec<_> = common.filter_map(|name| str::from_utf8(name.as_slice()).ok()).collect();
+    for extension in certificate.iter_extensions().filter(|it| it.oid == OID_X509_EXT_SUBJECT_ALT_NAME) {
+        for name in SubjectAlternativeName::from_der(extension.value).ok()?.1.general_names {
+            if let GeneralName::RFC822Name(text) | GeneralName::DNSName(text) | GeneralName::URI(text) = name
+            {
+                names.push(text);
             }
         }
     }
-    while !fields.is_empty() {
-        let (tag, content) = element(&mut fields)?;
-        if tag != EXTENSIONS {
-            continue;
-        }
-        let (mut extensions, _) = inner(content, SEQUENCE)?;
-        while !extensions.is_empty() {
-            let mut extension = take(&mut extensions, SEQUENCE)?;
-            if take(&mut extension, OBJECT_ID)? != ALTERNATIVE_NAMES {
-                continue;
-            }
-            let mut value = element(&mut extension)?;
-            // Whether the extension is critical may stand before it.
-            while value.0 != OCTET_STRING {
-                value = element(&mut extension)?;
-            }
-            let (mut all, _) = inner(value.1, SEQUENCE)?;
-            while !all.is_empty() {
-                let (tag, name) = element(&mut all)?;
-                if TEXT_NAMES.contains(&tag) {
-                    add(name);
-                }
-            }
-        }
-    }
-    Some(names)
-}
-
-/// The content of the element at the beginning, and what follows it.
-fn inner(mut bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let content = take(&mut bytes, tag)?;
-    Some((content, bytes))
-}
-
-fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    element(bytes).filter(|(found, _)| *found == tag).map(|(_, content)| content)
-}
-
-/// Takes an element (X.690, 8.1) off the beginning: its tag and content.
-fn element<'a>(bytes: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
-    let (&[tag, first], mut rest) = bytes.split_first_chunk::<2>()?;
-    let length = if first < 0x80 {
-        usize::from(first)
-    } else {
-        let (digits, after) =
-            rest.split_at_checked(usize::from(first & 0x7f)).filter(|(d, _)| d.len() <= 3)?;
-        rest = after;
-        digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit))
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    *bytes = rest;
-    Some((tag, content))
+    Some(names.into_iter().filter(|name| !name.is_empty()).take(NAMES_MAX).map(str::to_owned).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SEQUENCE: u8 = 0x30;
+    const SET: u8 = 0x31;
+    const OBJECT_ID: u8 = 0x06;
+    const OCTET_STRING: u8 = 0x04;
+    const VERSION: u8 = 0xa0;
+    const EXTENSIONS: u8 = 0xa3;
+    const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+    const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 
     fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
@@ -149,6 +67,7 @@ mod tests {
         [header, content].concat()
     }
 
+    /// Breaks RFC 5280 as real ones do: a long serial number, a date before 1970, an unreadable extension.
     fn certificate() -> Vec<u8> {
         let name = |id: &[u8], name: &str| {
             der(SET, &[&der(SEQUENCE, &[&der(OBJECT_ID, &[id]), &der(0x0c, &[name.as_bytes()])])])
@@ -165,17 +84,24 @@ mod tests {
             SEQUENCE,
             &[&extension(&[0x55, 0x1d, 0x0f], &[0; 300]), &extension(ALTERNATIVE_NAMES, &alternatives)],
         );
+        let (ed25519, bits) =
+            (der(SEQUENCE, &[&der(OBJECT_ID, &[&[0x2b, 0x65, 0x70]])]), der(3, &[&[0; 33]]));
         let fields = [
             der(VERSION, &[&[2, 1, 2]]),
-            der(2, &[&[7]]),
-            der(SEQUENCE, &[]),
+            der(2, &[&[0x87; 24]]),
+            ed25519.clone(),
             issuer,
-            der(SEQUENCE, &[]),
+            der(SEQUENCE, &[&der(0x17, &[b"691231230000Z"]), &der(0x18, &[b"21000301000000Z"])]),
             subject,
-            der(SEQUENCE, &[]),
+            der(SEQUENCE, &[&ed25519, &bits]),
             der(EXTENSIONS, &[&extensions]),
         ];
-        der(SEQUENCE, &[&der(SEQUENCE, &fields.each_ref().map(Vec::as_slice)), &der(SEQUENCE, &[])])
+        der(SEQUENCE, &[&der(SEQUENCE, &fields.each_ref().map(Vec::as_slice)), &ed25519, &bits])
+    }
+
+    #[test]
+    fn the_dates_are_found() {
+        assert_eq!(validity(&certificate()), Some(0..=4_107_542_400_000));
     }
 
     #[test]

@@ -7,6 +7,9 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
+use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_SIG_ED25519};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
+use x509_parser::public_key::PublicKey;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeysError {
@@ -77,41 +80,30 @@ fn from_jwk(jwk: &Value) -> Option<VerifyingKey> {
     Some(VerifyingKey { id, algorithm, jwk, ..VerifyingKey::default() })
 }
 
-/// Reads a SubjectPublicKeyInfo (RFC 5280, 4.1). DER gives each kind of key one layout.
+/// Converts a SubjectPublicKeyInfo (RFC 5280, 4.1).
 fn to_jwk(der: &[u8]) -> Option<Value> {
     let encoded = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
-    if let Some(x) = der.strip_prefix(ED25519) {
-        return Some(json!({ "kty": "OKP", "crv": "Ed25519", "x": encoded(x) }));
-    }
-    for (curve, head) in [("P-256", P256), ("P-384", P384)] {
-        if let Some(point) = der.strip_prefix(head) {
-            let (x, y) = point.split_at(point.len() / 2);
-            return Some(json!({ "kty": "EC", "crv": curve, "x": encoded(x), "y": encoded(y) }));
+    let (_, info) = SubjectPublicKeyInfo::from_der(der).ok().filter(|(rest, _)| rest.is_empty())?;
+    match info.parsed().ok()? {
+        PublicKey::RSA(key) => {
+            Some(json!({ "kty": "RSA", "n": encoded(key.modulus), "e": encoded(key.exponent) }))
         }
+        PublicKey::EC(point) => {
+            let id = info.algorithm.parameters.as_ref()?.as_oid().ok()?;
+            let curves = [(OID_EC_P256, "P-256"), (OID_NIST_EC_P384, "P-384")];
+            let (_, curve) = curves.into_iter().find(|(known, _)| *known == id)?;
+            // Only the uncompressed form has both coordinates.
+            let point = point.data().strip_prefix(&[4])?;
+            let (x, y) = point.split_at(point.len() / 2);
+            Some(json!({ "kty": "EC", "crv": curve, "x": encoded(x), "y": encoded(y) }))
+        }
+        PublicKey::Unknown(x) if info.algorithm.algorithm == OID_SIG_ED25519 => {
+            Some(json!({ "kty": "OKP", "crv": "Ed25519", "x": encoded(x) }))
+        }
+        _ => None,
     }
-    // A bit string with a sequence of two integers. From 2,048 bits on, its lengths take 2 bytes.
-    let [3, 0x82, _, _, 0, 0x30, 0x82, _, _, 2, 0x82, high, low, rest @ ..] =
-        der.get(4..)?.strip_prefix(RSA)?
-    else {
-        return None;
-    };
-    let (n, rest) = rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())?;
-    Some(json!({ "kty": "RSA", "n": encoded(n), "e": encoded(rest.get(2..)?) }))
 }
 
-/// The bytes before the key itself (RFC 8410, RFC 5480).
-const ED25519: &[u8] = &[0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
-const P256: &[u8] = &[
-    0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86,
-    0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00, 0x04,
-];
-const P384: &[u8] = &[
-    0x30, 0x76, 0x30, 0x10, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x05, 0x2b, 0x81,
-    0x04, 0x00, 0x22, 0x03, 0x62, 0x00, 0x04,
-];
-/// The algorithm identifier (RFC 3279).
-const RSA: &[u8] =
-    &[0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
 /// Keys of one issuer.
 const KEYS_MAX: usize = 16;
 const ID_BYTES_MAX: usize = 256;

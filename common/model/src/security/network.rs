@@ -1,5 +1,6 @@
 //! Networks in CIDR notation.
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -9,10 +10,7 @@ use std::str::FromStr;
 /// IPv4.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Network {
-    address: IpAddr,
-    bits: u8,
-}
+pub struct Network(IpNet);
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0:?} is no network; write an address and a number of bits, for example 10.0.0.0/8")]
@@ -20,22 +18,12 @@ pub struct NetworkError(String);
 
 impl Network {
     /// How many leading bits count: of several that match, the longest is the most specific.
-    pub const fn bits(&self) -> u8 {
-        self.bits
+    pub fn bits(&self) -> u8 {
+        self.0.prefix_len()
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                own.to_bits().checked_shr(32 - u32::from(self.bits)).unwrap_or(0)
-                    == other.to_bits().checked_shr(32 - u32::from(self.bits)).unwrap_or(0)
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                own.to_bits().checked_shr(128 - u32::from(self.bits)).unwrap_or(0)
-                    == other.to_bits().checked_shr(128 - u32::from(self.bits)).unwrap_or(0)
-            }
-            _ => false,
-        }
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -46,10 +34,10 @@ impl FromStr for Network {
     fn from_str(text: &str) -> Result<Self, NetworkError> {
         let error = || NetworkError(text.chars().take(64).collect());
         let (address, bits) = text.split_once('/').map_or((text, None), |(at, bits)| (at, Some(bits)));
+        // The parser of `ipnet` would accept leading zeros, which other programs read as octal.
         let address: IpAddr = address.parse().map_err(|_| error())?;
-        let bits_max = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(bits_max), str::parse).map_err(|_| error())?;
-        if bits <= bits_max { Ok(Self { address, bits }) } else { Err(error()) }
+        let Some(bits) = bits else { return Ok(Self(address.into())) };
+        bits.parse().ok().and_then(|bits| IpNet::new(address, bits).ok()).map(Self).ok_or_else(error)
     }
 }
 
@@ -69,7 +57,7 @@ impl From<Network> for String {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
+        write!(f, "{}", self.0)
     }
 }
 
@@ -95,7 +83,8 @@ mod tests {
 
     #[test]
     fn what_is_no_network_is_refused() {
-        for bad in ["", "10.0.0.0/33", "10.0.0/8", "::/129", "a/8", "10.0.0.0/", "10.0.0.0/-1"] {
+        for bad in ["", "10.0.0.0/33", "10.0.0/8", "::/129", "a/8", "10.0.0.0/", "10.0.0.0/-1", "010.0.0.0/8"]
+        {
             assert!(bad.parse::<Network>().is_err(), "{bad}");
         }
     }

@@ -1,6 +1,7 @@
 //! JSON Web Tokens (RFC 7519): the tickets of this cluster, and bearer tokens that others sign.
 //!
-//! The key decides how a token is verified. What the token says of its algorithm must agree.
+//! The key decides how a token is verified; the token's `alg` must agree. All cryptography is ring's. The JWT
+//! crates need another backend, or refuse tokens with the algorithm `Ed25519`.
 
 use super::object::VerifyingKey;
 use base64::Engine;
@@ -18,11 +19,11 @@ use serde_json::{Value, json};
 pub const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// The order by which a shard asks for the current keys of the issuer in its argument.
 pub const REFRESH_KEYS: &str = "issuer.refresh";
-/// How far the clock of who signed it may be ahead.
+/// How far the issuer's clock may be ahead.
 const LEEWAY_MS: u64 = 60_000;
 const GROUPS_MAX: usize = 256;
 
-/// What a token says. Times are milliseconds since 1970-01-01 UTC.
+/// The claims of a token. Times are milliseconds since 1970-01-01 UTC.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Claims {
     /// Empty for tickets of this cluster.
@@ -39,7 +40,7 @@ pub struct Claims {
     pub client: String,
 }
 
-/// Why a token does not count. The texts are for logs of this node only.
+/// Why a token was rejected. The texts are for logs of this node only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TokenError {
     #[error("it is no token")]
@@ -138,7 +139,7 @@ pub fn is_token(text: &str) -> bool {
 /// Verifies a token for a realm whose keys these are.
 ///
 /// # Errors
-/// The token does not count.
+/// The token is rejected.
 pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> Result<Claims, TokenError> {
     verify_whole(token, keys, realm, unix_ms).map(|(claims, _)| claims)
 }
@@ -146,7 +147,7 @@ pub fn verify(token: &str, keys: &[VerifyingKey], realm: &str, unix_ms: u64) -> 
 /// As [`verify`], and returns all claims as JSON too.
 ///
 /// # Errors
-/// The token does not count.
+/// The token is rejected.
 pub fn verify_whole(
     token: &str,
     keys: &[VerifyingKey],

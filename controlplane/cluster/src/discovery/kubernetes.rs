@@ -7,6 +7,7 @@
 use crate::swim::SEEDS_MAX;
 use http::{Method, StatusCode, header};
 use http_client::{Connection, Request, Tls};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -144,7 +145,7 @@ impl Api {
         );
         if !rest.is_empty() {
             path.push_str("&continue=");
-            rest.bytes().for_each(|byte| push_escaped(&mut path, byte));
+            path.extend(percent_encode(rest.as_bytes(), ESCAPED));
         }
         let request = http_client::request(Method::GET, &format!("{}:{}", self.host, self.port), &path)
             .header(header::AUTHORIZATION, format!("Bearer {token}"))
@@ -219,12 +220,7 @@ fn endpoints(list: SliceList, port: u16) -> impl Iterator<Item = SocketAddr> {
 }
 
 /// As in the query of a URL (RFC 3986, 2.1 and 2.3).
-fn push_escaped(url: &mut String, byte: u8) {
-    match byte {
-        b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'.' | b'_' | b'~' => url.push(byte.into()),
-        _ => url.push_str(&format!("%{byte:02X}")),
-    }
-}
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Where a pod has its service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

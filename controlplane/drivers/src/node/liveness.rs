@@ -98,7 +98,7 @@ mod tests {
         let mut liveness = liveness(start);
         for second in 1..10 {
             let now = start + ms(1_000 * second);
-            assert_eq!(run(&mut liveness, now + ms(700)), []);
+            assert_eq!(run(&mut liveness, now + ms(700)), [start; 0]);
             // A busy machine: reports are late by most of a second.
             [S0, S1].into_iter().for_each(|shard| liveness.heard(now + ms(700), shard, true));
         }
@@ -113,7 +113,7 @@ mod tests {
         liveness.heard(second, S0, true);
         assert_eq!(run(&mut liveness, third), [start + SILENCE_MAX]);
         assert_eq!(liveness.stalled, ShardSet::one(S1));
-        assert_eq!(run(&mut liveness, start + ms(9_000)), [], "said once");
+        assert_eq!(run(&mut liveness, start + ms(9_000)), [start; 0], "said once");
         assert_eq!(liveness.stalled.len(), 2);
         [S0, S1].into_iter().for_each(|shard| liveness.heard(start + ms(9_000), shard, false));
         assert!(liveness.stalled.is_empty());

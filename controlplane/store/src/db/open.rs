@@ -143,7 +143,7 @@ pub fn scan(
                 scan.objects.push(object);
             }
             other => {
-                let place: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+                let place = base::hex::encode(key);
                 let reason =
                     other.err().map_or("it is another object's".to_owned(), |error| error.to_string());
                 error!(place, reason, "a damaged record is not served");

@@ -10,6 +10,7 @@ use crate::hlc::Hlc;
 use crate::record::Object;
 use crate::replica::hashtree::{bucket_of, shard_of};
 use crate::replica::horizon::Stamps;
+use base::hex;
 use base::ids::NodeId;
 use serde_json::json;
 use std::ops::ControlFlow;
@@ -65,14 +66,10 @@ fn line(object: &Object, record: &[u8]) -> String {
         "key": object.key,
         "stamp_ms": object.last().wall_ms(),
         "deleted": used.is_none(),
-        "value": used.as_deref().map(hex),
-        "record": hex(record),
+        "value": used.as_deref().map(hex::encode),
+        "record": hex::encode(record),
     });
     format!("{line}\n")
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// A file is ended after so many bytes.
