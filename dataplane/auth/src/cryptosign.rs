@@ -2,6 +2,7 @@
 
 use super::scram::TLS_EXPORTER;
 use super::values::Hello;
+use base::hex;
 use codec::wamp::OwnedValue;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
@@ -13,7 +14,8 @@ pub(super) fn challenge(hello: &Hello, random: [u8; 32]) -> ([u8; 32], OwnedValu
     let binding = if exporter.is_some() { TLS_EXPORTER.into() } else { OwnedValue::Null };
     let mut message = random;
     message.iter_mut().zip(exporter.unwrap_or_default()).for_each(|(byte, id)| *byte ^= id);
-    let extra: [(&str, OwnedValue); 2] = [("challenge", hex(&random).into()), ("channel_binding", binding)];
+    let extra: [(&str, OwnedValue); 2] =
+        [("challenge", hex::encode(&random).into()), ("channel_binding", binding)];
     (message, OwnedValue::dict(extra))
 }
 
@@ -25,16 +27,9 @@ pub(super) fn verify(pubkey: &[u8; 32], message: &[u8; 32], signature: &str) -> 
     is_about && UnparsedPublicKey::new(&ED25519, pubkey).verify(message, signature).is_ok()
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Reads at most a signature and what it signs.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let pairs = text.as_bytes().chunks(2);
-    let is_right = text.len() <= 192 && text.len().is_multiple_of(2);
-    is_right.then(|| pairs.map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?)).collect()).flatten()
+    if text.len() <= 192 { hex::decode(text) } else { None }
 }
 
 #[cfg(test)]

@@ -8,11 +8,12 @@
 //! Invariants: it is never asked about a stored user, and cannot give a session the name of one. A client
 //! that it refuses is still challenged where the method has a challenge.
 
-use super::cryptosign::{self, hex};
+use super::cryptosign;
 use super::principal::Principal;
 use super::scram::{Dialect, Exchange};
 use super::values::{Admitted, Challenge, Decision, Hello, Outcome, Proof, Question, Refusal, Task};
 use super::{Auth, LIMITED, Now, cra, is_name, made_up, sources};
+use base::hex;
 use codec::wamp::{OwnedValue, Serializer};
 use identity::Evidence;
 use identity::{AdmittedUser, GroupSource};
@@ -324,7 +325,8 @@ fn details(hello: &Hello, method: Method, ticket: Option<&str>) -> Option<Vec<(S
 
 fn describe(certificate: &[u8]) -> OwnedValue {
     let fingerprint = |algorithm| {
-        let pairs: Vec<_> = digest::digest(algorithm, certificate).as_ref().chunks(1).map(hex).collect();
+        let pairs: Vec<_> =
+            digest::digest(algorithm, certificate).as_ref().chunks(1).map(hex::encode).collect();
         OwnedValue::from(pairs.join(":").to_uppercase())
     };
     OwnedValue::dict([

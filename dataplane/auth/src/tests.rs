@@ -208,7 +208,7 @@ fn sign(extra: &OwnedValue, challenge: &Challenge, password: &str) -> String {
             } else {
                 Ed25519KeyPair::from_seed_unchecked(&[8; 32]).unwrap()
             };
-            key.sign(message).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+            base::hex::encode(key.sign(message).as_ref())
         }
     }
 }
