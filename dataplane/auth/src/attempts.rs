@@ -11,6 +11,7 @@
 //! - Tokens and keys cannot be guessed. Their failures have a bucket that applies to failures only.
 
 use super::expiring::Expiring;
+use base::leaky_bucket::LeakyBucket;
 use foldhash::fast::RandomState;
 use identity::network;
 use model::config::Logins;
@@ -170,12 +171,12 @@ impl Attempts {
     }
 
     fn is_full(&self, now_us: u64, Bucket { key, cost_us }: Bucket) -> bool {
-        self.buckets.until(key).saturating_sub(now_us) + cost_us > MINUTE_US
+        LeakyBucket { empty_at: self.buckets.until(key) }.try_charge(now_us, cost_us, MINUTE_US).is_none()
     }
 
     fn fill(&mut self, now_us: u64, Bucket { key, cost_us }: Bucket) {
-        let until_us = self.buckets.until(key).max(now_us) + cost_us;
-        self.buckets.set(key, until_us.min(now_us + MINUTE_US));
+        let bucket = LeakyBucket { empty_at: self.buckets.until(key) }.charge(now_us, cost_us);
+        self.buckets.set(key, bucket.empty_at.min(now_us + MINUTE_US));
     }
 
     fn micros(&self, now: Instant) -> u64 {

@@ -7,6 +7,7 @@
 //! Invariant: a counter lives as long as a [`Place`] holds it, and until its requests have been paid for.
 
 use base::ids::RealmId;
+use base::leaky_bucket::LeakyBucket;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use std::hash::BuildHasher;
@@ -98,7 +99,7 @@ impl Place {
     /// Counts a request, unless it exceeds `rate` a second. Those of one second may come at once.
     pub fn spend(&self, now_ns: u64, rate: u32) -> bool {
         let Some(cost_ns) = SECOND_NS.checked_div(rate.into()) else { return true };
-        let pay = |until: u64| Some(until.max(now_ns) + cost_ns).filter(|until| *until <= now_ns + SECOND_NS);
+        let pay = |empty_at| Some(LeakyBucket { empty_at }.try_charge(now_ns, cost_ns, SECOND_NS)?.empty_at);
         self.counter.paid_until_ns.fetch_update(Relaxed, Relaxed, pay).is_ok()
     }
 
