@@ -10,6 +10,7 @@ use crate::relay::output::{Dial, Output};
 use crate::relay::{
     BACKOFF_MAX, BACKOFF_MIN, FIRST_HOLD_TIME, FIRST_PAUSE_MAX, HANDSHAKE_TIME_MAX, HOLD_TIME, Loss, Relay,
 };
+use base::backoff::Backoff;
 use base::ids::BootEpoch;
 use base::uri::wamp;
 use bytes::Bytes;
@@ -197,7 +198,7 @@ impl Relay {
         self.log_fault(core, at, reason);
         let Some(lane) = self.lanes[at].as_mut() else { return };
         let pause_max = if lane.is_new && lane.holds(core.now) { FIRST_PAUSE_MAX } else { BACKOFF_MAX };
-        let pause = (BACKOFF_MIN * 2u32.pow(lane.failures.min(10))).min(pause_max);
+        let pause = Backoff { first: BACKOFF_MIN, max: pause_max }.pause(lane.failures);
         let until = core.now + pause + pause.mul_f64(core.rng.f64() / 2.0);
         lane.failures += 1;
         lane.state = LaneState::Waiting { until };
