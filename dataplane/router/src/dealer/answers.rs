@@ -157,8 +157,8 @@ impl Dealer {
             let session = self.party(slot).session;
             self.streams.remove(&(session, request));
         }
-        if let Some(deadline) = call.deadline {
-            self.deadlines.remove(&deadline);
+        if let Some((at, token)) = call.deadline {
+            self.deadlines.remove(at, token);
         }
         if call.terms.is(Terms::PROGRESS) {
             self.party(slot).put_unfinished(request);

@@ -143,7 +143,7 @@ impl Dealer {
         let wanted = if timeout_ms == 0 { limits.call_timeout } else { wanted };
         let time = wanted.min(limits.call_timeout_max);
         let deadline = (core.now + time, core.token());
-        self.deadlines.insert(deadline, (caller, time));
+        self.deadlines.insert_with(deadline.0, deadline.1, (caller, time));
         Some(deadline)
     }
 
@@ -183,25 +183,23 @@ impl Dealer {
         change: impl FnOnce((Instant, Duration)) -> (Instant, Duration),
     ) {
         let Some(old) = self.party(slot).calls.get(&request).and_then(|call| call.deadline) else { return };
-        let Some((caller, time)) = self.deadlines.remove(&old) else { return };
+        let Some((caller, time)) = self.deadlines.remove(old.0, old.1) else { return };
         let (at, time) = change((old.0, time));
         let new = (at, old.1);
-        self.deadlines.insert(new, (caller, time));
+        self.deadlines.insert_with(at, old.1, (caller, time));
         if let Some(call) = self.party(slot).calls.get_mut(&request) {
             call.deadline = Some(new);
         }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first_key_value().map(|((at, _), _)| *at)
+        self.deadlines.earliest()
     }
 
     pub fn end_late_calls(&mut self, cx: &mut Context<impl Clients>) {
         while !cx.core.budget.is_spent() {
             cx.core.budget.spend(END_CALL_NS);
-            let due = self.deadlines.first_entry().filter(|entry| entry.key().0 <= cx.core.now);
-            let Some(entry) = due else { return };
-            let (_, (caller, _)) = entry.remove_entry();
+            let Some((_, (caller, _))) = self.deadlines.pop_due(cx.core.now) else { return };
             if self.party_of(caller.owner).is_none() {
                 continue;
             }

@@ -72,8 +72,8 @@ impl Dealer {
             LostCalls::Caller(owner, left) => {
                 let Some((request, call)) = left.next() else { return false };
                 self.open -= 1;
-                if let Some(deadline) = call.deadline {
-                    self.deadlines.remove(&deadline);
+                if let Some((at, token)) = call.deadline {
+                    self.deadlines.remove(at, token);
                 }
                 self.cancel_lost(cx, call.route, Caller { owner: *owner, request });
             }

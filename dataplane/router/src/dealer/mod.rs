@@ -30,6 +30,7 @@ use crate::routes::spread::RouteAcks;
 use crate::values::details::KeptDetails;
 use crate::values::options::RegisterOptions;
 use crate::values::{Abilities, Route};
+use base::deadlines::Deadlines;
 use base::ids::{Match, RealmId, RouteKind, ShardId};
 use base::pattern::PatternMap;
 use by_request::ByRequest;
@@ -47,7 +48,7 @@ use register::Awaited;
 use shared::Shared;
 use shared::kept::CallCopy;
 use slab::Slab;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 #[derive(Debug)]
@@ -69,7 +70,7 @@ pub struct Dealer {
     /// Routes of calls from other shards that are open or held here.
     foreign: HashMap<Caller, Route, RandomState>,
     /// Timeouts by deadline and token: the call, and the time that a progressive result adds.
-    deadlines: BTreeMap<(Instant, u64), (Caller, Duration)>,
+    deadlines: Deadlines<u64, Instant, (Caller, Duration)>,
     /// Registrations and unregistrations that wait for other shards, by token.
     awaited: IdMap<Awaited>,
     leaving: Leaving,
@@ -203,7 +204,7 @@ impl Dealer {
             held_bytes: 0,
             open: 0,
             foreign: HashMap::with_hasher(hasher.clone()),
-            deadlines: BTreeMap::new(),
+            deadlines: Deadlines::default(),
             awaited: HashMap::with_hasher(hasher.clone()),
             leaving: Leaving::default(),
             lost: VecDeque::new(),
