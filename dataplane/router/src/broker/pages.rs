@@ -20,6 +20,7 @@ use crate::mesh::{Item, Owner};
 use crate::values::Published;
 use crate::values::delivery::{Delivery, Receiver, Source};
 use crate::values::extra::Extra;
+use base::deadlines::Deadlines;
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
@@ -32,7 +33,7 @@ pub(super) struct Pages {
     /// By slot.
     lines: BTreeMap<u32, Line>,
     /// Readers that only wait for late values, by the end of that time.
-    lingering: BTreeSet<(Instant, u32, u32)>,
+    lingering: Deadlines<(u32, u32)>,
     /// Size of all `renewed` sets.
     renewed: usize,
     /// As a home shard: until when subscribers may wait for late values.
@@ -72,14 +73,14 @@ impl Pages {
         let reader = self.readers.remove(&(index, slot))?;
         self.renewed -= reader.renewed.len();
         if let Some(until) = reader.until {
-            self.lingering.remove(&(until, index, slot));
+            self.lingering.remove(until, (index, slot));
         }
         Some(reader)
     }
 
     fn expire(&mut self, now: Instant) {
         for _ in 0..EXPIRED_MAX {
-            let Some(&(_, index, slot)) = self.lingering.first().filter(|first| first.0 <= now) else {
+            let Some(&(index, slot)) = self.lingering.peek_due(now) else {
                 break;
             };
             self.remove(index, slot);
@@ -250,7 +251,7 @@ impl Broker {
             if reader.homes.is_empty() {
                 line.topics.pop_front();
                 let time = if cx.core.nodes.live().is_empty() { Duration::ZERO } else { LATE_TIME };
-                self.pages.lingering.insert((*reader.until.insert(cx.core.now + time), index, slot));
+                self.pages.lingering.insert(*reader.until.insert(cx.core.now + time), (index, slot));
             } else if after.is_empty() && line.round_bytes < ROUND_BYTES {
                 line.is_asking = true;
                 return self.ask_page(cx, slot, index);
