@@ -16,12 +16,13 @@ use crate::meta::query::{Op, Part, Query};
 use crate::meta::survey::Survey;
 use crate::meta::{Meta, events};
 use crate::sessions::SessionTable;
+use base::deadlines::Deadlines;
 use base::ids::{RealmId, ShardId, ShardSet};
 use codec::wamp::OwnedValue;
 use foldhash::fast::RandomState;
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// Time limit for a session's query.
@@ -85,19 +86,19 @@ pub(crate) struct Queries {
     pub(super) changes: IdMap<PendingChange>,
     /// For each subscription or registration that may be ending, the number of the change that decides.
     pub(crate) endings: HashMap<events::Key, u64, RandomState>,
-    deadlines: BTreeSet<(Instant, u64)>,
+    deadlines: Deadlines<u64>,
 }
 
 impl Queries {
     pub fn new(hasher: &RandomState) -> Self {
         let (open, changes) = (IdMap::with_hasher(hasher.clone()), IdMap::with_hasher(hasher.clone()));
         let endings = HashMap::with_hasher(hasher.clone());
-        Self { open, light: 0, changes, endings, deadlines: BTreeSet::new() }
+        Self { open, light: 0, changes, endings, deadlines: Deadlines::default() }
     }
 
     /// When to call [`Meta::end_late_queries`] next.
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at)
+        self.deadlines.earliest()
     }
 
     fn has_room(&self, asker: Asker, query: &Query) -> bool {
@@ -123,7 +124,7 @@ impl Queries {
     fn take(&mut self, token: u64) -> Option<OpenQuery> {
         let open = self.open.remove(&token)?;
         self.light -= usize::from(open.asker.is_light(&open.query));
-        self.deadlines.remove(&(open.deadline, token));
+        self.deadlines.remove(open.deadline, token);
         Some(open)
     }
 }
@@ -162,7 +163,7 @@ impl Meta {
         }
         let time = if matches!(asker, Asker::Node { .. }) { GUEST_QUERY_TIME } else { QUERY_TIME };
         let deadline = router.cx.core.now + if query.op.ends_many() { time + ENDING_TIME } else { time };
-        self.queries.deadlines.insert((deadline, token));
+        self.queries.deadlines.insert(deadline, token);
         self.queries.light += usize::from(asker.is_light(&query));
         self.queries.open.insert(token, OpenQuery { asker, query, part, shards, nodes, deadline });
         Some(token)
@@ -331,9 +332,7 @@ impl Meta {
 
     /// Answers queries whose time is up with the parts that have arrived.
     pub fn end_late_queries(&mut self, router: &mut Router<impl SessionTable>) {
-        while let Some((at, token)) = self.queries.deadlines.first().copied()
-            && at <= router.cx.core.now
-        {
+        while let Some(&token) = self.queries.deadlines.peek_due(router.cx.core.now) {
             if let Some(open) = self.queries.open.get_mut(&token) {
                 open.part.partial = true;
             }
