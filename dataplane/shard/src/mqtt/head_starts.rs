@@ -4,13 +4,14 @@
 //! Invariant: each entry has one end, at most [`STORING_TIME_MAX`] after it last began.
 
 use crate::mqtt::client_ids::Name;
-use std::collections::{BTreeMap, BTreeSet};
+use base::deadlines::Deadlines;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct HeadStarts {
     by_name: BTreeMap<Name, HeadStart>,
-    ends: BTreeSet<(Instant, Name)>,
+    ends: Deadlines<Name>,
 }
 
 #[derive(Debug)]
@@ -38,8 +39,7 @@ impl HeadStarts {
 
     fn set_end(&mut self, name: Name, end: Instant) {
         let start = self.by_name.entry(name).or_insert(HeadStart { end, rounds: Vec::new() });
-        self.ends.remove(&(std::mem::replace(&mut start.end, end), name));
-        self.ends.insert((end, name));
+        self.ends.reschedule(name, Some(std::mem::replace(&mut start.end, end)), Some(end));
     }
 
     /// Lets a round wait for the will of a name. False: it need not.
@@ -49,13 +49,12 @@ impl HeadStarts {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.ends.first().map(|(end, _)| *end)
+        self.ends.earliest()
     }
 
     /// Removes a head start that is over. Returns its rounds.
     pub fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
-        self.deadline().filter(|end| *end <= now)?;
-        Some(self.by_name.remove(&self.ends.pop_first()?.1)?.rounds)
+        Some(self.by_name.remove(&self.ends.pop_due(now)?.0)?.rounds)
     }
 }
 
