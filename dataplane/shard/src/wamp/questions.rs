@@ -5,12 +5,13 @@
 use crate::wamp::Sessions;
 use crate::wamp::gates::Verdict;
 use auth::values::{Challenge, Decision, Question, Step};
+use base::deadlines::Deadlines;
 use base::ids::RealmId;
 use base::log_limiter::LogLimiter;
 use base::uri::wamp;
 use model::metrics::Counter;
 use router::core::text::shown;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The open questions of a shard, for each slot at most one about a login and one about a request.
@@ -19,7 +20,7 @@ pub(crate) struct Questions {
     open: BTreeMap<u64, Open>,
     by_slot: BTreeMap<(u32, bool), u64>,
     /// When each is due, with its token.
-    timers: BTreeSet<(Instant, u64)>,
+    timers: Deadlines<u64>,
     log_limiter: LogLimiter<1>,
 }
 
@@ -36,7 +37,7 @@ struct Open {
 
 impl Questions {
     pub fn deadline(&self) -> Option<Instant> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.earliest()
     }
 
     pub fn len(&self) -> usize {
@@ -45,14 +46,14 @@ impl Questions {
 
     fn insert(&mut self, token: u64, open: Open) {
         self.by_slot.insert((open.slot, open.login.is_some()), token);
-        self.timers.insert((open.due, token));
+        self.timers.insert(open.due, token);
         self.open.insert(token, open);
     }
 
     fn remove(&mut self, token: u64) -> Option<Open> {
         let open = self.open.remove(&token)?;
         self.by_slot.remove(&(open.slot, open.login.is_some()));
-        self.timers.remove(&(open.due, token));
+        self.timers.remove(open.due, token);
         Some(open)
     }
 }
@@ -98,12 +99,12 @@ impl Sessions {
         while !self.router.cx.core.budget.is_spent() && self.has_decisions() {
             self.router.cx.core.budget.spend(DECISION_NS);
             let now = self.router.cx.core.now;
-            let (token, answer) = match (self.router.dealer.own.take_answer(), self.questions.timers.first())
-            {
-                (Some((token, answer)), _) => (token, Some(answer)),
-                (None, Some((_, token))) => (*token, None),
-                (None, None) => return,
-            };
+            let (token, answer) =
+                match (self.router.dealer.own.take_answer(), self.questions.timers.peek_due(now)) {
+                    (Some((token, answer)), _) => (token, Some(answer)),
+                    (None, Some(token)) => (*token, None),
+                    (None, None) => return,
+                };
             let Some(open) = self.questions.remove(token) else { continue };
             match answer {
                 Some(Ok(value)) if open.login.is_none() && Verdict::read(&value) == Verdict::Failed => {

@@ -7,6 +7,7 @@ use crate::wamp::Sessions;
 use crate::wamp::authenticating::client;
 use crate::wamp::endings::GOODBYE_TIME;
 use auth::values::{Hello, LoginRules, Outcome, Proof, Step, UserChanges};
+use base::deadlines::Deadlines;
 use base::ids::RealmId;
 use base::uri::wamp;
 use certificates::Certificates;
@@ -19,7 +20,7 @@ use router::mesh::Caller;
 use router::meta::Meta;
 use router::meta::procedures::{Arguments, Refused, refuse};
 use router::meta::query::Part;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const LOOK_NS: usize = 300;
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     /// When sessions end, in milliseconds since 1970-01-01 UTC, and their ids.
-    expiries: BTreeSet<(u64, u64)>,
+    expiries: Deadlines<u64, u64>,
     /// Changes that sessions still have to follow.
     changes: VecDeque<Following>,
     /// Calls of `wamp.session.renew_token` whose token is being checked, by session.
@@ -66,7 +67,7 @@ impl Sessions {
         let (id, realm, identity) = (session.id, session.realm, session.identity.clone());
         if let Some(user) = &identity.user {
             self.router.cx.clients.users.insert((self.user_key(realm, &identity.authid), id));
-            self.users.expiries.extend(user.expires_ms.map(|at| (at, id)));
+            self.users.expiries.reschedule(id, None, user.expires_ms);
         }
     }
 
@@ -78,7 +79,7 @@ impl Sessions {
             self.router.cx.clients.users.remove(&(key, session.id));
             self.users.renewals.remove(&session.id);
             if let Some(at) = user.expires_ms {
-                self.users.expiries.remove(&(at, session.id));
+                self.users.expiries.remove(at, session.id);
             }
         }
     }
@@ -219,16 +220,14 @@ impl Sessions {
     pub(crate) fn renew_user(&mut self, slot: u32, user: AdmittedUser) {
         let session = self.router.cx.clients.session(slot);
         let id = session.id;
-        if let Some(before) = session.identity.user.as_ref().and_then(|user| user.expires_ms) {
-            self.users.expiries.remove(&(before, id));
-        }
-        self.users.expiries.extend(user.expires_ms.map(|at| (at, id)));
+        let before = session.identity.user.as_ref().and_then(|user| user.expires_ms);
+        self.users.expiries.reschedule(id, before, user.expires_ms);
         self.set_identity(slot, Rc::new(Identity::of_user(user)));
     }
 
     /// When the next login expires.
     pub(crate) fn next_expiry(&self) -> Option<Instant> {
-        let (at, _) = self.users.expiries.first()?;
+        let at = self.users.expiries.earliest()?;
         let core = &self.router.cx.core;
         Some(core.now + Duration::from_millis(at.saturating_sub(core.unix_ms())))
     }
@@ -239,7 +238,7 @@ impl Sessions {
 
     pub(crate) fn end_expired_logins(&mut self) {
         while !self.router.cx.core.budget.is_spent() && self.has_expired_logins() {
-            let Some((_, id)) = self.users.expiries.pop_first() else { return };
+            let Some((id, ())) = self.users.expiries.pop_due(u64::MAX) else { return };
             if let Some(&slot) = self.router.cx.clients.ids.get(&id) {
                 self.end_login(
                     slot,

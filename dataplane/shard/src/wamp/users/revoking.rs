@@ -115,10 +115,7 @@ impl Sessions {
         else {
             return;
         };
-        if let Some(before) = user.expires_ms.replace(at_ms) {
-            self.users.expiries.remove(&(before, session.id));
-        }
-        self.users.expiries.insert((at_ms, session.id));
+        self.users.expiries.reschedule(session.id, user.expires_ms.replace(at_ms), Some(at_ms));
         self.set_identity(slot, Rc::new(identity));
     }
 }
