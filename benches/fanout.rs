@@ -13,8 +13,8 @@ use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Payload, Serializer};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use dataplane::shard::{ConnId, Shard};
 use rig::bench::{SERIALIZER, args, config, connect_with, frame, frame_with, is_measured, receive, shard};
+use shard::{ConnId, Shard};
 use std::time::{Duration, Instant};
 
 /// The framing and serializer of most clients.

@@ -10,8 +10,6 @@ use base::ids::{BootEpoch, NodeId};
 use benchkit::cpu_time::cpu_time;
 use codec::wamp::message::code;
 use codec::wamp::{Payload, encode};
-use dataplane::feed::{FeedDown, FeedUp};
-use dataplane::shard::{ConnId, Machine, Output, RelayConfig, Shard};
 use model::config::Config;
 use model::keys::ClusterKeys;
 use model::noise::{Entropy, Purpose, Terms};
@@ -19,6 +17,8 @@ use model::uplink::{Claim, Peer, RouteChange};
 use rig::bench::{
     ID_PLACEHOLDER, Numbered, PAYLOAD_BYTES, SERIALIZER, args, config, connect, frame, is_measured, median,
 };
+use shard::feed::{FeedDown, FeedUp};
+use shard::{ConnId, Machine, Output, RelayConfig, Shard};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 

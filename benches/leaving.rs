@@ -10,10 +10,10 @@ use benchkit::cpu_time::cpu_time;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload};
-use dataplane::feed::FeedDown;
-use dataplane::shard::{ConnId, Machine, Output, Shard};
 use model::config::Config;
 use rig::bench::{SERIALIZER, config, connect, frame, is_measured};
+use shard::feed::FeedDown;
+use shard::{ConnId, Machine, Output, Shard};
 use std::time::{Duration, Instant};
 
 const FULL: usize = 10_000;

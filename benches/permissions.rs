@@ -9,12 +9,12 @@ use benchkit::cpu_time::cpu_time;
 use codec::wamp::Payload;
 use codec::wamp::encode;
 use codec::wamp::message::code;
-use dataplane::feed::{FeedDown, RealmPolicy};
-use dataplane::shard::{ConnId, Machine, Shard};
 use model::security::{Grant, Group, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
+use shard::feed::{FeedDown, RealmPolicy};
+use shard::{ConnId, Machine, Shard};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

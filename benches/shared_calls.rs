@@ -13,11 +13,11 @@ use benchkit::cpu_time::cpu_time;
 use codec::wamp::Payload;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
-use dataplane::shard::{ConnId, Shard};
 use model::share::Invoke;
 use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
+use shard::{ConnId, Shard};
 use std::time::Instant;
 
 const CALLEES: u32 = 1_000;

@@ -6,11 +6,11 @@
 use cluster::discovery::kubernetes::Api;
 use dataplane::cpus::{self, Placement};
 use dataplane::io::Features;
-use dataplane::secrets::{ListenerTls, SecretError, Secrets};
 use local::tls::{AdminTls, Validity};
 use model::config::{Config, Discovery};
 use model::process::chain;
 use rustix::fs::{Access, access};
+use shard::secrets::{ListenerTls, SecretError, Secrets};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;

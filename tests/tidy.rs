@@ -240,7 +240,8 @@ fn files_stay_small() {
 #[test]
 fn lines_fit() {
     let mut long = vec![];
-    for source in sources().iter().filter(|source| !source.is_in("tests") && !source.is_in("dataplane/tests"))
+    for source in
+        sources().iter().filter(|source| !source.is_in("tests") && !source.is_in("dataplane/shard/tests"))
     {
         let lines = source.text.lines().enumerate().filter(|(_, line)| line.chars().count() > COLUMNS_MAX);
         long.extend(lines.map(|(index, _)| format!("{}:{}", source.path, index + 1)));

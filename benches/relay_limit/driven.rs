@@ -2,12 +2,12 @@
 
 use base::ids::{BootEpoch, ShardId, ShardSet};
 use benchkit::hub::Hub;
-use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::io::{Accepting, Features, Plan, Waker, spawn_machines};
-use dataplane::secrets::ListenerTls;
-use dataplane::shard::{ConnId, Flow, Machine, Origin, Output, Segment, SendBuf};
 use model::config::{Config, Listener, Transport};
 use model::metrics::Metrics;
+use shard::feed::{FeedDown, FeedUp};
+use shard::secrets::ListenerTls;
+use shard::{ConnId, Flow, Machine, Origin, Output, Segment, SendBuf};
 use std::collections::VecDeque;
 use std::error::Error;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@
 //!                │ claims (feed)            ▲ snapshots (feed)
 //! ```
 //! Only `io` uses io-uring and the async runtime. A [`shard::Shard`] does no IO: it takes input and the time,
-//! and returns outputs. Shards share no state; they exchange [`mesh`] batches.
+//! and returns outputs. Shards share no state; they exchange [`router::mesh`] batches.
 
 pub mod boot;
 pub mod cpus;
@@ -15,6 +15,3 @@ mod reload;
 pub mod uplink;
 
 pub use boot::run;
-pub use router::mesh;
-pub use shard::{feed, secrets, usage};
-pub use {auth, shard};

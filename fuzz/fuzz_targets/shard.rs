@@ -7,8 +7,8 @@
 use arbitrary::{Arbitrary, Unstructured};
 use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
 use codec::wamp::{OwnedValue, Serializer};
-use dataplane::feed::FeedDown;
-use dataplane::shard::ShardConfig;
+use shard::feed::FeedDown;
+use shard::ShardConfig;
 use libfuzzer_sys::fuzz_target;
 use model::config::SlowPolicy;
 use model::metrics::Gauge;

@@ -6,10 +6,10 @@ use codec::mqtt::Version::{V5, V311};
 use codec::mqtt::{Connect, Message, Notice, Packet, Properties, Qos, Reason, Subscribe};
 use codec::transport::{Frame, FrameKind, Framer, Framing, Role, write_client_frame};
 use codec::wamp::Serializer::{self, MsgPack};
-use dataplane::shard::Vitals;
 use model::metrics::Counter;
 use rig::Rig;
 use rig::mqtt::{begin, decoded, encoded, pass, reasons, rig};
+use shard::Vitals;
 use std::net::Shutdown;
 use testkit::mqtt::{Client, hello};
 

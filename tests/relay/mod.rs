@@ -269,7 +269,7 @@ fn a_node_that_takes_nothing_costs_bounded_memory_and_no_local_traffic() {
     let deaf = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
     let mut peer = cluster.peer(1);
     peer.relay = deaf.local_addr().expect("an address").to_string();
-    cluster.feed(0, &dataplane::feed::FeedDown::Peers(vec![peer].into()));
+    cluster.feed(0, &shard::feed::FeedDown::Peers(vec![peer].into()));
     let (mut stream, _) = deaf.accept().expect("the node connects");
     answer_as(&mut stream, cluster.nodes[1].epoch);
 
@@ -323,7 +323,7 @@ fn a_silent_node_is_noticed_and_its_calls_end() {
     let deaf = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
     let mut peer = cluster.peer(1);
     peer.relay = deaf.local_addr().expect("an address").to_string();
-    cluster.feed(0, &dataplane::feed::FeedDown::Peers(vec![peer].into()));
+    cluster.feed(0, &shard::feed::FeedDown::Peers(vec![peer].into()));
     let (mut stream, _) = deaf.accept().expect("the node connects");
     answer_as(&mut stream, cluster.nodes[1].epoch);
     let begun = Instant::now();
@@ -398,7 +398,7 @@ fn a_certificate_of_another_authority_makes_no_node() {
 fn pem_files_that_do_not_fit_are_refused() {
     use testkit::planes::{OTHER_KEY, OWN_AUTHORITY, OWN_CERTIFICATE, OWN_KEY};
     let refused = |certificate, key, authority| {
-        dataplane::shard::TlsConfig::new(certificate, key, authority).err().map(|error| error.to_string())
+        shard::TlsConfig::new(certificate, key, authority).err().map(|error| error.to_string())
     };
     assert_eq!(refused(OWN_CERTIFICATE, OWN_KEY, OWN_AUTHORITY), None);
     for (certificate, key, authority) in [
@@ -418,7 +418,7 @@ fn a_drained_node_ends_its_sessions_first_and_then_its_relay() {
     cluster.wait_connected(&[0, 1]);
     let mut client = Client::connect_to(cluster.nodes[1].rawsocket, Wire::PLAIN).expect("a connection");
     client.hello("strict");
-    cluster.feed(1, &dataplane::feed::FeedDown::Drain);
+    cluster.feed(1, &shard::feed::FeedDown::Drain);
     assert_eq!(client.take("GOODBYE", |message| message[0] == 6)[2], "wamp.close.system_shutdown");
     assert!(cluster.gauge(0, Gauge::RelayConnections) >= 1, "the relay outlives the sessions");
     client.send(&json!([6, {}, "wamp.close.goodbye_and_out"]));

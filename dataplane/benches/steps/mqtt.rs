@@ -5,10 +5,10 @@ use base::ids::BootEpoch;
 use codec::mqtt::{
     Ack, Connect, Kind, Message, Options, Packet, Properties, Qos, RetainHandling, Subscribe, Version,
 };
-use dataplane::shard::{ConnId, Machine};
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
 use rig::bench::{self, config};
+use shard::{ConnId, Machine};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 

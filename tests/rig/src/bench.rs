@@ -6,10 +6,10 @@ use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_fram
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Serializer};
-use dataplane::feed::{FeedDown, SharedSnapshot};
-use dataplane::shard::{ConnId, Machine, Output, Shard, ShardConfig};
 use model::config::{Config, Listener, Transport};
 use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
+use shard::feed::{FeedDown, SharedSnapshot};
+use shard::{ConnId, Machine, Output, Shard, ShardConfig};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Instant;

@@ -2,10 +2,8 @@
 //! want.
 
 use super::shards::{self, Mesh};
+use auth::{Auth, Now, Reaction};
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use dataplane::auth::{Auth, Now, Reaction};
-use dataplane::feed::{FeedDown, FeedUp, SharedSnapshot};
-use dataplane::shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig};
 use model::config::Config;
 use model::keys::ClusterKeys;
 use model::metrics::{Gauge, Metrics};
@@ -13,6 +11,8 @@ use model::noise::{Entropy, Purpose, Terms};
 use model::share::Share;
 use model::snapshot::{Snapshot, Source, build};
 use model::uplink::{Claim, Peer, RetainedTopic, RouteChange};
+use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
+use shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;

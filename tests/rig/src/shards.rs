@@ -1,9 +1,9 @@
 //! The shards of one node: their configuration, and the queues between them.
 
 use base::ids::{BootEpoch, ShardId, ShardSet};
-use dataplane::mesh::Batch;
-use dataplane::shard::{ConnId, Machine, Output, Shard, ShardConfig};
 use model::config::{Config, Listener, Transport};
+use router::mesh::Batch;
+use shard::{ConnId, Machine, Output, Shard, ShardConfig};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

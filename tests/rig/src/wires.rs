@@ -1,7 +1,7 @@
 //! TCP connections between nodes, carried by hand.
 
 use super::node::Node;
-use dataplane::shard::{ConnId, Dial, Flow, Machine, Output, SendBuf};
+use shard::{ConnId, Dial, Flow, Machine, Output, SendBuf};
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;

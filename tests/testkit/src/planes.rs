@@ -3,16 +3,16 @@
 #![allow(dead_code, reason = "each user needs its own part")]
 
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use dataplane::feed::{FeedDown, FeedUp};
 use dataplane::io::{Features, Plan, ShardHandle, Waker, spawn_shards};
-use dataplane::secrets::ListenerTls;
-use dataplane::shard::{RelayConfig, TlsConfig};
 use model::config::{Config, Cores, Listener, Transport};
 use model::keys::ClusterKeys;
 use model::metrics::{Counter, Gauge, Metrics};
 use model::noise::{Entropy, Purpose, Terms};
 use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
 use model::uplink::{Claim, Peer, RouteChange};
+use shard::feed::{FeedDown, FeedUp};
+use shard::secrets::ListenerTls;
+use shard::{RelayConfig, TlsConfig};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

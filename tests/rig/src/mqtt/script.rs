@@ -7,8 +7,8 @@
 
 use crate::Rig;
 use codec::mqtt::{Connect, Frame, PACKET_BYTES_MAX, Packet, Version};
-use dataplane::shard::ShardConfig;
 use model::config::{Listener, Transport};
+use shard::ShardConfig;
 use std::time::Duration;
 
 pub const CLIENTS: u8 = 6;

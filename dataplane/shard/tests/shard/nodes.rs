@@ -5,12 +5,12 @@
 
 use crate::{HELLO, connect, frames, messages};
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SnapshotVersion};
-use dataplane::feed::FeedDown;
 use model::metrics::Counter;
 use model::snapshot::{Route, Source};
 use model::uplink::{Peer, RouteChange};
 use rig::node::snapshot;
 use rig::{Rig, realm, source};
+use shard::feed::FeedDown;
 use std::sync::Arc;
 use std::time::Duration;
 

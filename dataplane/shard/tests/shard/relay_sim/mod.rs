@@ -5,7 +5,7 @@
 //! any byte and nodes die: every call is still answered exactly once, order holds, and nothing is left
 //! behind.
 //!
-//! `RELAY_SEEDS=from..to cargo test -p dataplane --test shard relay_sim::` hunts.
+//! `RELAY_SEEDS=from..to cargo test -p shard --test shard relay_sim::` hunts.
 //! A failing seed is named and replays exactly.
 
 mod world;

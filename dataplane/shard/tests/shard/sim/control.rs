@@ -1,9 +1,9 @@
 //! A control plane reduced to its duty: it collects claims and publishes snapshots of them.
 
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, SnapshotVersion};
-use dataplane::feed::{FeedUp, SharedSnapshot};
 use model::snapshot::{Anonymous, Realm, Route, Snapshot, Source, build};
 use model::uplink::Claim;
+use shard::feed::{FeedUp, SharedSnapshot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -8,13 +8,13 @@ mod nodes;
 use super::places::{PLACES, Place, everywhere};
 use super::switches::{both, off, put_on};
 use super::{connect, connect_with, frames, messages};
-use dataplane::feed::FeedDown;
-use dataplane::shard::ShardConfig;
 use model::features::{Feature, FeatureSet};
 use model::metrics::Gauge;
 use model::rules::Bounds;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::ShardConfig;
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 const TOPIC: &str = "com.example.a";

@@ -1,7 +1,7 @@
 //! Where two peers of a history can sit.
 
-use dataplane::shard::ShardConfig;
 use rig::Rig;
+use shard::ShardConfig;
 use std::fmt;
 use std::time::Duration;
 

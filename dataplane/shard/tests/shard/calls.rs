@@ -4,9 +4,9 @@
 use super::places::{self, PLACES, Place, REALMS};
 use super::{connect, frames, hello, messages};
 use base::ids::{Match, RealmId, RouteKind, route_id};
-use dataplane::feed::FeedDown;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 /// Announces everything.

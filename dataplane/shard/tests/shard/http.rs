@@ -5,12 +5,12 @@ mod storm;
 
 use crate::places::everywhere;
 use crate::{HELLO, connect, frames, messages};
-use dataplane::feed::FeedDown;
-use dataplane::shard::{HttpConfig, ShardConfig};
 use model::config::Config;
 use model::metrics::Gauge;
 use model::noise::Entropy;
 use rig::Rig;
+use shard::feed::FeedDown;
+use shard::{HttpConfig, ShardConfig};
 use std::time::Duration;
 
 /// The rig's WebSocket listener, which serves HTTP too.

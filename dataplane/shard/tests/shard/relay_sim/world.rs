@@ -4,8 +4,6 @@ use base::ids::{Match, SnapshotVersion};
 use base::uri;
 use codec::transport::Framing;
 use codec::wamp::Serializer;
-use dataplane::feed::FeedDown;
-use dataplane::shard::{ConnId, Flow, Machine, Output, SendBuf, ShardConfig};
 use model::config::{SlowPolicy, SlowReceiver};
 use model::metrics::Counter;
 use model::snapshot::{Anonymous, Realm, Source};
@@ -13,6 +11,8 @@ use rig::client::{Client, Mark, Request};
 use rig::node::{self, Node};
 use rig::shards::conn_of;
 use rig::wires::{Wire, Wires};
+use shard::feed::FeedDown;
+use shard::{ConnId, Flow, Machine, Output, SendBuf, ShardConfig};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -515,8 +515,7 @@ impl World {
         self.settle();
         let open = |wire: &Wire| wire.ends.iter().any(|end| end.open);
         assert!(!self.wires.wires.iter().any(open), "every connection was closed");
-        let drained =
-            |node: &Node| !node.alive || node.shards.iter().all(dataplane::shard::Shard::is_drained);
+        let drained = |node: &Node| !node.alive || node.shards.iter().all(shard::Shard::is_drained);
         assert!(self.nodes.iter().all(drained));
     }
 }

@@ -6,12 +6,12 @@ mod chaos;
 use super::clients::World;
 use super::places::{PLACES, Place, REALMS, everywhere};
 use base::ids::SnapshotVersion;
-use dataplane::feed::FeedDown;
 use model::features::{FEATURES, Feature, FeatureSet};
 use model::rules::{ANONYMOUS, BOUNDS, Bound, Bounds, RoleRules, Rules};
 use model::snapshot::Delta;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::feed::FeedDown;
 use std::collections::BTreeSet;
 
 /// Announces everything.

@@ -4,13 +4,13 @@
 use super::places::{PLACES, Place, REALMS, everywhere};
 use super::{frames, join, messages};
 use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
-use dataplane::feed::FeedDown;
 use model::history::History;
 use model::metrics::{Counter, Gauge};
 use model::snapshot::Delta;
 use rig::node::snapshot;
 use rig::{Rig, realm, source};
 use serde_json::{Value, json};
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 const ROLES: &str =

@@ -2,10 +2,10 @@
 
 use super::places::Place;
 use super::{connect, frames, messages};
-use dataplane::shard::ShardConfig;
 use model::metrics::Gauge;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::ShardConfig;
 
 /// Clients that ask and answer, by name.
 pub struct World {

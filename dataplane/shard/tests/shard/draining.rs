@@ -7,9 +7,9 @@ use super::connect;
 use super::places::{PLACES, everywhere};
 use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
 use codec::wamp::Serializer;
-use dataplane::feed::FeedDown;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::feed::FeedDown;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

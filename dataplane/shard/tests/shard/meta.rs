@@ -5,9 +5,9 @@ use super::clients::World;
 use super::frames;
 use super::places::everywhere;
 use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
-use dataplane::feed::FeedDown;
 use model::snapshot::Delta;
 use serde_json::{Value, json};
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 fn sorted(mut list: Vec<u64>) -> Value {

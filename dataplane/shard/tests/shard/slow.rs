@@ -6,10 +6,10 @@ use super::places::{PLACES, everywhere};
 use super::{HELLO, connect, frames, messages};
 use codec::transport::{FrameKind, Framing, upgrade, write_client_frame};
 use codec::wamp::Serializer;
-use dataplane::shard::{Acknowledged, ShardConfig, Vitals};
 use model::metrics::Counter;
 use rig::Rig;
 use serde_json::{Value, json};
+use shard::{Acknowledged, ShardConfig, Vitals};
 use std::time::Duration;
 
 const WEBSOCKET: usize = 1;

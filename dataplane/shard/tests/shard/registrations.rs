@@ -7,8 +7,8 @@ use super::frames;
 use super::hall::{ABLE, Hall, PLAIN, Seats, apart, everywhere};
 use super::places::{PLACES, REALMS};
 use base::ids::{Match, RealmId};
-use dataplane::feed::FeedDown;
 use serde_json::Value;
+use shard::feed::FeedDown;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use super::super::places::{PLACES, everywhere};
 use super::{AFTER, Client, PROCEDURE, TOPIC, World, numbers};
 use crate::frames;
-use dataplane::shard::ShardConfig;
 use model::metrics::{Counter, Gauge};
 use serde_json::json;
+use shard::ShardConfig;
 use std::time::Duration;
 
 #[test]

@@ -4,7 +4,6 @@ use super::places::{PLACES, Place, REALMS, everywhere, named};
 use super::{connect, frames, messages};
 use base::ids::{Match, RealmId, RouteKind, SnapshotVersion, route_id};
 use base::uri::matches;
-use dataplane::feed::{FeedDown, RealmPolicy};
 use model::history::History;
 use model::metrics::Counter;
 use model::security::{
@@ -13,6 +12,7 @@ use model::security::{
 use model::snapshot::Delta;
 use rig::{Rig, realm};
 use serde_json::{Value, json};
+use shard::feed::{FeedDown, RealmPolicy};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

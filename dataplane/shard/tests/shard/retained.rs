@@ -3,9 +3,9 @@
 
 use super::places::{PLACES, Place, REALMS, everywhere};
 use super::{event, frames, join, messages};
-use dataplane::feed::FeedDown;
 use model::metrics::Gauge;
 use rig::{Rig, Store};
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 const ROLES: &str = r#"{"publisher":{},"subscriber":{}}"#;

@@ -184,7 +184,7 @@ fn paused_publisher(rig: &mut Rig, subscriber_shard: usize) -> (usize, usize) {
 }
 
 /// Less memory than one queue may hold.
-fn short_of_memory(config: &mut dataplane::shard::ShardConfig) {
+fn short_of_memory(config: &mut shard::ShardConfig) {
     config.memory_max = 100_000;
 }
 

@@ -6,7 +6,7 @@
 //! subscriptions, order holds. Checked at the end, when everything has come to rest: nothing was lost or sent
 //! twice, and what the shards hold is nothing.
 //!
-//! `SIM_SEEDS=from..to cargo test -p dataplane --test shard sim::` hunts.
+//! `SIM_SEEDS=from..to cargo test -p shard --test shard sim::` hunts.
 //! A failing seed is named and replays exactly.
 
 mod control;
