@@ -295,23 +295,9 @@ async fn serve(
     tokio::spawn(reload.clone().follow_signals(hang_ups));
     tokio::spawn(reload.clone().follow_tls_files());
     tokio::spawn(reload.clone().follow_data_planes(uplink_state.clone()));
-    tokio::spawn(orders.clone().serve_clients(keys));
-    let admin = Admin {
-        handle: handle.clone(),
-        store: store.clone(),
-        membership: membership.clone(),
-        coordination: coordination.clone(),
-        reload,
-        facts,
-        orders,
-        first,
-        operator,
-        passwords: Arc::default(),
-        console: Arc::default(),
-        loading: Arc::default(),
-        is_open,
-        origins,
-    };
+    tokio::spawn(admin::clients::serve_clients(orders.clone(), keys));
+    let admin =
+        Admin { membership: membership.clone(), reload, facts, orders, first, operator, is_open, origins };
     tokio::spawn(admin.serve(admin_listener));
     tokio::spawn(keep_versions(store, version_last.0));
     let events = handle.events();

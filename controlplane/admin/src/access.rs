@@ -3,73 +3,75 @@
 //! The node's own operator has a token too: the file `operator.token`, new at each start, which only the
 //! owner of the data folder can read.
 
-use crate::audit::Entry;
-use crate::pages::fail;
-use crate::{Admin, Client, guard, passwords, tokens};
+use crate::answer::fail;
+use crate::audit::{AuditLog, Entry};
+use crate::passwords::{self, Attempts};
+use crate::request::Client;
+use crate::{guard, tokens};
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use blake3::Hash;
+use drivers::io::driver::Handle;
+use drivers::reload::Facts;
 use local::clock::wall_us;
 use model::security::order::{ADMIN_REALM, Asker};
+use procedures::Need;
 use security::names::ANONYMOUS;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::Arc;
 
-/// The credentials that a route needs: see [`Need::describe`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Need {
-    Nothing,
-    Read,
-    /// The handler must keep the administrator of one realm to that realm.
-    ReadRealm,
-    Change,
-    /// The handler or procedure must check role and realm.
-    Token,
-    Operator,
+/// Checks the credentials of requests.
+#[derive(Clone)]
+pub struct Gate {
+    handle: Handle,
+    audit: AuditLog,
+    facts: Arc<Facts>,
+    /// The hash of the operator's token.
+    operator: Hash,
+    passwords: Arc<Attempts>,
+    is_open: bool,
+    origins: Arc<[String]>,
 }
 
-impl Need {
-    pub const fn describe(self) -> &'static str {
-        match self {
-            Self::Nothing => "Needs no token.",
-            Self::Read => "Needs a token for all realms, or `admin.open`.",
-            Self::ReadRealm => "Needs a token, or `admin.open`.",
-            Self::Change => "Needs a token for all realms, or `admin.open` and a local client.",
-            Self::Token => "Needs a token.",
-            Self::Operator => "Needs a token for all realms.",
-        }
-    }
-
-    /// Whether `admin.open` admits requests without a token.
-    pub const fn may_be_open(self) -> bool {
-        matches!(self, Self::Read | Self::ReadRealm | Self::Change)
+impl Gate {
+    pub fn new(
+        handle: Handle,
+        audit: AuditLog,
+        facts: Arc<Facts>,
+        operator: Hash,
+        is_open: bool,
+        origins: Arc<[String]>,
+    ) -> Self {
+        Self { handle, audit, facts, operator, passwords: Arc::default(), is_open, origins }
     }
 }
 
 /// Middleware: lets the request pass with an [`Asker`], or refuses it.
 pub(super) async fn check(
-    State((admin, need)): State<(Admin, Need)>,
+    State((gate, need)): State<(Gate, Need)>,
     Extension(client): Extension<Client>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let asker = match asker(&admin, client, request.headers()).await {
+    let asker = match asker(&gate, client, request.headers()).await {
         Ok(asker) => asker,
         Err(refused) => return refused,
     };
     let refusal = match &asker {
         Some(asker) => refusal_of_asker(asker, need, &request),
-        None if !need.may_be_open() || !admin.is_open => return needs_token(),
-        None if need != Need::Change => guard::check_read(&admin.facts, &admin.origins, request.headers())
+        None if !need.may_be_open() || !gate.is_open => return needs_token(),
+        None if need != Need::Change => guard::check_read(&gate.facts, &gate.origins, request.headers())
             .err()
             .map(|error| error.to_string()),
         None => {
-            guard::check_change(&admin.facts, client, request.headers()).err().map(|error| error.to_string())
+            guard::check_change(&gate.facts, client, request.headers()).err().map(|error| error.to_string())
         }
     };
     let asker = asker.unwrap_or_else(|| {
@@ -92,7 +94,7 @@ pub(super) async fn check(
     if let Some(entry) = entry {
         let status = response.status();
         let outcome = if status.is_success() { Ok(()) } else { Err(status.as_str()) };
-        admin.orders.audit.write(wall_us() / 1_000, entry, outcome).await;
+        gate.audit.write(wall_us() / 1_000, entry, outcome).await;
     }
     response
 }
@@ -129,7 +131,7 @@ fn is_own_page(headers: &HeaderMap) -> bool {
 
 /// None: the request names nobody.
 pub(super) async fn asker(
-    admin: &Admin,
+    gate: &Gate,
     client: Client,
     headers: &HeaderMap,
 ) -> Result<Option<Asker>, Response> {
@@ -137,12 +139,12 @@ pub(super) async fn asker(
     let (scheme, rest) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
     let (origin, rest) = (client.0.to_string(), rest.trim());
     let found = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" if tokens::hash(rest) == admin.operator => {
+        "bearer" if tokens::hash(rest) == gate.operator => {
             let (realm, authid) = (ADMIN_REALM.to_owned(), "operator".to_owned());
             Some(Asker { realm, authid, is_operator: true, ..Asker::default() })
         }
-        "bearer" => tokens::find(&admin.orders.handle, rest).await,
-        "basic" => passwords::find(admin, client.0.ip(), rest).await,
+        "bearer" => tokens::find(&gate.handle, rest).await,
+        "basic" => passwords::find(&gate.handle, &gate.passwords, client.0.ip(), rest).await,
         _ => return Err(unauthorized("the scheme of Authorization must be Bearer or Basic")),
     };
     let found =

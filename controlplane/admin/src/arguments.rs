@@ -1,18 +1,14 @@
 //! Turns the query and the body of a request into the arguments of a procedure.
 
-use crate::access::Need;
-use crate::keywords::unknown_key;
-use crate::orders::invalid;
-use crate::read_body;
-use crate::route::{Action, PAGE, Parameter, Passed, Route};
-use crate::routes::refusal;
+use crate::answer::refusal;
+use crate::reply::invalid;
+use crate::request::read_body;
 use axum::body::Body;
-use axum::extract::{FromRequestParts, Request, State};
-use axum::http::request::Parts;
+use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use model::security::json;
-use security::page::Page;
+use procedures::{Declaration, Layout, Need, Parameter, Passed, Procedure, Rejection, Route, Service};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,20 +21,21 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// None for what probes, scrapers and browsers ask, which add parameters of their own.
-    pub fn of(route: &Route) -> Option<Self> {
-        let has_keywords = matches!(route.action, Action::Procedure(_, Passed::Keywords));
-        let is_lenient = route.need == Need::Nothing && route.method.is_safe()
-            || ["/metrics", "/livez"].contains(&route.path);
-        let query = (!has_keywords).then(|| route.query.iter().map(|known| known.name).collect());
-        (!is_lenient).then_some(Self { query, has_body: has_keywords || route.body.is_some() })
+    /// None for the routes of probes, scrapers and browsers, which add parameters of their own.
+    pub fn of(declaration: &Declaration, route: &Route) -> Option<Self> {
+        let layout = declaration.layout(route);
+        let has_keywords = layout.passed == Passed::Keywords && declaration.service != Service::Endpoint;
+        let is_lenient =
+            declaration.need == Need::Nothing && route.method == "GET" || route.path == "/metrics";
+        let query = (!has_keywords).then(|| layout.query.iter().map(|known| known.name).collect());
+        (!is_lenient).then_some(Self { query, has_body: has_keywords || layout.body.is_some() })
     }
 
     fn check_query(&self, query: &str) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for (key, _) in pairs(query) {
             if let Some(known) = self.query.as_ref().filter(|known| !known.contains(&key.as_str())) {
-                return Err(unknown_key("the query", &key, known));
+                return Err(Rejection::unknown_key("the query", &key, known).text);
             }
             if let Some(key) = seen.replace(key) {
                 return Err(format!("the query: the key \"{key:.64}\" appears twice"));
@@ -63,78 +60,73 @@ pub(super) async fn check(
             let fields =
                 fields.map_err(|_| refuse("this request takes no body".to_owned()))?.unwrap_or_default();
             if let Some(key) = fields.keys().next() {
-                return Err(refuse(unknown_key("the body", key, &[])));
+                return Err(refusal(Rejection::unknown_key("the body", key, &[])));
             }
         }
     }
     Ok(next.run(request).await)
 }
 
-impl Passed {
-    pub async fn arguments(
-        self,
-        mut args: Vec<Value>,
-        query: Map<String, Value>,
-        body: Body,
-    ) -> Result<(Vec<Value>, Map<String, Value>), Response> {
-        let refuse = |text: &str| refusal(invalid(text));
-        if self == Self::Nothing {
-            return Ok((args, Map::new()));
-        }
-        if let Self::Query(names) = self {
-            for name in names {
-                args.push(
-                    query.get(*name).cloned().ok_or_else(|| refuse(&format!("the query needs {name}")))?,
-                );
-            }
-            return Ok((args, Map::new()));
-        }
-        let bytes = read_body(body).await?;
-        if self == Self::Keywords && bytes.is_empty() {
-            return Ok((args, query));
-        }
-        let body: Value = json::parse(&bytes).map_err(|error| refuse(&format!("the body: {error}")))?;
-        match (self, body) {
-            (Self::Keywords, Value::Object(fields)) => {
-                return Ok((args, query.into_iter().chain(fields).collect()));
-            }
-            (Self::Fields(names), Value::Object(mut fields)) => {
-                args.extend(names.iter().filter_map(|name| fields.remove(*name)));
-                if let Some(other) = fields.keys().next() {
-                    let other: String = other.chars().take(64).collect();
-                    return Err(refuse(&format!("{other:?} is no key here; there are {}", names.join(", "))));
-                }
-            }
-            (Self::Keywords | Self::Fields(_), _) => return Err(refuse("the body must be an object")),
-            (_, body) => args.push(body),
-        }
-        Ok((args, Map::new()))
+/// The arguments and keywords of a procedure. `parts`: those of the path.
+pub(super) async fn read(
+    layout: &Layout,
+    parts: impl Iterator<Item = String>,
+    query: &str,
+    body: Body,
+) -> Result<(Vec<Value>, Map<String, Value>), Response> {
+    let refuse = |text: &str| refusal(invalid(text));
+    let mut args: Vec<_> = parts.zip(&layout.path).map(|(part, it)| typed(part, Some(it))).collect();
+    let (query, passed) = (parse_query(query, &layout.query), &layout.passed);
+    if *passed == Passed::Nothing {
+        return Ok((args, Map::new()));
     }
+    if let Passed::Query(names) = passed {
+        for name in names {
+            args.push(query.get(*name).cloned().ok_or_else(|| refuse(&format!("the query needs {name}")))?);
+        }
+        return Ok((args, Map::new()));
+    }
+    let bytes = read_body(body).await?;
+    if *passed == Passed::Keywords && bytes.is_empty() {
+        return Ok((args, query));
+    }
+    let body: Value = json::parse(&bytes).map_err(|error| refuse(&format!("the body: {error}")))?;
+    match (passed, body) {
+        (Passed::Keywords, Value::Object(fields)) => {
+            return Ok((args, query.into_iter().chain(fields).collect()));
+        }
+        (Passed::Fields(names), Value::Object(mut fields)) => {
+            args.extend(names.iter().filter_map(|name| fields.remove(*name)));
+            if let Some(other) = fields.keys().next() {
+                let other: String = other.chars().take(64).collect();
+                return Err(refuse(&format!("{other:?} is no key here; there are {}", names.join(", "))));
+            }
+        }
+        (Passed::Keywords | Passed::Fields(_), _) => return Err(refuse("the body must be an object")),
+        (_, body) => args.push(body),
+    }
+    Ok((args, Map::new()))
 }
 
-/// The page of a list that the query asks for.
-pub struct Paged(pub Page);
-
-impl<S: Sync> FromRequestParts<S> for Paged {
-    type Rejection = Response;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
-        let query = parse_query(parts.uri.query().unwrap_or_default(), &PAGE);
-        Page::or_all(&query).map(Self).map_err(|refused| refusal(refused.into()))
-    }
+/// The arguments of a route that has only a query.
+pub(super) fn of_query<P: Procedure>(query: Option<String>) -> Result<P, Rejection> {
+    let layout = P::declaration().layout(&P::declaration().routes[0]);
+    P::parse(&[], &parse_query(&query.unwrap_or_default(), &layout.query))
 }
 
-/// A number or a flag if the text is one. Any other text stays, for the procedure to refuse.
-pub(super) fn typed(text: String) -> Value {
+/// A number or a flag if the text is one and is not declared as text. The procedure refuses other texts.
+fn typed(text: String, declared: Option<&Parameter>) -> Value {
+    if declared.is_some_and(|it| it.shape == "string") {
+        return text.into();
+    }
     let number = text.parse::<u64>().map(Value::from);
     number.or_else(|_| text.parse::<bool>().map(Value::from)).unwrap_or_else(|_| text.into())
 }
 
-/// Values are [`typed`] unless they are declared as text.
 pub(super) fn parse_query(query: &str, declared: &[Parameter]) -> Map<String, Value> {
     let read = |(key, value): (String, String)| {
-        let is_text = declared.iter().any(|known| known.name == key && known.shape == "string");
-        (key, if is_text { value.into() } else { typed(value) })
+        let value = typed(value, declared.iter().find(|known| known.name == key));
+        (key, value)
     };
     pairs(query).map(read).collect()
 }
@@ -151,33 +143,34 @@ mod tests {
 
     #[test]
     fn a_query_is_decoded() {
-        let query = parse_query("cidr=10.0.0.0%2F8&username=ann+b&x&=&limit=5%", &PAGE);
+        let query = parse_query("cidr=10.0.0.0%2F8&username=ann+b&x&=&limit=5%", &[]);
         let expected = json!({ "cidr": "10.0.0.0/8", "username": "ann b", "x": "", "": "", "limit": "5%" });
         assert_eq!(Value::Object(query), expected);
     }
 
     #[tokio::test]
     async fn bodies_become_arguments() {
-        let arguments = |given: Passed, query: &str, body: &'static str| {
-            let query = parse_query(query, &PAGE);
-            async move { given.arguments(vec!["r".into()], query, Body::from(body)).await.map_err(|_| ()) }
+        let arguments = |name: &str, query: &'static str, body: &'static str| {
+            let declaration = procedures::table::named(name).unwrap();
+            let layout = declaration.layout(&declaration.routes[0]);
+            async move { read(&layout, ["r".to_owned()].into_iter(), query, body.into()).await.map_err(drop) }
         };
-        let password = Passed::Fields(&["new", "old"]);
-        for (given, query, body, args, kwargs) in [
-            (Passed::Nothing, "a=b", "nonsense", json!(["r"]), json!({})),
-            (Passed::Body, "", "[1]", json!(["r", [1]]), json!({})),
-            (password, "", r#"{"new": 1}"#, json!(["r", 1]), json!({})),
-            (password, "", r#"{"old": 2, "new": 1}"#, json!(["r", 1, 2]), json!({})),
-            (Passed::Query(&["search", "after"]), "after=1&search=2", "", json!(["r", "2", "1"]), json!({})),
-            (Passed::Keywords, "limit=5&user=ann", "", json!(["r"]), json!({ "limit": 5, "user": "ann" })),
-            (Passed::Keywords, "", r#"{"user": "5"}"#, json!(["r"]), json!({ "user": "5" })),
+        let password = "user.change_password";
+        for (name, query, body, args, kwargs) in [
+            ("realm.get", "a=b", "nonsense", json!(["r"]), json!({})),
+            ("user.add", "", "[1]", json!(["r", [1]]), json!({})),
+            (password, "", r#"{"new_password": 1}"#, json!(["r", 1]), json!({})),
+            (password, "", r#"{"old_password": 2, "new_password": 1}"#, json!(["r", 1, 2]), json!({})),
+            ("source.delete", "cidr=1&username=2", "", json!(["r", "2", "1"]), json!({})),
+            ("user.list", "limit=5&user=ann", "", json!(["r"]), json!({ "limit": 5, "user": "ann" })),
+            ("user.list", "", r#"{"user": "5"}"#, json!(["r"]), json!({ "user": "5" })),
         ] {
-            let (given_args, given_kwargs) = arguments(given, query, body).await.unwrap();
-            assert_eq!((Value::from(given_args), Value::from(given_kwargs)), (args, kwargs), "{given:?}");
+            let (given_args, given_kwargs) = arguments(name, query, body).await.unwrap();
+            assert_eq!((Value::from(given_args), Value::from(given_kwargs)), (args, kwargs), "{name}");
         }
-        for (given, body) in [(Passed::Body, "x"), (password, "[]"), (password, r#"{"x": 1}"#)] {
-            assert!(arguments(given, "", body).await.is_err(), "{given:?}");
+        for (name, body) in [("user.add", "x"), (password, "[]"), (password, r#"{"x": 1}"#)] {
+            assert!(arguments(name, "", body).await.is_err(), "{name}");
         }
-        assert!(arguments(Passed::Query(&["cidr"]), "", "").await.is_err());
+        assert!(arguments("source.delete", "", "").await.is_err());
     }
 }

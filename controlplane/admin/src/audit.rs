@@ -3,12 +3,10 @@
 //! Invariants: only names, roles and settings of known fields are written, so no secret is; a change is
 //! answered after its line was written; a full disk stops the log and not the administration.
 
-use crate::keywords::is_procedure;
 use base::time::iso_8601;
 use model::config::{Audit, Config};
-use model::coordination::Procedure;
 use model::security::order::{Order, Reply};
-use security::procedures;
+use procedures::{Service, table};
 use serde_json::{Map, Value, json};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -105,12 +103,14 @@ fn about(order: &Order) -> (Vec<Value>, usize) {
     let mut args: Vec<Value> = serde_json::from_str(&order.args).unwrap_or_default();
     let mut sure = usize::MAX;
     let name = order.procedure.as_str();
+    let (declaration, count) = (table::named(name), args.len());
+    let service = declaration.map(|it| it.service);
     // Nobody knows where a password stands among arguments that the procedure does not take.
-    let is_misshapen = procedures::Procedure::named(name).is_some_and(|known| !known.takes(args.len()))
+    let is_misshapen = declaration.is_some_and(|it| it.service == Service::Security && !it.takes(count))
         || TAKING_OBJECTS.contains(&name) && !args.last().is_some_and(Value::is_object);
     let names = match name {
-        procedure if Procedure::named(procedure).is_some() => 2,
-        _ if is_misshapen || !is_procedure(name) => 0,
+        _ if service == Some(Service::Coordination) => 2,
+        _ if is_misshapen || declaration.is_none() => 0,
         "token.revoke" => {
             // The token itself may stand in place of its name.
             if let Some(Value::String(text)) = args.last_mut() {

@@ -1,37 +1,22 @@
 //! Backups of the store of a running node. They are written to one folder in the data folder, so whoever may
 //! ask for them by network cannot choose which file is written.
 
-use crate::orders::{Given, Orders, unknown};
-use crate::route::{Passed, Route};
 use base::uri::wamp;
-use model::security::order::{Order, Reply};
-use security::page::Page;
+use drivers::io::coordination::CoordinationHandle;
+use drivers::io::inbox::InboxHandle;
+use model::security::order::Reply;
+use procedures::Page;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use store::db::reset;
+use store::db::{Store, reset};
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::calls("GET /backups", "backup.list", Passed::Keywords, "List backups")
-            .paged()
-            .answers("[Backup]"),
-        Route::calls("POST /backups", "backup.create", Passed::Nothing, "Create a backup").answers("Backup"),
-    ]
-}
-
-pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
-    match order.procedure.as_str() {
-        "backup.create" => {
-            Given::of_operator(order, 0)?;
-            create(orders).await
-        }
-        "backup.list" => Ok(list(&orders.data_dir, &Given::of_operator(order, 0)?.page()?).into()),
-        other => Err(unknown(other)),
-    }
-}
-
-async fn create(Orders { store, coordination, inbox, data_dir, .. }: &Orders) -> Result<Value, Reply> {
+pub async fn create(
+    store: &Store,
+    coordination: &CoordinationHandle,
+    inbox: &InboxHandle,
+    data_dir: &Path,
+) -> Result<Value, Reply> {
     let folder = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join(FOLDER);
     let failed = |error: String| Reply::failed(wamp::UNAVAILABLE, error);
     reset::make_data_dir(&folder).map_err(|error| failed(error.to_string()))?;
@@ -45,14 +30,14 @@ async fn create(Orders { store, coordination, inbox, data_dir, .. }: &Orders) ->
     Ok(json!({ "file": file, "bytes": bytes }))
 }
 
-fn list(data_dir: &Path, page: &Page) -> Vec<Value> {
+pub fn list(data_dir: &Path, page: &Page) -> Vec<Value> {
     let Ok(entries) = std::fs::read_dir(data_dir.join(FOLDER)) else { return Vec::new() };
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|suffix| suffix == SUFFIX));
     files.sort();
     let bytes = |file: &PathBuf| std::fs::metadata(file).map_or(0, |file| file.len());
     let show = |file: &PathBuf| json!({ "file": file, "bytes": bytes(file) });
-    page.select(files.iter().map(|file| (file.to_string_lossy(), file))).map(show).collect()
+    page.select_all(files.iter().map(|file| (file.to_string_lossy(), file))).map(show).collect()
 }
 
 /// In the data folder.

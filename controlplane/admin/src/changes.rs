@@ -1,9 +1,8 @@
 //! `/reload` and `/restart/data`: changes of the configuration come into force.
 
-use crate::Admin;
-use crate::access::{Need, is_named};
-use crate::pages::{Answer, fail, stopping};
-use crate::route::Route;
+use crate::access::is_named;
+use crate::answer::{Answer, fail, stopping};
+use crate::node::Node;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -12,23 +11,11 @@ use model::config::Change;
 use model::security::order::Asker;
 use serde_json::{Value, json};
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("POST /reload", reload, "Reload the configuration").needs(Need::Change).answers(
-            "{changed: [Setting], needs_restart: NeedsRestart, note: string|null,
-                  no_longer_in_files: {count: integer, names: [string], removed: boolean}}",
-        ),
-        Route::handled("POST /restart/data", restart_data, "Restart the data plane")
-            .needs(Need::Change)
-            .answers("{epoch: string, supervised: boolean}"),
-    ]
-}
-
 /// Reloads the configuration in both planes; the data plane applies it a moment later.
-pub async fn reload(State(admin): State<Admin>, Extension(asker): Extension<Asker>) -> Answer {
+pub async fn reload(State(node): State<Node>, Extension(asker): Extension<Asker>) -> Answer {
     // Large security files take long, and a client that leaves must not stop it halfway.
     let reloaded =
-        tokio::spawn(async move { admin.reload.reload(true).await }).await.map_err(|_| stopping())?;
+        tokio::spawn(async move { node.reload.reload(true).await }).await.map_err(|_| stopping())?;
     let Reloaded { changed, pending, note, leftovers } =
         reloaded.map_err(|reason| fail(StatusCode::BAD_REQUEST, reason))?;
     let needs_restart = needs_restart(&pending);
@@ -40,13 +27,13 @@ pub async fn reload(State(admin): State<Admin>, Extension(asker): Extension<Aske
     })))
 }
 
-/// Drains the data plane. Who asked sees by its epoch in `/status` when another one serves.
-pub async fn restart_data(State(admin): State<Admin>) -> Answer {
-    let epoch = admin.reload.restart_data().await.map_err(|error| match error {
+/// Drains the data plane. The caller sees by its epoch in `/status` when another one serves.
+pub async fn restart_data(State(node): State<Node>) -> Answer {
+    let epoch = node.reload.restart_data().await.map_err(|error| match error {
         RestartError::Config(_) => fail(StatusCode::BAD_REQUEST, error),
         RestartError::NoDataPlane => fail(StatusCode::SERVICE_UNAVAILABLE, error),
     })?;
-    Ok(Json(json!({ "epoch": format!("{:016x}", epoch.0), "supervised": admin.facts.supervise })))
+    Ok(Json(json!({ "epoch": format!("{:016x}", epoch.0), "supervised": node.facts.supervise })))
 }
 
 pub fn needs_restart(pending: &Pending) -> Value {

@@ -1,12 +1,13 @@
 //! `/cluster`: the nodes as this one sees them, and how far they agree; join, leave and forget.
 
-use crate::access::{Need, is_named};
-use crate::arguments::Paged;
-use crate::pages::{Answer, fail, stopping};
-use crate::route::Route;
-use crate::{Admin, consensus, read_body};
+use crate::access::is_named;
+use crate::answer::{Answer, fail, refusal, stopping};
+use crate::arguments::of_query;
+use crate::consensus;
+use crate::node::Node;
+use crate::request::read_body;
 use axum::body::Body;
-use axum::extract::{Path, State as From};
+use axum::extract::{Path, RawQuery, State as From};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -18,6 +19,8 @@ use drivers::io::driver::View;
 use drivers::io::swim::{JoinError, MembershipView};
 use model::metrics::Gauge;
 use model::security::order::Asker;
+use procedures::Page;
+use procedures::table::ListConflicts;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,55 +28,36 @@ use std::time::{Duration, Instant};
 use store::conflict::{Conflict, Sibling};
 use uuid::Uuid;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /cluster", show, "Show the cluster").needs(Need::Read).answers("Cluster"),
-        Route::handled("GET /cluster/conflicts", conflicts, "Show recent conflicts")
-            .needs(Need::Read)
-            .query("limit", "integer", "Most entries in the answer")
-            .query("search", "string", "A part of the object's name")
-            .answers("{conflicts: [Conflict], total: integer, competing: integer}"),
-        Route::handled("POST /cluster/join", join, "Join a cluster")
-            .needs(Need::Change)
-            .takes("{target: string}")
-            .answers("{asked: [string]}"),
-        Route::handled("POST /cluster/leave", leave, "Leave the cluster")
-            .needs(Need::Change)
-            .answers("{left: boolean, kept_sessions: integer, kept_messages: integer}"),
-        Route::handled("POST /cluster/forget/{node}", forget, "Forget a node")
-            .needs(Need::Change)
-            .answers("{forgotten: string}"),
-    ]
-}
-
-pub async fn show(From(admin): From<Admin>) -> Answer {
-    let mut cluster = members(&admin).await?;
-    consensus::describe_cluster(&mut cluster, &admin.coordination.report().await.ok_or_else(stopping)?);
+pub async fn show(From(this): From<Node>) -> Answer {
+    let mut cluster = members(&this).await?;
+    consensus::describe_cluster(&mut cluster, &this.coordination.report().await.ok_or_else(stopping)?);
     Ok(cluster)
 }
 
-async fn members(admin: &Admin) -> Answer {
-    let Some(membership) = &admin.membership else {
+async fn members(this: &Node) -> Answer {
+    let Some(membership) = &this.membership else {
         return Ok(Json(json!({ "configured": false, "nodes": [], "note": NOT_CONFIGURED })));
     };
     let members = membership.view().await.ok_or_else(stopping)?;
-    let machine = admin.handle.view(|view| (view.cluster(), Local::of(view))).await;
+    let machine = this.handle.view(|view| (view.cluster(), Local::of(view))).await;
     let (status, local) = machine.ok_or_else(stopping)?;
     Ok(Json(render(&members, &status, &local)))
 }
 
 /// The last conflicts of stored objects, the newest first.
 pub async fn conflicts(
-    From(admin): From<Admin>,
+    From(this): From<Node>,
     Extension(asker): Extension<Asker>,
-    Paged(page): Paged,
+    RawQuery(query): RawQuery,
 ) -> Answer {
-    let listed = admin.store.conflicts().await;
+    let ListConflicts { limit, search } = of_query(query).map_err(refusal)?;
+    let page = Page { search, ..Page::default() };
+    let listed = this.store.conflicts().await;
     let listed = listed.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
-    let stats = admin.store.stats();
+    let stats = this.store.stats();
     let rows = listed.iter().rev().map(|found| conflict(found, is_named(&asker)));
     let is_wanted = |row: &Value| page.finds(row["name"].as_str().unwrap_or_default());
-    let rows: Vec<_> = rows.filter(is_wanted).take(page.limit).collect();
+    let rows: Vec<_> = rows.filter(is_wanted).take(limit.unwrap_or(usize::MAX)).collect();
     let total: u64 = stats.conflicts.iter().map(|count| count.load(Relaxed)).sum();
     Ok(Json(json!({ "conflicts": rows, "total": total, "competing": stats.siblings.load(Relaxed) })))
 }
@@ -108,24 +92,23 @@ struct Wanted {
     target: String,
 }
 
-pub async fn join(From(admin): From<Admin>, body: Body) -> Answer {
+pub async fn join(From(this): From<Node>, body: Body) -> Answer {
     let wanted = serde_json::from_slice::<Wanted>(&read_body(body).await?);
     let wanted = wanted.map_err(|error| fail(StatusCode::BAD_REQUEST, format!("the body: {error}")))?;
-    let asked = admin.membership.as_ref().ok_or_else(not_configured)?.join(&wanted.target).await.map_err(
-        |error| {
+    let asked =
+        this.membership.as_ref().ok_or_else(not_configured)?.join(&wanted.target).await.map_err(|error| {
             let status = match error {
                 JoinError::Resolve { .. } | JoinError::Useless { .. } => StatusCode::BAD_REQUEST,
                 JoinError::Left | JoinError::Many => StatusCode::CONFLICT,
                 JoinError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             };
             fail(status, error)
-        },
-    )?;
+        })?;
     Ok(Json(json!({ "asked": asked })))
 }
 
-pub async fn leave(From(admin): From<Admin>) -> Answer {
-    let membership = admin.membership.clone().ok_or_else(not_configured)?;
+pub async fn leave(From(this): From<Node>) -> Answer {
+    let membership = this.membership.clone().ok_or_else(not_configured)?;
     // A caller that hangs up must not leave the node half gone.
     let leaving = tokio::spawn(async move {
         let began = Instant::now();
@@ -134,24 +117,24 @@ pub async fn leave(From(admin): From<Admin>) -> Answer {
             view.members.iter().any(|member| matches!(member.state, State::Alive | State::Suspect));
         // The last node keeps the core, because nobody else could.
         if has_others && !view.left {
-            consensus::give_up_seat(&admin.coordination).await?;
+            consensus::give_up_seat(&this.coordination).await?;
         }
-        admin.handle.leave().await.ok_or_else(stopping)?;
+        this.handle.leave().await.ok_or_else(stopping)?;
         let time_left = DEPARTURE_MAX.saturating_sub(began.elapsed());
-        let kept = admin.orders.inbox.depart(time_left).await.ok_or_else(stopping)?;
+        let kept = this.inbox.depart(time_left).await.ok_or_else(stopping)?;
         membership.leave().await.map(|()| kept).ok_or_else(stopping)
     });
     let kept = leaving.await.map_err(|_| stopping())??;
     Ok(Json(json!({ "left": true, "kept_sessions": kept.sessions, "kept_messages": kept.messages })))
 }
 
-pub async fn forget(From(admin): From<Admin>, Path(node): Path<String>) -> Answer {
+pub async fn forget(From(this): From<Node>, Path(node): Path<String>) -> Answer {
     let node: Uuid = node.parse().map_err(|_| fail(StatusCode::BAD_REQUEST, "a node id is a UUID"))?;
     let id = NodeId(node.into_bytes());
     // Deletions are kept for a node until an operator forgets it: also after `cluster.forget_after`, and
     // when this node is in no cluster any more.
-    let is_awaited = admin.store.is_member(id).await == Ok(true);
-    match &admin.membership {
+    let is_awaited = this.store.is_member(id).await == Ok(true);
+    match &this.membership {
         Some(membership) => match membership.forget(node).await.ok_or_else(stopping)? {
             Err(ForgetError::Unknown) if is_awaited => {}
             answer => answer.map_err(|error| fail(StatusCode::CONFLICT, error))?,
@@ -159,8 +142,8 @@ pub async fn forget(From(admin): From<Admin>, Path(node): Path<String>) -> Answe
         None if is_awaited => {}
         None => return Err(not_configured()),
     }
-    admin.store.forget(id).await.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
-    admin.orders.inbox.forget(id).await;
+    this.store.forget(id).await.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
+    this.inbox.forget(id).await;
     Ok(Json(json!({ "forgotten": node.to_string() })))
 }
 

@@ -3,7 +3,7 @@
 //! Invariants: at most [`CONNECTIONS_MAX`] are served; idle ones never keep a new client out, because the one
 //! that has been idle longest is closed for it.
 
-use crate::Client;
+use crate::request::Client;
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;

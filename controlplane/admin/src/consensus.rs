@@ -1,10 +1,7 @@
 //! `/consensus`: the core as this node sees it; transfer, remove and recover.
 
-use crate::Admin;
-use crate::access::Need;
-use crate::orders::{Given, invalid, unknown};
-use crate::pages::{Answer, fail, stopping};
-use crate::route::{Passed, Route};
+use crate::answer::{Answer, fail, stopping};
+use crate::reply::invalid;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -13,45 +10,37 @@ use base::ids::NodeId;
 use consensus::{MemberStatus, Operation, Role, Status};
 use drivers::io::coordination::{CoordinationHandle, PROTOCOL_MIN, Report};
 use local::clock::wall_us;
-use model::security::order::{Order, Reply};
+use model::security::order::Reply;
 use security::refusal::Refusal;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /consensus", show, "Show the consensus core")
-            .needs(Need::Read)
-            .answers("Consensus"),
-        Route::calls("POST /consensus/transfer", "consensus.transfer", Passed::Keywords, "Change the leader")
-            .takes("{node?: string|null}")
-            .answers("Consensus"),
-        Route::calls(
-            "DELETE /consensus/members/{node}",
-            "consensus.remove",
-            Passed::Nothing,
-            "Remove a voter or standby",
-        )
-        .answers("Consensus"),
-        Route::calls(
-            "POST /consensus/recover",
-            "consensus.recover",
-            Passed::Keywords,
-            "Recover from a lost majority",
-        )
-        .takes("{accept_data_loss: boolean}")
-        .answers("Consensus"),
-    ]
+pub async fn show(State(coordination): State<CoordinationHandle>) -> Answer {
+    Ok(Json(render(&coordination.report().await.ok_or_else(stopping)?)))
 }
 
-async fn show(State(admin): State<Admin>) -> Answer {
-    Ok(Json(render(&admin.coordination.report().await.ok_or_else(stopping)?)))
+pub async fn transfer(core: &CoordinationHandle, node: Option<&str>) -> Result<Value, Reply> {
+    operate(core, Operation::Transfer(node.map(node_id).transpose()?)).await
 }
 
-pub async fn perform(coordination: &CoordinationHandle, order: Order) -> Result<Value, Reply> {
+pub async fn remove(core: &CoordinationHandle, node: &str) -> Result<Value, Reply> {
+    operate(core, Operation::Remove(node_id(node)?)).await
+}
+
+pub async fn recover(core: &CoordinationHandle, accepts_loss: bool) -> Result<Value, Reply> {
+    if !accepts_loss {
+        return Err(invalid("writes that only the lost nodes had will be gone: set accept_data_loss"));
+    }
+    operate(core, Operation::Recover { wall_ms: wall_us() / 1_000 }).await
+}
+
+fn node_id(text: &str) -> Result<NodeId, Reply> {
+    Uuid::parse_str(text).map(|id| NodeId(id.into_bytes())).map_err(|_| invalid("a node id is a UUID"))
+}
+
+async fn operate(coordination: &CoordinationHandle, operation: Operation) -> Result<Value, Reply> {
     let stopping = || Refusal::unavailable("the control plane is stopping");
-    let operation = operation(order)?;
     if coordination.report().await.ok_or_else(stopping)?.status.is_none() {
         return Err(invalid(OFF));
     }
@@ -81,25 +70,6 @@ pub(super) async fn give_up_seat(coordination: &CoordinationHandle) -> Result<()
             Reply::Failed { text, .. } => refusal = text,
         }
         tokio::time::sleep(SEAT_RETRY).await;
-    }
-}
-
-fn operation(order: Order) -> Result<Operation, Reply> {
-    let node = |text: &str| {
-        Uuid::parse_str(text).map(|id| NodeId(id.into_bytes())).map_err(|_| invalid("a node id is a UUID"))
-    };
-    match order.procedure.as_str() {
-        "consensus.transfer" => {
-            Given::of_operator(order, 0)?.named_text("node")?.map(node).transpose().map(Operation::Transfer)
-        }
-        "consensus.remove" => {
-            node(Given::of_operator(order, 1)?.text(0, "a node id")?).map(Operation::Remove)
-        }
-        "consensus.recover" => match Given::of_operator(order, 0)?.named("accept_data_loss") {
-            Some(Value::Bool(true)) => Ok(Operation::Recover { wall_ms: wall_us() / 1_000 }),
-            _ => Err(invalid("writes that only the lost nodes had will be gone: set accept_data_loss")),
-        },
-        other => Err(unknown(other)),
     }
 }
 

@@ -1,27 +1,16 @@
 //! `/cores`: what each shard has done since its start, as of its last report.
 
-use crate::Admin;
-use crate::access::Need;
-use crate::pages::{Answer, stopping};
-use crate::route::Route;
+use crate::answer::{Answer, stopping};
 use axum::Json;
 use axum::extract::State;
-use drivers::io::driver::View;
+use drivers::io::driver::{Handle, View};
 use drivers::node::Stats;
 use local::admin::cores::{Core, Cores};
 use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
 use serde_json::json;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /cores", show, "Show the cores")
-            .needs(Need::Read)
-            .answers("{pid: integer|null, inside_us: [integer], cores: [Core]}"),
-    ]
-}
-
-pub async fn show(State(admin): State<Admin>) -> Answer {
-    Ok(Json(json!(admin.handle.view(report).await.ok_or_else(stopping)?)))
+pub async fn show(State(handle): State<Handle>) -> Answer {
+    Ok(Json(json!(handle.view(report).await.ok_or_else(stopping)?)))
 }
 
 pub fn report(view: &View<'_>) -> Cores {

@@ -1,13 +1,11 @@
 //! Loads the realms of security files, each by the procedure `realm.load`.
 
-use crate::access::Need;
+use crate::answer::{Answer, fail, refusal, stopping};
 use crate::fingerprints::Fingerprints;
-use crate::leftovers;
-use crate::orders::{Orders, invalid, own_order, value};
-use crate::pages::{Answer, fail, stopping};
-use crate::route::Route;
-use crate::routes::refusal;
-use crate::{Admin, apis, read_bounded};
+use crate::orders::Orders;
+use crate::reply::{invalid, own_order, value};
+use crate::request::read_bounded;
+use crate::{apis, leftovers};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -17,9 +15,12 @@ use local::object_files::Leftovers;
 use local::security_files::BYTES_MAX;
 use model::config::RealmConfig;
 use model::security::order::{Asker, Order, Reply};
+use procedures::Procedure;
+use procedures::table::RealmLoad;
 use security::files::{self, Declared};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tokio::sync::Mutex;
 use tracing::info;
 
 /// Loads the files of the configuration.
@@ -68,8 +69,8 @@ async fn load_configured(
     for one in declared {
         let is_configured = configured.iter().any(|realm| realm.name == one.uri());
         let realm = fingerprints.without_known(&orders.handle, one).await;
-        let kwargs = json!({ "configured": is_configured }).to_string();
-        changed += load(orders, one, Order { kwargs, ..own_order("realm.load", &json!([realm])) }).await?;
+        let request = RealmLoad { realm, configured: Some(is_configured) }.request();
+        changed += load(orders, one, own_order(request)).await?;
         fingerprints.note(&orders.handle, one).await;
     }
     fingerprints.write().await;
@@ -85,24 +86,15 @@ async fn load(orders: &Orders, one: &Declared, order: Order) -> Result<u64, Repl
     }
 }
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("POST /security", post, "Load a security file")
-            .needs(Need::Operator)
-            .takes("[SecurityInput]")
-            .answers("{realms: integer, changed: integer}"),
-    ]
-}
-
-/// `POST /security`: the body is a security file in JSON.
+/// `POST /security`: the body is a security file in JSON. `loading` is held while it is loaded.
 pub(super) async fn post(
-    State(admin): State<Admin>,
+    State((orders, loading)): State<(Orders, Arc<Mutex<()>>)>,
     Extension(asker): Extension<Asker>,
     body: Body,
 ) -> Answer {
     let busy = |_| fail(StatusCode::TOO_MANY_REQUESTS, "another file is being loaded; try again later");
-    let turn = admin.loading.try_lock_owned().map_err(busy)?;
-    let (bytes, orders) = (read_bounded(body, BYTES_MAX).await?, admin.orders);
+    let turn = loading.try_lock_owned().map_err(busy)?;
+    let bytes = read_bounded(body, BYTES_MAX).await?;
     // It goes on when the client leaves, so that no half of a file stays.
     let loaded = tokio::spawn(async move {
         let _turn = turn;
@@ -115,7 +107,8 @@ pub(super) async fn post(
         orders.joined().await;
         let mut changed = 0;
         for one in &declared {
-            let order = Order { asker: asker.clone(), ..own_order("realm.load", &json!([one.realm])) };
+            let order =
+                RealmLoad { realm: one.realm.clone(), configured: None }.request().order(asker.clone());
             changed += load(&orders, one, order).await?;
         }
         Ok::<Value, Reply>(json!({ "realms": declared.len(), "changed": changed }))

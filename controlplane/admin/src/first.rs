@@ -5,18 +5,20 @@
 //! start. Whoever can read the data folder needs no token: `signalbox user password admin --realm
 //! signalbox.admin`.
 
-use crate::access::{Need, write_secret};
-use crate::orders::{Orders, invalid, joining, own_order, value};
-use crate::pages::Answer;
-use crate::route::Route;
-use crate::routes::refusal;
-use crate::{Admin, Client, read_body, tokens};
+use crate::access::write_secret;
+use crate::answer::{Answer, refusal};
+use crate::orders::Orders;
+use crate::reply::{invalid, joining, own_order, value};
+use crate::request::{Client, read_body};
+use crate::tokens;
 use axum::body::Body;
 use axum::extract::State;
 use axum::{Extension, Json};
 use base::uri::wamp;
 use model::config::Config;
 use model::security::order::{ADMIN_REALM, Reply};
+use procedures::Procedure;
+use procedures::table::UserChangePassword;
 use security::administrators::{self, USER};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -124,33 +126,25 @@ impl FirstAdmin {
             let _ = std::fs::remove_file(&self.file);
             return Err(refused());
         }
-        let mut order = own_order("user.change_password", &json!([ADMIN_REALM, USER, wanted.password]));
+        let (user, new_password) = (USER.to_owned(), wanted.password);
+        let change = UserChangePassword { user, new_password, initial: Some(true), ..Default::default() };
+        let mut order = own_order(change.in_realm(ADMIN_REALM));
         (order.asker.authid, order.asker.origin) = ("one-time token".to_owned(), client.0.to_string());
-        order.kwargs = json!({ "initial": true }).to_string();
         value(orders.perform(order).await)?;
         let _ = std::fs::remove_file(&self.file);
         Ok(json!({ "realm": ADMIN_REALM, "username": USER }))
     }
 }
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("POST /first-admin", post, "Set the first password")
-            .needs(Need::Nothing)
-            .takes("{token: string, password: string}")
-            .answers("{realm: string, username: string}"),
-    ]
-}
-
 /// `POST /first-admin`
 pub(super) async fn post(
-    State(admin): State<Admin>,
+    State((first, orders)): State<(FirstAdmin, Orders)>,
     Extension(client): Extension<Client>,
     body: Body,
 ) -> Answer {
     let wanted = serde_json::from_slice::<Wanted>(&read_body(body).await?);
     let result = match wanted {
-        Ok(wanted) => admin.first.set_password(&admin.orders, client, wanted).await,
+        Ok(wanted) => first.set_password(&orders, client, wanted).await,
         Err(error) => {
             Err(invalid(format!("the body must be {{\"token\": TOKEN, \"password\": PASSWORD}}: {error}")))
         }

@@ -4,10 +4,11 @@
 //! A page on the web can make a browser send requests to loopback addresses, under its own host name (DNS
 //! rebinding) or with its `Origin`. Both are refused.
 
-use crate::{Client, Facts};
+use crate::request::Client;
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 use codec::transport::origins::is_foreign;
+use drivers::reload::Facts;
 use std::net::{IpAddr, SocketAddr};
 
 /// Why a request is refused.

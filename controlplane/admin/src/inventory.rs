@@ -1,57 +1,31 @@
 //! Lists the registrations and subscriptions of a realm, and the nodes of the cluster.
 
-use crate::orders::{Given, unknown};
-use crate::route::{Passed, Route};
 use crate::sessions::ask_router;
 use base::uri::wamp;
 use drivers::io::driver::Handle;
-use model::security::order::{Order, Reply};
+use model::security::order::Reply;
+use procedures::table::RoutePage;
+use procedures::{Call, Listing};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::calls(
-            "GET /realms/{realm}/registrations",
-            "registration.list",
-            Passed::Keywords,
-            "List registrations",
-        )
-        .paged_by_id()
-        .query("search", "string", "A part of the URI, in any case")
-        .answers("{registrations: [Registration], more: boolean, partial: boolean, after: integer}"),
-        Route::calls(
-            "GET /realms/{realm}/subscriptions",
-            "subscription.list",
-            Passed::Keywords,
-            "List subscriptions",
-        )
-        .paged_by_id()
-        .query("search", "string", "A part of the URI, in any case")
-        .answers("{subscriptions: [Subscription], more: boolean, partial: boolean, after: integer}"),
-    ]
-}
+/// The meta API's names for a kind of route and for its sessions.
+pub const CALLS: [&str; 2] = ["registration", "callees"];
+pub const TOPICS: [&str; 2] = ["subscription", "subscribers"];
 
-pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
-    match order.procedure.as_str() {
-        "registration.list" => list(handle, &Given::read(order, 0)?, "registration", "callees").await,
-        "subscription.list" => list(handle, &Given::read(order, 0)?, "subscription", "subscribers").await,
-        "cluster.members" => members(handle, &Given::read(order, 0)?).await,
-        other => Err(unknown(other)),
-    }
-}
-
-/// Keywords: `limit`, `after` (an id) and `search`.
-async fn list(handle: &Handle, given: &Given, kind: &str, peers: &str) -> Result<Value, Reply> {
+pub async fn list(
+    handle: &Handle,
+    call: &Call,
+    it: RoutePage,
+    [kind, peers]: [&str; 2],
+) -> Result<Listing, Reply> {
     let ask = |name: &str, args, kwargs| {
-        let (handle, realm, procedure) = (handle.clone(), given.realm.clone(), format!("wamp.{kind}.{name}"));
+        let (handle, realm, procedure) = (handle.clone(), call.realm.clone(), format!("wamp.{kind}.{name}"));
         async move { ask_router(&handle, &realm, procedure, args, kwargs).await }
     };
-    let limit = given.named_number("limit")?.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX);
-    let mut after = given.named_number("after")?.unwrap_or(0);
-    let search = given.named_text("search")?.unwrap_or_default().to_lowercase();
+    let ((limit, mut after), search) = (it.page.within(PAGE_MAX), it.search.unwrap_or_default());
     let scanned = if search.is_empty() { limit } else { SEARCHED_MAX };
     let page = ask("list", json!([]), json!({ "limit": scanned, "after": after })).await?;
     let lists = ["exact", "prefix", "wildcard"].map(|policy| page["value"][policy].as_array());
@@ -87,7 +61,7 @@ async fn list(handle: &Handle, given: &Given, kind: &str, peers: &str) -> Result
         }
     }
     let more = page["more"] == true || ids.last().is_some_and(|last| *last > after);
-    Ok(json!({ format!("{kind}s"): found, "more": more, "partial": page["partial"] == true, "after": after }))
+    Ok(Listing { rows: found, after: after.into(), more, partial: page["partial"] == true })
 }
 
 /// A route and its sessions, which are asked for only if its URI contains `search`.
@@ -104,10 +78,7 @@ async fn describe(
 }
 
 /// This node comes first.
-async fn members(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    if !given.asker.is_operator {
-        return Err(Reply::failed(wamp::NOT_AUTHORIZED, "this is for administrators of all realms"));
-    }
+pub async fn members(handle: &Handle) -> Result<Value, Reply> {
     let members = handle.view(|view| {
         let own = (Uuid::from_bytes(view.store.actor().node), "alive");
         let others =

@@ -5,9 +5,10 @@
 //! nothing.
 
 use crate::access::write_secret;
-use crate::orders::{Orders, own_order, value};
+use crate::orders::Orders;
+use crate::reply::{own_order, value};
 use local::object_files::Leftovers;
-use model::security::order::{Order, Reply};
+use model::security::order::Reply;
 use security::items::Item;
 use security::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,9 +118,7 @@ async fn remove(orders: &Orders, items: &[(String, Item)]) -> Result<(), Reply> 
         let mut removals = JoinSet::new();
         // Some have gone with their user or group.
         for (realm, item) in stored(orders, chunk.to_vec()).await? {
-            let (procedure, args, kwargs) = item.removal(&realm);
-            let (orders, order) =
-                (orders.clone(), Order { kwargs: kwargs.to_string(), ..own_order(procedure, &args) });
+            let (orders, order) = (orders.clone(), own_order(item.removal(&realm)));
             removals.spawn(async move {
                 match value(orders.perform(order).await) {
                     // Another node may have been first.

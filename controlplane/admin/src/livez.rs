@@ -1,7 +1,7 @@
 //! `/livez`: a line for each check of the control plane's health; 503 if one fails.
 
-use crate::Admin;
-use crate::pages::stopping;
+use crate::answer::stopping;
+use crate::node::Node;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -11,15 +11,15 @@ use std::time::Duration;
 /// The reason of a failure.
 type Check = Result<(), String>;
 
-pub async fn livez(State(admin): State<Admin>) -> Result<(StatusCode, String), Response> {
-    let report = admin.coordination.report().await.ok_or_else(stopping)?;
-    let health_score = match &admin.membership {
+pub async fn livez(State(node): State<Node>) -> Result<(StatusCode, String), Response> {
+    let report = node.coordination.report().await.ok_or_else(stopping)?;
+    let health_score = match &node.membership {
         Some(membership) => Some(membership.view().await.ok_or_else(stopping)?.health_score),
         None => None,
     };
     let status = report.status.as_ref();
     let checks = [
-        ("cluster.gossip", health_score.map(|score| gossip(score, admin.facts.started.elapsed()))),
+        ("cluster.gossip", health_score.map(|score| gossip(score, node.facts.started.elapsed()))),
         ("raft.last_contact", status.map(last_contact)),
         ("raft.disk", status.map(|status| disk(status, report.disk.error.as_deref()))),
     ];

@@ -4,19 +4,18 @@ mod consensus;
 mod links;
 mod mqtt;
 mod replication;
+mod text;
 
-use crate::Facts;
+use crate::metrics::text::{Text, histogram, labelled};
 use cluster::swim::{DropReason, State};
 use drivers::io::coordination::Report;
-use drivers::io::disk::DiskStats;
 use drivers::io::driver::View;
 use drivers::io::swim::MembershipView;
 use drivers::io::{inbox, proc};
 use drivers::node::Stats;
+use drivers::reload::Facts;
 use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
-use num_traits::AsPrimitive;
-use prometheus::TextEncoder;
-use prometheus::proto::{self, Bucket, Histogram, LabelPair, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Metric, MetricType};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -193,13 +192,6 @@ fn stored(text: &mut Text, store: &Store) {
     text.add(metric);
 }
 
-fn flush_times(text: &mut Text, name: &str, help: &str, disk: &DiskStats) {
-    text.head(name, MetricType::HISTOGRAM, help);
-    let (mut metric, bounds) = (Metric::default(), COMMIT_MS.map(|ms| ms as f64 / 1e3));
-    metric.set_histogram(histogram(&bounds, &disk.commit_buckets, disk.commit_time.as_secs_f64()));
-    text.add(metric);
-}
-
 fn membership(text: &mut Text, view: &MembershipView) {
     let name = "signalbox_cluster_members";
     text.head(name, MetricType::GAUGE, "Other nodes by state.");
@@ -273,79 +265,6 @@ fn time_inside(text: &mut Text, stats: &[Option<Stats>]) {
             counters[Counter::InsideMicros as usize] as f64 / 1e6,
         ));
         text.add(metric);
-    }
-}
-
-/// `counts` has one for each bound, and one for the rest.
-fn histogram(bounds: &[f64], counts: &[u64], sum: f64) -> Histogram {
-    let bucket = |(at, bound): (usize, &f64)| {
-        let mut bucket = Bucket::default();
-        bucket.set_upper_bound(*bound);
-        bucket.set_cumulative_count(counts[..=at].iter().sum());
-        bucket
-    };
-    let mut histogram = Histogram::default();
-    histogram.set_bucket(bounds.iter().enumerate().map(bucket).collect());
-    histogram.set_sample_count(counts.iter().sum());
-    histogram.set_sample_sum(sum);
-    histogram
-}
-
-fn labelled(labels: &[(&str, &str)]) -> Metric {
-    let pair = |(name, value): &(&str, &str)| {
-        let mut pair = LabelPair::default();
-        pair.set_name((*name).to_owned());
-        pair.set_value((*value).to_owned());
-        pair
-    };
-    Metric::from_label(labels.iter().map(pair).collect())
-}
-
-/// Metrics by family, in the order of the text.
-#[derive(Default)]
-struct Text(Vec<MetricFamily>);
-
-impl Text {
-    /// Begins a family, to which the next samples belong.
-    fn head(&mut self, name: &str, kind: MetricType, help: &str) {
-        let mut family = MetricFamily::default();
-        family.set_name(name.to_owned());
-        family.set_help(help.to_owned());
-        family.set_field_type(kind);
-        self.0.push(family);
-    }
-
-    fn add(&mut self, metric: Metric) {
-        self.0.last_mut().expect("a family has begun").mut_metric().push(metric);
-    }
-
-    fn sample(&mut self, labels: &[(&str, &str)], value: impl AsPrimitive<f64>) {
-        let mut metric = labelled(labels);
-        if self.0.last().is_some_and(|family| family.get_field_type() == MetricType::COUNTER) {
-            let mut counter = proto::Counter::default();
-            counter.set_value(value.as_());
-            metric.set_counter(counter);
-        } else {
-            let mut gauge = proto::Gauge::default();
-            gauge.set_value(value.as_());
-            metric.set_gauge(gauge);
-        }
-        self.add(metric);
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: impl AsPrimitive<f64>) {
-        self.head(name, MetricType::GAUGE, help);
-        self.sample(&[], value);
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: impl AsPrimitive<f64>) {
-        self.head(name, MetricType::COUNTER, help);
-        self.sample(&[], value);
-    }
-
-    fn encode(mut self) -> String {
-        self.0.retain(|family| !family.get_metric().is_empty());
-        TextEncoder::new().encode_to_string(&self.0).expect("every family has a name and metrics")
     }
 }
 

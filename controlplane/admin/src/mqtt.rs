@@ -2,95 +2,70 @@
 //!
 //! The inbox names a session by its client id, followed by NUL and the user if there is one.
 
-use crate::orders::{Given, Orders, invalid, unknown};
-use crate::route::{Passed, Route};
+use crate::reply::invalid;
 use crate::sessions::UserFilter;
 use base::ids::RealmId;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use model::security::order::{Order, Reply};
+use drivers::io::driver::Handle;
+use drivers::io::inbox::InboxHandle;
+use model::security::order::Reply;
 use mqtt_store::Listed;
-use security::page::Page;
+use procedures::table::{MqttSessionList, StoredSession};
 use security::refusal::Refusal;
 use serde_json::{Value, json};
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::calls(
-            "GET /realms/{realm}/mqtt_sessions",
-            "mqtt_session.list",
-            Passed::Keywords,
-            "List stored MQTT sessions",
-        )
-        .paged()
-        .query("user", "string", "Only sessions of this user")
-        .answers("[MqttSession]"),
-        Route::calls(
-            "GET /realms/{realm}/mqtt_sessions/{client_id}",
-            "mqtt_session.get",
-            Passed::Keywords,
-            "Show a stored MQTT session",
-        )
-        .query("user", "string", WHICH_USER)
-        .answers("MqttSession"),
-        Route::calls(
-            "DELETE /realms/{realm}/mqtt_sessions/{client_id}",
-            "mqtt_session.delete",
-            Passed::Keywords,
-            "Delete a stored MQTT session",
-        )
-        .query("user", "string", WHICH_USER),
-    ]
+pub fn show_whole(session: Listed) -> Value {
+    let mut shown = show(&session);
+    let (filters, qos): (Vec<_>, Vec<_>) = session.filters.into_iter().unzip();
+    (shown["filters"], shown["filter_qos"]) = (filters.into(), qos.into());
+    shown
 }
 
-pub async fn perform(orders: &Orders, order: Order) -> Result<Value, Reply> {
-    match order.procedure.as_str() {
-        "mqtt_session.list" => list(orders, &Given::read(order, 0)?).await,
-        "mqtt_session.get" => {
-            let session = find(orders, &Given::read(order, 1)?).await?;
-            let mut shown = show(&session);
-            let (filters, qos): (Vec<_>, Vec<_>) = session.filters.into_iter().unzip();
-            (shown["filters"], shown["filter_qos"]) = (filters.into(), qos.into());
-            Ok(shown)
-        }
-        "mqtt_session.delete" => {
-            let Listed { realm, client, owner, .. } = find(orders, &Given::read(order, 1)?).await?;
-            let silent = || {
-                let remedy = "if it is gone for good, use `signalbox cluster forget`";
-                Refusal::unavailable(format!("node {owner} has not confirmed the deletion; {remedy}")).into()
-            };
-            orders.inbox.delete(realm, client).await.then_some(Value::Null).ok_or_else(silent)
-        }
-        other => Err(unknown(other)),
-    }
+pub async fn delete(
+    inbox: &InboxHandle,
+    Listed { realm, client, owner, .. }: Listed,
+) -> Result<Value, Reply> {
+    let silent = || {
+        let remedy = "if it is gone for good, use `signalbox cluster forget`";
+        Refusal::unavailable(format!("node {owner} has not confirmed the deletion; {remedy}")).into()
+    };
+    inbox.delete(realm, client).await.then_some(Value::Null).ok_or_else(silent)
 }
 
-async fn list(orders: &Orders, given: &Given) -> Result<Value, Reply> {
-    let user = &UserFilter::read(&orders.handle, given).await?;
-    let (page, user, realm) = (Page::of(&given.kwargs)?, user.as_ref(), given.realm.clone());
-    let after = URL_SAFE_NO_PAD.decode(&page.after).ok().and_then(|name| String::from_utf8(name).ok());
+pub async fn list(
+    handle: &Handle,
+    inbox: &InboxHandle,
+    realm: &str,
+    it: MqttSessionList,
+) -> Result<Value, Reply> {
+    let user = &UserFilter::new(handle, realm, it.user).await;
+    let (page, user, realm) = (it.page, user.as_ref(), realm.to_owned());
+    let after = URL_SAFE_NO_PAD.decode(page.after()).ok().and_then(|name| String::from_utf8(name).ok());
     let after = after.ok_or_else(|| invalid("after must be the id of a session"))?;
     let is_wanted = |session: &Listed| is_of(session, user) && page.finds(&session.client);
-    let sessions = orders
-        .inbox
-        .list(RealmId::of(&realm), after, "", page.limit, is_wanted)
-        .await
-        .ok_or_else(stopping)?;
+    let sessions =
+        inbox.list(RealmId::of(&realm), after, "", page.limit(), is_wanted).await.ok_or_else(stopping)?;
     // Sessions outlive a realm that was taken out of the configuration.
-    let is_unknown = orders.handle.view(move |view| view.node.catalog().get(&realm).is_none());
+    let is_unknown = handle.view(move |view| view.node.catalog().get(&realm).is_none());
     if sessions.is_empty() && is_unknown.await == Some(true) {
         return Err(Refusal::not_found("there is no such realm").into());
     }
     Ok(sessions.iter().map(show).collect())
 }
 
-async fn find(orders: &Orders, given: &Given) -> Result<Listed, Reply> {
-    let user = &UserFilter::read(&orders.handle, given).await?;
-    let (client_id, user) = (given.text(0, "a client id")?, user.as_ref());
-    let (realm, prefix) = (RealmId::of(&given.realm), format!("{client_id}\0"));
-    let found = orders.inbox.list(realm, client_id.to_owned(), &prefix, 2, |session| is_of(session, user));
+pub async fn find(
+    handle: &Handle,
+    inbox: &InboxHandle,
+    realm: &str,
+    it: StoredSession,
+) -> Result<Listed, Reply> {
+    let user = &UserFilter::new(handle, realm, it.user).await;
+    let (client_id, user) = (it.client_id.as_str(), user.as_ref());
+    let (realm, prefix) = (RealmId::of(realm), format!("{client_id}\0"));
+    let found = inbox.list(realm, client_id.to_owned(), &prefix, 2, |session| is_of(session, user));
     let mut found = found.await.ok_or_else(stopping)?;
-    let anonymous = orders.inbox.get(realm, client_id.to_owned()).await;
+    let anonymous = inbox.get(realm, client_id.to_owned()).await;
     found.extend(anonymous.filter(|session| is_of(session, user) && !client_id.contains('\0')));
     if found.len() > 1 {
         return Err(invalid("several users have a session with this client id; name the user"));
@@ -124,5 +99,3 @@ fn show(session: &Listed) -> Value {
         "expires_ms": queue.and_then(|queue| queue.expires_ms),
     })
 }
-
-const WHICH_USER: &str = "Needed if several users have this client id; empty for anonymous clients";

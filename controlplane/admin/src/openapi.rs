@@ -1,19 +1,18 @@
 //! Describes the routes as an OpenAPI 3.1 document. Pure.
 
-use crate::access::Need;
-use crate::route::{Action, JSON, Parameter, Passed, Route, SESSION};
 use crate::shape;
-use crate::shapes::SHAPES;
+use procedures::table::{self, Endpoint, SHAPES};
+use procedures::{Declaration, Layout, Need, Parameter, Passed, Route, Section, Service};
 use serde_json::{Map, Value, json};
 
-/// `routes`: each with the name of its section. The error names a malformed shape.
-pub(super) fn document(routes: impl Iterator<Item = (&'static str, Route)>) -> Result<Value, String> {
-    let (mut paths, mut tags, mut schemas) = (json!({}), Vec::new(), Map::new());
-    for (section, route) in routes {
-        paths[route.path][route.method.as_str().to_lowercase()] = operation(section, &route)?;
-        tags.push(json!({ "name": section }));
+/// The error names a malformed shape.
+pub(super) fn document() -> Result<Value, String> {
+    let (mut paths, mut schemas) = (json!({}), Map::new());
+    for declaration in Endpoint::all().into_iter().map(|(it, _)| it).chain(table::procedures()) {
+        for route in &declaration.routes {
+            paths[route.path][route.method.to_lowercase()] = operation(declaration, route)?;
+        }
     }
-    tags.dedup();
     for (name, shape) in SHAPES {
         schemas.insert((*name).to_owned(), schema(shape)?);
     }
@@ -23,7 +22,7 @@ pub(super) fn document(routes: impl Iterator<Item = (&'static str, Route)>) -> R
         "info": { "title": "Signalbox administration", "version": env!("CARGO_PKG_VERSION") },
         // A proxy may serve the endpoint below a prefix.
         "servers": [{ "url": "." }],
-        "tags": tags,
+        "tags": Section::ALL.map(|section| json!({ "name": section.name() })),
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -36,31 +35,32 @@ pub(super) fn document(routes: impl Iterator<Item = (&'static str, Route)>) -> R
     }))
 }
 
-fn operation(section: &str, route: &Route) -> Result<Value, String> {
+fn operation(of: &Declaration, route: &Route) -> Result<Value, String> {
+    let layout = of.layout(route);
     let words = route.summary.split(|char: char| !char.is_ascii_alphanumeric());
     let words: Vec<_> = words.filter(|word| !["", "a", "an", "the", "s"].contains(word)).collect();
-    let mut description = route.need.describe().to_owned();
-    if let Action::Procedure(procedure, _) = route.action {
-        description += &format!(" Calls `signalbox.{procedure}`.");
+    let mut description = of.need.describe().to_owned();
+    if of.service != Service::Endpoint {
+        description += &format!(" Calls `signalbox.{}`.", of.name);
     }
-    let security = match route.need {
+    let security = match of.need {
         Need::Nothing => json!([]),
         need if need.may_be_open() => json!([{ "token": [] }, { "password": [] }, {}]),
         _ => json!([{ "token": [] }, { "password": [] }]),
     };
     let mut operation = json!({
-        "tags": [section],
+        "tags": [route.section.name()],
         "operationId": words.join("_").to_lowercase(),
         "summary": route.summary,
         "description": description,
         "security": security,
-        "parameters": parameters(route)?,
+        "parameters": parameters(&layout)?,
         "responses": {
-            "200": { "description": "Done", "content": content(route.answer.0, route.answer.1)? },
+            "200": { "description": "Done", "content": content(of.answer.0, of.answer.1)? },
             "default": { "$ref": "#/components/responses/Error" },
         },
     });
-    if let Some(shape) = route.body {
+    if let Some(shape) = &layout.body {
         operation["requestBody"] = json!({ "required": true, "content": content(JSON, shape)? });
     }
     if route.path == READY {
@@ -70,14 +70,13 @@ fn operation(section: &str, route: &Route) -> Result<Value, String> {
     Ok(operation)
 }
 
-fn parameters(route: &Route) -> Result<Vec<Value>, String> {
+fn parameters(layout: &Layout) -> Result<Vec<Value>, String> {
     let mut all = Vec::new();
-    for name in route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
-        let schema = schema(if name == SESSION { "integer" } else { "string" })?;
-        all.push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
+    for Parameter { name, shape, .. } in &layout.path {
+        all.push(json!({ "name": name, "in": "path", "required": true, "schema": schema(shape)? }));
     }
-    let required = matches!(route.action, Action::Procedure(_, Passed::Query(_)));
-    for Parameter { name, shape, about } in &route.query {
+    let required = matches!(layout.passed, Passed::Query(_));
+    for Parameter { name, shape, about, .. } in &layout.query {
         all.push(json!({
             "name": name, "in": "query", "required": required, "description": about, "schema": schema(shape)?,
         }));
@@ -95,3 +94,4 @@ fn schema(shape: &str) -> Result<Value, String> {
 
 /// The only route whose refusal is plain text.
 pub(super) const READY: &str = "/ready";
+pub(super) const JSON: &str = "application/json";

@@ -1,8 +1,8 @@
 //! The read-only pages.
 
-use crate::access::Need;
-use crate::route::Route;
-use crate::{Admin, Facts, changes, console, livez, metrics, realms};
+use crate::answer::{Answer, stopping};
+use crate::node::Node;
+use crate::{changes, console, metrics, realms};
 use axum::Json;
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, VARY};
@@ -11,26 +11,11 @@ use axum::response::{IntoResponse, Response};
 use drivers::io::driver::View;
 use drivers::io::{placement, proc};
 use drivers::node::DataPlane;
+use drivers::reload::Facts;
 use model::metrics::Gauge;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
 use store::db::Store;
-
-/// The result of most handlers.
-pub type Answer = Result<Json<Value>, Response>;
-
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /", index, "Show the start page").needs(Need::Nothing).answers_as("text/plain"),
-        Route::handled("GET /ping", ping, "Ping the node").needs(Need::Nothing).answers_as("text/plain"),
-        Route::handled("GET /ready", ready, "Check readiness").needs(Need::Nothing).answers_as("text/plain"),
-        Route::handled("GET /livez", livez::livez, "Check health")
-            .needs(Need::Nothing)
-            .answers_as("text/plain"),
-        Route::handled("GET /metrics", metrics, "Show metrics").needs(Need::Read).answers_as("text/plain"),
-        Route::handled("GET /status", status, "Show the status").needs(Need::Read).answers("Status"),
-    ]
-}
 
 /// Browsers get the console.
 pub async fn index(headers: HeaderMap) -> impl IntoResponse {
@@ -44,60 +29,42 @@ pub async fn ping() -> &'static str {
 }
 
 /// 200 while clients are served, 503 with the reason while they are not. A second line reports a wrong clock.
-pub async fn ready(State(admin): State<Admin>) -> Response {
+pub async fn ready(State(node): State<Node>) -> Response {
     let ready = |view: &View<'_>| {
         let clocks = view.control_plane.cluster().clocks();
         view.control_plane
             .ready()
             .map(|()| if clocks.differ() { format!("ready\n{clocks}\n") } else { "ready\n".into() })
     };
-    match admin.handle.view(ready).await {
+    match node.handle.view(ready).await {
         Some(Ok(text)) => text.into_response(),
         Some(Err(reason)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
         None => stopping(),
     }
 }
 
-pub async fn metrics(State(admin): State<Admin>) -> Result<impl IntoResponse, Response> {
-    let (store, facts) = (admin.store.clone(), admin.facts.clone());
-    let cluster = match &admin.membership {
+pub async fn metrics(State(node): State<Node>) -> Result<impl IntoResponse, Response> {
+    let (store, facts) = (node.store.clone(), node.facts.clone());
+    let cluster = match &node.membership {
         Some(membership) => membership.view().await,
         None => None,
     };
-    let core = admin.coordination.report().await.ok_or_else(stopping)?;
-    let inbox = admin.orders.inbox.report().await.ok_or_else(stopping)?;
-    let text = admin
+    let core = node.coordination.report().await.ok_or_else(stopping)?;
+    let inbox = node.inbox.report().await.ok_or_else(stopping)?;
+    let text = node
         .handle
         .view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core, &inbox))
         .await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text.ok_or_else(stopping)?))
 }
 
-pub async fn status(State(admin): State<Admin>) -> Answer {
-    let (store, facts) = (admin.store.clone(), admin.facts.clone());
-    let status = admin.handle.view(move |view| render(view, &store, &facts)).await;
+pub async fn status(State(node): State<Node>) -> Answer {
+    let (store, facts) = (node.store.clone(), node.facts.clone());
+    let status = node.handle.view(move |view| render(view, &store, &facts)).await;
     let mut status = status.ok_or_else(stopping)?;
-    status["warnings"] = json!(admin.reload.warnings());
-    status["needs_restart"] = changes::needs_restart(&admin.reload.pending());
+    status["warnings"] = json!(node.reload.warnings());
+    status["needs_restart"] = changes::needs_restart(&node.reload.pending());
     Ok(Json(status))
-}
-
-/// An error as JSON. Its code is the one that procedures use for this status.
-pub fn fail(status: StatusCode, error: impl ToString) -> Response {
-    let code = match status {
-        StatusCode::BAD_REQUEST => "invalid_argument".to_owned(),
-        StatusCode::UNAUTHORIZED => "not_authenticated".to_owned(),
-        StatusCode::FORBIDDEN => "not_authorized".to_owned(),
-        StatusCode::PAYLOAD_TOO_LARGE => "payload_size_exceeded".to_owned(),
-        StatusCode::SERVICE_UNAVAILABLE => "unavailable".to_owned(),
-        _ => status.canonical_reason().unwrap_or_default().to_lowercase().replace(' ', "_"),
-    };
-    let message = error.to_string();
-    (status, Json(json!({ "code": code, "message": message, "error": message }))).into_response()
-}
-
-pub fn stopping() -> Response {
-    fail(StatusCode::SERVICE_UNAVAILABLE, "the control plane is stopping")
 }
 
 fn render(view: &View<'_>, store: &Store, facts: &Facts) -> Value {

@@ -4,9 +4,9 @@
 //! A wrong password holds up the next one from its address, so nobody can try many, nor keep administrators
 //! out who are elsewhere. Unknown users take as long as others.
 
-use crate::Admin;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use drivers::io::driver::Handle;
 use model::security::order::{ADMIN_REALM, Asker};
 use model::security::{Credential, folded};
 use security::password::PasswordOptions;
@@ -42,19 +42,16 @@ impl Attempts {
 }
 
 /// `text`: what follows `Basic`.
-pub async fn find(admin: &Admin, client: IpAddr, text: &str) -> Option<Asker> {
+pub async fn find(handle: &Handle, attempts: &Attempts, client: IpAddr, text: &str) -> Option<Asker> {
     let text = String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok()?;
     let (name, password) = text.split_once(':')?;
     let (name, password) = (folded(name), password.to_owned());
-    let _attempt = timeout(WAIT_MAX, admin.passwords.lane(client).lock()).await.ok()?;
+    let _attempt = timeout(WAIT_MAX, attempts.lane(client).lock()).await.ok()?;
     let wanted = name.clone();
-    let user = admin
-        .orders
-        .handle
-        .view(move |view| view.control_plane.security().directory().user(ADMIN_REALM, &wanted));
+    let user = handle.view(move |view| view.control_plane.security().directory().user(ADMIN_REALM, &wanted));
     let user = user.await?.filter(|user| !user.is_disabled);
     let credential = user.as_ref().and_then(|user| user.password.clone());
-    let hashing = admin.passwords.hashing.lock().await;
+    let hashing = attempts.hashing.lock().await;
     let is_right = tokio::task::spawn_blocking(move || match credential {
         Some(credential) => credential.is(&password),
         None => {

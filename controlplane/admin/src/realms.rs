@@ -3,18 +3,17 @@
 //! A put or removal is checked, stored, then put in force; it is answered when every shard of the data plane
 //! uses it, so a client can use the realm as soon as the command returns.
 
-use crate::access::{Need, is_named, needs_token};
-use crate::arguments::{Paged, parse_query};
-use crate::pages::{Answer, fail, stopping};
-use crate::route::Route;
-use crate::{Admin, read_body};
+use crate::access::{is_named, needs_token};
+use crate::answer::{Answer, fail, refusal, stopping};
+use crate::arguments::{of_query, parse_query};
+use crate::request::read_body;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use base::ids::{Match, RealmId};
-use drivers::io::driver::{Change, ChangeError, View};
+use drivers::io::driver::{Change, ChangeError, Handle, View};
 use local::admin::realm::{rule_keys, show_wanted, take_rules};
 use model::config::RealmConfig;
 use model::history::{History, HistoryError};
@@ -22,6 +21,7 @@ use model::rules::Rules;
 use model::security::json;
 use model::security::order::{ADMIN_REALM, Asker};
 use model::snapshot::Anonymous;
+use procedures::table::ListRealms;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -94,51 +94,37 @@ impl Default for Wanted {
     }
 }
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /realms", list, "List realms")
-            .needs(Need::ReadRealm)
-            .paged()
-            .answers("{realms: [Realm]}"),
-        Route::handled("GET /realms/{realm}", get, "Show a realm").needs(Need::ReadRealm).answers("Realm"),
-        Route::handled("PUT /realms/{realm}", put, "Put a realm")
-            .needs(Need::Change)
-            .takes("RealmInput")
-            .answers("RealmChange"),
-        Route::handled("DELETE /realms/{realm}", remove, "Remove a realm")
-            .needs(Need::Change)
-            .query("force", "boolean", "With false, a realm that has users stays")
-            .answers("RealmChange"),
-    ]
-}
-
-async fn list(State(admin): State<Admin>, Extension(asker): Extension<Asker>, Paged(page): Paged) -> Answer {
-    let realms = admin.handle.view(move |view| {
+pub async fn list(
+    State(handle): State<Handle>,
+    Extension(asker): Extension<Asker>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let ListRealms { page } = of_query(query).map_err(refusal)?;
+    let realms = handle.view(move |view| {
         let named = listed(view).map(|entry| (&entry.config.name, entry));
-        rows(view, page.select(named.filter(|(name, _)| asker.is_operator || **name == asker.realm)))
+        rows(view, page.select_all(named.filter(|(name, _)| asker.is_operator || **name == asker.realm)))
     });
     Ok(Json(json!({ "realms": realms.await.ok_or_else(stopping)? })))
 }
 
-async fn get(
-    State(admin): State<Admin>,
+pub async fn get(
+    State(handle): State<Handle>,
     Extension(asker): Extension<Asker>,
     Path(name): Path<String>,
 ) -> Answer {
     if !asker.is_operator && name != asker.realm {
         return Err(fail(StatusCode::FORBIDDEN, "you may administer your own realm only"));
     }
-    let realm =
-        admin.handle.view(move |view| rows(view, listed(view).filter(|entry| entry.config.name == name)));
+    let realm = handle.view(move |view| rows(view, listed(view).filter(|entry| entry.config.name == name)));
     let realm = realm.await.ok_or_else(stopping)?.pop();
     realm.map(Json).ok_or_else(|| fail(StatusCode::NOT_FOUND, "there is no such realm"))
 }
 
 /// Whoever deletes a realm deletes its users, and whoever puts it says whom it admits. So where there are
 /// users or rules, this needs a token like changing these.
-async fn check_rules(admin: &Admin, asker: &Asker, name: &str) -> Result<(), Response> {
+async fn check_rules(handle: &Handle, asker: &Asker, name: &str) -> Result<(), Response> {
     let name = name.to_owned();
-    let has_rules = admin.handle.view(move |view| {
+    let has_rules = handle.view(move |view| {
         name == ADMIN_REALM || view.control_plane.security().directory().get(&name).is_some()
     });
     if !is_named(asker) && has_rules.await.ok_or_else(stopping)? {
@@ -148,37 +134,37 @@ async fn check_rules(admin: &Admin, asker: &Asker, name: &str) -> Result<(), Res
 }
 
 pub async fn put(
-    State(admin): State<Admin>,
+    State(handle): State<Handle>,
     Extension(asker): Extension<Asker>,
     Path(name): Path<String>,
     body: Body,
 ) -> Answer {
-    check_rules(&admin, &asker, &name).await?;
+    check_rules(&handle, &asker, &name).await?;
     let (wanted, rules) = read(body).await?;
     let config = wanted.realm(name).map_err(|error| fail(StatusCode::BAD_REQUEST, error))?;
     let name = config.name.clone();
-    let change = admin.handle.realm_put(RealmConfig { rules, ..config }).await;
+    let change = handle.realm_put(RealmConfig { rules, ..config }).await;
     in_force(&name, change).await
 }
 
 pub async fn remove(
-    State(admin): State<Admin>,
+    State(handle): State<Handle>,
     Extension(asker): Extension<Asker>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    check_rules(&admin, &asker, &name).await?;
+    check_rules(&handle, &asker, &name).await?;
     let force = parse_query(&query.unwrap_or_default(), &[]).get("force").map_or(Some(true), Value::as_bool);
     if !force.ok_or_else(|| fail(StatusCode::BAD_REQUEST, "force must be true or false"))? {
         let name = name.clone();
-        let has_users = admin.handle.view(move |view| {
+        let has_users = handle.view(move |view| {
             view.control_plane.security().directory().get(&name).is_some_and(|it| !it.users.is_empty())
         });
         if has_users.await.ok_or_else(stopping)? {
             return Err(fail(StatusCode::CONFLICT, "the realm has users; force=true deletes them too"));
         }
     }
-    let change = admin.handle.realm_remove(name.clone()).await;
+    let change = handle.realm_remove(name.clone()).await;
     in_force(&name, change).await
 }
 

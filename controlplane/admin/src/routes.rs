@@ -1,103 +1,128 @@
-//! The table of all routes. Both the router and `/openapi.json` are made from it.
+//! Builds the router from the declarations, and gives each handler its state.
 
-use crate::access::{self, Need};
-use crate::arguments::{self, Expected, parse_query, typed};
-use crate::orders::{invalid, unknown, value};
-use crate::pages::{Answer, fail};
-use crate::route::{Action, JSON, Parameter, Passed, Route, SESSION, filter};
-use crate::{Admin, openapi, read_body};
+use crate::access::{self, Gate};
+use crate::answer::{Answer, fail, refusal};
+use crate::arguments::{self, Expected};
+use crate::console::events::{self, Console};
+use crate::console::page;
+use crate::first::{self, FirstAdmin};
+use crate::node::Node;
+use crate::openapi::{self, JSON};
+use crate::orders::Orders;
+use crate::reply::{invalid, value};
+use crate::request::read_body;
+use crate::{apis, changes, cluster, consensus, cores, files, livez, pages, realms, tokens};
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
+use axum::handler::Handler;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, on};
+use axum::routing::{MethodFilter, MethodRouter};
 use axum::{Extension, Json, Router};
-use base::uri::{order_name, wamp};
-use model::coordination::split_details;
+use base::uri::order_name;
 use model::security::json;
-use model::security::order::{Asker, Order, Reply};
+use model::security::order::{Asker, Order};
+use procedures::table::{self, Endpoint};
+use procedures::{Declaration, Layout, Need, Rejection, Request};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::sync::{Arc, LazyLock};
 
-/// A heading of the document, and routes below it.
-type Section = (&'static str, fn() -> Vec<Route>);
-
-const SECTIONS: &[Section] = &[
-    ("Node", crate::pages::routes),
-    ("Node", crate::cores::routes),
-    ("Node", crate::changes::routes),
-    ("Node", routes),
-    ("Cluster", crate::cluster::routes),
-    ("Cluster", crate::consensus::routes),
-    ("Realms", crate::realms::routes),
-    ("Realms", crate::security::settings),
-    ("Realms", crate::files::routes),
-    ("Users", crate::security::users),
-    ("Groups", crate::security::groups),
-    ("Grants", crate::security::grants),
-    ("Sources", crate::security::sources),
-    ("API keys", crate::security::api_keys),
-    ("Tickets", crate::security::tickets),
-    ("Sessions", crate::sessions::routes),
-    ("Sessions", crate::inventory::routes),
-    ("Sessions", crate::mqtt::routes),
-    ("Coordination", crate::coordination::names),
-    ("Coordination", crate::coordination::locks),
-    ("Coordination", crate::coordination::groups),
-    ("Coordination", crate::coordination::stores),
-    ("API specifications", crate::apis::routes),
-    ("Console", crate::console::routes),
-    ("Administrators", crate::first::routes),
-    ("Administrators", crate::tokens::routes),
-    ("Webhooks", crate::webhooks::routes),
-    ("Backups", crate::backup::routes),
-];
-
-pub(super) fn all() -> impl Iterator<Item = (&'static str, Route)> {
-    SECTIONS.iter().flat_map(|(name, routes)| routes().into_iter().map(|route| (*name, route)))
+pub struct Parts {
+    pub node: Node,
+    pub orders: Orders,
+    pub gate: Gate,
+    pub first: FirstAdmin,
+    pub console: Arc<Console>,
 }
 
-pub(super) fn router(admin: Admin) -> Router {
+pub fn router(parts: &Parts) -> Router {
+    let endpoints = Endpoint::all();
+    let all = endpoints.iter().map(|(it, endpoint)| (*it, Some(endpoint)));
+    let all = all.chain(table::procedures().map(|it| (it, None)));
+    let mut routes: Vec<_> =
+        all.flat_map(|(it, endpoint)| it.routes.iter().map(move |route| (route, it, endpoint))).collect();
+    // This is the order of the `Allow` header.
+    routes.sort_by_key(|(route, ..)| {
+        ["GET", "POST", "PUT", "DELETE"].iter().position(|it| *it == route.method)
+    });
     let mut router = Router::new();
-    for (_, route) in all() {
-        let expected = Expected::of(&route);
-        let mut handler = match route.action {
-            Action::Handler(handler) => *handler,
-            Action::Procedure(procedure, passed) => caller(&route.method, procedure, passed, route.query),
+    for (route, declaration, endpoint) in routes {
+        let method = route.method.parse::<Method>().ok().and_then(|method| method.try_into().ok());
+        let method = method.expect("routes have standard methods");
+        let mut handler = match endpoint {
+            Some(endpoint) => handler(endpoint, method, parts),
+            None => on(
+                method,
+                procedure,
+                &(parts.orders.clone(), declaration, Arc::new(declaration.layout(route))),
+            ),
         };
-        if let Some(expected) = expected {
+        if let Some(expected) = Expected::of(declaration, route) {
             handler = handler.route_layer(from_fn_with_state(Arc::new(expected), arguments::check));
         }
-        if route.need != Need::Nothing {
-            handler = handler.route_layer(from_fn_with_state((admin.clone(), route.need), access::check));
+        if declaration.need != Need::Nothing {
+            let state = (parts.gate.clone(), declaration.need);
+            handler = handler.route_layer(from_fn_with_state(state, access::check));
         }
         router = router.route(route.path, handler);
     }
-    router.layer(map_response(errors_as_json)).with_state(admin)
+    router.layer(map_response(errors_as_json))
 }
 
-/// The handler of a route that calls a procedure.
-fn caller(
-    method: &Method,
-    procedure: &'static str,
-    passed: Passed,
-    declared: Vec<Parameter>,
-) -> MethodRouter<Admin> {
-    let handler = move |State(admin): State<Admin>,
-                        Extension(asker): Extension<Asker>,
-                        Path(parts): Path<Vec<(String, String)>>,
-                        RawQuery(query): RawQuery,
-                        body: Body| async move {
-        let query = parse_query(&query.unwrap_or_default(), &declared);
-        let parts =
-            parts.into_iter().map(|(name, part)| if name == SESSION { typed(part) } else { part.into() });
-        let (args, kwargs) = passed.arguments(parts.collect(), query, body).await?;
-        perform(&admin, asker, procedure, args, kwargs).await
-    };
-    on(filter(method), handler)
+fn handler(endpoint: &Endpoint, method: MethodFilter, parts: &Parts) -> MethodRouter {
+    let Parts { node, orders, gate, first, console } = parts;
+    match endpoint {
+        Endpoint::ShowIndex(_) => on(method, pages::index, &()),
+        Endpoint::PingNode(_) => on(method, pages::ping, &()),
+        Endpoint::CheckReady(_) => on(method, pages::ready, node),
+        Endpoint::CheckHealth(_) => on(method, livez::livez, node),
+        Endpoint::ShowMetrics(_) => on(method, pages::metrics, node),
+        Endpoint::ShowStatus(_) => on(method, pages::status, node),
+        Endpoint::ShowCores(_) => on(method, cores::show, &node.handle),
+        Endpoint::ReloadConfig(_) => on(method, changes::reload, node),
+        Endpoint::RestartData(_) => on(method, changes::restart_data, node),
+        Endpoint::ShowOpenApi(_) => on(method, document, &()),
+        Endpoint::CallProcedure(_) => on(method, call, orders),
+        Endpoint::ShowCluster(_) => on(method, cluster::show, node),
+        Endpoint::ListConflicts(_) => on(method, cluster::conflicts, node),
+        Endpoint::JoinCluster(_) => on(method, cluster::join, node),
+        Endpoint::LeaveCluster(_) => on(method, cluster::leave, node),
+        Endpoint::ForgetNode(_) => on(method, cluster::forget, node),
+        Endpoint::ShowConsensus(_) => on(method, consensus::show, &node.coordination),
+        Endpoint::ListRealms(_) => on(method, realms::list, &node.handle),
+        Endpoint::ShowRealm(_) => on(method, realms::get, &node.handle),
+        Endpoint::PutRealm(_) => on(method, realms::put, &node.handle),
+        Endpoint::RemoveRealm(_) => on(method, realms::remove, &node.handle),
+        Endpoint::LoadSecurity(_) => on(method, files::post, &(orders.clone(), Arc::default())),
+        Endpoint::UploadApi(_) => on(method, apis::post, orders),
+        Endpoint::GetAsset(_) => on(method, page::asset, &()),
+        Endpoint::FollowEvents(_) => on(method, events::follow, &(Arc::clone(console), gate.clone())),
+        Endpoint::SetFirstPassword(_) => on(method, first::post, &(first.clone(), orders.clone())),
+        Endpoint::ShowCaller(_) => on(method, tokens::me, &()),
+    }
+}
+
+fn on<T: 'static, S>(method: MethodFilter, handler: impl Handler<T, S>, state: &S) -> MethodRouter
+where
+    S: Clone + Send + Sync + 'static,
+{
+    axum::routing::on(method, handler).with_state(state.clone())
+}
+
+/// The handler of every route that calls a procedure.
+async fn procedure(
+    State((orders, declaration, layout)): State<(Orders, &'static Declaration, Arc<Layout>)>,
+    Extension(asker): Extension<Asker>,
+    Path(parts): Path<Vec<(String, String)>>,
+    RawQuery(query): RawQuery,
+    body: Body,
+) -> Answer {
+    let parts = parts.into_iter().map(|(_, part)| part);
+    let (args, kwargs) = arguments::read(&layout, parts, &query.unwrap_or_default(), body).await?;
+    value(orders.perform(Request { declaration, args, kwargs }.order(asker)).await).map(Json).map_err(refusal)
 }
 
 /// Gives the errors of the router and its extractors the form of all others.
@@ -115,20 +140,9 @@ async fn errors_as_json(uri: Uri, response: Response) -> Response {
     }
 }
 
-fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /openapi.json", document, "Show this document")
-            .needs(Need::Nothing)
-            .answers("object"),
-        Route::handled("POST /call", call, "Call a procedure")
-            .takes("{procedure: string, args?: [any], kwargs?: object}")
-            .answers("any"),
-    ]
-}
-
 async fn document() -> Response {
     static DOCUMENT: LazyLock<Result<String, String>> =
-        LazyLock::new(|| openapi::document(all()).map(|document| document.to_string()));
+        LazyLock::new(|| openapi::document().map(|document| document.to_string()));
     match &*DOCUMENT {
         Ok(text) => ([(CONTENT_TYPE, JSON)], text.as_str()).into_response(),
         Err(error) => fail(StatusCode::INTERNAL_SERVER_ERROR, error),
@@ -146,46 +160,12 @@ struct Call {
     kwargs: Map<String, Value>,
 }
 
-async fn call(State(admin): State<Admin>, Extension(asker): Extension<Asker>, body: Body) -> Answer {
+async fn call(State(orders): State<Orders>, Extension(asker): Extension<Asker>, body: Body) -> Answer {
     let call = json::parse::<Call>(&read_body(body).await?);
     let Call { procedure, args, kwargs } =
         call.map_err(|error| refusal(invalid(format!("the body: {error}"))))?;
-    let Some(name) = order_name(&procedure) else { return Err(refusal(unknown(&procedure))) };
-    perform(&admin, asker, name, args, kwargs).await
-}
-
-pub(super) async fn perform(
-    admin: &Admin,
-    asker: Asker,
-    procedure: &str,
-    args: Vec<Value>,
-    kwargs: Map<String, Value>,
-) -> Answer {
+    let name = order_name(&procedure).ok_or_else(|| refusal(Rejection::unknown_procedure(&procedure)))?;
     let (args, kwargs) = (Value::from(args).to_string(), Value::from(kwargs).to_string());
-    let order = Order { asker, procedure: procedure.to_owned(), args, kwargs };
-    value(admin.orders.perform(order).await).map(Json).map_err(refusal)
-}
-
-/// Why a procedure refused a request.
-pub fn refusal(reply: Reply) -> Response {
-    let Reply::Failed { uri, text } = reply else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
-    let (text, _) = split_details(&text);
-    let body = json!({ "code": uri.rsplit('.').next(), "message": text, "error": text, "uri": uri });
-    (status_of(&uri), Json(body)).into_response()
-}
-
-/// docs/reference/admin.md has this table too.
-fn status_of(uri: &str) -> StatusCode {
-    match uri.rsplit('.').next().unwrap_or_default() {
-        "not_authorized" => StatusCode::FORBIDDEN,
-        "no_such_procedure" | "no_such_realm" | "no_such_session" | "not_found" => StatusCode::NOT_FOUND,
-        "already_exists" | "active_users" => StatusCode::CONFLICT,
-        "payload_size_exceeded" => StatusCode::PAYLOAD_TOO_LARGE,
-        "too_many_requests" => StatusCode::TOO_MANY_REQUESTS,
-        _ if uri == wamp::UNAVAILABLE => StatusCode::SERVICE_UNAVAILABLE,
-        _ if uri.starts_with("signalbox.") && apispec::status_of(uri) != 500 => {
-            StatusCode::from_u16(apispec::status_of(uri)).unwrap_or(StatusCode::BAD_REQUEST)
-        }
-        _ => StatusCode::BAD_REQUEST,
-    }
+    let order = Order { asker, procedure: name.to_owned(), args, kwargs };
+    value(orders.perform(order).await).map(Json).map_err(refusal)
 }

@@ -1,59 +1,18 @@
 //! Lists, traces and ends sessions of the whole cluster, by the meta API of the data plane.
 
-use crate::console::trace;
-use crate::orders::{Given, invalid, unknown, value};
-use crate::route::{Passed, Route};
+use crate::reply::{invalid, value};
 use drivers::io::driver::Handle;
 use model::security::order::{Asker, Order, Reply};
 use model::security::{Network, folded};
+use procedures::table::{SessionFilter, SessionKill, SessionList, TicketRevokeAll};
+use procedures::{Call, Listing, Procedure};
 use security::refusal::Refusal;
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use tokio::task::JoinSet;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::calls("GET /realms/{realm}/sessions", "session.list", Passed::Keywords, "List sessions")
-            .paged_by_id()
-            .query("user", "string", "Only sessions of this user")
-            .query("address", "string", "Only sessions from this address or network")
-            .answers("{sessions: [Session], more: boolean, partial: boolean, after: integer}"),
-        Route::calls(
-            "GET /realms/{realm}/sessions/{session}",
-            "session.get",
-            Passed::Nothing,
-            "Show a session",
-        )
-        .answers("Session"),
-        Route::calls(
-            "POST /realms/{realm}/sessions/{session}/trace",
-            "session.trace",
-            Passed::Keywords,
-            "Trace a session",
-        )
-        .takes("{seconds?: integer}")
-        .answers("{left_ms: integer, total: integer}"),
-        Route::calls("DELETE /realms/{realm}/sessions", "session.kill", Passed::Keywords, "End sessions")
-            .query("session", "integer", "Only this session; give one of session, user and address")
-            .query("user", "string", "Only sessions of this user")
-            .query("address", "string", "Only sessions from this address or network")
-            .query("reason", "string", "A URI for the clients")
-            .query("message", "string", "A text for the clients")
-            .answers("{ended: integer}"),
-    ]
-}
-
-pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
-    match order.procedure.as_str() {
-        "session.list" => list(handle, &Given::read(order, 0)?).await,
-        "session.get" => {
-            let given = Given::read(order, 1)?;
-            Ok(ask(handle, &given.realm, "get", json!([given.at(0)]), json!({})).await?["value"].take())
-        }
-        "session.trace" => trace::start(handle, Given::read(order, 1)?).await,
-        "session.kill" => kill(handle, &Given::read(order, 0)?).await,
-        other => Err(unknown(other)),
-    }
+pub async fn get(handle: &Handle, realm: &str, session: Value) -> Result<Value, Reply> {
+    Ok(ask(handle, realm, "get", json!([session]), json!({})).await?["value"].take())
 }
 
 /// Which sessions are meant.
@@ -69,13 +28,12 @@ pub(super) struct UserFilter {
 }
 
 impl UserFilter {
-    /// Reads the keyword `user`.
-    pub async fn read(handle: &Handle, given: &Given) -> Result<Option<Self>, Reply> {
-        let Some(user) = given.named_text("user")? else { return Ok(None) };
-        let (realm, name) = (given.realm.clone(), folded(user));
+    pub async fn new(handle: &Handle, realm: &str, user: Option<String>) -> Option<Self> {
+        let given = user?;
+        let (realm, name) = (realm.to_owned(), folded(&given));
         let stored = handle
             .view(move |view| Some(view.control_plane.security().directory().account(&realm, &name)?.0.name));
-        Ok(Some(Self { given: user.to_owned(), stored: stored.await.flatten() }))
+        Some(Self { given, stored: stored.await.flatten() })
     }
 
     pub fn is(&self, authid: &str) -> bool {
@@ -89,10 +47,10 @@ impl UserFilter {
 }
 
 impl Filter {
-    async fn read(handle: &Handle, given: &Given) -> Result<Self, Reply> {
-        let network = given.named_text("address")?.map(str::parse::<Network>).transpose();
+    async fn new(handle: &Handle, realm: &str, it: SessionFilter) -> Result<Self, Reply> {
+        let network = it.address.as_deref().map(str::parse::<Network>).transpose();
         let network = network.map_err(|error| invalid(format!("address: {error}")))?;
-        Ok(Self { user: UserFilter::read(handle, given).await?, network })
+        Ok(Self { user: UserFilter::new(handle, realm, it.user).await, network })
     }
 
     fn fits(&self, session: &Value) -> bool {
@@ -103,21 +61,9 @@ impl Filter {
     }
 }
 
-/// Keywords: `user`, `address` (also a network), `limit` and `after` (an id).
-async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let filter = Filter::read(handle, given).await?;
-    let limit = given.named_number("limit")?.unwrap_or(SESSIONS_MAX).clamp(1, SESSIONS_MAX) as usize;
-    let after = given.named_number("after")?.unwrap_or(0);
-    let (sessions, rest) = find(handle, &given.realm, &filter, limit, after).await?;
-    Ok(json!({ "sessions": sessions, "more": rest.more, "partial": rest.partial, "after": rest.after }))
-}
-
-/// The part that a search has left out.
-struct Rest {
-    more: bool,
-    partial: bool,
-    /// Where the next search begins.
-    after: u64,
+pub async fn list(handle: &Handle, realm: &str, it: SessionList) -> Result<Listing, Reply> {
+    let (limit, after) = it.page.within(SESSIONS_MAX);
+    find(handle, realm, &Filter::new(handle, realm, it.filter).await?, limit as usize, after).await
 }
 
 /// Looks through the sessions of a realm in the order of their ids.
@@ -127,7 +73,7 @@ async fn find(
     filter: &Filter,
     limit: usize,
     mut after: u64,
-) -> Result<(Vec<Value>, Rest), Reply> {
+) -> Result<Listing, Reply> {
     let (mut found, mut partial) = (Vec::new(), false);
     for _ in 0..PAGES_MAX {
         let page = json!({ "limit": PAGE, "after": after });
@@ -147,29 +93,24 @@ async fn find(
         sessions.sort_by_key(|session| session["session"].as_u64());
         for session in sessions.into_iter().filter(|session| filter.fits(session)) {
             if found.len() == limit {
-                return Ok((found, Rest { more: true, partial, after }));
+                return Ok(Listing { rows: found, after: after.into(), more: true, partial });
             }
             after = session["session"].as_u64().unwrap_or(after);
             found.push(session);
         }
         after = ids.last().and_then(Value::as_u64).unwrap_or(after);
         if answer["more"] != true {
-            return Ok((found, Rest { more: false, partial, after }));
+            return Ok(Listing { rows: found, after: after.into(), more: false, partial });
         }
     }
-    Ok((found, Rest { more: true, partial, after }))
+    Ok(Listing { rows: found, after: after.into(), more: true, partial })
 }
 
-/// Keywords: `session` (an id), `user` or `address`, and `reason` and `message` for the clients.
-async fn kill(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let realm = &given.realm;
-    let mut words = json!({});
-    for key in ["reason", "message"] {
-        if let Some(text) = given.named_text(key)? {
-            words[key] = text.into();
-        }
-    }
-    match (given.named_number("session")?, UserFilter::read(handle, given).await?, given.named("address")) {
+pub async fn kill(handle: &Handle, call: &Call, it: SessionKill) -> Result<Value, Reply> {
+    let realm = &call.realm;
+    let words = [("reason", it.reason), ("message", it.message)].into_iter();
+    let words: Value = words.filter_map(|(key, text)| Some((key, text?))).collect();
+    match (it.session, UserFilter::new(handle, realm, it.filter.user.clone()).await, &it.filter.address) {
         (Some(id), None, None) => {
             ask(handle, realm, "kill", json!([id]), words).await?;
             Ok(json!({ "ended": 1 }))
@@ -177,20 +118,20 @@ async fn kill(handle: &Handle, given: &Given) -> Result<Value, Reply> {
         (None, Some(user), None) => {
             let answer = ask(handle, realm, "kill_by_authid", json!([user.name()]), words).await;
             // This also ends the session of a client that was back at once by its cookie.
-            revoke_tickets(handle, given, user.name()).await?;
+            revoke_tickets(handle, call, user.name()).await?;
             Ok(json!({ "ended": answer?["value"].as_array().map_or(0, Vec::len) }))
         }
         (None, None, Some(_)) => {
-            let (filter, mut ended) = (Filter::read(handle, given).await?, 0);
+            let (filter, mut ended) = (Filter::new(handle, realm, it.filter).await?, 0);
             let (mut after, mut more) = (0, true);
             while more {
-                let (sessions, rest) = find(handle, realm, &filter, SESSIONS_MAX as usize, after).await?;
-                for session in sessions {
+                let page = find(handle, realm, &filter, SESSIONS_MAX as usize, after).await?;
+                for session in page.rows {
                     let killed = ask(handle, realm, "kill", json!([session["session"]]), words.clone()).await;
                     ended += u64::from(killed.is_ok());
                 }
-                more = rest.more && rest.after > after;
-                after = rest.after;
+                let next = page.after.as_u64().unwrap_or(after);
+                (more, after) = (page.more && next > after, next);
             }
             Ok(json!({ "ended": ended }))
         }
@@ -199,10 +140,9 @@ async fn kill(handle: &Handle, given: &Given) -> Result<Value, Reply> {
 }
 
 /// A user that is not stored has no tickets.
-async fn revoke_tickets(handle: &Handle, given: &Given, user: &str) -> Result<(), Reply> {
-    let (asker, procedure) = (given.asker.clone(), "ticket.revoke_all".to_owned());
-    let args = json!([given.realm, user]).to_string();
-    match handle.order(Order { asker, procedure, args, kwargs: String::new() }).await {
+async fn revoke_tickets(handle: &Handle, call: &Call, user: &str) -> Result<(), Reply> {
+    let revoke = TicketRevokeAll { user: user.to_owned() }.in_realm(&call.realm);
+    match handle.order(revoke.order(call.asker.clone())).await {
         Reply::Failed { uri, text } if uri != Refusal::not_found("").uri => {
             Err(Reply::failed(&uri, format!("the sessions have ended, but the tickets still count: {text}")))
         }

@@ -4,7 +4,7 @@
 //! string integer number boolean null object any    types
 //! 'exact'                                          this text
 //! [A]    A|B    {key: A, optional?: B}             a list, a choice, an object
-//! User                                             a named shape, see `shapes`
+//! User                                             a named shape, see `procedures::table::SHAPES`
 //! ```
 
 use serde_json::{Map, Value, json};

@@ -6,8 +6,7 @@
 //!
 //! `NAME.SECRET`, where the user is `token:NAME`.
 
-use crate::orders::{Given, invalid, own_order, unknown, value};
-use crate::route::{Passed, Route};
+use crate::reply::{invalid, own_order, value};
 use axum::{Extension, Json};
 use base::labels;
 use base::time::iso_8601;
@@ -15,7 +14,9 @@ use base::uri::wamp;
 use blake3::Hash;
 use drivers::io::driver::Handle;
 use local::clock::wall_us;
-use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
+use model::security::order::{ADMIN_REALM, Asker, Reply};
+use procedures::table::{RealmGet, TokenCreate, UserAdd, UserDelete, UserGet};
+use procedures::{Page, Procedure};
 use security::administrators::{self, TOKEN_PREFIX};
 use serde_json::{Value, json};
 
@@ -29,46 +30,20 @@ labels! {
     }
 }
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::handled("GET /me", me, "Show the caller")
-            .answers("{name: string, role: Role, realm: string|null}"),
-        Route::calls("GET /tokens", "token.list", Passed::Keywords, "List tokens").paged().answers(
-            "[{name: string, role: Role, realm: string|null, expires: string|null, enabled: boolean}]",
-        ),
-        Route::calls("POST /tokens", "token.create", Passed::Keywords, "Create a token")
-            .takes("{name: string, role?: Role, realm?: string, expires_in?: integer}")
-            .answers("{name: string, role: Role, realm: string|null, expires: string|null, token: string}"),
-        Route::calls("DELETE /tokens/{name}", "token.revoke", Passed::Nothing, "Revoke a token"),
-    ]
+pub async fn revoke(handle: &Handle, asker: &Asker, name: &str) -> Result<Value, Reply> {
+    ask(handle, asker, UserDelete { user: user_of(name) }).await
 }
 
-pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
-    match order.procedure.as_str() {
-        "token.create" => create(handle, &Given::of_operator(order, 0)?).await,
-        "token.list" => list(handle, &Given::of_operator(order, 0)?).await,
-        "token.revoke" => {
-            let given = Given::of_operator(order, 1)?;
-            let user = user_of(given.text(0, "the name of the token")?);
-            ask(handle, &given.asker, "user.delete", json!([ADMIN_REALM, user])).await
-        }
-        other => Err(unknown(other)),
-    }
-}
-
-/// Keywords: `name`, `role`, `realm` and `expires_in` (seconds). Only this answer shows the token.
-async fn create(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let name = given.named_text("name")?.ok_or_else(|| invalid("a token needs a name"))?;
+/// Only this answer shows the token.
+pub async fn create(handle: &Handle, asker: &Asker, it: TokenCreate) -> Result<Value, Reply> {
+    let (name, realm) = (it.name.as_str(), it.realm.as_deref());
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
         return Err(invalid(format!("the name of a token is 1 to {NAME_BYTES_MAX} of 0-9, a-z, - and _")));
     }
-    let role = given.named_text("role")?.unwrap_or(Role::Administrator.name());
+    let role = it.role.as_deref().unwrap_or(Role::Administrator.name());
     let role = Role::ALL.into_iter().find(|known| known.name() == role);
     let role = role.ok_or_else(|| invalid("the role of a token is administrator or viewer"))?;
-    let expires_ms = given
-        .named_number("expires_in")?
-        .map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
-    let realm = given.named_text("realm")?;
+    let expires_ms = it.expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
     if let Some(realm) = realm {
         check_realm(handle, realm).await?;
     }
@@ -76,7 +51,7 @@ async fn create(handle: &Handle, given: &Given) -> Result<Value, Reply> {
     let mut meta = json!({ "role": role.name(), "realm": realm, "expires_ms": expires_ms });
     meta[hash_key(realm)] = hash(&secret).to_hex().as_str().into();
     let user = json!({ "username": user_of(name), "meta": meta });
-    ask(handle, &given.asker, "user.add", json!([ADMIN_REALM, user])).await?;
+    ask(handle, asker, UserAdd { user }).await?;
     let expires = expires_ms.map(iso_8601);
     let token = format!("{name}.{secret}");
     Ok(json!({ "name": name, "role": role.name(), "realm": realm, "expires": expires, "token": token }))
@@ -86,11 +61,10 @@ async fn check_realm(handle: &Handle, realm: &str) -> Result<(), Reply> {
     if realm == ADMIN_REALM {
         return Err(invalid("leave the realm out to get a token for all realms"));
     }
-    value(handle.order(own_order("realm.get", &json!([realm]))).await).map(drop)
+    value(handle.order(own_order(RealmGet {}.in_realm(realm))).await).map(drop)
 }
 
-async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let page = given.page()?;
+pub async fn list(handle: &Handle, page: Page) -> Result<Value, Reply> {
     let show = |(name, user): (&str, Value)| {
         let meta = &user["meta"];
         json!({
@@ -100,25 +74,25 @@ async fn list(handle: &Handle, given: &Given) -> Result<Value, Reply> {
     };
     let listed = handle.view(move |view| {
         let tokens = administrators::tokens(view.control_plane.security().directory());
-        page.select(tokens.map(|(name, user)| (name, (name, user.show())))).map(show).collect()
+        page.select_all(tokens.map(|(name, user)| (name, (name, user.show())))).map(show).collect()
     });
     listed.await.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))
 }
 
-async fn me(Extension(asker): Extension<Asker>) -> Json<Value> {
+pub async fn me(Extension(asker): Extension<Asker>) -> Json<Value> {
     let role = if asker.is_viewer { Role::Viewer } else { Role::Administrator };
     let realm = (!asker.is_operator).then_some(asker.realm);
     Json(json!({ "name": asker.authid, "role": role.name(), "realm": realm }))
 }
 
-/// Whoever has this token.
+/// The holder of this token.
 pub async fn find(handle: &Handle, token: &str) -> Option<Asker> {
     let (name, secret) = token.split_once('.')?;
     if name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
         return None;
     }
     let reader = Asker { realm: ADMIN_REALM.to_owned(), is_operator: true, ..Asker::default() };
-    let user = ask(handle, &reader, "user.get", json!([ADMIN_REALM, user_of(name)])).await.ok()?;
+    let user = ask(handle, &reader, UserGet { user: user_of(name) }).await.ok()?;
     let meta = &user["meta"];
     let realm = meta["realm"].as_str();
     // Hashes are compared in constant time.
@@ -149,9 +123,8 @@ pub fn hash(secret: &str) -> Hash {
     blake3::hash(secret.as_bytes())
 }
 
-async fn ask(handle: &Handle, asker: &Asker, procedure: &str, args: Value) -> Result<Value, Reply> {
-    let (args, kwargs) = (args.to_string(), "{}".to_owned());
-    let order = Order { asker: asker.clone(), procedure: procedure.to_owned(), args, kwargs };
+async fn ask(handle: &Handle, asker: &Asker, procedure: impl Procedure) -> Result<Value, Reply> {
+    let order = procedure.in_realm(ADMIN_REALM).order(asker.clone());
     value(handle.order(order).await).map_err(|reply| match reply {
         Reply::Failed { uri, .. } if uri == "signalbox.error.not_found" => {
             Reply::failed(&uri, "there is no such token")

@@ -1,13 +1,14 @@
 //! Lists and monitors the members of groups. Shards handle joins and broadcasts; each join arrives here as a
 //! [mark](model::mark), on every node.
 
-use crate::arguments::{PAGE_OPTIONS, required_text};
 use crate::context::{Context, Service};
 use crate::streams::{Selection, Streams, parts, sized};
-use crate::values::{BUSY, Call, Outcome, Refusal};
+use crate::values::{BUSY, Call, Refusal};
 use base::ids::{NodeId, RealmId};
 use cluster::routes::marks::MarkChange;
 use model::mark;
+use procedures::table::{CoordinationProcedure as P, GroupMembers, GroupMonitor};
+use procedures::{KeyPage, Listing, Paging};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -34,11 +35,12 @@ type Members = BTreeMap<(u64, NodeId), u32>;
 
 impl Service for Groups {
     fn call(&mut self, cx: &mut Context, id: u64, call: &Call) -> Result<(), Refusal> {
-        let only = call.flag("local")?.then_some(cx.node);
-        match call.procedure.as_str() {
-            "group.members" => cx.reply(id, self.members_of(call, only)),
-            "group.which" => cx.reply(id, self.which(call, only)),
-            "group.monitor" => self.monitor(cx, id, call)?,
+        let (realm, node) = (RealmId::of(&call.realm), cx.node);
+        let only = |local| (local == Some(true)).then_some(node);
+        match call.read()? {
+            P::GroupMembers(it) => cx.reply(id, Ok(self.members_of(realm, &it, only(it.local)))),
+            P::GroupWhich(it) => cx.reply(id, Ok(self.which(realm, &it.page, only(it.local)))),
+            P::GroupMonitor(it) => self.monitor(cx, id, call, it)?,
             _ => return Err(Refusal::invalid(format!("{} is for clients of the realm", call.procedure))),
         }
         Ok(())
@@ -77,40 +79,35 @@ impl Groups {
         GroupCounts { groups: self.groups.len(), joins: self.joins, leaves: self.leaves }
     }
 
-    fn members_of(&self, call: &Call, only: Option<NodeId>) -> Outcome {
-        call.takes(&["group"], &[PAGE_OPTIONS, &["local"]])?;
-        let members = self.groups.get(&path(RealmId::of(&call.realm), call.text(0, "group")?));
-        let after = (call.number("after")?.unwrap_or(0), NodeId([u8::MAX; 16]));
+    fn members_of(&self, realm: RealmId, it: &GroupMembers, only: Option<NodeId>) -> Value {
+        let members = self.groups.get(&path(realm, &it.group));
+        let after = (it.after.unwrap_or(0), NodeId([u8::MAX; 16]));
         let later = members.into_iter().flat_map(|members| members.range((Excluded(after), Unbounded)));
         let mut rows = later
             .filter(|((_, node), _)| only.is_none_or(|only| only == *node))
             .map(|((id, node), joins)| json!({ "session": id, "node": node.to_string(), "joins": joins }));
-        let items: Vec<_> = rows.by_ref().take(call.limit()?).collect();
-        let next = rows.next().and(items.last()).map(|last| &last["session"]);
-        Ok(json!({ "items": items, "next": next }))
+        let page: Vec<_> = rows.by_ref().take(it.limit.unwrap_or(KeyPage::LIMIT_DEFAULT)).collect();
+        let after = page.last().map(|last| last["session"].clone()).unwrap_or_default();
+        Paging::Items.encode(Listing { rows: page, after, more: rows.next().is_some(), partial: false })
     }
 
-    fn which(&self, call: &Call, only: Option<NodeId>) -> Outcome {
-        call.takes(&["prefix"], &[PAGE_OPTIONS, &["local"]])?;
-        let (realm, page) = (RealmId::of(&call.realm), call.page()?);
-        let (start, prefix) = (page.start().map(|group| path(realm, &group)), path(realm, call.prefix()?));
+    fn which(&self, realm: RealmId, page: &KeyPage, only: Option<NodeId>) -> Value {
+        let (start, prefix) = (page.start().map(|group| path(realm, &group)), path(realm, page.prefix()));
         let groups = self.groups.range((start, Unbounded)).take_while(|(path, _)| path.starts_with(&prefix));
-        Ok(page.fill(groups.filter_map(|(path, members)| {
+        page.fill(groups.filter_map(|(path, members)| {
             let count =
                 only.map_or(members.len(), |only| members.keys().filter(|(_, node)| *node == only).count());
             (count > 0).then(|| (name(path), json!({ "group": name(path), "members": count })))
-        })))
+        }))
     }
 
-    fn monitor(&mut self, cx: &mut Context, id: u64, call: &Call) -> Result<(), Refusal> {
-        call.takes(&["group"], &[&["prefix"]])?;
-        let (text, is_prefix) =
-            match (call.value(0, "group").filter(|it| !it.is_null()), call.word("prefix")?) {
-                (None, prefix) => (prefix.unwrap_or_default(), true),
-                (group, None) => (required_text(group, "group")?, false),
-                _ => return Err(Refusal::invalid("give a group or a prefix, not both")),
-            };
-        let selection = Selection { path: path(RealmId::of(&call.realm), text), is_prefix };
+    fn monitor(&mut self, cx: &mut Context, id: u64, call: &Call, it: GroupMonitor) -> Result<(), Refusal> {
+        let (text, is_prefix) = match (it.group, it.prefix) {
+            (None, prefix) => (prefix.unwrap_or_default(), true),
+            (Some(group), None) => (group, false),
+            _ => return Err(Refusal::invalid("give a group or a prefix, not both")),
+        };
+        let selection = Selection { path: path(RealmId::of(&call.realm), &text), is_prefix };
         let groups: Vec<_> = selection.of(&self.groups).take(VIEW_MEMBERS_MAX + 1).collect();
         if groups.iter().map(|(_, members)| members.len()).sum::<usize>() > VIEW_MEMBERS_MAX {
             return Err(Refusal::new(BUSY, format!("a first view may have {VIEW_MEMBERS_MAX} members")));

@@ -56,7 +56,7 @@ impl Services {
 pub fn kind_of(call: &Call) -> Option<Kind> {
     match call.procedure.split_once('.')?.0 {
         "lock" => Some(Kind::Locks),
-        "kv" if call.option("store").is_some_and(|store| store == "crdt") => Some(Kind::Crdt),
+        "kv" if call.kwargs.get("store").is_some_and(|store| store == "crdt") => Some(Kind::Crdt),
         "kv" => Some(Kind::Kv),
         "name" => Some(Kind::Names),
         "group" => Some(Kind::Groups),

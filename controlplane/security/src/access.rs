@@ -2,20 +2,21 @@
 
 use crate::grant::{STAR, StoredGrant};
 use crate::names::{ALL, ANONYMOUS};
-use crate::password::Secrets;
 use crate::plan::{Call, Context, Draft, Plan, key, shown};
 use crate::refusal::Refusal;
 use crate::roles::find_role;
 use crate::source::{StoredSource, parse_network};
 use crate::users;
 use model::security::{Permission, PermissionSet, folded};
+use procedures::Page;
+use procedures::table::{Authorize, SourceDelete, SourceGet, SourceMatch};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use store::value::Kind;
 
-pub fn add_source(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn add_source(context: Context<'_>, call: &Call, data: Value) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
-    put_sources(&mut draft, &call.realm, call.value(0))?;
+    put_sources(&mut draft, &call.realm, data)?;
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
@@ -31,25 +32,28 @@ pub fn put_sources(draft: &mut Draft<'_>, realm: &str, data: Value) -> Result<()
     Ok(())
 }
 
-/// Arguments: the user or `all`, and the network. The keyword `authmethod` selects one of its methods.
-pub fn delete_source(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let found = sources_at(context, call)?;
+pub fn delete_source(context: Context<'_>, call: &Call, it: SourceDelete) -> Result<Plan, Refusal> {
+    let found = sources_at(context, call, (&it.username, &it.cidr), it.authmethod.as_deref())?;
     let mut draft = Draft::new(context);
     found.iter().for_each(|source| draft.delete(Kind::Source, (&call.realm, &source.name())));
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-pub fn get_source(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let found = sources_at(context, call)?;
+pub fn get_source(context: Context<'_>, call: &Call, it: SourceGet) -> Result<Plan, Refusal> {
+    let found = sources_at(context, call, (&it.username, &it.cidr), None)?;
     Ok(Plan::answer(found.into_iter().map(StoredSource::show).collect()))
 }
 
-fn sources_at<'a>(context: Context<'a>, call: &Call) -> Result<Vec<&'a StoredSource>, Refusal> {
-    let (members, role) = (context.members(&call.realm), call.text(0, "the name of the user")?);
+fn sources_at<'a>(
+    context: Context<'a>,
+    call: &Call,
+    (role, cidr): (&str, &str),
+    method: Option<&str>,
+) -> Result<Vec<&'a StoredSource>, Refusal> {
+    let members = context.members(&call.realm);
     // A group keeps its case.
     let user = if members.user_sources.get(role).next().is_some() { role.to_owned() } else { folded(role) };
-    let network = parse_network(call.text(1, "the network")?)?;
-    let method = call.kwargs.get("authmethod").and_then(Value::as_str);
+    let network = parse_network(cidr)?;
     let is_it = |source: &&StoredSource| {
         source.network == network && method.is_none_or(|name| source.method.name() == name)
     };
@@ -63,8 +67,7 @@ fn sources_at<'a>(context: Context<'a>, call: &Call) -> Result<Vec<&'a StoredSou
 }
 
 /// Sorted by `id`, which is the method, network and user of an entry.
-pub fn list_sources(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let page = call.page()?;
+pub fn list_sources(context: Context<'_>, call: &Call, page: &Page) -> Result<Plan, Refusal> {
     let sources = context.members(&call.realm).sources.range::<str, _>(page.range());
     let show = |source: &StoredSource| {
         let mut shown = source.show();
@@ -75,15 +78,9 @@ pub fn list_sources(context: Context<'_>, call: &Call, _: &mut Secrets) -> Resul
 }
 
 /// The sources by which a user may log in, from anywhere or from an address, the most specific first.
-pub fn match_sources(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let user = folded(call.text(0, "the name of the user")?);
-    let address = match call.args.get(1) {
-        None | Some(Value::Null) => None,
-        Some(_) => {
-            let address = call.text(1, "the address")?.parse::<IpAddr>();
-            Some(address.map_err(|_| Refusal::invalid_value("the second argument must be an IP address"))?)
-        }
-    };
+pub fn match_sources(context: Context<'_>, call: &Call, it: SourceMatch) -> Result<Plan, Refusal> {
+    let (user, address) = (folded(&it.user), it.address.as_deref().map(str::parse::<IpAddr>).transpose());
+    let address = address.map_err(|_| Refusal::invalid_value("the second argument must be an IP address"))?;
     let is_it = |source: &&StoredSource| {
         // Whoever is anonymous is not among all users.
         let is_its = source.user == user || source.user == ALL && user != ANONYMOUS;
@@ -96,9 +93,9 @@ pub fn match_sources(context: Context<'_>, call: &Call, _: &mut Secrets) -> Resu
     Ok(Plan::answer(found.into_iter().map(StoredSource::show).collect()))
 }
 
-pub fn create_grant(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn create_grant(context: Context<'_>, call: &Call, data: Value) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
-    put_grants(&mut draft, &call.realm, call.value(0))?;
+    put_grants(&mut draft, &call.realm, data)?;
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
@@ -128,10 +125,10 @@ pub fn put_grants(draft: &mut Draft<'_>, realm: &str, data: Value) -> Result<(),
 }
 
 /// Takes permissions away, as they were granted: the same role, resource and `deny`.
-pub fn revoke_grant(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn revoke_grant(context: Context<'_>, call: &Call, data: Value) -> Result<Plan, Refusal> {
     let (mut draft, realm) = (Draft::new(context), call.realm.as_str());
     let mut has_any = false;
-    for mut wanted in StoredGrant::parse(call.value(0))? {
+    for mut wanted in StoredGrant::parse(data)? {
         // The role may be gone.
         wanted.role = find_role(&draft, realm, &wanted.role).unwrap_or(wanted.role);
         let name = wanted.name();
@@ -152,22 +149,20 @@ pub fn revoke_grant(context: Context<'_>, call: &Call, _: &mut Secrets) -> Resul
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-/// Whether a user has a permission. Arguments: its name, the permission, the URI.
-pub fn authorize(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let permission = call.text(1, "the permission")?;
-    let unknown = || Refusal::invalid_value(format!("{:?} is no permission", shown(permission)));
-    let permission = Permission::named(permission).ok_or_else(unknown)?;
-    let uri = call.text(2, "the resource")?;
+/// Whether a user has a permission.
+pub fn authorize(context: Context<'_>, call: &Call, it: Authorize) -> Result<Plan, Refusal> {
+    let unknown = || Refusal::invalid_value(format!("{:?} is no permission", shown(&it.permission)));
+    let permission = Permission::named(&it.permission).ok_or_else(unknown)?;
     if !context.directory.is_enabled(&call.realm) {
         return Ok(Plan::answer(json!(true)));
     }
-    let (name, groups) = match call.text(0, "the name of the user")? {
+    let (name, groups) = match it.user.as_str() {
         ANONYMOUS => (ANONYMOUS.to_owned(), vec![ANONYMOUS.to_owned()]),
         _ => {
-            let (name, user) = users::find(context, call)?;
+            let (name, user) = users::find(context, call, &it.user)?;
             (name, user.user.groups.clone())
         }
     };
     let access = context.directory.access(&call.realm, &name, &groups);
-    Ok(Plan::answer(json!(access.allows(permission, uri))))
+    Ok(Plan::answer(json!(access.allows(permission, &it.uri))))
 }

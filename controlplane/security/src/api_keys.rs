@@ -9,10 +9,16 @@ use base::time::iso_8601;
 use model::security::{ApiKey, opaque};
 use serde_json::{Value, json};
 
-/// Arguments: the user, and an object with `name` and perhaps `expires_in`, in seconds.
-pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let (username, before) = find(context, call)?;
-    let mut data = Data::new("key", call.value(1))?;
+/// `key` has `name` and perhaps `expires_in`, in seconds.
+pub fn add(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    username: &str,
+    key: Value,
+) -> Result<Plan, Refusal> {
+    let (username, before) = find(context, call, username)?;
+    let mut data = Data::new("key", key)?;
     let name = data.required("name", NAME_BYTES_MAX)?;
     let seconds = data.bounded("expires_in", 1..=u32::MAX)?;
     data.end()?;
@@ -36,13 +42,13 @@ pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<P
     Ok(Plan::write(draft, |_| answer))
 }
 
-pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (_, stored) = find(context, call)?;
+pub fn list(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    let (_, stored) = find(context, call, username)?;
     Ok(Plan::answer(stored.user.api_keys.iter().map(show).collect()))
 }
 
-pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let ((username, before), name) = (find(context, call)?, call.text(1, "the name of the key")?);
+pub fn delete(context: Context<'_>, call: &Call, username: &str, name: &str) -> Result<Plan, Refusal> {
+    let (username, before) = find(context, call, username)?;
     // The error does not quote the name, for which somebody may have sent the key itself.
     let missing = || Refusal::not_found(format!("user {:?} has no API key of this name", shown(&username)));
     let at = before.user.api_keys.iter().position(|key| key.name == name).ok_or_else(missing)?;

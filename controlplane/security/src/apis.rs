@@ -1,26 +1,23 @@
 //! Procedures about API specifications. The administrator of one realm sees and changes only that realm's.
 
-use crate::password::Secrets;
 use crate::plan::{Call, Context, Plan, Put, Write, shown};
 use crate::refusal::Refusal;
 use crate::route_overlap::overlapping_route;
 use apispec::Spec;
+use procedures::table::ApiList;
 use serde_json::{Value, json};
 use store::api::{Api, Apis};
 use store::record::RECORD_BYTES_MAX;
 use store::value::Kind;
 
-/// The argument is a specification, or its text. The keyword `configured` says that it is from `api.files`.
-pub fn load(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    put(context, call, Put::Load)
-}
-
-pub fn add(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    put(context, call, Put::Add)
-}
-
-fn put(context: Context<'_>, call: &Call, mode: Put) -> Result<Plan, Refusal> {
-    let source = match call.value(0) {
+pub fn put(
+    context: Context<'_>,
+    call: &Call,
+    specification: Value,
+    configured: Option<bool>,
+    mode: Put,
+) -> Result<Plan, Refusal> {
+    let source = match specification {
         Value::String(text) => text,
         object => object.to_string(),
     };
@@ -37,7 +34,7 @@ fn put(context: Context<'_>, call: &Call, mode: Put) -> Result<Plan, Refusal> {
     if before.is_some_and(|before| before.source == api.source) {
         return Ok(Plan::answer(answer));
     }
-    let is_configured = call.asker.is_operator && call.is_set("configured");
+    let is_configured = call.asker.is_operator && configured == Some(true);
     if !is_configured {
         check_unlocked(apis, &spec.id)?;
         context.check_realm(&spec.realm)?;
@@ -86,30 +83,29 @@ fn check_unlocked(apis: &Apis, id: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let id = &find(context, call)?.spec.id;
+pub fn delete(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
+    let id = &find(context, call, id)?.spec.id;
     check_unlocked(context.directory.apis(), id)?;
     Ok(write(id, None, Value::Null))
 }
 
-pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let source = find(context, call)?.source.trim_start_matches('\u{feff}');
+pub fn get(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
+    let source = find(context, call, id)?.source.trim_start_matches('\u{feff}');
     serde_json::from_str(source).map(Plan::answer).map_err(|error| Refusal::invalid_data(error.to_string()))
 }
 
 /// Specifications that two nodes accepted at the same time may clash.
-pub fn info(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (apis, spec) = (context.directory.apis(), &find(context, call)?.spec);
+pub fn info(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
+    let (apis, spec) = (context.directory.apis(), &find(context, call, id)?.spec);
     let mut info = summary(apis, spec);
     info["paths"] = spec.routes.iter().map(|route| route.pattern.as_str()).collect();
     info["clashes"] = apis.specs().filter_map(|other| Some(spec.clash(other)?.to_string())).collect();
     Ok(Plan::answer(info))
 }
 
-/// Keywords: those of a page, and `realm`.
-pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (apis, page) = (context.directory.apis(), call.page()?);
-    let realm = call.kwargs.get("realm").filter(|realm| !realm.is_null());
+pub fn list(context: Context<'_>, call: &Call, it: ApiList) -> Result<Plan, Refusal> {
+    let (apis, page) = (context.directory.apis(), &it.page);
+    let realm = it.realm.as_ref();
     let specs =
         apis.specs().filter(|spec| may_see(call, spec) && realm.is_none_or(|realm| *realm == spec.realm));
     Ok(Plan::answer(
@@ -117,8 +113,7 @@ pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, 
     ))
 }
 
-fn find<'a>(context: Context<'a>, call: &Call) -> Result<&'a Api, Refusal> {
-    let id = call.text(0, "the id of the specification")?;
+fn find<'a>(context: Context<'a>, call: &Call, id: &str) -> Result<&'a Api, Refusal> {
     let found = context.directory.apis().stored().get(id).filter(|api| may_see(call, &api.spec));
     found.ok_or_else(|| Refusal::not_found(format!("there is no specification {:?}", shown(id))))
 }

@@ -7,11 +7,11 @@ use crate::names;
 use crate::plan::shown;
 use crate::refusal::Refusal;
 use crate::source::names_or_all;
-use crate::user::GROUPS_MAX;
 use base::limits::URI_BYTES_MAX;
 use base::uri::{self, UriRule};
 use model::security::order::ADMIN_REALM;
 use model::security::{Authenticator, Authorizer, Decider, Method};
+use procedures::GROUPS_MAX;
 use serde_json::{Value, json};
 
 pub fn parse_authenticator(value: Value) -> Result<Authenticator, Refusal> {

@@ -9,6 +9,7 @@ use model::config::RealmConfig;
 use model::security::Credential;
 use model::security::credential::{CredentialError, prepared_name};
 use model::security::order::{ADMIN_REALM, Asker};
+use procedures::table::RealmLoad;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -99,14 +100,14 @@ impl Trial {
 
     fn load(&mut self, realm: Value) -> Result<(), Box<dyn Error>> {
         let asker = Asker { is_operator: true, ..Asker::default() };
-        let call = Call { asker, realm: String::new(), args: vec![realm], kwargs: Map::new() };
+        let call = Call { asker, realm: String::new(), args: Vec::new(), kwargs: Map::new() };
         let context = Context { directory: &self.directory, catalog: &self.catalog, wall_ms: 0 };
-        let mut secrets = Secrets::default();
-        let mut plan = realms::load(context, &call, &mut secrets)?;
+        let (load, mut secrets) = (RealmLoad { realm, configured: None }, Secrets::default());
+        let mut plan = realms::load(context, &call, &mut secrets, load.clone())?;
         if secrets.is_waiting() {
             let jobs = secrets.take_wanted();
             secrets.add(jobs.into_iter().map(|(name, job)| (name, without_hashing(job))));
-            plan = realms::load(context, &call, &mut secrets)?;
+            plan = realms::load(context, &call, &mut secrets, load)?;
         }
         for Write { kind, key, mut bytes } in plan.writes.into_iter().chain(plan.then) {
             let mut object = Object::new(kind, &key);

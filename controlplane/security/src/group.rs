@@ -2,8 +2,9 @@
 
 use crate::data::Data;
 use crate::refusal::Refusal;
-use crate::user::{GROUPS_MAX, pack_meta, show_meta};
+use crate::user::{pack_meta, show_meta};
 use model::security::Group;
+use procedures::GROUPS_MAX;
 use serde_json::{Value, json};
 use store::document::{Document, Fields};
 

@@ -1,26 +1,24 @@
 //! Procedures about groups.
 
 use crate::data::Data;
-use crate::password::Secrets;
 use crate::plan::{Call, Context, Draft, Plan, Put, add_to, key, shown};
 use crate::refusal::Refusal;
 use crate::roles::{find_groups, grants_of, leave_groups, remove_role};
-use crate::user::GROUPS_MAX;
 use crate::{group, names};
 use model::security::{Group, folded};
+use procedures::{GROUPS_MAX, Page};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use store::value::Kind;
 
-pub fn add(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn add(context: Context<'_>, call: &Call, data: Value) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
-    let name = put(&mut draft, &call.realm, call.value(0), Put::Add)?;
+    let name = put(&mut draft, &call.realm, data, Put::Add)?;
     Ok(shows(draft, call, name))
 }
 
-pub fn update(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let before = find(context, call)?;
-    let mut data = call.value(1);
+pub fn update(context: Context<'_>, call: &Call, name: &str, mut data: Value) -> Result<Plan, Refusal> {
+    let before = find(context, call, name)?;
     if let Value::Object(fields) = &mut data
         && let Some(given) = fields.insert("name".to_owned(), json!(before.name))
         && !given.is_null()
@@ -91,20 +89,19 @@ fn parents(draft: &Draft<'_>, realm: &str, name: &str) -> Vec<String> {
     groups
 }
 
-pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    Ok(Plan::answer(group::show(find(context, call)?)))
+pub fn get(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
+    Ok(Plan::answer(group::show(find(context, call, name)?)))
 }
 
-pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let page = call.page()?;
+pub fn list(context: Context<'_>, call: &Call, page: &Page) -> Result<Plan, Refusal> {
     let groups = context.members(&call.realm).groups.range::<str, _>(page.range());
     Ok(Plan::answer(page.select(groups).map(group::show).collect()))
 }
 
 /// Its members leave it, or they would be members of a later group of that name. Realms that inherit it have
 /// members too.
-pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let name = &find(context, call)?.name;
+pub fn delete(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
+    let name = &find(context, call, name)?.name;
     let mut draft = Draft::new(context);
     take_out(&mut draft, &call.realm, name)?;
     let inherits = |realm: &&String| {
@@ -135,26 +132,28 @@ fn take_out(draft: &mut Draft<'_>, realm: &str, name: &String) -> Result<(), Ref
     Ok(())
 }
 
-pub fn add_groups(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let more = call.texts(1)?;
-    change(context, call, |group| add_to(&mut group.groups, more, GROUPS_MAX, "groups"))
+pub fn add_groups(context: Context<'_>, call: &Call, name: &str, more: Vec<String>) -> Result<Plan, Refusal> {
+    change(context, call, name, |group| add_to(&mut group.groups, more, GROUPS_MAX, "groups"))
 }
 
-pub fn remove_groups(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let less = call.texts(1)?;
-    change(context, call, |group| {
-        leave_groups(&Draft::new(context), &call.realm, &mut group.groups, &less);
+pub fn remove_groups(
+    context: Context<'_>,
+    call: &Call,
+    name: &str,
+    less: &[String],
+) -> Result<Plan, Refusal> {
+    change(context, call, name, |group| {
+        leave_groups(&Draft::new(context), &call.realm, &mut group.groups, less);
         Ok(())
     })
 }
 
-pub fn grants(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let group = find(context, call)?;
-    grants_of(context, call, Some((&group.name, &group.groups)))
+pub fn grants(context: Context<'_>, call: &Call, name: &str, page: &Page) -> Result<Plan, Refusal> {
+    let group = find(context, call, name)?;
+    grants_of(context, call, page, Some((&group.name, &group.groups)))
 }
 
-fn find<'a>(context: Context<'a>, call: &Call) -> Result<&'a Group, Refusal> {
-    let name = call.text(0, "the name of the group")?;
+fn find<'a>(context: Context<'a>, call: &Call, name: &str) -> Result<&'a Group, Refusal> {
     let missing =
         || Refusal::not_found(format!("there is no group {:?} in realm {:?}", shown(name), call.realm));
     context.members(&call.realm).groups.get(name).ok_or_else(missing)
@@ -163,9 +162,10 @@ fn find<'a>(context: Context<'a>, call: &Call) -> Result<&'a Group, Refusal> {
 fn change(
     context: Context<'_>,
     call: &Call,
+    name: &str,
     change: impl FnOnce(&mut Group) -> Result<(), Refusal>,
 ) -> Result<Plan, Refusal> {
-    let before = find(context, call)?;
+    let before = find(context, call, name)?;
     let mut wanted = before.clone();
     change(&mut wanted)?;
     let mut draft = Draft::new(context);

@@ -4,8 +4,10 @@ use crate::directory::Members;
 use crate::grant::StoredGrant;
 use crate::source::StoredSource;
 use model::security::{Method, Network, Permission, PermissionSet, Resource, User};
+use procedures::table::{GrantRevoke, GroupDelete, GroupUpdate, SourceDelete, UserDelete, UserUpdate};
+use procedures::{Procedure, Request};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -98,15 +100,17 @@ impl Item {
         }
     }
 
-    /// The procedure that removes it, with arguments and keywords.
-    pub fn removal(&self, realm: &str) -> (&'static str, Value, Value) {
-        let (procedure, args) = match self {
-            Self::User(name) => ("user.delete", json!([realm, name])),
-            Self::UserField(name, field) => ("user.update", json!([realm, name, { field: null }])),
-            Self::Group(name) => ("group.delete", json!([realm, name])),
-            Self::Parents(name) => ("group.update", json!([realm, name, { "groups": [] }])),
+    /// The call that removes it.
+    pub fn removal(&self, realm: &str) -> Request {
+        match self.clone() {
+            Self::User(user) => UserDelete { user }.in_realm(realm),
+            Self::UserField(user, field) => {
+                UserUpdate { user, changes: json!({ field: null }) }.in_realm(realm)
+            }
+            Self::Group(group) => GroupDelete { group }.in_realm(realm),
+            Self::Parents(group) => GroupUpdate { group, changes: json!({ "groups": [] }) }.in_realm(realm),
             Self::Source { user, cidr, method } => {
-                return ("source.delete", json!([realm, user, cidr]), json!({ "authmethod": method }));
+                SourceDelete { username: user, cidr, authmethod: Some(method) }.in_realm(realm)
             }
             Self::Grant(Permit { role, resource, permission })
             | Self::Denial(Permit { role, resource, permission }) => {
@@ -114,10 +118,9 @@ impl Item {
                     "roles": [role], "permissions": [permission], "uri": resource.uri,
                     "match": resource.policy.name(), "deny": matches!(self, Self::Denial(_)),
                 });
-                ("grant.revoke", json!([realm, grant]))
+                GrantRevoke { grant }.in_realm(realm)
             }
-        };
-        (procedure, args, json!({}))
+        }
     }
 }
 

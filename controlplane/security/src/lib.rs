@@ -15,6 +15,7 @@ mod api_keys;
 mod apis;
 mod data;
 pub mod directory;
+mod dispatch;
 mod dynamic_auth;
 pub mod feed;
 pub mod files;
@@ -27,10 +28,8 @@ pub mod items;
 pub mod names;
 pub mod oauth;
 mod oidc;
-pub mod page;
 pub mod password;
 pub mod plan;
-pub mod procedures;
 pub mod provider;
 pub mod realms;
 pub mod refusal;
@@ -49,12 +48,12 @@ use crate::feed::Feed;
 use crate::issuer::KeySource;
 use crate::password::{Job, Outcome, Secrets};
 use crate::plan::{Answer, Call, Context, Plan, Write};
-use crate::procedures::Procedure;
 use crate::refusal::Refusal;
 use base::binary::RecordError;
 use model::security::VerifyingKey;
 use model::security::order::{Order, Reply};
 use model::uplink::Down;
+use procedures::Declaration;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -109,7 +108,7 @@ pub struct Security {
 }
 
 struct Doing {
-    procedure: &'static Procedure,
+    procedure: &'static Declaration,
     call: Call,
     secrets: Secrets,
     stage: Stage,
@@ -229,7 +228,7 @@ impl Security {
             self.answer(id, Err(Refusal::too_many_requests(text)));
             return id;
         }
-        match Procedure::of(order) {
+        match dispatch::admit(order) {
             Ok((procedure, call)) => {
                 let doing = Doing { procedure, call, secrets: Secrets::default(), stage: Stage::Planned };
                 self.orders.insert(id, doing);
@@ -256,7 +255,7 @@ impl Security {
     fn plan(&mut self, (catalog, wall_ms): (&Catalog, u64), id: OrderId) {
         let Some(doing) = self.orders.get_mut(&id) else { return };
         let context = Context { directory: &self.directory, catalog, wall_ms };
-        let plan = doing.procedure.plan(context, &doing.call, &mut doing.secrets);
+        let plan = dispatch::plan(doing.procedure, context, &doing.call, &mut doing.secrets);
         let jobs = doing.secrets.take_wanted();
         match plan {
             Err(refusal) => self.answer(id, Err(refusal)),

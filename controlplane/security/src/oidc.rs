@@ -8,15 +8,21 @@ use crate::password::Secrets;
 use crate::plan::{Call, Context, Draft, Plan};
 use crate::refusal::Refusal;
 use crate::roles::is_group;
-use crate::user::{GROUPS_MAX, StoredUser};
+use crate::user::StoredUser;
 use crate::{names, ticket};
+use procedures::GROUPS_MAX;
 use serde_json::Value;
 use store::value::Kind;
 
 /// Stores the user of an ID token, and answers with a ticket.
-pub fn admit(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn admit(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    login: Value,
+) -> Result<Plan, Refusal> {
     let (realm, mut draft) = (call.realm.as_str(), Draft::new(context));
-    let mut data = Data::new("login", call.value(0))?;
+    let mut data = Data::new("login", login)?;
     let name = names::user(&data.required("username", names::BYTES_MAX)?)?;
     let subject = data.required("subject", names::BYTES_MAX)?;
     let seconds = data.bounded("expires_in", 1..=ticket::EXPIRY_SECS_MAX)?.unwrap_or_default();
@@ -38,9 +44,4 @@ pub fn admit(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
     draft.put(Kind::User, (realm, &name), before.map(StoredUser::fields), stored.fields())?;
     let signed = ticket::sign(&mut draft, secrets, realm, &stored.resolved(), "", seconds)?;
     Ok(Plan::write(draft, |_| signed.map(|(ticket, _)| ticket).into()))
-}
-
-/// Makes the ticket of a cookie void.
-pub fn logout(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    ticket::withdraw(context, call, secrets, call.text(0, "the ticket")?, "")
 }

@@ -2,18 +2,18 @@
 
 use crate::directory::{Directory, Members};
 use crate::index::Index;
-use crate::page::Page;
 use crate::password::PasswordOptions;
 use crate::refusal::Refusal;
 use crate::settings::{Minimums, Settings};
-use crate::user::{GROUPS_MAX, StoredUser};
-use model::security::order::Asker;
-use serde_json::{Map, Value};
+use crate::user::StoredUser;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use store::catalog::Catalog;
 use store::document::{Fields, Patch};
 use store::record::KEY_BYTES_MAX;
 use store::value::Kind;
+
+pub use procedures::Call;
 
 /// How an order treats an object that may already exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,17 +31,6 @@ pub struct Context<'a> {
     pub catalog: &'a Catalog,
     /// Milliseconds since 1970.
     pub wall_ms: u64,
-}
-
-/// An order whose arguments were counted.
-#[derive(Clone)]
-pub struct Call {
-    pub asker: Asker,
-    /// The realm that it is about.
-    pub realm: String,
-    /// The arguments after the realm.
-    pub args: Vec<Value>,
-    pub kwargs: Map<String, Value>,
 }
 
 /// A change of one object; no bytes delete it.
@@ -197,38 +186,6 @@ impl<'a> Draft<'a> {
             _ => false,
         });
         writes.into_iter().map(write).collect()
-    }
-}
-
-impl Call {
-    /// An argument that must be a text.
-    pub fn text(&self, at: usize, what: &str) -> Result<&str, Refusal> {
-        let text = self.args.get(at).and_then(Value::as_str);
-        text.ok_or_else(|| Refusal::invalid_argument(format!("{what} must be a text")))
-    }
-
-    /// An argument that is a text or a list of them.
-    pub fn texts(&self, at: usize) -> Result<Vec<String>, Refusal> {
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let texts = match self.args.get(at) {
-            Some(Value::Array(list)) if list.len() <= GROUPS_MAX => list.iter().map(text).collect(),
-            Some(value) => text(value).map(|text| vec![text]),
-            None => None,
-        };
-        let error = || Refusal::invalid_argument(format!("expected a name or at most {GROUPS_MAX} names"));
-        texts.ok_or_else(error)
-    }
-
-    pub fn value(&self, at: usize) -> Value {
-        self.args.get(at).cloned().unwrap_or_default()
-    }
-
-    pub fn is_set(&self, keyword: &str) -> bool {
-        self.kwargs.get(keyword).and_then(Value::as_bool).unwrap_or(false)
-    }
-
-    pub fn page(&self) -> Result<Page, Refusal> {
-        Page::of(&self.kwargs)
     }
 }
 

@@ -6,7 +6,6 @@ use crate::directory::Directory;
 use crate::password::Secrets;
 use crate::plan::{Call, Context, Draft, NOBODY, Plan, Put, Write, shown};
 use crate::refusal::Refusal;
-use crate::roles::grants_of;
 use crate::settings::Settings;
 use crate::user::show_meta;
 use crate::{administrators, dynamic_auth, groups, users};
@@ -14,14 +13,21 @@ use base::limits::URI_BYTES_MAX;
 use model::config::RealmConfig;
 use model::security::order::ADMIN_REALM;
 use model::snapshot::Anonymous;
+use procedures::Page;
+use procedures::table::RealmLoad;
 use serde_json::{Value, json};
 use store::catalog::{Origin, RealmError};
 use store::realm;
 use store::value::Kind;
 
 /// The rules of a realm are stored and sent before the realm, so that nobody joins it without them.
-pub fn create(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let mut data = Data::new("realm", call.value(0))?;
+pub fn create(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    data: Value,
+) -> Result<Plan, Refusal> {
+    let mut data = Data::new("realm", data)?;
     let uri = data.required("uri", URI_BYTES_MAX)?;
     let config = RealmConfig::named(&uri);
     if context.catalog.get(&uri).is_some() {
@@ -38,8 +44,13 @@ pub fn create(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Resul
     Ok(Plan { then, ..Plan::write(draft, move |directory| show(directory, &uri)) })
 }
 
-pub fn update(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let mut data = Data::new("realm", call.value(0))?;
+pub fn update(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    data: Value,
+) -> Result<Plan, Refusal> {
+    let mut data = Data::new("realm", data)?;
     if data.text("uri", URI_BYTES_MAX)?.is_some_and(|uri| uri != call.realm) {
         return Err(Refusal::invalid_value("the uri of a realm cannot change"));
     }
@@ -48,16 +59,20 @@ pub fn update(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Resul
     Ok(shows(draft, call))
 }
 
-/// Creates or updates a realm. Other nodes may do the same, so new objects yield to those that they have. The
-/// keyword `configured` says that the realm comes from the configuration, and only its rules are stored.
-pub fn load(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let mut data = Data::new("realm", call.value(0))?;
+/// Creates or updates a realm. Other nodes may do the same, so new objects yield to those that they have.
+pub fn load(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    it: RealmLoad,
+) -> Result<Plan, Refusal> {
+    let mut data = Data::new("realm", it.realm)?;
     let uri = data.required("uri", URI_BYTES_MAX)?;
     let mut config = RealmConfig::named(&uri);
     if uri == ADMIN_REALM {
         config.anonymous = Anonymous::Nobody;
     }
-    let is_new = context.catalog.get(&uri).is_none() && !call.is_set("configured");
+    let is_new = context.catalog.get(&uri).is_none() && it.configured != Some(true);
     let mut then = Vec::new();
     context.catalog.check_name(&uri)?;
     if is_new {
@@ -166,11 +181,11 @@ fn put_settings(draft: &mut Draft<'_>, uri: &str, settings: Settings) -> Result<
 }
 
 /// The realm goes first, then its rules. With users left it takes `force`.
-pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn delete(context: Context<'_>, call: &Call, force: bool) -> Result<Plan, Refusal> {
     let realm = &call.realm;
     context.catalog.check_remove(realm)?;
     let members = context.members(realm);
-    if !members.users.is_empty() && !call.is_set("force") {
+    if !members.users.is_empty() && !force {
         let text = format!("realm {realm:?} has {} users; force: true deletes them too", members.users.len());
         return Err(Refusal::active_users(text));
     }
@@ -208,29 +223,16 @@ pub fn remove(directory: &Directory, realm: &str) -> Vec<Write> {
     names.map(|(kind, key)| Write { kind, key, bytes: None }).collect()
 }
 
-pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn get(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
     Ok(Plan::answer(show(context.directory, &call.realm)))
 }
 
-pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let page = call.page()?;
-    let realms = context.catalog.after(&page.after).map(|entry| (&entry.config.name, entry));
+pub fn list(context: Context<'_>, page: &Page) -> Result<Plan, Refusal> {
+    let realms = context.catalog.after(page.after()).map(|entry| (&entry.config.name, entry));
     Ok(Plan::answer(page.select(realms).map(|entry| show(context.directory, &entry.config.name)).collect()))
 }
 
-pub fn grants(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    grants_of(context, call, None)
-}
-
-pub fn enable(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    switch(context, call, true)
-}
-
-pub fn disable(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    switch(context, call, false)
-}
-
-fn switch(context: Context<'_>, call: &Call, is_enabled: bool) -> Result<Plan, Refusal> {
+pub fn switch(context: Context<'_>, call: &Call, is_enabled: bool) -> Result<Plan, Refusal> {
     let before = context.members(&call.realm).settings.as_ref();
     let settings = Settings {
         is_enabled: Some(is_enabled),
@@ -244,7 +246,7 @@ fn switch(context: Context<'_>, call: &Call, is_enabled: bool) -> Result<Plan, R
 }
 
 /// Voids the cached answers of the realm's authenticator and authorizer.
-pub fn clear_decisions(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn clear_decisions(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
     if let Some(before) = &context.members(&call.realm).settings {
         let decisions = before.decisions.saturating_add(1).max(context.wall_ms);
@@ -254,11 +256,11 @@ pub fn clear_decisions(context: Context<'_>, call: &Call, _: &mut Secrets) -> Re
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-pub fn status(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn status(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
     Ok(Plan::answer(json!(security_status(context.directory, &call.realm))))
 }
 
-pub fn is_enabled(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn is_enabled(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
     Ok(Plan::answer(json!(context.directory.is_enabled(&call.realm))))
 }
 

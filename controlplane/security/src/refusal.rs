@@ -1,6 +1,7 @@
 //! Why an order is refused. The texts are for whoever gave it.
 
 use model::security::order::Reply;
+use procedures::Rejection;
 use store::db::StoreError;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -56,6 +57,12 @@ impl From<StoreError> for Refusal {
             StoreError::Object(_) => Self::invalid_value(error.to_string()),
             _ => Self::unavailable(error.to_string()),
         }
+    }
+}
+
+impl From<Rejection> for Refusal {
+    fn from(Rejection { uri, text }: Rejection) -> Self {
+        Self { uri, text }
     }
 }
 

@@ -5,6 +5,7 @@ use crate::names::{ALL, ANONYMOUS};
 use crate::plan::{Call, Context, Draft, Plan, key, shown};
 use crate::refusal::Refusal;
 use model::security::folded;
+use procedures::Page;
 use store::value::Kind;
 
 /// Whether there is such a group, whatever the case of its letters. It may be the prototype's.
@@ -70,12 +71,12 @@ fn find_user(draft: &Draft<'_>, realm: &str, name: &str) -> Option<String> {
 pub fn grants_of(
     context: Context<'_>,
     call: &Call,
+    page: &Page,
     role: Option<(&str, &[String])>,
 ) -> Result<Plan, Refusal> {
-    let page = call.page()?;
     let roles = role.map(|(name, groups)| context.directory.roles(&call.realm, name, groups));
     let is_wanted = |(id, grant): &(&String, &StoredGrant)| {
-        **id > page.after
+        id.as_str() > page.after()
             && grant.permissions.0 != 0
             && (page.finds(&grant.role) || page.finds(&grant.resource.uri))
     };
@@ -84,14 +85,14 @@ pub fn grants_of(
     for members in [Some(context.members(&call.realm)), prototype].into_iter().flatten() {
         for role in roles.iter().flatten() {
             let grants = members.role_grants.get(role).filter_map(|id| members.grants.get_key_value(id));
-            found.extend(grants.filter(is_wanted).take(page.limit));
+            found.extend(grants.filter(is_wanted).take(page.limit()));
         }
         if roles.is_none() {
-            found.extend(members.grants.range::<str, _>(page.range()).filter(is_wanted).take(page.limit));
+            found.extend(members.grants.range::<str, _>(page.range()).filter(is_wanted).take(page.limit()));
         }
     }
     found.sort_unstable_by_key(|(id, _)| *id);
-    Ok(Plan::answer(found.into_iter().take(page.limit).map(|(_, grant)| grant.show()).collect()))
+    Ok(Plan::answer(found.into_iter().take(page.limit()).map(|(_, grant)| grant.show()).collect()))
 }
 
 /// Deletes what is granted to a role that goes, and from where it may log in.

@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use model::security::token::{self, Claims};
 use model::security::{Permission, User, VerifyingKey, folded};
+use procedures::table::TicketIssue;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::fmt;
@@ -71,24 +72,26 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// For the caller, or for the user that an administrator names. Keywords: `expiry_time_secs`, `client_id`,
-/// `device_id`, `allow_sso`.
-pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let name = match call.args.first() {
-        Some(_) => call.text(0, "the name of the user")?.to_owned(),
-        None => call.asker.authid.clone(),
-    };
+/// For the caller, or for the user that an administrator names.
+pub fn issue(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    it: TicketIssue,
+) -> Result<Plan, Refusal> {
+    let name = it.user.unwrap_or_else(|| call.asker.authid.clone());
     let (directory, realm) = (context.directory, call.realm.as_str());
     let (user, home) = account(context, call, &name)?;
-    let is_sso = is_sso(context, call, &user, home)?;
+    let is_sso = is_sso(context, call, &user, home, it.allow_sso)?;
     let name = user.name;
     if user.is_disabled {
         return Err(Refusal::not_authorized(format!("user {name:?} is disabled")));
     }
-    let expiry_ms = match call.kwargs.get("expiry_time_secs") {
-        None | Some(Value::Null) => EXPIRY_MS_MAX,
+    let expiry_ms = match it.expiry_time_secs {
+        None => EXPIRY_MS_MAX,
         Some(seconds) => {
-            let seconds = seconds.as_u64().filter(|seconds| (1..=EXPIRY_MS_MAX / 1_000).contains(seconds));
+            let seconds =
+                u64::try_from(seconds).ok().filter(|seconds| (1..=EXPIRY_MS_MAX / 1_000).contains(seconds));
             let text = format!("expiry_time_secs is 1 to {}", EXPIRY_MS_MAX / 1_000);
             seconds.ok_or_else(|| Refusal::property_range_limit(text))? * 1_000
         }
@@ -112,7 +115,6 @@ pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
     if ticket.len() > token::TOKEN_BYTES_MAX {
         return Err(Refusal::property_range_limit("too many realms for one ticket; set allow_sso to false"));
     }
-    let id = |name: &str| call.kwargs.get(name).cloned().unwrap_or_default();
     let answer = json!({
         "id": issued_ms.to_string(),
         "ticket": ticket,
@@ -120,7 +122,7 @@ pub fn issue(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
         "expires_at": expires_ms / 1_000,
         "scope": {
             "realm": (!is_sso).then_some(realm), "realms": realms,
-            "client_id": id("client_id"), "device_id": id("device_id"),
+            "client_id": it.client_id, "device_id": it.device_id,
         },
     });
     Ok(Plan::write(draft, move |_| answer))
@@ -186,16 +188,17 @@ fn newest_key(
 
 /// Decides the scope of a ticket, or refuses it. Users get the widest one unless they decline it;
 /// administrators have to ask for it.
-fn is_sso(context: Context<'_>, call: &Call, user: &User, home: &str) -> Result<bool, Refusal> {
+fn is_sso(
+    context: Context<'_>,
+    call: &Call,
+    user: &User,
+    home: &str,
+    allow: Option<bool>,
+) -> Result<bool, Refusal> {
     let directory = context.directory;
     let is_possible = context.members(home).settings.as_ref().is_some_and(|settings| settings.is_sso_realm)
         && (home == call.realm || directory.sso_realm(&call.realm) == Some(home));
-    let is_wanted = match call.kwargs.get("allow_sso") {
-        None | Some(Value::Null) => !call.asker.is_operator,
-        Some(flag) => {
-            flag.as_bool().ok_or_else(|| Refusal::invalid_argument("allow_sso is true or false"))?
-        }
-    };
+    let is_wanted = allow.unwrap_or(!call.asker.is_operator);
     if call.asker.is_operator {
         return Ok(is_wanted && is_possible);
     }
@@ -233,8 +236,9 @@ fn readable(ms: u64) -> u64 {
 }
 
 /// Whose ticket it is and how long it counts, or that it does not.
-pub fn verify(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let claims = match claims(context, call) {
+pub fn verify(context: Context<'_>, call: &Call, ticket: &Value) -> Result<Plan, Refusal> {
+    let ticket = ticket.as_str().ok_or_else(|| Refusal::invalid_argument("the ticket must be a text"));
+    let claims = match ticket.and_then(|ticket| claims(context, call, ticket)) {
         Ok(claims) => claims,
         Err(refusal) => return Ok(Plan::answer(json!({ "valid": false, "reason": refusal.text }))),
     };
@@ -253,8 +257,8 @@ pub fn verify(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan
 }
 
 /// Makes one ticket void.
-pub fn revoke(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let claims = claims(context, call)?;
+pub fn revoke(context: Context<'_>, call: &Call, ticket: &str) -> Result<Plan, Refusal> {
+    let claims = claims(context, call, ticket)?;
     change_user(context, call, &claims.subject, |user| {
         let tickets = &mut user.user.revoked_tickets;
         // Those that have expired do not count anyway.
@@ -271,8 +275,7 @@ pub fn revoke(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan
 }
 
 /// Makes all tickets of a user void that there are.
-pub fn revoke_all(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let name = call.text(0, "the name of the user")?;
+pub fn revoke_all(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
     change_user(context, call, name, |user| {
         user.end_tickets(context.wall_ms);
         Ok(())
@@ -297,20 +300,25 @@ fn change_user(
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-fn claims(context: Context<'_>, call: &Call) -> Result<Claims, Refusal> {
+fn claims(context: Context<'_>, call: &Call, ticket: &str) -> Result<Claims, Refusal> {
     let keys = context.directory.ticket_keys(&call.realm);
-    let claims = token::verify(call.text(0, "the ticket")?, &keys, &call.realm, context.wall_ms);
+    let claims = token::verify(ticket, &keys, &call.realm, context.wall_ms);
     claims.map_err(|error| Refusal::bad_signature(format!("the ticket does not count: {error}")))
 }
 
 /// The public keys of a realm, as a JSON Web Key Set.
-pub fn list_keys(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn list_keys(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
     let keys: Vec<_> = context.members(&call.realm).keys.values().map(SigningKey::jwk).collect();
     Ok(Plan::answer(json!({ "keys": keys })))
 }
 
-/// New tickets get a new key. Earlier ones count on, unless the keyword `revoke` is true.
-pub fn rotate_keys(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
+/// New tickets get a new key. Earlier ones count on, unless `revoke` is true.
+pub fn rotate_keys(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    revoke: bool,
+) -> Result<Plan, Refusal> {
     let (mut draft, realm) = (Draft::new(context), call.realm.clone());
     if put_new_key(&mut draft, &realm, secrets)?.is_none() {
         return Ok(Plan::answer(Value::Null));
@@ -321,7 +329,7 @@ pub fn rotate_keys(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> 
     let mut unused_since_ms = context.wall_ms;
     for (at, key) in before.into_iter().enumerate() {
         let is_expired = unused_since_ms + EXPIRY_MS_MAX < context.wall_ms;
-        if call.is_set("revoke") || is_expired || at + 1 >= KEYS_MAX {
+        if revoke || is_expired || at + 1 >= KEYS_MAX {
             draft.delete(Kind::SigningKey, (&realm, &key.id));
         }
         unused_since_ms = key.created_ms;

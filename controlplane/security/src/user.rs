@@ -13,6 +13,7 @@ use crate::slots::{self, Slots};
 use base::hex;
 use base::limits::URI_BYTES_MAX;
 use model::security::User;
+use procedures::GROUPS_MAX;
 use serde_json::{Value, json};
 use std::ops::Range;
 use store::document::{CHAINS, Document, Fields, TICKETS_SINCE, WITHDRAWN};
@@ -212,7 +213,6 @@ pub fn show_meta(meta: &str) -> Value {
     serde_json::from_str(meta).unwrap_or_else(|_| json!({}))
 }
 
-pub const GROUPS_MAX: usize = 256;
 pub const ALIASES_MAX: usize = 5;
 const KEYS_MAX: usize = 32;
 const TICKET_AHEAD_MS: u64 = 10;

@@ -6,21 +6,28 @@ use crate::password::Secrets;
 use crate::plan::{Call, Context, Draft, Plan, Put, add_to, shown};
 use crate::refusal::Refusal;
 use crate::roles::{find_groups, grants_of, is_group, leave_groups, remove_role};
-use crate::user::{ALIASES_MAX, GROUPS_MAX, StoredUser};
+use crate::user::{ALIASES_MAX, StoredUser};
 use model::security::folded;
+use procedures::table::{UserChangePassword, UserList};
+use procedures::{GROUPS_MAX, Page};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use store::value::Kind;
 
-pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
+pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets, data: Value) -> Result<Plan, Refusal> {
     let mut draft = Draft::new(context);
-    let name = put(&mut draft, call, secrets, call.value(0), Put::Add)?;
+    let name = put(&mut draft, call, secrets, data, Put::Add)?;
     Ok(shows(draft, call, name))
 }
 
-pub fn update(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call)?;
-    let mut data = call.value(1);
+pub fn update(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    username: &str,
+    mut data: Value,
+) -> Result<Plan, Refusal> {
+    let (name, _) = find(context, call, username)?;
     let is_its = |given: &str| context.members(&call.realm).user_named(&folded(given)) == Some(&name);
     if let Value::Object(fields) = &mut data
         && let Some(given) = fields.insert("username".to_owned(), json!(name))
@@ -153,16 +160,15 @@ fn check_alias(draft: &mut Draft<'_>, realm: &str, name: &str, alias: &str) -> R
     Ok(())
 }
 
-pub fn get(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (_, user) = find(context, call)?;
+pub fn get(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    let (_, user) = find(context, call, username)?;
     Ok(Plan::answer(user.show()))
 }
 
-pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let page = call.page()?;
-    let mut filter = Data::new("filter", call.kwargs.clone().into())?;
-    let (group, enabled) =
-        (filter.text("group", names::BYTES_MAX)?.unwrap_or_default(), filter.flag("enabled")?);
+pub fn list(context: Context<'_>, call: &Call, it: UserList) -> Result<Plan, Refusal> {
+    let UserList { page, group, enabled } = it;
+    let group =
+        Data::new("filter", json!({ "group": group }))?.text("group", names::BYTES_MAX)?.unwrap_or_default();
     let users = context.members(&call.realm).users.range::<str, _>(page.range());
     let users = users.filter(|(_, StoredUser { user, .. })| {
         (group.is_empty() || user.groups.contains(&group)) && enabled != Some(user.is_disabled)
@@ -171,8 +177,8 @@ pub fn list(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, 
 }
 
 /// With what it has in realms that are linked to this SSO realm, or a later user of that name would have it.
-pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call)?;
+pub fn delete(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    let (name, _) = find(context, call, username)?;
     let mut draft = Draft::new(context);
     draft.delete(Kind::User, (&call.realm, &name));
     remove_role(&mut draft, &call.realm, &name);
@@ -188,36 +194,38 @@ pub fn delete(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-pub fn enable(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    change(context, call, |user| {
+pub fn enable(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    change(context, call, username, |user| {
         user.user.is_disabled = false;
         Ok(())
     })
 }
 
-pub fn disable(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    change(context, call, |user| {
+pub fn disable(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    change(context, call, username, |user| {
         user.user.is_disabled = true;
         user.end_tickets(context.wall_ms);
         Ok(())
     })
 }
 
-pub fn is_enabled(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (_, user) = find(context, call)?;
+pub fn is_enabled(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
+    let (_, user) = find(context, call, username)?;
     Ok(Plan::answer(json!(!user.user.is_disabled)))
 }
 
-/// Arguments: the user, the new password and the old one, which is needed where the password counts in other
-/// realms too. With the keyword `initial` it yields to any password that another node has for the user.
-pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let (name, local) = find(context, call)?;
-    let wanted = call.text(1, "the new password")?;
+/// The old password is needed where the password counts in other realms too.
+pub fn change_password(
+    context: Context<'_>,
+    call: &Call,
+    secrets: &mut Secrets,
+    it: UserChangePassword,
+) -> Result<Plan, Refusal> {
+    let (name, local) = find(context, call, &it.user)?;
     let realm = if local.sso_realm.is_empty() { &call.realm } else { &local.sso_realm };
     let missing = || Refusal::no_such_users(format!("there is no user {name:?} in realm {realm:?}"));
     let before = context.members(realm).users.get(&name).ok_or_else(missing)?;
-    let old = call.args.get(2).filter(|old| !old.is_null());
-    let old = old.or_else(|| call.kwargs.get("old"));
+    let (wanted, old) = (it.new_password, it.old_password.or(it.old));
     let is_foreign = *realm != call.realm && !call.asker.is_operator;
     if is_foreign && old.is_none() {
         return Err(Refusal::missing_required_value(format!(
@@ -225,10 +233,9 @@ pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets)
         )));
     }
     if let Some(old) = old {
-        let old = old.as_str().ok_or_else(|| Refusal::invalid_argument("the old password must be a text"))?;
         let wrong = || Refusal::bad_signature("the old password is wrong");
         let credential = before.user.password.as_ref().ok_or_else(wrong)?;
-        match secrets.check(&name, old.to_owned(), credential) {
+        match secrets.check(&name, old, credential) {
             Some(false) => return Err(wrong()),
             Some(true) => {}
             None => return Ok(Plan::answer(Value::Null)),
@@ -237,20 +244,20 @@ pub fn change_password(context: Context<'_>, call: &Call, secrets: &mut Secrets)
     context.directory.minimums(realm).check_password(wanted.len())?;
     let mut user = before.clone();
     let options = context.directory.passwords(realm).after(before.user.password.as_ref());
-    user.user.password = secrets.derive(&name, wanted.to_owned(), options)?;
+    user.user.password = secrets.derive(&name, wanted, options)?;
     user.end_tickets(context.wall_ms);
     let mut draft = Draft::new(context);
     draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
-    draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = call.is_set("initial"));
+    draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = it.initial == Some(true));
     Ok(Plan::write(draft, |_| Value::Null))
 }
 
-pub fn add_alias(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call)?;
-    let alias = names::user(call.text(1, "the alias")?)?;
+pub fn add_alias(context: Context<'_>, call: &Call, username: &str, alias: &str) -> Result<Plan, Refusal> {
+    let (name, _) = find(context, call, username)?;
+    let alias = names::user(alias)?;
     context.directory.minimums(&call.realm).check_name(&alias)?;
     check_alias(&mut Draft::new(context), &call.realm, &name, &alias)?;
-    change(context, call, |user| {
+    change(context, call, username, |user| {
         if !user.sso_realm.is_empty() {
             let text = format!("the aliases of this user are kept in realm {:?}", user.sso_realm);
             return Err(Refusal::invalid_value(text));
@@ -259,36 +266,49 @@ pub fn add_alias(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<P
     })
 }
 
-pub fn remove_alias(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let alias = folded(call.text(1, "the alias")?);
-    change(context, call, |user| {
+pub fn remove_alias(context: Context<'_>, call: &Call, username: &str, alias: &str) -> Result<Plan, Refusal> {
+    let alias = folded(alias);
+    change(context, call, username, |user| {
         user.user.aliases.retain(|other| *other != alias);
         Ok(())
     })
 }
 
-pub fn add_groups(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let groups = find_groups(&Draft::new(context), &call.realm, &call.texts(1)?)?;
-    change(context, call, |user| add_to(&mut user.user.groups, groups, GROUPS_MAX, "groups"))
+pub fn add_groups(
+    context: Context<'_>,
+    call: &Call,
+    username: &str,
+    groups: &[String],
+) -> Result<Plan, Refusal> {
+    let groups = find_groups(&Draft::new(context), &call.realm, groups)?;
+    change(context, call, username, |user| add_to(&mut user.user.groups, groups, GROUPS_MAX, "groups"))
 }
 
-pub fn remove_groups(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let groups = call.texts(1)?;
-    change(context, call, |user| {
-        leave_groups(&Draft::new(context), &call.realm, &mut user.user.groups, &groups);
+pub fn remove_groups(
+    context: Context<'_>,
+    call: &Call,
+    username: &str,
+    groups: &[String],
+) -> Result<Plan, Refusal> {
+    change(context, call, username, |user| {
+        leave_groups(&Draft::new(context), &call.realm, &mut user.user.groups, groups);
         Ok(())
     })
 }
 
 /// A user's permissions: its own grants, those of its groups and those of all.
-pub fn grants(context: Context<'_>, call: &Call, _: &mut Secrets) -> Result<Plan, Refusal> {
-    let (name, user) = find(context, call)?;
-    grants_of(context, call, Some((&name, &user.user.groups)))
+pub fn grants(context: Context<'_>, call: &Call, username: &str, page: &Page) -> Result<Plan, Refusal> {
+    let (name, user) = find(context, call, username)?;
+    grants_of(context, call, page, Some((&name, &user.user.groups)))
 }
 
-/// The user that the first argument names, and its own name.
-pub fn find<'a>(context: Context<'a>, call: &Call) -> Result<(String, &'a StoredUser), Refusal> {
-    let name = folded(call.text(0, "the name of the user")?);
+/// A user by its name or an alias, and its own name.
+pub fn find<'a>(
+    context: Context<'a>,
+    call: &Call,
+    username: &str,
+) -> Result<(String, &'a StoredUser), Refusal> {
+    let name = folded(username);
     let members = context.members(&call.realm);
     let user = members.user_named(&name).and_then(|name| members.users.get_key_value(name));
     let missing =
@@ -299,9 +319,10 @@ pub fn find<'a>(context: Context<'a>, call: &Call) -> Result<(String, &'a Stored
 fn change(
     context: Context<'_>,
     call: &Call,
+    username: &str,
     change: impl FnOnce(&mut StoredUser) -> Result<(), Refusal>,
 ) -> Result<Plan, Refusal> {
-    let (name, before) = find(context, call)?;
+    let (name, before) = find(context, call, username)?;
     let mut user = before.clone();
     change(&mut user)?;
     let mut draft = Draft::new(context);

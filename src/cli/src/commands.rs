@@ -24,6 +24,8 @@ use local::security_files;
 use model::config::{Config, RealmConfig};
 use model::process::chain;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use procedures::table::{ListRealms, LoadSecurity, PutRealm, ReloadConfig, RemoveRealm, ShowStatus};
+use procedures::{Passed, Procedure, Request};
 use serde_json::Value;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -36,6 +38,7 @@ use store::db;
 use store::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use uuid::Uuid;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -56,13 +59,13 @@ enum OperatorError {
 
 /// `signalbox status`
 pub fn status(config: &Config) -> ExitCode {
-    report(call(config, "GET", "/status", None).map(|status| show_status(&status)))
+    report(call(config, ShowStatus {}).map(|status| show_status(&status)))
 }
 
 /// `signalbox realm add`
 pub fn realm_add(config: &Config, realm: RealmConfig) -> ExitCode {
-    let body = Value::Object(show_wanted(&realm));
-    let answer = call(config, "PUT", &realm_path(&realm.name), Some(&body));
+    let settings = Value::Object(show_wanted(&realm));
+    let answer = call(config, PutRealm { realm: realm.name.clone(), settings });
     report(answer.map(|answer| changed("added", &realm.name, &answer)))
 }
 
@@ -71,7 +74,7 @@ pub fn realm_load(config: &Config, files: &[PathBuf]) -> ExitCode {
     let declared = security_files::read(files, config).map_err(|error| OperatorError::Refused(chain(&error)));
     report(declared.and_then(|declared| {
         let realms = declared.into_iter().map(|one| one.realm).collect();
-        let answer = call(config, "POST", "/security", Some(&realms))?;
+        let answer = call(config, LoadSecurity { realms })?;
         Ok(format!("realms loaded: {}, objects changed: {}\n", answer["realms"], answer["changed"]))
     }))
 }
@@ -82,12 +85,12 @@ pub fn realm_list(config: &Config, json: bool) -> ExitCode {
         let realms = &answer["realms"];
         if json { format!("{realms:#}\n") } else { show_realms(realms) }
     };
-    report(call(config, "GET", "/realms", None).map(show))
+    report(call(config, ListRealms::default()).map(show))
 }
 
 /// `signalbox realm remove`
 pub fn realm_remove(config: &Config, name: &str) -> ExitCode {
-    let answer = call(config, "DELETE", &realm_path(name), None);
+    let answer = call(config, RemoveRealm { realm: name.to_owned(), force: None });
     report(answer.map(|answer| changed("removed", name, &answer)))
 }
 
@@ -239,14 +242,40 @@ fn show_bytes(bytes: u64) -> String {
     }
 }
 
-fn realm_path(name: &str) -> String {
+/// A value as a part of a path or query. Node ids stay as they are, for the audit log.
+fn escaped(value: &Value) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'~');
-    format!("/realms/{}", utf8_percent_encode(name, ESCAPED))
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let is_id = Uuid::try_parse(&text).is_ok() && text.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
+    if is_id { text } else { utf8_percent_encode(&text, ESCAPED).to_string() }
 }
 
-/// One request; the answer's JSON.
-fn call(config: &Config, method: &str, path: &str, body: Option<&Value>) -> Result<Value, OperatorError> {
-    send(config, method, path, &body.map(Value::to_string).unwrap_or_default())
+/// One request to a route of the table; the answer's JSON.
+fn call(config: &Config, endpoint: impl Procedure) -> Result<Value, OperatorError> {
+    let (method, path, body) = http_request(endpoint.request());
+    send(config, method, &path, &body)
+}
+
+/// Method, path and body.
+fn http_request(Request { declaration, args, kwargs }: Request) -> (&'static str, String, String) {
+    let (route, mut args) = (&declaration.routes[0], args.into_iter());
+    let (layout, mut path) = (declaration.layout(route), route.path.to_owned());
+    for (part, value) in layout.path.iter().zip(&mut args) {
+        path = path.replace(&format!("{{{}}}", part.name), &escaped(&value));
+    }
+    let fields: Value = match layout.passed {
+        Passed::Nothing => return (route.method, path, String::new()),
+        Passed::Body => args.next().unwrap_or_default(),
+        Passed::Fields(names) | Passed::Query(names) => names.into_iter().zip(args).collect(),
+        Passed::Keywords => kwargs.into(),
+    };
+    if layout.body.is_some() {
+        return (route.method, path, fields.as_str().map_or_else(|| fields.to_string(), str::to_owned));
+    }
+    for (at, (key, value)) in fields.as_object().into_iter().flatten().enumerate() {
+        let _ = write!(path, "{}{key}={}", if at == 0 { '?' } else { '&' }, escaped(value));
+    }
+    (route.method, path, String::new())
 }
 
 fn send(config: &Config, method: &str, path: &str, body: &str) -> Result<Value, OperatorError> {
@@ -340,8 +369,9 @@ async fn exchange(
             Err(BodyError::Broken(_)) => Err(invalid("the answer was cut short")),
         }
     };
-    timeout(if ["/security", "/reload"].contains(&path) { LONG_ORDER_MAX } else { ANSWER_MAX }, answer)
-        .await?
+    let is_long =
+        [LoadSecurity::declaration(), ReloadConfig::declaration()].iter().any(|it| it.routes[0].path == path);
+    timeout(if is_long { LONG_ORDER_MAX } else { ANSWER_MAX }, answer).await?
 }
 
 fn unanswered(error: SendError) -> io::Error {
@@ -403,7 +433,9 @@ mod tests {
 
     #[test]
     fn any_name_fits_a_path() {
-        assert_eq!(realm_path("a.b/é"), "/realms/a%2Eb%2F%C3%A9");
+        let (method, path, _) =
+            http_request(RemoveRealm { realm: "a.b/é".into(), force: Some(false) }.request());
+        assert_eq!((method, path.as_str()), ("DELETE", "/realms/a%2Eb%2F%C3%A9?force=false"));
     }
 
     #[test]
@@ -432,7 +464,7 @@ mod tests {
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let mut config = Config::default();
         config.admin.address = port;
-        let error = call(&config, "GET", "/status", None).unwrap_err();
+        let error = call(&config, ShowStatus {}).unwrap_err();
         assert!(error.to_string().contains("no node answers on 127.0.0.1:"), "{error}");
     }
 }

@@ -14,6 +14,7 @@ use grammar::{
     StoreCommand, TlsCommand,
 };
 use model::process::status;
+use procedures::table::SessionKill;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -99,17 +100,16 @@ impl Cli {
                 let config = options.load()?;
                 Ok(match command {
                     SessionCommand::List { filter, stored, json } => {
-                        let words = filter.words();
                         let list =
                             if stored { commands::stored_session_list } else { commands::session_list };
-                        list(&config, filter.realm, &words, json)
+                        list(&config, filter.realm.clone(), &filter.into(), json)
                     }
                     SessionCommand::Show(session) => commands::order(&config, &session.show()),
                     SessionCommand::Remove(session) => commands::order(&config, &session.remove()),
                     SessionCommand::Kill { id, filter } => {
-                        let mut words = filter.words();
-                        words.extend(id.map(|id| ("session".to_owned(), id.into())));
-                        commands::session_kill(&config, filter.realm, &words)
+                        let realm = filter.realm.clone();
+                        let kill = SessionKill { session: id, filter: filter.into(), ..Default::default() };
+                        commands::session_kill(&config, realm, &kill)
                     }
                 })
             }

@@ -2,12 +2,14 @@
 //!
 //! Administrators of one realm get `hello` only. A stream ends when its token is void or its reader lags.
 
+use crate::access::{self, Gate};
+use crate::answer::fail;
 use crate::console::history::{COLUMNS, History, PERIOD};
 use crate::console::nodes::Nodes;
 use crate::console::page::VERSION;
 use crate::cores;
-use crate::pages::fail;
-use crate::{Admin, Client, access};
+use crate::node::Node;
+use crate::request::Client;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -51,23 +53,23 @@ impl Default for Console {
 
 impl Console {
     /// Makes events until the control plane stops. A node that answers late does not delay the samples.
-    pub async fn run(admin: Admin) {
-        tokio::join!(admin.console.sample_cores(&admin), admin.console.watch_nodes(&admin));
+    pub async fn run(self: Arc<Self>, node: Node) {
+        tokio::join!(self.sample_cores(&node), self.watch_nodes(&node));
     }
 
-    async fn sample_cores(&self, admin: &Admin) {
-        while let Some(cores) = admin.handle.view(cores::report).await {
+    async fn sample_cores(&self, node: &Node) {
+        while let Some(cores) = node.handle.view(cores::report).await {
             self.publish("cores", self.history.lock().await.add(wall_us() / 1_000, cores));
             sleep(PERIOD).await;
         }
     }
 
-    async fn watch_nodes(&self, admin: &Admin) {
+    async fn watch_nodes(&self, node: &Node) {
         loop {
             self.viewer_came.notified().await;
             let mut nodes = Nodes::default();
             while self.events.receiver_count() > 0 {
-                let Some(state) = nodes.look(admin).await else { return };
+                let Some(state) = nodes.look(node).await else { return };
                 self.publish("nodes", &state);
                 sleep(PERIOD).await;
             }
@@ -81,13 +83,12 @@ impl Console {
     }
 }
 
-pub(super) async fn follow(
-    State(admin): State<Admin>,
+pub async fn follow(
+    State((console, gate)): State<(Arc<Console>, Gate)>,
     Extension(asker): Extension<Asker>,
     Extension(client): Extension<Client>,
     headers: HeaderMap,
 ) -> Response {
-    let console = &admin.console;
     let places = if asker.is_operator { &console.operator_streams } else { &console.realm_streams };
     let Ok(place) = Arc::clone(places).try_acquire_owned() else {
         return fail(
@@ -100,8 +101,8 @@ pub(super) async fn follow(
     let _ = viewer.try_send(event("hello", &hello));
     tokio::spawn(async move {
         tokio::select! {
-            _ = forward(&admin.console, &viewer), if asker.is_operator => {}
-            _ = timeout(STREAM_LIFE, watch_token(&admin, client, &headers, &viewer)) => {}
+            _ = forward(&console, &viewer), if asker.is_operator => {}
+            _ = timeout(STREAM_LIFE, watch_token(&gate, client, &headers, &viewer)) => {}
             () = viewer.closed() => {}
         }
     });
@@ -123,7 +124,7 @@ async fn forward(console: &Console, viewer: &mpsc::Sender<Bytes>) -> Option<Infa
 
 /// Sends a keep-alive comment after each check. Returns when the token is void or the viewer lags.
 async fn watch_token(
-    admin: &Admin,
+    gate: &Gate,
     client: Client,
     headers: &HeaderMap,
     viewer: &mpsc::Sender<Bytes>,
@@ -131,7 +132,7 @@ async fn watch_token(
     let mut checks = interval_at(Instant::now() + TOKEN_PERIOD, TOKEN_PERIOD);
     loop {
         checks.tick().await;
-        access::asker(admin, client, headers).await.ok()?;
+        access::asker(gate, client, headers).await.ok()?;
         viewer.try_send(Bytes::from_static(b":\n\n")).ok()?;
     }
 }

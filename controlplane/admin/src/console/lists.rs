@@ -1,59 +1,46 @@
 //! The lists of the console. Each covers the whole cluster and answers with one page: `rows`, the cursor
 //! `next` if there are more, and `partial` if a node has not answered. `checked` counts the items searched.
 
-use crate::console::trace;
-use crate::orders::{Given, unknown};
 use crate::sessions::ask_router;
 use base::uri::wamp;
 use drivers::io::driver::{Handle, View};
-use model::security::order::{ADMIN_REALM, Order, Reply};
-use serde_json::{Map, Value, json};
+use model::security::order::{ADMIN_REALM, Reply};
+use procedures::table::ConsoleSubscriptions;
+use procedures::{Call, Listing, Paging, Procedure, Request, RowPage};
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-pub async fn perform(handle: &Handle, order: Order) -> Result<Value, Reply> {
-    let procedure = order.procedure.clone();
-    if procedure == "console.trace.list" {
-        return trace::read(handle, Given::read(order, 1)?).await;
-    }
-    let given = Given::read(order, 0)?;
-    match procedure.strip_prefix("console.").and_then(|name| name.strip_suffix(".list")) {
-        Some("realms") => realms(handle, &given).await,
-        Some("refusals") if !given.asker.is_operator => {
-            Err(Reply::failed(wamp::NOT_AUTHORIZED, "this is for administrators of all realms"))
-        }
-        Some("subscriptions") => subscriptions(handle, given).await,
-        Some(subject @ ("sessions" | "registrations" | "refusals")) => survey(handle, &given, subject).await,
-        _ => Err(unknown(&procedure)),
-    }
-}
-
 /// A search that finds no URI is tried again as an MQTT topic or filter.
-async fn subscriptions(handle: &Handle, mut given: Given) -> Result<Value, Reply> {
-    let page = survey(handle, &given, "subscriptions").await?;
-    let search = given.named_text("search")?.unwrap_or_default();
+pub async fn subscriptions(
+    handle: &Handle,
+    call: &Call,
+    mut it: ConsoleSubscriptions,
+) -> Result<Value, Reply> {
+    let page = survey(handle, call, "subscriptions", it.clone().request()).await?;
+    let search = it.routes.page.search.take().unwrap_or_default();
     if page["rows"][0].is_object() || !search.contains(['/', '+']) {
         return Ok(page);
     }
-    let realm = given.named_text("realm")?.unwrap_or(&given.realm).to_owned();
+    let realm = it.routes.realm.as_ref().unwrap_or(&call.realm).clone();
     let filter = search.trim_end_matches('/').to_owned();
     let pattern = handle.view(move |view| {
         let space = view.node.catalog().get(&realm)?.config.rules.mqtt();
         space.pattern(&filter, &mut String::new()).ok().map(|(_, pattern)| pattern.to_owned())
     });
     let Some(pattern) = pattern.await.flatten() else { return Ok(page) };
-    given.kwargs.insert("search".to_owned(), pattern.into());
-    survey(handle, &given, "subscriptions").await
+    it.routes.page.search = Some(pattern);
+    survey(handle, call, "subscriptions", it.request()).await
 }
 
-pub(super) async fn survey(handle: &Handle, given: &Given, subject: &str) -> Result<Value, Reply> {
+/// The data plane gets the keywords of `request`, but for `realm`.
+pub async fn survey(handle: &Handle, call: &Call, subject: &str, request: Request) -> Result<Value, Reply> {
     // The realm is no part of the path: its name may have a slash, which proxies decode or refuse.
-    let realm = given.named_text("realm")?.unwrap_or(&given.realm);
-    if realm != given.asker.realm && !given.asker.is_operator {
+    let mut terms = request.kwargs;
+    let realm = terms.remove("realm");
+    let realm = realm.as_ref().and_then(Value::as_str).unwrap_or(&call.realm);
+    if realm != call.asker.realm && !call.asker.is_operator {
         return Err(Reply::failed(wamp::NOT_AUTHORIZED, "you may administer your own realm only"));
     }
-    let keys = ["search", "after", "limit", "session", "registration", "subscription", "seconds"];
-    let terms: Map<_, _> =
-        keys.into_iter().filter_map(|key| Some((key.to_owned(), given.named(key)?.clone()))).collect();
     let answer = match ask_router(handle, realm, format!("survey.{subject}"), json!([]), terms.into()).await {
         Err(Reply::Failed { uri, .. }) if uri == wamp::NO_SUCH_PROCEDURE => {
             return Err(Reply::failed(
@@ -64,16 +51,21 @@ pub(super) async fn survey(handle: &Handle, given: &Given, subject: &str) -> Res
         answer => answer?,
     };
     let (keys, rows): (Vec<_>, Vec<_>) = answer["value"]["rows"].as_object().into_iter().flatten().unzip();
-    let checked = &answer["value"]["checked"];
-    let next = keys.last().filter(|_| answer["more"] == true);
-    Ok(json!({ "rows": rows, "next": next, "partial": answer["partial"], "checked": checked }))
+    let (rows, after) = (rows.into_iter().cloned().collect(), json!(keys.last()));
+    let mut page = Paging::Rows.encode(Listing {
+        rows,
+        after,
+        more: answer["more"] == true,
+        partial: answer["partial"] == true,
+    });
+    page["checked"] = answer["value"]["checked"].clone();
+    Ok(page)
 }
 
 /// Sessions are counted for the realms on the page only.
-async fn realms(handle: &Handle, given: &Given) -> Result<Value, Reply> {
-    let text = |key| given.named_text(key).map(|text| text.unwrap_or_default().to_owned());
-    let (search, after, asker) = (text("search")?, text("after")?, given.asker.clone());
-    let limit = given.named_number("limit")?.unwrap_or(REALMS_MAX).clamp(1, REALMS_MAX) as usize;
+pub async fn realms(handle: &Handle, call: &Call, page: RowPage) -> Result<Listing, Reply> {
+    let (search, after) = (page.search.unwrap_or_default(), page.after.unwrap_or_default());
+    let (asker, limit) = (call.asker.clone(), page.limit.unwrap_or(REALMS_MAX).clamp(1, REALMS_MAX) as usize);
     let is_wanted = move |name: &str| {
         let is_shown =
             if asker.is_operator { name != ADMIN_REALM || name == search } else { name == asker.realm };
@@ -96,7 +88,7 @@ async fn realms(handle: &Handle, given: &Given) -> Result<Value, Reply> {
         partial |= count["partial"] != false;
         rows[at]["sessions"] = count["value"].clone();
     }
-    Ok(json!({ "rows": rows, "next": next, "partial": partial }))
+    Ok(Listing { rows, more: next.is_some(), after: next.into(), partial })
 }
 
 fn first_realms(view: &View<'_>, is_wanted: impl Fn(&str) -> bool, count: usize) -> Vec<Value> {

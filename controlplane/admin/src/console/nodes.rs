@@ -1,7 +1,8 @@
 //! The members of the cluster as `/cluster` has them, each with its load.
 
+use crate::cluster;
+use crate::node::Node;
 use crate::sessions::ask_router;
-use crate::{Admin, cluster};
 use axum::extract::State;
 use model::security::order::ADMIN_REALM;
 use serde::{Deserialize, Serialize};
@@ -41,10 +42,10 @@ struct Load {
 
 impl Nodes {
     /// A node that does not answer in time has no `load`. `None`: the control plane is stopping.
-    pub async fn look(&mut self, admin: &Admin) -> Option<Value> {
-        let loads = self.advance(shards(admin).await.unwrap_or_default());
-        let mut cluster = cluster::show(State(admin.clone())).await.ok()?.0;
-        let own = admin.handle.view(|view| {
+    pub async fn look(&mut self, this: &Node) -> Option<Value> {
+        let loads = self.advance(shards(this).await.unwrap_or_default());
+        let mut cluster = cluster::show(State(this.clone())).await.ok()?.0;
+        let own = this.handle.view(|view| {
             let epoch = view.node.data_plane().map(|data| format!("{:016x}", data.epoch.0));
             (epoch, view.control_plane.ready().err().map(|reason| reason.to_string()))
         });
@@ -52,8 +53,8 @@ impl Nodes {
         let mut nodes = cluster["nodes"].take();
         if cluster["configured"] == false {
             nodes = json!([{
-                "id": Uuid::from_bytes(admin.store.actor().node).to_string(),
-                "address": admin.facts.address.to_string(),
+                "id": Uuid::from_bytes(this.store.actor().node).to_string(),
+                "address": this.facts.address.to_string(),
                 "state": "alive",
                 "version": env!("CARGO_PKG_VERSION"),
                 "data_epoch": epoch,
@@ -63,7 +64,7 @@ impl Nodes {
         for node in nodes.as_array_mut().into_iter().flatten() {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
-        let (core, warnings) = (cluster["consensus"].take(), admin.reload.warnings());
+        let (core, warnings) = (cluster["consensus"].take(), this.reload.warnings());
         Some(json!({ "nodes": nodes, "not_ready": not_ready, "warnings": warnings, "consensus": core }))
     }
 
@@ -86,8 +87,8 @@ impl Nodes {
     }
 }
 
-async fn shards(admin: &Admin) -> Option<BTreeMap<String, Shard>> {
-    let asked = ask_router(&admin.handle, ADMIN_REALM, "survey.shards".to_owned(), json!([]), json!({}));
+async fn shards(this: &Node) -> Option<BTreeMap<String, Shard>> {
+    let asked = ask_router(&this.handle, ADMIN_REALM, "survey.shards".to_owned(), json!([]), json!({}));
     serde_json::from_value(timeout(SURVEY_TIME, asked).await.ok()?.ok()?["value"]["rows"].take()).ok()
 }
 

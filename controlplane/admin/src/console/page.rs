@@ -3,7 +3,7 @@
 //! Their addresses are relative, so a proxy may add a prefix. They contain a hash of all files, so a browser
 //! can keep them for ever and never mixes two versions.
 
-use crate::pages::fail;
+use crate::answer::fail;
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};

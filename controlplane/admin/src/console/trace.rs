@@ -2,17 +2,14 @@
 //! first is the state of the trace, the others are messages.
 
 use crate::console::lists::survey;
-use crate::orders::{Given, invalid};
 use base::uri::wamp;
 use drivers::io::driver::Handle;
 use model::security::order::Reply;
+use procedures::{Call, Request};
 use serde_json::{Value, json};
 
-/// Keyword: `seconds`.
-pub async fn start(handle: &Handle, mut given: Given) -> Result<Value, Reply> {
-    // The audit log names the realm of the arguments, so no keyword may replace it.
-    given.kwargs.remove("realm");
-    let mut page = ask(handle, given, "trace_start").await?;
+pub async fn start(handle: &Handle, call: &Call, request: Request) -> Result<Value, Reply> {
+    let mut page = ask(handle, call, request, "trace_start").await?;
     let unavailable = |text: &str| Err(Reply::failed(wamp::UNAVAILABLE, text));
     match page["trace"].take() {
         Value::Null if page["checked"] != 0 => unavailable("the session's core runs too many traces"),
@@ -24,19 +21,19 @@ pub async fn start(handle: &Handle, mut given: Given) -> Result<Value, Reply> {
     }
 }
 
-pub async fn read(handle: &Handle, given: Given) -> Result<Value, Reply> {
-    let page = ask(handle, given, "trace").await?;
+pub async fn read(handle: &Handle, call: &Call, request: Request) -> Result<Value, Reply> {
+    let page = ask(handle, call, request, "trace").await?;
     let partial = page["partial"] == true && page["trace"].is_null();
     Ok(json!({ "trace": page["trace"], "rows": page["rows"], "next": page["next"], "partial": partial }))
 }
 
-async fn ask(handle: &Handle, mut given: Given, subject: &str) -> Result<Value, Reply> {
-    if given.asker.is_viewer {
+async fn ask(handle: &Handle, call: &Call, mut request: Request, subject: &str) -> Result<Value, Reply> {
+    if call.asker.is_viewer {
         return Err(Reply::failed(wamp::NOT_AUTHORIZED, "traces are for administrators"));
     }
-    let session = given.args.pop().ok_or_else(|| invalid("name a session"))?;
-    given.kwargs.insert("session".to_owned(), session);
-    let mut page = survey(handle, &given, subject).await?;
+    let session = request.args.pop().filter(|session| !session.is_null());
+    request.kwargs.extend(session.map(|session| ("session".to_owned(), session)));
+    let mut page = survey(handle, call, subject, request).await?;
     let state = page["rows"].as_array_mut().filter(|rows| !rows.is_empty()).map(|rows| rows.remove(0));
     page["trace"] = state.unwrap_or_default();
     Ok(page)

@@ -7,7 +7,8 @@ mod discovery;
 mod oidc;
 mod response;
 
-use crate::orders::{Orders, value};
+use crate::orders::Orders;
+use crate::reply::value;
 use discovery::Discovery;
 use drivers::io::issuers::Fetcher;
 use model::security::jwks;

@@ -9,7 +9,8 @@
 
 use crate::endpoints::discovery::{Discovery, Metadata, Tokens, encoded};
 use crate::endpoints::response::Response;
-use crate::orders::{Orders, value};
+use crate::orders::Orders;
+use crate::reply::value;
 use base::uri::wamp;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -19,10 +20,12 @@ use local::clock::wall_us;
 use model::security::opaque::digest;
 use model::security::order::{Asker, Order, Reply};
 use model::security::token::TokenError;
+use procedures::Procedure;
+use procedures::table::{OidcAdmit, OidcLogout};
 use ring::rand::{SecureRandom, SystemRandom};
 use security::provider::{IdTokenError, Identity, Provider};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::sync::Arc;
 
 /// The keywords of the gateway's order.
@@ -116,7 +119,7 @@ impl Visit<'_> {
                 ));
             }
         };
-        match value(self.orders.perform(self.order("oidc.admit", &identity)).await) {
+        match value(self.orders.perform(self.order(OidcAdmit { login: identity })).await) {
             Ok(Value::String(ticket)) => {
                 let spent = self.cookie(&self.attempt_name(state), "", 0, "lax");
                 let ticket = self.realm_cookie(TICKET, &ticket, self.provider.ticket_expiry_secs);
@@ -133,7 +136,7 @@ impl Visit<'_> {
     async fn logout(&self) -> Result<Response, Response> {
         let mut page = self.landing()?;
         if let Some(ticket) = Credentials::ticket_in(&self.request.cookies, &self.realm) {
-            let order = self.order("oidc.logout", &ticket.into());
+            let order = self.order(OidcLogout { ticket: ticket.into() });
             value(self.orders.handle.order(order).await).map_err(|_| Response::unavailable())?;
         }
         if let Ok(metadata) = self.metadata().await
@@ -264,9 +267,8 @@ impl Visit<'_> {
         self.request.query[name].as_str()
     }
 
-    fn order(&self, procedure: &str, argument: &Value) -> Order {
-        let (asker, args) = (Asker::gateway(&self.realm), json!([argument]).to_string());
-        Order { asker, procedure: procedure.to_owned(), args, kwargs: String::new() }
+    fn order(&self, procedure: impl Procedure) -> Order {
+        procedure.request().order(Asker::gateway(&self.realm))
     }
 }
 

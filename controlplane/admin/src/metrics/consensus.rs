@@ -1,6 +1,6 @@
 //! Metrics of the consensus core. A node without one has them too, at zero.
 
-use crate::metrics::{Text, flush_times};
+use crate::metrics::text::{Text, flush_times};
 use consensus::{Counters, Role, Status};
 use coordination::names::values::NameCounts;
 use drivers::io::coordination::Report;

@@ -1,7 +1,7 @@
 //! Metrics of the links between control planes, and of looking for other nodes. Labels are bounded by the
 //! channels, the reasons and [`base::ids::NODES_MAX`].
 
-use crate::metrics::Text;
+use crate::metrics::text::Text;
 use cluster::links::{Channel, Refusal};
 use drivers::io::links::{ChannelCounts, LinkCounts};
 use drivers::io::swim::MembershipView;

@@ -1,6 +1,6 @@
 //! Metrics of persistent MQTT sessions. All count this node's share, so they add up over a cluster.
 
-use crate::metrics::{Text, flush_times};
+use crate::metrics::text::{Text, flush_times};
 use drivers::io::inbox::Report;
 use mqtt_store::Counters;
 use prometheus::proto::MetricType;

@@ -1,6 +1,6 @@
 //! Metrics of what nodes share: exchanges, broadcast, claims. Labels are bounded by the reasons.
 
-use crate::metrics::Text;
+use crate::metrics::text::Text;
 use cluster::{Abort, BroadcastStatus, ClusterStatus, ExchangeStatus};
 use prometheus::proto::MetricType;
 

@@ -1,12 +1,13 @@
 //! The procedures `signalbox.kv.*` with `store = "crdt"`.
 
-use crate::arguments::{PAGE_OPTIONS, RESULT_BYTES_MAX, required_text};
 use crate::context::Context;
 use crate::crdt::Crdt;
 use crate::crdt::table::{REALM_BYTES_MAX, value_of};
-use crate::kv::procedures::{KEYS_MAX, stored};
+use crate::kv::procedures::{keys, stored, watched};
 use crate::streams::Selection;
 use crate::values::{Call, NOT_FOUND, Outcome, Refusal};
+use procedures::table::{CoordinationProcedure as P, KvWatch};
+use procedures::{KeyPage, RESULT_BYTES_MAX};
 use serde_json::{Value, json};
 use std::ops::Bound::Unbounded;
 use store::entry::Entry;
@@ -17,36 +18,39 @@ impl Crdt {
         if let Some(keyword) = RAFT_OPTIONS.iter().find(|keyword| call.kwargs.contains_key(**keyword)) {
             return Err(needs_raft(keyword));
         }
-        if call.word("consistency")?.is_some_and(|word| word != "local") {
+        if call.kwargs.get("consistency").is_some_and(|word| !word.is_null() && word != "local") {
             return Err(needs_raft("a consistency other than local"));
         }
         let wall_ms = self.clock.ms(cx.now);
-        match call.procedure.as_str() {
-            "kv.get" => cx.reply(id, self.get(call, wall_ms)),
-            "kv.get_many" => cx.reply(id, self.get_many(call, wall_ms)),
-            "kv.list" => cx.reply(id, self.list(call, wall_ms)),
-            "kv.info" => cx.reply(id, self.info(call)),
-            "kv.watch" => self.watch(cx, id, call)?,
-            "kv.put" | "kv.refresh" | "kv.delete" => self.write(cx, id, call)?,
-            other => return Err(needs_raft(other)),
+        match call.read()? {
+            P::KvGet(it) => {
+                let entry = self.table.live().get(&path(call, &it.key)?);
+                cx.reply(id, Ok(describe(&it.key, entry, wall_ms)));
+            }
+            P::KvGetMany(it) => cx.reply(id, self.get_many(call, &keys(it.keys)?, wall_ms)),
+            P::KvList(it) => cx.reply(id, self.list(call, &it.page, wall_ms)),
+            P::KvInfo(_) => cx.reply(id, self.info(call)),
+            P::KvWatch(it) => self.watch(cx, id, call, it)?,
+            P::KvPut(it) => {
+                let json = Some(stored(&it.value)?.into());
+                self.write(cx, id, path(call, &it.key)?, json, it.ttl_ms, it.durable)?;
+            }
+            P::KvRefresh(it) => {
+                let path = path(call, &it.key)?;
+                it.ttl_ms.ok_or_else(|| Refusal::invalid("ttl_ms is missing"))?;
+                let old = self.table.live().get(&path);
+                let json = old.ok_or_else(|| Refusal::new(NOT_FOUND, "there is no such key"))?.json.clone();
+                self.write(cx, id, path, json, it.ttl_ms, it.durable)?;
+            }
+            P::KvDelete(it) => self.write(cx, id, path(call, &it.key)?, None, None, it.durable)?,
+            _ => return Err(needs_raft(&call.procedure)),
         }
         Ok(())
     }
 
-    fn get(&self, call: &Call, wall_ms: u64) -> Outcome {
-        call.takes(&["key"], &[READS])?;
-        let key = call.text(0, "key")?;
-        Ok(describe(key, self.table.live().get(&path(call, key)?), wall_ms))
-    }
-
-    fn get_many(&self, call: &Call, wall_ms: u64) -> Outcome {
-        call.takes(&["keys"], &[READS])?;
-        let keys = call.value(0, "keys").and_then(Value::as_array).filter(|keys| keys.len() <= KEYS_MAX);
-        let keys =
-            keys.ok_or_else(|| Refusal::invalid(format!("keys must be a list of up to {KEYS_MAX}")))?;
+    fn get_many(&self, call: &Call, keys: &[String], wall_ms: u64) -> Outcome {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for key in keys {
-            let key = required_text(Some(key), "a key")?;
             let entry = self.table.live().get(&path(call, key)?);
             bytes += entry.and_then(|entry| entry.json.as_deref()).map_or(0, str::len);
             if bytes > RESULT_BYTES_MAX {
@@ -57,9 +61,8 @@ impl Crdt {
         Ok(json!({ "items": items }))
     }
 
-    fn list(&self, call: &Call, wall_ms: u64) -> Outcome {
-        call.takes(&["prefix"], &[READS, PAGE_OPTIONS])?;
-        let (space, page) = (path(call, "")?, call.page()?);
+    fn list(&self, call: &Call, page: &KeyPage, wall_ms: u64) -> Outcome {
+        let space = path(call, "")?;
         let rows = self.table.live().range((page.start().map(|key| space.clone() + &key), Unbounded));
         Ok(page.fill(rows.map_while(|(path, entry)| {
             path.strip_prefix(&space).map(|key| (key, describe(key, Some(entry), wall_ms)))
@@ -67,30 +70,30 @@ impl Crdt {
     }
 
     fn info(&self, call: &Call) -> Outcome {
-        call.takes(&[], &[READS])?;
         let keys = Selection { path: path(call, "")?, is_prefix: true }.of(self.table.live()).count();
         let bytes = self.table.bytes_of(&call.realm);
         Ok(json!({ "store": "crdt", "keys": keys, "bytes": bytes, "bytes_max": REALM_BYTES_MAX }))
     }
 
-    fn watch(&mut self, cx: &mut Context, id: u64, call: &Call) -> Result<(), Refusal> {
-        call.takes(&["prefix"], &[READS, &["key"]])?;
-        let (text, is_prefix) = match (call.word("key")?, call.prefix()?) {
-            (None, prefix) => (prefix, true),
-            (Some(key), "") => (key, false),
-            _ => return Err(Refusal::invalid("give a key or a prefix, not both")),
-        };
-        self.table.watches.open(cx, id, &call.realm, Selection { path: path(call, text)?, is_prefix })?;
+    fn watch(&mut self, cx: &mut Context, id: u64, call: &Call, watch: KvWatch) -> Result<(), Refusal> {
+        let (text, is_prefix) = watched(watch)?;
+        self.table.watches.open(cx, id, &call.realm, Selection { path: path(call, &text)?, is_prefix })?;
         cx.progress(id, &json!({ "changes": [] }));
         Ok(())
     }
 
-    fn write(&mut self, cx: &mut Context, id: u64, call: &Call) -> Result<(), Refusal> {
-        let path = path(call, call.text(0, "key")?)?;
-        let is_durable = call.option("durable").is_none() || call.flag("durable")?;
+    /// `json`: none for a deletion.
+    fn write(
+        &mut self,
+        cx: &mut Context,
+        id: u64,
+        path: String,
+        json: Option<Box<str>>,
+        ttl_ms: Option<u64>,
+        durable: Option<bool>,
+    ) -> Result<(), Refusal> {
         let old = self.table.live().get(&path);
-        let json = new_value(call, old)?;
-        let end_ms = match call.ttl_ms()? {
+        let end_ms = match ttl_ms {
             None => old.and_then(|old| old.end_ms).filter(|_| json.is_some()),
             Some(ttl_ms) => (ttl_ms > 0).then(|| self.clock.ms(cx.now) + ttl_ms),
         };
@@ -102,30 +105,13 @@ impl Crdt {
         if entry.json.is_none() {
             result["deleted"] = old.is_some().into();
         }
-        if is_durable {
+        if durable != Some(false) {
             self.commit(cx.now, path, entry, Some((id, result)));
         } else {
             self.commit(cx.now, path, entry, None);
             cx.reply(id, Ok(result));
         }
         Ok(())
-    }
-}
-
-/// The JSON that a write leaves; none for a deletion.
-fn new_value(call: &Call, old: Option<&Entry>) -> Result<Option<Box<str>>, Refusal> {
-    match call.procedure.as_str() {
-        "kv.put" => {
-            call.takes(&["key", "value"], &[WRITES, &["ttl_ms"]])?;
-            let value = call.value(1, "value").ok_or_else(|| Refusal::invalid("value is missing"))?;
-            Ok(Some(stored(value)?.into()))
-        }
-        "kv.refresh" => {
-            call.takes(&["key"], &[WRITES, &["ttl_ms"]])?;
-            call.ttl_ms()?.ok_or_else(|| Refusal::invalid("ttl_ms is missing"))?;
-            old.map(|old| old.json.clone()).ok_or_else(|| Refusal::new(NOT_FOUND, "there is no such key"))
-        }
-        _ => call.takes(&["key"], &[WRITES]).map(|()| None),
     }
 }
 
@@ -151,6 +137,4 @@ fn needs_raft(subject: &str) -> Refusal {
     Refusal::invalid(format!("{subject} needs the raft store: the nodes of a crdt store do not agree first"))
 }
 
-const READS: &[&str] = &["store", "namespace", "consistency"];
-const WRITES: &[&str] = &["store", "namespace", "durable"];
 const RAFT_OPTIONS: &[&str] = &["if_version", "if_value", "lock", "min_revision", "after_revision"];

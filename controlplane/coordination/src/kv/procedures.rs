@@ -1,9 +1,10 @@
 //! Turns the calls of `signalbox.kv.*` for the store `raft` into transactions, queries and watches.
 
-use crate::arguments::{PAGE_OPTIONS, Page, READ_OPTIONS, RESULT_BYTES_MAX, required_text};
 use crate::kv::table::{Action, Entry, KeyTable, REALM_BYTES_MAX, Step, Transaction};
 use crate::kv::watches::Watch;
 use crate::values::{Call, LockId, Outcome, Refusal, Space};
+use procedures::table::{CoordinationProcedure as P, KeySpace, KvWatch};
+use procedures::{Field, Key, KeyPage, Kind, RESULT_BYTES_MAX};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -17,46 +18,35 @@ pub enum Procedure {
 pub enum Query {
     Get(String),
     GetMany(Vec<String>),
-    List(Page),
+    List(KeyPage),
     Info,
 }
 
 impl Procedure {
     pub fn parse(call: &Call) -> Result<Self, Refusal> {
-        if call.word("store")?.is_some_and(|store| store != "raft") {
+        if KeySpace::parse(&[], &call.kwargs)?.store.is_some_and(|store| store != "raft") {
             return Err(Refusal::invalid("store must be raft or crdt"));
         }
-        let space = Space { realm: call.realm.clone(), namespace: call.namespace()?.to_owned() };
-        let steps = match call.procedure.strip_prefix("kv.").unwrap_or_default() {
-            verb @ ("put" | "delete" | "refresh") => vec![step(call, verb, WRITE_OPTIONS)?],
-            "transact" => steps(call)?,
-            "watch" => {
-                return Ok(Self::Watch { watch: watch(call, space)?, after: call.number("after_revision")? });
+        let space = Space { realm: call.realm.clone(), namespace: call.namespace()? };
+        call.refuse(&["durable"], "in the raft store")?;
+        let steps = match call.read()? {
+            P::KvGet(it) => return Ok(Self::Read(space, Query::Get(it.key))),
+            P::KvGetMany(it) => return Ok(Self::Read(space, Query::GetMany(keys(it.keys)?))),
+            P::KvList(it) => return Ok(Self::Read(space, Query::List(it.page))),
+            P::KvInfo(_) => return Ok(Self::Read(space, Query::Info)),
+            P::KvWatch(it) => {
+                call.refuse(&["consistency"], "in the raft store")?;
+                let (after, (key, is_prefix)) = (it.after_revision, watched(it)?);
+                return Ok(Self::Watch { watch: Watch { space, key, is_prefix }, after });
             }
-            verb => return Ok(Self::Read(space, Query::parse(call, verb)?)),
+            P::KvTransact(it) => steps(it.steps)?,
+            write => vec![step(call, write)?],
         };
         Ok(Self::Write(Transaction { space, guard: guard(call)?, steps }))
     }
 }
 
 impl Query {
-    fn parse(call: &Call, verb: &str) -> Result<Self, Refusal> {
-        let takes =
-            |leading: &[&str], more: &[&str]| call.takes(leading, &[SPACE_OPTIONS, READ_OPTIONS, more]);
-        match verb {
-            "get" => takes(&["key"], &[]).and(call.text(0, "key")).map(|key| Self::Get(key.to_owned())),
-            "get_many" => {
-                takes(&["keys"], &[])?;
-                let keys =
-                    list(call, "keys")?.iter().map(|key| required_text(Some(key), "key").map(str::to_owned));
-                keys.collect::<Result<_, _>>().map(Self::GetMany)
-            }
-            "list" => takes(&["prefix"], PAGE_OPTIONS).and(call.page()).map(Self::List),
-            "info" => takes(&[], &[]).map(|()| Self::Info),
-            _ => Err(Refusal::no_procedure(call)),
-        }
-    }
-
     pub fn answer(&self, table: &KeyTable, space: &Space, revision: u64) -> Outcome {
         let entries = table.keys(space);
         let mut result = match self {
@@ -91,59 +81,64 @@ fn describe(key: &str, entry: Option<&Entry>) -> Value {
     })
 }
 
-fn watch(call: &Call, space: Space) -> Result<Watch, Refusal> {
-    call.takes(&["prefix"], &[SPACE_OPTIONS, &["key", "after_revision"]])?;
-    match (call.word("key")?, call.prefix()?) {
-        (None, prefix) => Ok(Watch { space, key: prefix.to_owned(), is_prefix: true }),
-        (Some(key), "") => Ok(Watch { space, key: key.to_owned(), is_prefix: false }),
+/// The key or prefix of a watch, and whether it is a prefix.
+pub fn watched(watch: KvWatch) -> Result<(String, bool), Refusal> {
+    match (watch.key, watch.prefix.unwrap_or_default()) {
+        (None, prefix) => Ok((prefix, true)),
+        (Some(key), prefix) if prefix.is_empty() => Ok((key, false)),
         _ => Err(Refusal::invalid("key and prefix exclude each other")),
     }
 }
 
-fn steps(call: &Call) -> Result<Vec<Step>, Refusal> {
-    call.takes(&["steps"], &[WRITE_OPTIONS])?;
-    let items = list(call, "steps")?;
+pub fn keys(keys: Option<Value>) -> Result<Vec<String>, Refusal> {
+    list(keys, "keys")?.iter().map(|key| Ok(Key::read(Some(key), "key")?)).collect()
+}
+
+/// A step has the arguments of the procedure that its `op` names; `check` has those of `delete`.
+fn steps(steps: Option<Value>) -> Result<Vec<Step>, Refusal> {
+    let items = list(steps, "steps")?;
     fits(items.iter().map(|item| item.to_string().len()).sum())?;
     let mut changed = BTreeSet::new();
-    let parse = |item: &Value| {
-        let kwargs = item.as_object().ok_or_else(|| Refusal::invalid("a step must be an object"))?.clone();
-        let fields = Call { procedure: "the step".to_owned(), kwargs, ..Call::default() };
-        let step = step(&fields, fields.text(0, "op")?, &["op"])?;
-        if step.action != Action::Check && !changed.insert(step.key.clone()) {
+    let parse = |item: Value| {
+        let Value::Object(mut kwargs) = item else {
+            return Err(Refusal::invalid("a step must be an object"));
+        };
+        let op = Key::read(kwargs.remove("op").as_ref(), "op")?;
+        let procedure = match op.as_str() {
+            "put" | "delete" | "refresh" => format!("kv.{op}"),
+            "check" => "kv.delete".to_owned(),
+            _ => return Err(Refusal::invalid("op must be put, delete, refresh or check")),
+        };
+        let call = Call { procedure, kwargs, ..Call::default() };
+        call.refuse(&["store", "namespace", "lock", "durable"], "in a step")?;
+        let mut step = step(&call, call.read()?)?;
+        if op == "check" {
+            step.action = Action::Check;
+        } else if !changed.insert(step.key.clone()) {
             return Err(Refusal::invalid(format!("two steps change the key {:?}", step.key)));
         }
         Ok(step)
     };
-    items.iter().map(parse).collect()
+    items.into_iter().map(parse).collect()
 }
 
-fn step(call: &Call, verb: &str, options: &[&str]) -> Result<Step, Refusal> {
-    let ttl_ms = call.ttl_ms()?;
-    let (action, leading, more): (_, &[&str], &[&str]) = match verb {
-        "put" => {
-            let value = call.value(1, "value").ok_or_else(|| Refusal::invalid("value is missing"))?;
-            (Action::Put { value: stored(value)?, ttl_ms }, &["key", "value"], &["ttl_ms"])
+fn step(call: &Call, write: P) -> Result<Step, Refusal> {
+    let (key, action, if_version, if_value) = match write {
+        P::KvPut(it) => {
+            (it.key, Action::Put { value: stored(&it.value)?, ttl_ms: it.ttl_ms }, it.if_version, it.if_value)
         }
-        "refresh" => (Action::Refresh { ttl_ms }, &["key"], &["ttl_ms"]),
-        "delete" => (Action::Delete, &["key"], &[]),
-        "check" => (Action::Check, &["key"], &[]),
-        _ => return Err(Refusal::invalid("op must be put, delete, refresh or check")),
+        P::KvRefresh(it) => (it.key, Action::Refresh { ttl_ms: it.ttl_ms }, it.if_version, it.if_value),
+        P::KvDelete(it) => (it.key, Action::Delete, it.if_version, it.if_value),
+        _ => return Err(Refusal::no_procedure(call)),
     };
-    call.takes(leading, &[options, more, &["if_version", "if_value"]])?;
-    let if_value = call.kwargs.get("if_value").map(stored).transpose()?;
-    Ok(Step {
-        key: call.text(0, "key")?.to_owned(),
-        action,
-        if_version: call.condition("if_version").and(call.number("if_version"))?,
-        if_value,
-    })
+    Ok(Step { key, action, if_version, if_value: if_value.as_ref().map(stored).transpose()? })
 }
 
 fn guard(call: &Call) -> Result<Option<(LockId, u64)>, Refusal> {
-    let Some(lock) = call.condition("lock")? else { return Ok(None) };
+    let Some(lock) = call.kwargs.get("lock") else { return Ok(None) };
     let token =
         lock["token"].as_u64().ok_or_else(|| Refusal::invalid("lock must have a name and a token"))?;
-    let name = required_text(lock.get("name"), "the name of the lock")?.to_owned();
+    let name = Key::read(lock.get("name"), "the name of the lock")?;
     Ok(Some((LockId { realm: call.realm.clone(), name }, token)))
 }
 
@@ -166,9 +161,11 @@ fn is_within(value: &Value, depth: usize) -> bool {
     }
 }
 
-fn list<'a>(call: &'a Call, name: &str) -> Result<&'a Vec<Value>, Refusal> {
-    let items = call.value(0, name).and_then(Value::as_array).filter(|items| items.len() <= KEYS_MAX);
-    items.ok_or_else(|| Refusal::invalid(format!("{name} must be a list of at most {KEYS_MAX} items")))
+fn list(value: Option<Value>, name: &str) -> Result<Vec<Value>, Refusal> {
+    match value {
+        Some(Value::Array(items)) if items.len() <= KEYS_MAX => Ok(items),
+        _ => Err(Refusal::invalid(format!("{name} must be a list of at most {KEYS_MAX} items"))),
+    }
 }
 
 fn fits(bytes: usize) -> Result<(), Refusal> {
@@ -176,10 +173,7 @@ fn fits(bytes: usize) -> Result<(), Refusal> {
     (bytes <= RESULT_BYTES_MAX).then_some(()).ok_or_else(refusal)
 }
 
-const SPACE_OPTIONS: &[&str] = &["store", "namespace"];
-const WRITE_OPTIONS: &[&str] = &["store", "namespace", "lock"];
-
-pub const KEYS_MAX: usize = 128;
+const KEYS_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 /// A value must still fit a message when a list or a watch wraps it.
 const VALUE_DEPTH_MAX: usize = 64;

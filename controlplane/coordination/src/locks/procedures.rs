@@ -1,8 +1,9 @@
 //! Turns the calls of `signalbox.lock.*` into commands and queries.
 
-use crate::arguments::{PAGE_OPTIONS, Page, READ_OPTIONS};
 use crate::locks::table::{Bid, Lock, LockCommand, LockTable, Proof};
 use crate::values::{Call, Holder, LockId, NOT_AUTHORIZED, Refusal, Ticket};
+use procedures::KeyPage;
+use procedures::table::CoordinationProcedure as P;
 use serde_json::{Value, json};
 use std::ops::Bound;
 
@@ -16,52 +17,34 @@ pub enum Procedure {
 pub enum Query {
     Get(LockId),
     Check(LockId, u64),
-    List { realm: String, page: Page },
+    List { realm: String, page: KeyPage },
 }
 
 impl Procedure {
     pub fn parse(call: &Call, holder: Option<Holder>, ticket: Ticket) -> Result<Self, Refusal> {
-        let lock =
-            || call.text(0, "name").map(|name| LockId { realm: call.realm.clone(), name: name.into() });
-        Ok(match call.procedure.as_str() {
-            "lock.acquire" => {
-                call.takes(&["name"], &[&["wait_ms", "ttl_ms", "label"]])?;
-                let ttl_ms = call.ttl_ms()?.filter(|ttl_ms| *ttl_ms > 0);
+        let lock = |name| LockId { realm: call.realm.clone(), name };
+        Ok(match call.read()? {
+            P::LockAcquire(it) => {
+                let ttl_ms = it.ttl_ms.filter(|ttl_ms| *ttl_ms > 0);
                 if holder.is_none() && ttl_ms.is_none() {
                     return Err(Refusal::invalid(
                         "a caller without a lasting session must give a ttl_ms of at least 1",
                     ));
                 }
-                let bid = Bid { ticket, holder, ttl_ms, label: call.word("label")?.map(str::to_owned) };
-                Self::Acquire { lock: lock()?, bid, wait_ms: call.milliseconds("wait_ms")?.unwrap_or(0) }
+                let bid = Bid { ticket, holder, ttl_ms, label: it.label };
+                Self::Acquire { lock: lock(it.name), bid, wait_ms: it.wait_ms.unwrap_or(0) }
             }
-            "lock.refresh" => {
-                call.takes(&["name", "token"], &[&["ttl_ms"]])?;
-                Self::Refresh { lock: lock()?, proof: proof(call, holder)?, ttl_ms: call.ttl_ms()? }
+            P::LockRefresh(it) => {
+                Self::Refresh { lock: lock(it.name), proof: proof(holder, it.token)?, ttl_ms: it.ttl_ms }
             }
-            "lock.release" => {
-                call.takes(&["name", "token"], &[&["force"]])?;
-                Self::Release(match (call.flag("force")?, call.is_operator) {
-                    (false, _) => LockCommand::Release { lock: lock()?, proof: proof(call, holder)? },
-                    (true, true) => LockCommand::Revoke { lock: lock()?, token: call.token()? },
-                    (true, false) => {
-                        return Err(Refusal::new(NOT_AUTHORIZED, "only operators may use force"));
-                    }
-                })
-            }
-            "lock.check" => {
-                call.takes(&["name", "token"], &[])?;
-                let token = call.token()?.ok_or_else(|| Refusal::invalid("token is missing"))?;
-                Self::Read(Query::Check(lock()?, token))
-            }
-            "lock.get" => {
-                call.takes(&["name"], &[READ_OPTIONS])?;
-                Self::Read(Query::Get(lock()?))
-            }
-            "lock.list" => {
-                call.takes(&["prefix"], &[READ_OPTIONS, PAGE_OPTIONS])?;
-                Self::Read(Query::List { realm: call.realm.clone(), page: call.page()? })
-            }
+            P::LockRelease(it) => Self::Release(match (it.force == Some(true), call.is_operator) {
+                (false, _) => LockCommand::Release { lock: lock(it.name), proof: proof(holder, it.token)? },
+                (true, true) => LockCommand::Revoke { lock: lock(it.name), token: it.token },
+                (true, false) => return Err(Refusal::new(NOT_AUTHORIZED, "only operators may use force")),
+            }),
+            P::LockCheck(it) => Self::Read(Query::Check(lock(it.name), it.token)),
+            P::LockGet(it) => Self::Read(Query::Get(lock(it.name))),
+            P::LockList(it) => Self::Read(Query::List { realm: call.realm.clone(), page: it.page }),
             _ => return Err(Refusal::no_procedure(call)),
         })
     }
@@ -84,8 +67,8 @@ impl Query {
     }
 }
 
-fn proof(call: &Call, holder: Option<Holder>) -> Result<Proof, Refusal> {
-    match (holder, call.token()?) {
+fn proof(holder: Option<Holder>, token: Option<u64>) -> Result<Proof, Refusal> {
+    match (holder, token) {
         (None, None) => Err(Refusal::invalid("a caller without a lasting session must give the token")),
         (holder, token) => Ok(Proof { holder, token }),
     }

@@ -4,7 +4,6 @@
 //! with all other claims. A holding is removed once, so its loser gets one event. Only the owner's node ends
 //! a local or eventual name.
 
-use crate::arguments::Page;
 use crate::context::Context;
 use crate::names::table::Entry;
 use crate::names::values::{Binding, End, NOT_READY, NameCounts, NameId, SESSION_NAMES_MAX, pending};
@@ -12,6 +11,7 @@ use crate::quota::Quota;
 use crate::values::{FULL, Holder, Outcome, Refusal};
 use base::ids::NodeId;
 use model::names::{GRANTED, Grant, RELEASED, REVOKED, Scope};
+use procedures::KeyPage;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -69,7 +69,7 @@ impl Directory {
         self.bindings(cx, id).find(|binding| scope.is_none_or(|scope| scope == binding.scope))
     }
 
-    pub fn list(&self, cx: &Context, realm: u64, page: &Page, scope: Option<Scope>) -> Value {
+    pub fn list(&self, cx: &Context, realm: u64, page: &KeyPage, scope: Option<Scope>) -> Value {
         let next = |from: Bound<&NameId>| {
             let within = |wanted: &[Scope]| scope.is_none_or(|scope| wanted.contains(&scope));
             let firsts = [

@@ -1,6 +1,5 @@
 //! The calls of `signalbox.name.*`.
 
-use crate::arguments::{PAGE_OPTIONS, Page, READ_OPTIONS};
 use crate::context::{Context, Service};
 use crate::ledger::Notice;
 use crate::names::directory::{Claim, Directory};
@@ -15,6 +14,8 @@ use base::ids::{NodeId, RealmId};
 use base::uri::{UriRule, is_valid};
 use cluster::routes::marks::MarkChange;
 use model::names::{Grant, RESTORE, Scope, read_mark};
+use procedures::KeyPage;
+use procedures::table::{CoordinationProcedure as P, NameFree, NameRegister, NameUnregister};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ pub struct Names {
 
 enum Read {
     Lookup(NameId, Option<Scope>),
-    List(RealmId, Page, Option<Scope>),
+    List(RealmId, KeyPage, Option<Scope>),
 }
 
 struct Wait {
@@ -55,28 +56,23 @@ enum Goal {
 
 impl Service for Names {
     fn call(&mut self, cx: &mut Context, number: u64, call: &Call) -> Result<(), Refusal> {
-        let result = match call.procedure.as_str() {
-            "name.register" => self.register(cx, number, call)?,
-            "name.unregister" => self.unregister(cx, number, call)?,
-            "name.free" => self.free(cx, number, call)?,
-            "name.lookup" => {
-                call.takes(&["name"], &[&["scope"], READ_OPTIONS])?;
-                self.read(
-                    cx,
-                    number,
-                    call,
-                    Read::Lookup(NameId::new(&call.realm, name(call)?), scope(call)?),
-                )?
+        if call.procedure == RESTORE {
+            let given = cx.holder(call).zip(Grant::deserialize(&call.kwargs).ok());
+            let (holder, grant) = given.ok_or_else(|| Refusal::no_procedure(call))?;
+            self.directory.restore(cx, holder, grant);
+            cx.reply(number, Ok(Value::Null));
+            return Ok(());
+        }
+        let result = match call.read()? {
+            P::NameRegister(it) => self.register(cx, number, call, it)?,
+            P::NameUnregister(it) => self.unregister(cx, number, call, it)?,
+            P::NameFree(it) => self.free(cx, number, call, it)?,
+            P::NameLookup(it) => {
+                let id = NameId::new(&call.realm, name(&it.name)?);
+                self.read(cx, number, call, Read::Lookup(id, scope(it.scope)?))?
             }
-            "name.list" => {
-                call.takes(&["prefix"], &[&["scope"], READ_OPTIONS, PAGE_OPTIONS])?;
-                self.read(cx, number, call, Read::List(RealmId::of(&call.realm), call.page()?, scope(call)?))?
-            }
-            RESTORE => {
-                let given = cx.holder(call).zip(Grant::deserialize(&call.kwargs).ok());
-                let (holder, grant) = given.ok_or_else(|| Refusal::no_procedure(call))?;
-                self.directory.restore(cx, holder, grant);
-                Some(Value::Null)
+            P::NameList(it) => {
+                self.read(cx, number, call, Read::List(RealmId::of(&call.realm), it.page, scope(it.scope)?))?
             }
             _ => return Err(Refusal::no_procedure(call)),
         };
@@ -180,24 +176,25 @@ impl Names {
         NameCounts { reserved, rejections, timeouts, ..self.directory.counts() }
     }
 
-    fn register(&mut self, cx: &mut Context, number: u64, call: &Call) -> Started {
-        let request = request(cx, call)?;
-        let options: &[&str] = match request.scope {
-            Scope::Local => &[],
-            Scope::Eventual => &["priority"],
-            Scope::Consistent => &["ttl_ms", "token"],
-            Scope::Strong => &["ttl_ms", "token", "timeout_ms"],
+    fn register(&mut self, cx: &mut Context, number: u64, call: &Call, it: NameRegister) -> Started {
+        let holder = holder(cx, call, it.session)?;
+        let request = request(call, holder, &it.name, scope(it.scope)?.unwrap_or(Scope::Local), it.token)?;
+        let others: &[&str] = match request.scope {
+            Scope::Local => &["priority", "ttl_ms", "token", "timeout_ms"],
+            Scope::Eventual => &["ttl_ms", "token", "timeout_ms"],
+            Scope::Consistent => &["priority", "timeout_ms"],
+            Scope::Strong => &["priority"],
         };
-        call.takes(&["name"], &[&["scope", "session"], options])?;
+        call.refuse(others, "in this scope")?;
         if !request.scope.needs_core() {
             let Request { name, scope, holder, .. } = request;
             let holder = holder.ok_or_else(|| Refusal::invalid(NO_SESSION))?;
-            let priority = call.number("priority")?.unwrap_or(0);
+            let priority = it.priority.unwrap_or(0);
             let grant = Grant { name, scope, token: None, priority, is_shadowed: false };
             return self.directory.register(cx, &holder, grant).map(Some);
         }
         cx.require_core()?;
-        let (ttl_ms, timeout_ms) = (call.ttl_ms()?, call.milliseconds("timeout_ms")?);
+        let (ttl_ms, timeout_ms) = (it.ttl_ms, it.timeout_ms);
         if ttl_ms == Some(0) || timeout_ms == Some(0) {
             return Err(Refusal::invalid("ttl_ms and timeout_ms must be at least 1"));
         }
@@ -214,12 +211,9 @@ impl Names {
         propose(cx, number, NameCommand::Register { request, ttl_ms, nodes, timeout_ms })
     }
 
-    fn unregister(&mut self, cx: &mut Context, number: u64, call: &Call) -> Started {
-        call.takes(&["name"], &[&["scope", "token"]])?;
-        let mut request = request(cx, call)?;
-        if call.option("scope").is_none() {
-            request.scope = self.held_scope(cx, &request);
-        }
+    fn unregister(&mut self, cx: &mut Context, number: u64, call: &Call, it: NameUnregister) -> Started {
+        let mut request = request(call, cx.holder(call), &it.name, Scope::Local, it.token)?;
+        request.scope = scope(it.scope)?.unwrap_or_else(|| self.held_scope(cx, &request));
         let (id, scope) = (request.id(), request.scope);
         if request.holder.is_none() && (request.token.is_none() || !scope.needs_core()) {
             return Err(Refusal::invalid("without a session, give the scope and token of the registration"));
@@ -243,12 +237,11 @@ impl Names {
     }
 
     /// Takes a name from the owner that a look-up finds.
-    fn free(&mut self, cx: &mut Context, number: u64, call: &Call) -> Started {
+    fn free(&mut self, cx: &mut Context, number: u64, call: &Call, it: NameFree) -> Started {
         if !call.is_operator {
             return Err(Refusal::new(NOT_AUTHORIZED, "only operators free the names of others"));
         }
-        call.takes(&["name"], &[])?;
-        let id = NameId::new(&call.realm, name(call)?);
+        let id = NameId::new(&call.realm, name(&it.name)?);
         let scope = match self.directory.lookup(cx, &id, None) {
             Some(binding) if !binding.scope.needs_core() => binding.scope,
             None if !cx.has_core => return Ok(Some(released(false))),
@@ -266,7 +259,7 @@ impl Names {
 
     fn read(&mut self, cx: &mut Context, number: u64, call: &Call, read: Read) -> Started {
         let mut freshness = call.freshness()?;
-        freshness.is_local |= call.option("consistency").is_none();
+        freshness.is_local |= call.kwargs.get("consistency").is_none_or(Value::is_null);
         if freshness.is_local && freshness.revision_min == 0 {
             return self.answer(cx, &read).map(Some);
         }
@@ -334,8 +327,9 @@ fn propose(cx: &mut Context, number: u64, command: NameCommand) -> Started {
     Ok(None)
 }
 
-fn request(cx: &Context, call: &Call) -> Result<Request, Refusal> {
-    let holder = match call.number("session")?.map(|session| cx.session(&call.realm, session)) {
+/// The caller, or the session for which an operator acts.
+fn holder(cx: &Context, call: &Call, session: Option<u64>) -> Result<Option<Holder>, Refusal> {
+    Ok(match session.map(|session| cx.session(&call.realm, session)) {
         None => cx.holder(call),
         Some(_) if !call.is_operator => {
             return Err(Refusal::new(NOT_AUTHORIZED, "only operators register names for other sessions"));
@@ -347,21 +341,28 @@ fn request(cx: &Context, call: &Call) -> Result<Request, Refusal> {
             ));
         }
         holder => holder,
-    };
-    let (name, scope) = (name(call)?.to_owned(), scope(call)?.unwrap_or(Scope::Local));
-    Ok(Request { realm: call.realm.clone(), name, scope, holder, token: call.number("token")? })
+    })
 }
 
-fn name(call: &Call) -> Result<&str, Refusal> {
-    let name = call.text(0, "name")?;
+fn request(
+    call: &Call,
+    holder: Option<Holder>,
+    text: &str,
+    scope: Scope,
+    token: Option<u64>,
+) -> Result<Request, Refusal> {
+    Ok(Request { realm: call.realm.clone(), name: name(text)?.to_owned(), scope, holder, token })
+}
+
+fn name(name: &str) -> Result<&str, Refusal> {
     if !is_valid(&Scope::Local.procedure(name), UriRule::Loose) {
         return Err(Refusal::invalid("name must be like a URI: no spaces, no # and no empty parts"));
     }
     Ok(name)
 }
 
-fn scope(call: &Call) -> Result<Option<Scope>, Refusal> {
-    let scope = call.option("scope").map(Scope::deserialize).transpose();
+fn scope(word: Option<String>) -> Result<Option<Scope>, Refusal> {
+    let scope = word.map(|word| Scope::deserialize(Value::from(word))).transpose();
     scope.map_err(|_| Refusal::invalid("scope must be local, eventual, consistent or strong"))
 }
 

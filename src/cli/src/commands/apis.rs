@@ -1,9 +1,10 @@
 //! The commands that read API specifications from files.
 
-use crate::commands::{OperatorError, report, send, write_out};
+use crate::commands::{OperatorError, call, report, write_out};
 use local::object_files::read_apis;
 use model::config::Config;
 use model::process::chain;
+use procedures::table::UploadApi;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use store::api::Api;
@@ -16,7 +17,7 @@ pub fn check(files: &[PathBuf]) -> ExitCode {
 /// `signalbox api load`
 pub fn load(config: &Config, files: &[PathBuf]) -> ExitCode {
     for_each(files, |Api { spec, source }| {
-        send(config, "POST", "/api_specs", source)?;
+        call(config, UploadApi { text: source.clone() })?;
         Ok(format!("{} is loaded, with {} routes", spec.id, spec.routes.len()))
     })
 }

@@ -1,6 +1,6 @@
 //! `signalbox backup`: create asks the running node, verify and restore work on files.
 
-use crate::commands::orders::{Show, Wanted, perform};
+use crate::commands::orders::perform;
 use crate::commands::{OperatorError, report, show_bytes};
 use base::ids::NodeId;
 use consensus::{Consensus, Settings};
@@ -9,7 +9,8 @@ use local::clock::wall_us;
 use model::config::Config;
 use model::process::chain;
 use mqtt_store::Inbox;
-use serde_json::json;
+use procedures::Procedure;
+use procedures::table::BackupCreate;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,9 +25,7 @@ use store::db::table_file::{self, Records};
 /// `file`: where to put it; none: it stays in the node's folder for backups.
 pub fn create(config: &Config, file: Option<&Path>) -> ExitCode {
     let create = || {
-        let (args, kwargs) = (json!([]), json!({}));
-        let wanted = Wanted { procedure: "backup.create", args, kwargs, show: Show::Fields, json: false };
-        let made = perform(config, &wanted)?;
+        let made = perform(config, &BackupCreate {}.request())?;
         let made = Path::new(made["file"].as_str().unwrap_or_default()).to_owned();
         let Some(file) = file else { return describe(&made) };
         let moved = move_file(&made, file);

@@ -2,18 +2,19 @@
 
 use crate::commands::{OperatorError, call, report};
 use model::config::Config;
+use procedures::table::{ReloadConfig, RestartData, ShowStatus};
 use serde_json::Value;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// `signalbox reload`
 pub fn reload(config: &Config) -> ExitCode {
-    report(call(config, "POST", "/reload", None).map(|answer| show_reload(&answer)))
+    report(call(config, ReloadConfig {}).map(|answer| show_reload(&answer)))
 }
 
 /// `signalbox tls reload`: the same, for those who have renewed certificates.
 pub fn tls_reload(config: &Config) -> ExitCode {
-    let answer = call(config, "POST", "/reload", None);
+    let answer = call(config, ReloadConfig {});
     report(answer.map(|answer| {
         format!(
             "certificates, keys and authorities: new connections get those that the files have now\n{}",
@@ -28,13 +29,13 @@ pub fn restart_data(config: &Config) -> ExitCode {
 }
 
 fn restart(config: &Config) -> Result<String, OperatorError> {
-    let asked = call(config, "POST", "/restart/data", None)?;
+    let asked = call(config, RestartData {})?;
     let (old, started) = (&asked["epoch"], Instant::now());
     let until = started + config.timeouts.drain + START_MAX;
     let mut last = Value::Null;
     while Instant::now() < until {
         // The node may be too busy to answer for a moment.
-        if let Ok(status) = call(config, "GET", "/status", None) {
+        if let Ok(status) = call(config, ShowStatus {}) {
             let data = &status["data_plane"];
             if status["ready"] == true && data["epoch"].is_string() && data["epoch"] != *old {
                 let (pid, shards) = (&data["pid"], &data["shards"]);

@@ -2,7 +2,8 @@
 
 use crate::commands::{call, columns, report, show_bytes, show_seconds};
 use model::config::Config;
-use serde_json::{Value, json};
+use procedures::table::{ForgetNode, JoinCluster, LeaveCluster, ListConflicts, ShowCluster};
+use serde_json::Value;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,23 +11,23 @@ use uuid::Uuid;
 
 /// `signalbox cluster members`
 pub fn members(config: &Config) -> ExitCode {
-    report(call(config, "GET", "/cluster", None).map(|answer| show_members(&answer)))
+    report(call(config, ShowCluster {}).map(|answer| show_members(&answer)))
 }
 
 /// `signalbox cluster status`
 pub fn status(config: &Config) -> ExitCode {
-    report(call(config, "GET", "/cluster", None).map(|answer| show_status(&answer)))
+    report(call(config, ShowCluster {}).map(|answer| show_status(&answer)))
 }
 
 /// `signalbox cluster conflicts`
 pub fn conflicts(config: &Config) -> ExitCode {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64);
-    report(call(config, "GET", "/cluster/conflicts", None).map(|answer| show_conflicts(&answer, now_ms)))
+    report(call(config, ListConflicts::default()).map(|answer| show_conflicts(&answer, now_ms)))
 }
 
 /// `signalbox cluster join`
 pub fn join(config: &Config, target: &str) -> ExitCode {
-    let answer = call(config, "POST", "/cluster/join", Some(&json!({ "target": target })));
+    let answer = call(config, JoinCluster { target: target.to_owned() });
     report(answer.map(|answer| {
         let addresses =
             list(&answer["asked"]).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
@@ -36,7 +37,7 @@ pub fn join(config: &Config, target: &str) -> ExitCode {
 
 /// `signalbox cluster leave`
 pub fn leave(config: &Config) -> ExitCode {
-    let answer = call(config, "POST", "/cluster/leave", None);
+    let answer = call(config, LeaveCluster {});
     report(answer.map(|answer| {
         let left = "left the cluster; the node serves by itself and is not ready until it is started again\n";
         match ["kept_sessions", "kept_messages"].map(|key| answer[key].as_u64().unwrap_or(0)) {
@@ -51,7 +52,7 @@ pub fn leave(config: &Config) -> ExitCode {
 
 /// `signalbox cluster forget`
 pub fn forget(config: &Config, node: Uuid) -> ExitCode {
-    let answer = call(config, "POST", &format!("/cluster/forget/{node}"), None);
+    let answer = call(config, ForgetNode { node: node.to_string() });
     report(answer.map(|_| format!("node {node} forgotten by this node; others may still list it\n")))
 }
 
@@ -204,6 +205,7 @@ fn seconds(value: &Value, key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn members_line_up_and_say_which_is_this() {

@@ -3,11 +3,12 @@
 use crate::commands::orders::cell;
 use crate::commands::{call, lines, report, table};
 use model::config::Config;
+use procedures::table::ShowCluster;
 use serde_json::Value;
 use std::process::ExitCode;
 
 pub fn status(config: &Config, json: bool) -> ExitCode {
-    report(call(config, "GET", "/cluster", None).map(|mut cluster| {
+    report(call(config, ShowCluster {}).map(|mut cluster| {
         let core = cluster["consensus"].take();
         if json { format!("{core:#}\n") } else { show(core, &cluster["nodes"]) }
     }))

@@ -3,17 +3,15 @@
 use crate::commands::{OperatorError, call, report, table};
 use base::time::iso_8601;
 use model::config::Config;
+use procedures::table::{CallProcedure, GrantCreate, SecurityIsEnabled};
+use procedures::{Listing, Paging, Procedure, Request};
 use security::grant::mqtt_advice;
-use security::page::PAGE_MAX;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
 /// A procedure to call, and how to show its result.
-#[derive(Clone, PartialEq, Debug)]
 pub struct Wanted {
-    pub procedure: &'static str,
-    pub args: Value,
-    pub kwargs: Value,
+    pub request: Request,
     pub show: Show,
     /// Print the result as JSON instead.
     pub json: bool,
@@ -24,24 +22,28 @@ pub struct Wanted {
 pub enum Show {
     /// Only that it is done.
     Done(String),
-    /// A list of objects: titles and keys.
+    /// A whole list: titles and keys.
     Table(&'static [(&'static str, &'static str)]),
-    /// Such a list in a field, beside `more` and `after`.
-    Page(&'static str, &'static [(&'static str, &'static str)]),
+    /// One page of a list.
+    Page(&'static [(&'static str, &'static str)]),
     /// An object, a line for each field.
     Fields,
     /// The same for a stored MQTT session.
     StoredSession,
     /// One field of it.
     Field(&'static str),
-    /// A page with `items` and `next`.
+    /// One page of a list that has values of applications.
     Sorted(&'static [(&'static str, &'static str)]),
     /// The command fails unless `flag` is set. It prints `field`, if any, for scripts: as text or JSON.
     If { flag: &'static str, field: Option<&'static str>, otherwise: &'static str },
 }
 
 pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
-    report(perform_all(config, wanted).and_then(|result| match wanted.show {
+    let result = match wanted.show {
+        Show::Table(_) => perform_all(config, wanted.request.clone()).map(|all| all.rows.into()),
+        _ => perform(config, &wanted.request),
+    };
+    report(result.and_then(|result| match wanted.show {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
@@ -50,38 +52,37 @@ pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
 }
 
 /// As [`perform`], with all pages of a list.
-pub(super) fn perform_all(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
-    let mut all = perform(config, wanted)?;
-    let mut next = wanted.clone();
-    while let Some(rows) = all.as_array_mut().filter(|rows| rows.len().is_multiple_of(PAGE_MAX))
-        && let Some(last) = rows.last().and_then(|row| PAGE_KEYS.iter().find_map(|key| row.get(key)))
-        && next.kwargs["after"] != *last
-    {
-        next.kwargs["after"] = last.clone();
-        if let Value::Array(page) = perform(config, &next)? {
-            rows.extend(page);
+pub(super) fn perform_all(config: &Config, mut request: Request) -> Result<Listing, OperatorError> {
+    let mut all = Listing::default();
+    loop {
+        let page = listing(&request, &perform(config, &request)?);
+        all.rows.extend(page.rows);
+        all.partial |= page.partial;
+        if !page.more || request.kwargs.get("after") == Some(&page.after) {
+            return Ok(all);
         }
+        request.kwargs.insert("after".to_owned(), page.after);
     }
-    Ok(all)
+}
+
+fn listing(request: &Request, result: &Value) -> Listing {
+    request.declaration.paging.unwrap_or(Paging::Bare).decode(result)
 }
 
 /// A warning after a grant whose URI is written as an MQTT topic.
 fn misspelt(wanted: &Wanted) -> String {
-    let uri = wanted.args[1]["uri"].as_str().filter(|_| wanted.procedure == "grant.create" && !wanted.json);
+    let Some([_, grant]) = wanted.grant() else { return String::new() };
     let is_of_topics = |name: &Value| name == "wamp.publish" || name == "wamp.subscribe";
-    let has_topics = wanted.args[1]["permissions"].as_array().is_some_and(|all| all.iter().any(is_of_topics));
-    let advice = uri.filter(|_| has_topics).and_then(mqtt_advice);
+    let has_topics = grant["permissions"].as_array().is_some_and(|all| all.iter().any(is_of_topics));
+    let advice = grant["uri"].as_str().filter(|_| has_topics).and_then(mqtt_advice);
     advice
         .map_or_else(String::new, |advice| format!("warning: / and + are plain characters here; {advice}\n"))
 }
 
 /// The note to print after a grant for a realm in which everything is allowed.
 fn without_effect(config: &Config, wanted: &Wanted) -> String {
-    if wanted.procedure != "grant.create" || wanted.json {
-        return String::new();
-    }
-    let realm = &wanted.args[0];
-    let question = Wanted { procedure: "realm.security.is_enabled", args: json!([realm]), ..wanted.clone() };
+    let Some([realm, _]) = wanted.grant() else { return String::new() };
+    let question = SecurityIsEnabled {}.in_realm(realm.as_str().unwrap_or_default());
     if !matches!(perform(config, &question), Ok(Value::Bool(false))) {
         return String::new();
     }
@@ -89,13 +90,22 @@ fn without_effect(config: &Config, wanted: &Wanted) -> String {
     format!("not in force: realm {realm} allows everything until `signalbox realm secure {realm}`\n")
 }
 
-pub(super) fn perform(config: &Config, wanted: &Wanted) -> Result<Value, OperatorError> {
-    let procedure = format!("signalbox.{}", wanted.procedure);
-    let body = json!({ "procedure": procedure, "args": wanted.args, "kwargs": wanted.kwargs });
-    call(config, "POST", "/call", Some(&body))
+pub(super) fn perform(config: &Config, request: &Request) -> Result<Value, OperatorError> {
+    let procedure = format!("signalbox.{}", request.declaration.name);
+    let body = json!({ "procedure": procedure, "args": request.args, "kwargs": request.kwargs });
+    call(config, CallProcedure { call: body })
 }
 
 impl Wanted {
+    pub fn done(request: Request, text: impl Into<String>) -> Self {
+        Self { request, show: Show::Done(text.into()), json: false }
+    }
+
+    /// The realm and the grant of `grant add`, if it prints text.
+    fn grant(&self) -> Option<&[Value; 2]> {
+        self.request.args.first_chunk().filter(|_| self.request.is::<GrantCreate>() && !self.json)
+    }
+
     fn text(&self, result: &Value) -> String {
         if self.json {
             return format!("{result:#}\n");
@@ -103,21 +113,15 @@ impl Wanted {
         match &self.show {
             Show::Done(text) => format!("{text}\n"),
             Show::Table(columns) => table(columns, result),
-            Show::Page(key, columns) if result["more"] == true => {
-                format!("{}more with --after {}\n", table(columns, &result[key]), result["after"])
-            }
-            Show::Page(key, columns) => table(columns, &result[key]),
-            Show::Field(key) => format!("{}\n", cell(&result[key])),
-            Show::Sorted(columns) => {
-                let rows = result["items"].as_array().into_iter().flatten();
-                let shown =
-                    |row: &Value| Value::from_iter(columns.iter().map(|(_, key)| (*key, literal(&row[key]))));
-                let page = table(columns, &rows.map(shown).collect());
-                match &result["next"] {
-                    Value::Null => page,
-                    next => format!("{page}more with --after {next}\n"),
+            Show::Page(columns) | Show::Sorted(columns) => {
+                let Listing { mut rows, after, more, .. } = listing(&self.request, result);
+                for row in rows.iter_mut().filter(|_| matches!(self.show, Show::Sorted(_))) {
+                    *row = columns.iter().map(|(_, key)| (*key, literal(&row[key]))).collect();
                 }
+                let page = table(columns, &rows.into());
+                if more { format!("{page}more with --after {after}\n") } else { page }
             }
+            Show::Field(key) => format!("{}\n", cell(&result[key])),
             Show::If { flag, field: None, .. } => format!("{flag}\n"),
             Show::If { field: Some(key), .. } => match &result[key] {
                 Value::String(text) => format!("{text}\n"),
@@ -178,9 +182,6 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-/// A list is sorted by the first of these keys that its entries have.
-const PAGE_KEYS: [&str; 4] = ["id", "username", "name", "uri"];
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,13 +191,8 @@ mod tests {
         let grants = json!([{ "roles": ["staff", "ann"], "deny": false, "permissions": ["wamp.call"],
             "resources": [{ "uri": "com.a.", "match": "prefix" }, { "uri": "", "match": "prefix" }] }]);
         let columns = &[("ROLES", "roles"), ("DENY", "deny"), ("ON", "resources"), ("META", "meta")];
-        let wanted = Wanted {
-            procedure: "a",
-            args: json!([]),
-            kwargs: json!({}),
-            show: Show::Table(columns),
-            json: false,
-        };
+        let wanted =
+            Wanted { request: GrantCreate::default().request(), show: Show::Table(columns), json: false };
         let expected = "ROLES       DENY  ON                    META\n\
             staff, ann  no    com.a. (prefix), any  -\n";
         assert_eq!(wanted.text(&grants), expected);

@@ -4,6 +4,7 @@ use crate::commands::cluster::show_members;
 use crate::commands::{OperatorError, call, columns, report, show_bytes, write_out};
 use local::admin::cores::{Core, Cores, p99_bucket};
 use model::config::Config;
+use procedures::table::{ShowCluster, ShowCores};
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::thread::sleep;
@@ -34,7 +35,7 @@ pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode 
 }
 
 fn cores(config: &Config) -> Result<Cores, OperatorError> {
-    let cores = serde_json::from_value(call(config, "GET", "/cores", None)?);
+    let cores = serde_json::from_value(call(config, ShowCores {})?);
     cores.map_err(|error| OperatorError::Refused(format!("cannot read /cores: {error}")))
 }
 
@@ -48,7 +49,7 @@ fn next_table(config: &Config, interval: Duration, before: &mut Cores) -> Result
     }
     let table = show_cores(before, &now);
     *before = now;
-    Ok(format!("{table}\n{}", show_members(&call(config, "GET", "/cluster", None)?)))
+    Ok(format!("{table}\n{}", show_members(&call(config, ShowCluster {})?)))
 }
 
 fn show_cores(before: &Cores, now: &Cores) -> String {

@@ -3,7 +3,8 @@
 use crate::commands::{self, Show, Wanted, apis};
 use crate::grammar::{Error, Options};
 use clap::Subcommand;
-use serde_json::json;
+use procedures::Procedure;
+use procedures::table::{ApiDelete, ApiGet, ApiList};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -33,16 +34,18 @@ pub enum ApiCommand {
 
 impl ApiCommand {
     pub fn run(self, options: &Options) -> Result<ExitCode, Error> {
-        let (procedure, args, show, json) = match self {
+        let wanted = match self {
             Self::Check { files } => return Ok(apis::check(&files)),
             Self::Load { files } => return Ok(apis::load(&options.load()?, &files)),
-            Self::List { json } => ("http_gateway.api.list", json!([]), Show::Table(COLUMNS), json),
-            Self::Show { id } => ("http_gateway.api.get", json!([id]), Show::Fields, true),
+            Self::List { json } => {
+                Wanted { request: ApiList::default().request(), show: Show::Table(COLUMNS), json }
+            }
+            Self::Show { id } => Wanted { request: ApiGet { id }.request(), show: Show::Fields, json: true },
             Self::Remove { id } => {
-                ("http_gateway.api.delete", json!([id]), Show::Done(format!("{id} is removed")), false)
+                Wanted::done(ApiDelete { id: id.clone() }.request(), format!("{id} is removed"))
             }
         };
-        Ok(commands::order(&options.load()?, &Wanted { procedure, args, kwargs: json!({}), show, json }))
+        Ok(commands::order(&options.load()?, &wanted))
     }
 }
 

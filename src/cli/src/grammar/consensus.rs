@@ -1,10 +1,11 @@
 //! `signalbox consensus`: the core that decides over locks, consistent names and keys.
 
-use crate::commands::{self, Show, Wanted};
+use crate::commands::{self, Wanted};
 use crate::grammar::node_id;
 use clap::Subcommand;
 use model::config::Config;
-use serde_json::json;
+use procedures::Procedure;
+use procedures::table::{ConsensusRecover, ConsensusRemove, ConsensusTransfer};
 use std::process::ExitCode;
 use uuid::Uuid;
 
@@ -41,26 +42,19 @@ pub enum ConsensusCommand {
 
 impl ConsensusCommand {
     pub fn run(self, config: &Config) -> ExitCode {
-        let (procedure, args, kwargs, done) = match self {
+        let (request, done) = match self {
             Self::Status { json } => return commands::consensus::status(config, json),
             Self::Transfer { node } => {
-                let kwargs = json!({ "node": node.map(|node| node.to_string()) });
-                ("consensus.transfer", json!([]), kwargs, "leadership is handed over")
+                (ConsensusTransfer { node: node.map(String::from) }.request(), "leadership is handed over")
             }
             Self::Remove { node } => {
-                ("consensus.remove", json!([node.to_string()]), json!({}), "the node is out of the core")
+                (ConsensusRemove { node: node.into() }.request(), "the node is out of the core")
             }
             Self::Recover { accept_data_loss } => {
-                let kwargs = json!({ "accept_data_loss": accept_data_loss });
-                (
-                    "consensus.recover",
-                    json!([]),
-                    kwargs,
-                    "this node is the only voter; the others will join it",
-                )
+                let recover = ConsensusRecover { accept_data_loss: Some(accept_data_loss) };
+                (recover.request(), "this node is the only voter; the others will join it")
             }
         };
-        let show = Show::Done(done.to_owned());
-        commands::order(config, &Wanted { procedure, args, kwargs, show, json: false })
+        commands::order(config, &Wanted::done(request, done))
     }
 }

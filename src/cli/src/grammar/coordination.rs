@@ -3,7 +3,9 @@
 use super::security::InRealm;
 use crate::commands::{Show, Wanted};
 use clap::{ArgGroup, Args, Subcommand};
-use serde_json::{Value, json};
+use procedures::KeyPage;
+use procedures::table::{self, KeySpace};
+use serde_json::Value;
 
 #[derive(Debug, Subcommand)]
 pub enum CoordinationCommand {
@@ -189,61 +191,68 @@ pub struct Store {
 
 impl CoordinationCommand {
     pub fn order(self) -> Wanted {
-        let mut wanted = match self {
+        match self {
             Self::Kv(command) => command.order(),
             Self::Lock(command) => command.order(),
             Self::Name(command) => command.order(),
-            Self::SessionGroup(SessionGroupCommand::List(groups)) => {
-                groups.order("group.which", Show::Sorted(&[("GROUP", "group"), ("MEMBERS", "members")]))
+            Self::SessionGroup(SessionGroupCommand::List(Many { prefix, after, at })) => {
+                let which = table::GroupWhich { page: page(prefix, after), local: None };
+                at.order(which, Show::Sorted(&[("GROUP", "group"), ("MEMBERS", "members")]))
             }
-            Self::SessionGroup(SessionGroupCommand::Members { group, after }) => {
-                let show = Show::Sorted(&[("SESSION", "session"), ("NODE", "node")]);
-                group.order("group.members", json!({ "after": after }), show)
+            Self::SessionGroup(SessionGroupCommand::Members { group: One { name, at }, after }) => {
+                let members = table::GroupMembers { group: name, after, ..Default::default() };
+                at.order(members, Show::Sorted(&[("SESSION", "session"), ("NODE", "node")]))
             }
-        };
-        if let Value::Object(kwargs) = &mut wanted.kwargs {
-            kwargs.retain(|keyword, value| keyword == "value" || !value.is_null());
         }
-        wanted
     }
 }
 
 impl KvCommand {
     fn order(self) -> Wanted {
-        let (Store { store, namespace }, mut wanted) = match self {
-            Self::Get { key, store } => (store, key.order("kv.get", json!({}), FOUND)),
-            Self::Put { key, value, store, ttl_ms, if_version } => {
-                let value = serde_json::from_str(&value).unwrap_or(Value::String(value));
-                let kwargs = json!({ "value": value, "ttl_ms": ttl_ms, "if_version": if_version });
-                (store, key.order("kv.put", kwargs, Show::Field("revision")))
+        let space = |Store { store, namespace }| KeySpace { store: Some(store), namespace };
+        match self {
+            Self::Get { key: One { name, at }, store } => {
+                at.order(table::KvGet { key: name, space: space(store), ..Default::default() }, FOUND)
             }
-            Self::Delete { key, store, if_version } => {
-                (store, key.order("kv.delete", json!({ "if_version": if_version }), Show::Fields))
+            Self::Put { key: One { name: key, at }, value, store, ttl_ms, if_version } => {
+                let (value, space) =
+                    (serde_json::from_str(&value).unwrap_or(Value::String(value)), space(store));
+                let put = table::KvPut { key, value, space, ttl_ms, if_version, ..Default::default() };
+                at.order(put, Show::Field("revision"))
             }
-            Self::List { keys, store } => (store, keys.order("kv.list", Show::Sorted(KEYS))),
-        };
-        wanted.kwargs["store"] = store.into();
-        wanted.kwargs["namespace"] = namespace.into();
-        wanted
+            Self::Delete { key: One { name: key, at }, store, if_version } => {
+                let delete = table::KvDelete { key, space: space(store), if_version, ..Default::default() };
+                at.order(delete, Show::Fields)
+            }
+            Self::List { keys: Many { prefix, after, at }, store } => {
+                let list =
+                    table::KvList { page: page(prefix, after), space: space(store), ..Default::default() };
+                at.order(list, Show::Sorted(KEYS))
+            }
+        }
     }
 }
 
 impl LockCommand {
     fn order(self) -> Wanted {
         match self {
-            Self::Acquire { lock, ttl_ms, wait_ms, label } => {
-                let kwargs = json!({ "ttl_ms": ttl_ms, "wait_ms": wait_ms, "label": label });
-                lock.order("lock.acquire", kwargs, ACQUIRED)
+            Self::Acquire { lock: One { name, at }, ttl_ms, wait_ms, label } => {
+                at.order(table::LockAcquire { name, ttl_ms: Some(ttl_ms), wait_ms, label }, ACQUIRED)
             }
-            Self::Refresh { lock, token } => {
-                lock.order("lock.refresh", json!({ "token": token }), Show::Fields)
+            Self::Refresh { lock: One { name, at }, token } => {
+                at.order(table::LockRefresh { name, token: Some(token), ttl_ms: None }, Show::Fields)
             }
-            Self::Release { lock, token, force } => {
+            Self::Release { lock: One { name, at }, token, force } => {
                 let show = if force { FREED } else { RELEASED };
-                lock.order("lock.release", json!({ "token": token, "force": force }), show)
+                at.order(table::LockRelease { name, token, force: Some(force) }, show)
             }
-            Self::Show(lock) => lock.order("lock.get", json!({}), Show::Fields),
-            Self::List(locks) => locks.order("lock.list", Show::Sorted(LOCKS)),
+            Self::Show(One { name, at }) => {
+                at.order(table::LockGet { name, ..Default::default() }, Show::Fields)
+            }
+            Self::List(Many { prefix, after, at }) => {
+                let list = table::LockList { page: page(prefix, after), ..Default::default() };
+                at.order(list, Show::Sorted(LOCKS))
+            }
         }
     }
 }
@@ -251,32 +260,28 @@ impl LockCommand {
 impl NameCommand {
     fn order(self) -> Wanted {
         match self {
-            Self::Register { name: Scoped { one, scope }, ttl_ms, token } => {
-                let scope = scope.as_deref().unwrap_or("consistent");
-                let kwargs = json!({ "scope": scope, "ttl_ms": ttl_ms, "token": token });
-                one.order("name.register", kwargs, Show::Field("token"))
+            Self::Register { name: Scoped { one: One { name, at }, scope }, ttl_ms, token } => {
+                let (scope, ttl_ms) = (scope.or_else(|| Some("consistent".to_owned())), Some(ttl_ms));
+                let register = table::NameRegister { name, scope, ttl_ms, token, ..Default::default() };
+                at.order(register, Show::Field("token"))
             }
-            Self::Unregister { name: Scoped { one, scope }, token } => {
-                one.order("name.unregister", json!({ "scope": scope, "token": token }), RELEASED)
+            Self::Unregister { name: Scoped { one: One { name, at }, scope }, token } => {
+                at.order(table::NameUnregister { name, scope, token: Some(token) }, RELEASED)
             }
-            Self::Free(name) => name.order("name.free", json!({}), FREED),
-            Self::Lookup(name) => name.order("name.lookup", json!({}), Show::Fields),
-            Self::List(names) => names.order("name.list", Show::Sorted(NAMES)),
+            Self::Free(One { name, at }) => at.order(table::NameFree { name }, FREED),
+            Self::Lookup(One { name, at }) => {
+                at.order(table::NameLookup { name, ..Default::default() }, Show::Fields)
+            }
+            Self::List(Many { prefix, after, at }) => {
+                let list = table::NameList { page: page(prefix, after), ..Default::default() };
+                at.order(list, Show::Sorted(NAMES))
+            }
         }
     }
 }
 
-impl One {
-    fn order(self, procedure: &'static str, kwargs: Value, show: Show) -> Wanted {
-        Wanted { kwargs, ..self.at.order(procedure, &[self.name.into()], show) }
-    }
-}
-
-impl Many {
-    fn order(self, procedure: &'static str, show: Show) -> Wanted {
-        let kwargs = json!({ "prefix": self.prefix, "after": self.after });
-        Wanted { kwargs, ..self.at.order(procedure, &[], show) }
-    }
+const fn page(prefix: Option<String>, after: Option<String>) -> KeyPage {
+    KeyPage { prefix, after, limit: None }
 }
 
 const FOUND: Show = Show::If { flag: "found", field: Some("value"), otherwise: "there is no such key" };

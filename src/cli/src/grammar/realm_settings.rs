@@ -1,7 +1,9 @@
 //! Commands that change one security setting of a realm.
 
-use crate::commands::{Show, Wanted};
+use crate::commands::Wanted;
 use clap::{Args, Subcommand};
+use procedures::Procedure;
+use procedures::table::{DecisionsClear, RealmUpdate};
 use serde_json::{Map, Value, json};
 
 #[derive(Debug, Subcommand)]
@@ -86,7 +88,7 @@ impl SettingCommand {
             }
             Self::Authorizer { procedure, roles } => procedure.order("authorizer", "roles", &roles),
             Self::ClearDecisions { name } => {
-                done("realm.decisions.clear", json!([name]), format!("decisions of realm {name} cleared"))
+                Wanted::done(DecisionsClear {}.in_realm(&name), format!("decisions of realm {name} cleared"))
             }
             Self::Limits { name, limits } => {
                 let all = [
@@ -119,9 +121,5 @@ impl ProcedureArgs {
 
 fn update(realm: &str, field: &str, value: Option<Value>) -> Wanted {
     let text = format!("{field} of realm {realm} {}", if value.is_some() { "set" } else { "removed" });
-    done("realm.update", json!([realm, { field: value }]), text)
-}
-
-fn done(procedure: &'static str, args: Value, text: String) -> Wanted {
-    Wanted { procedure, args, kwargs: json!({}), show: Show::Done(text), json: false }
+    Wanted::done(RealmUpdate { settings: json!({ field: value }) }.in_realm(realm), text)
 }

@@ -4,7 +4,8 @@
 use super::Secret;
 use crate::commands::{Show, Wanted};
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::{Map, Value, json};
+use procedures::{Procedure, table};
+use serde_json::{Value, json};
 use std::io;
 
 /// Options of commands about one realm.
@@ -304,14 +305,12 @@ pub enum TokenRole {
 pub type Ordered = io::Result<Wanted>;
 
 impl InRealm {
-    pub(super) fn order(self, procedure: &'static str, args: &[Value], show: Show) -> Wanted {
-        let mut all = vec![Value::from(self.realm)];
-        all.extend_from_slice(args);
-        Wanted { procedure, args: all.into(), kwargs: json!({}), show, json: self.json }
+    pub(super) fn order(self, procedure: impl Procedure, show: Show) -> Wanted {
+        Wanted { request: procedure.in_realm(&self.realm), show, json: self.json }
     }
 
-    fn done(self, procedure: &'static str, args: &[Value], text: String) -> Wanted {
-        self.order(procedure, args, Show::Done(text))
+    fn done(self, procedure: impl Procedure, text: String) -> Wanted {
+        self.order(procedure, Show::Done(text))
     }
 }
 
@@ -325,34 +324,35 @@ impl UserCommand {
                     user["password"] = password.into();
                 }
                 let text = format!("user {name} added to realm {}", at.realm);
-                at.done("user.add", &[user], text)
+                at.done(table::UserAdd { user }, text)
             }
-            Self::List(at) => at.order("user.list", &[], Show::Table(USERS)),
-            Self::Show { name, at } => at.order("user.get", &[name.into()], Show::Fields),
+            Self::List(at) => at.order(table::UserList::default(), Show::Table(USERS)),
+            Self::Show { name, at } => at.order(table::UserGet { user: name }, Show::Fields),
             Self::Password { name, at, password } => {
-                let password = password.read_unless(false)?;
+                let missing = || io::Error::other("the new password must be a text");
+                let new_password = password.read_unless(false)?.ok_or_else(missing)?;
                 let text = format!("the password of {name} is changed");
-                at.done("user.change_password", &[name.into(), password.into()], text)
+                at.done(table::UserChangePassword { user: name, new_password, ..Default::default() }, text)
             }
             Self::Enable { name, at } => {
                 let text = format!("user {name} may log in");
-                at.done("user.enable", &[name.into()], text)
+                at.done(table::UserEnable { user: name }, text)
             }
             Self::Disable { name, at } => {
                 let text = format!("user {name} is disabled");
-                at.done("user.disable", &[name.into()], text)
+                at.done(table::UserDisable { user: name }, text)
             }
             Self::Join { name, groups, at } => {
                 let text = format!("user {name} is a member of {}", groups.join(", "));
-                at.done("user.add_groups", &[name.into(), groups.into()], text)
+                at.done(table::UserAddGroups { user: name, groups }, text)
             }
             Self::Leave { name, groups, at } => {
                 let text = format!("user {name} is no member of {}", groups.join(", "));
-                at.done("user.remove_groups", &[name.into(), groups.into()], text)
+                at.done(table::UserRemoveGroups { user: name, groups }, text)
             }
             Self::Remove { name, at } => {
                 let text = format!("user {name} removed");
-                at.done("user.delete", &[name.into()], text)
+                at.done(table::UserDelete { user: name }, text)
             }
         })
     }
@@ -364,14 +364,14 @@ impl GroupCommand {
             Self::Add { name, at, groups } => {
                 let group = json!({ "name": name, "groups": groups });
                 let text = format!("group {name} added to realm {}", at.realm);
-                at.done("group.add", &[group], text)
+                at.done(table::GroupAdd { group }, text)
             }
             Self::List(at) => {
-                at.order("group.list", &[], Show::Table(&[("GROUP", "name"), ("HAS", "groups")]))
+                at.order(table::GroupList::default(), Show::Table(&[("GROUP", "name"), ("HAS", "groups")]))
             }
             Self::Remove { name, at } => {
                 let text = format!("group {name} removed");
-                at.done("group.delete", &[name.into()], text)
+                at.done(table::GroupDelete { group: name }, text)
             }
         })
     }
@@ -383,12 +383,12 @@ impl SourceCommand {
             Self::Add { user, cidr, method, at } => {
                 let text = format!("{user} may log in by {method} from {cidr}");
                 let source = json!({ "usernames": [user], "cidr": cidr, "authmethod": method });
-                at.done("source.add", &[source], text)
+                at.done(table::SourceAdd { source }, text)
             }
-            Self::List(at) => at.order("source.list", &[], Show::Table(SOURCES)),
+            Self::List(at) => at.order(table::SourceList::default(), Show::Table(SOURCES)),
             Self::Remove { user, cidr, at } => {
                 let text = format!("sources of {user} at {cidr} removed");
-                at.done("source.delete", &[user.into(), cidr.into()], text)
+                at.done(table::SourceDelete { username: user, cidr, authmethod: None }, text)
             }
         })
     }
@@ -399,16 +399,16 @@ impl GrantCommand {
         Ok(match self {
             Self::Add(grant) => {
                 let text = if grant.deny { "forbidden" } else { "granted" };
-                grant.order("grant.create", text)
+                grant.order(|grant| table::GrantCreate { grant }, text)
             }
-            Self::List(at) => at.order("realm.grants", &[], Show::Table(GRANTS)),
-            Self::Remove(grant) => grant.order("grant.revoke", "revoked"),
+            Self::List(at) => at.order(table::RealmGrants::default(), Show::Table(GRANTS)),
+            Self::Remove(grant) => grant.order(|grant| table::GrantRevoke { grant }, "revoked"),
         })
     }
 }
 
 impl GrantArgs {
-    fn order(self, procedure: &'static str, text: &str) -> Wanted {
+    fn order<P: Procedure>(self, procedure: fn(Value) -> P, text: &str) -> Wanted {
         let long = |name: &String| if name.contains('.') { name.clone() } else { format!("wamp.{name}") };
         let permissions: Vec<String> = match &self.permissions[..] {
             [all] if all == "all" => MESSAGES.iter().map(|name| format!("wamp.{name}")).collect(),
@@ -423,7 +423,7 @@ impl GrantArgs {
             "roles": [self.role], "permissions": permissions,
             "uri": self.uri, "match": compare, "deny": self.deny,
         });
-        self.at.done(procedure, &[grant], text.to_owned())
+        self.at.done(procedure(grant), text.to_owned())
     }
 }
 
@@ -435,28 +435,20 @@ fn session_id(text: &str) -> Result<u64, &'static str> {
 
 impl StoredSession {
     pub fn show(self) -> Wanted {
-        self.order("mqtt_session.get", Show::StoredSession)
+        let session = table::StoredSession { client_id: self.client_id, user: self.user };
+        self.at.order(table::MqttSessionGet { session }, Show::StoredSession)
     }
 
     pub fn remove(self) -> Wanted {
         let text = format!("removed the session of {}", self.client_id);
-        self.order("mqtt_session.delete", Show::Done(text))
-    }
-
-    fn order(self, procedure: &'static str, show: Show) -> Wanted {
-        Wanted {
-            kwargs: json!({ "user": self.user }),
-            ..self.at.order(procedure, &[self.client_id.into()], show)
-        }
+        let session = table::StoredSession { client_id: self.client_id, user: self.user };
+        self.at.done(table::MqttSessionDelete { session }, text)
     }
 }
 
-impl SessionFilter {
-    pub fn words(&self) -> Map<String, Value> {
-        let words = [("user", &self.user), ("address", &self.address)];
-        let words =
-            words.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?.into())));
-        words.collect()
+impl From<SessionFilter> for table::SessionFilter {
+    fn from(SessionFilter { user, address, .. }: SessionFilter) -> Self {
+        Self { user, address }
     }
 }
 
@@ -465,15 +457,15 @@ impl ApiKeyCommand {
         Ok(match self {
             Self::Add { user, name, at, days } => {
                 let key = json!({ "name": name, "expires_in": days.map(|days| u64::from(days) * 86_400) });
-                at.order("user.api_key.add", &[user.into(), key], Show::Field("key"))
+                at.order(table::ApiKeyAdd { user, key }, Show::Field("key"))
             }
             Self::List { user, at } => {
                 let columns = &[("NAME", "name"), ("CREATED", "created"), ("EXPIRES", "expires")];
-                at.order("user.api_key.list", &[user.into()], Show::Table(columns))
+                at.order(table::ApiKeyList { user }, Show::Table(columns))
             }
             Self::Remove { user, name, at } => {
                 let text = format!("API key {name} of {user} is void");
-                at.done("user.api_key.delete", &[user.into(), name.into()], text)
+                at.done(table::ApiKeyDelete { user, name }, text)
             }
         })
     }
@@ -483,14 +475,14 @@ impl TicketCommand {
     pub fn order(self) -> Ordered {
         Ok(match self {
             Self::Issue { user, at, hours, sso } => {
-                let seconds = hours.map(|hours| u64::from(hours) * 3_600);
-                let words = json!({ "expiry_time_secs": seconds, "allow_sso": sso });
-                let order = at.order("ticket.issue", &[user.into()], Show::Field("ticket"));
-                Wanted { kwargs: words, ..order }
+                let expiry_time_secs = hours.map(|hours| i64::from(hours) * 3_600);
+                let (user, allow_sso) = (Some(user), Some(sso));
+                let issue = table::TicketIssue { user, expiry_time_secs, allow_sso, ..Default::default() };
+                at.order(issue, Show::Field("ticket"))
             }
             Self::Revoke { user, at } => {
                 let text = format!("all tickets of {user} are void");
-                at.done("ticket.revoke_all", &[user.into()], text)
+                at.done(table::TicketRevokeAll { user }, text)
             }
         })
     }
@@ -498,31 +490,30 @@ impl TicketCommand {
 
 impl TokenCommand {
     pub fn order(self) -> Ordered {
-        let order = |procedure, args: Value, kwargs: Value, show, json| {
-            Ok(Wanted { procedure, args, kwargs, show, json })
-        };
-        match self {
+        Ok(match self {
             Self::Add { name, role, realm, days } => {
                 let role = match role {
                     TokenRole::Administrator => "administrator",
                     TokenRole::Viewer => "viewer",
                 };
                 let expires_in = days.map(|days| u64::from(days) * 86_400);
-                let words = json!({ "name": name, "role": role, "realm": realm, "expires_in": expires_in });
-                order("token.create", json!([]), words, Show::Field("token"), false)
+                let create = table::TokenCreate { name, role: Some(role.to_owned()), realm, expires_in };
+                Wanted { request: create.request(), show: Show::Field("token"), json: false }
             }
-            Self::List { json } => order("token.list", json!([]), json!({}), Show::Table(TOKENS), json),
+            Self::List { json } => {
+                Wanted { request: table::TokenList::default().request(), show: Show::Table(TOKENS), json }
+            }
             Self::Remove { name } => {
                 let text = format!("token {name} is void");
-                order("token.revoke", json!([name]), json!({}), Show::Done(text), false)
+                Wanted::done(table::TokenRevoke { name }.request(), text)
             }
-        }
+        })
     }
 }
 
 /// `signalbox realm show`
 pub fn realm_show(name: &str, json: bool) -> Wanted {
-    Wanted { procedure: "realm.get", args: json!([name]), kwargs: json!({}), show: Show::Fields, json }
+    Wanted { request: table::RealmGet {}.in_realm(name), show: Show::Fields, json }
 }
 
 /// `signalbox realm secure`
@@ -532,8 +523,7 @@ pub fn realm_secure(name: &str, methods: &[String], off: bool) -> Wanted {
         settings["authmethods"] = methods.into();
     }
     let text = if off { "everything is allowed in" } else { "grants decide what sessions may do in" };
-    let show = Show::Done(format!("{text} realm {name}"));
-    Wanted { procedure: "realm.update", args: json!([name, settings]), kwargs: json!({}), show, json: false }
+    Wanted::done(table::RealmUpdate { settings }.in_realm(name), format!("{text} realm {name}"))
 }
 
 const USERS: &[(&str, &str)] = &[

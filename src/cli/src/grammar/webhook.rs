@@ -2,7 +2,8 @@
 
 use crate::commands::{Show, Wanted};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use procedures::Procedure;
+use procedures::table::{FailedEvents, WebhookFailed, WebhookList, WebhookResend};
 
 #[derive(Debug, Subcommand)]
 pub enum WebhookCommand {
@@ -47,23 +48,21 @@ pub struct Selection {
 
 impl WebhookCommand {
     pub fn order(self) -> Wanted {
-        let (procedure, (args, kwargs), show, json) = match self {
-            Self::List { json } => {
-                ("webhook.list", (json!([]), json!({})), Show::Page("webhooks", WEBHOOKS), json)
-            }
+        let (request, show, json) = match self {
+            Self::List { json } => (WebhookList {}.request(), Show::Page(WEBHOOKS), json),
             Self::Failed { selection, json } => {
-                ("webhook.failed.list", selection.arguments(), Show::Page("failed", FAILED), json)
+                let WebhookResend { name, events } = selection.into();
+                (WebhookFailed { name, events, limit: None }.request(), Show::Page(FAILED), json)
             }
-            Self::Resend(selection) => ("webhook.resend", selection.arguments(), Show::Fields, false),
+            Self::Resend(selection) => (WebhookResend::from(selection).request(), Show::Fields, false),
         };
-        Wanted { procedure, args, kwargs, show, json }
+        Wanted { request, show, json }
     }
 }
 
-impl Selection {
-    fn arguments(self) -> (Value, Value) {
-        let Self { name, id, after, since, until, status } = self;
-        (json!([name]), json!({ "id": id, "after": after, "since": since, "until": until, "status": status }))
+impl From<Selection> for WebhookResend {
+    fn from(Selection { name, id, after, since, until, status }: Selection) -> Self {
+        Self { name, events: FailedEvents { id, after, since, until, status: status.map(u64::from) } }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The named shapes of bodies and answers, in the notation of [`super::shape`].
+//! The named shapes of bodies and answers. `shape.rs` of the crate `admin` explains the notation.
 
 pub const SHAPES: &[(&str, &str)] = &[
     ("Error", "{code: string, message: string, error: string, uri?: string}"),

@@ -1,0 +1,178 @@
+//! Typed arguments: the macros of the table, and how their structs are read from JSON and written to it.
+
+use crate::declaration::{Declaration, Parameter};
+use crate::kinds::Kind;
+use crate::rejection::Rejection;
+use model::security::order::{Asker, Order};
+use serde_json::{Map, Value};
+
+pub type Keywords = Map<String, Value>;
+
+/// The arguments of one declaration.
+pub trait Procedure: Field<Value = Self> + Sized {
+    fn declaration() -> &'static Declaration;
+
+    fn request(self) -> Request {
+        let mut request = Request { declaration: Self::declaration(), args: Vec::new(), kwargs: Map::new() };
+        Self::write(self, Parameter::default(), &mut request);
+        request
+    }
+
+    fn in_realm(self, realm: &str) -> Request {
+        let mut request = self.request();
+        request.args.insert(0, realm.into());
+        request
+    }
+}
+
+/// A call as it is sent.
+#[derive(Clone)]
+pub struct Request {
+    pub declaration: &'static Declaration,
+    pub args: Vec<Value>,
+    pub kwargs: Keywords,
+}
+
+impl Request {
+    pub fn is<P: Procedure>(&self) -> bool {
+        std::ptr::eq(self.declaration, P::declaration())
+    }
+
+    pub fn order(self, asker: Asker) -> Order {
+        let (args, kwargs) = (Value::from(self.args).to_string(), Value::from(self.kwargs).to_string());
+        Order { asker, procedure: self.declaration.name.to_owned(), args, kwargs }
+    }
+}
+
+/// One argument, or a struct of them. `own` has the name and marks that the table gives it.
+pub trait Field {
+    type Value: Clone + Default;
+
+    fn declare(own: Parameter, all: &mut Vec<Parameter>);
+    /// Takes what it reads from the front of `args`.
+    fn take(own: Parameter, args: &mut &[Value], kwargs: &Keywords) -> Result<Self::Value, Rejection>;
+    fn write(value: Self::Value, own: Parameter, request: &mut Request);
+
+    /// Ignores other arguments; [`Declaration::check_keys`] refuses them.
+    fn parse(mut args: &[Value], kwargs: &Keywords) -> Result<Self::Value, Rejection> {
+        Self::take(Parameter::default(), &mut args, kwargs)
+    }
+}
+
+impl<K: Kind> Field for K {
+    type Value = K::Value;
+
+    fn declare(own: Parameter, all: &mut Vec<Parameter>) {
+        let shape = if own.shape.is_empty() { K::SHAPE } else { own.shape };
+        all.push(Parameter { shape, kind: K::SHAPE, is_required: own.is_required || K::IS_REQUIRED, ..own });
+    }
+
+    fn take(own: Parameter, args: &mut &[Value], kwargs: &Keywords) -> Result<K::Value, Rejection> {
+        let leading = if own.may_be_positional { args.split_off_first() } else { None };
+        K::read(leading.or_else(|| kwargs.get(own.name)), own.name)
+    }
+
+    fn write(value: K::Value, own: Parameter, request: &mut Request) {
+        match <K as Kind>::write(value) {
+            Some(value) if own.is_positional => request.args.push(value),
+            value => request.kwargs.extend(value.map(|value| (own.name.to_owned(), value))),
+        }
+    }
+}
+
+macro_rules! parameter {
+    ($name:ident $($mark:ident)* $(, $field:ident: $text:literal)*) => {
+        $crate::declaration::Parameter { name: stringify!($name), $($field: $text,)* ..Default::default() }
+            $(.$mark())*
+    };
+}
+
+/// A struct of arguments. Each is `#[mark] name: Kind as "shape" = "description"`, of which only name and
+/// kind are required. The kind may be another such struct, whose arguments it then stands for.
+macro_rules! arguments {
+    ($(#[$doc:meta])* $type:ident {
+        $($(#[$mark:ident])* $name:ident: $kind:ty $(as $shape:literal)? $(= $about:literal)?),* $(,)?
+    }) => {
+        $(#[$doc])*
+        #[derive(Clone, Default)]
+        pub struct $type {
+            $(pub $name: <$kind as $crate::arguments::Field>::Value,)*
+        }
+
+        #[allow(unused_variables, reason = "some procedures have no arguments")]
+        const _: () = {
+            use $crate::arguments::{Field, Keywords, Request};
+            use $crate::declaration::Parameter;
+            use $crate::rejection::Rejection;
+            use serde_json::Value;
+
+            impl Field for $type {
+                type Value = Self;
+
+                fn declare(_: Parameter, all: &mut Vec<Parameter>) {
+                    $(let own = parameter!($name $($mark)* $(, shape: $shape)? $(, about: $about)?);
+                    <$kind>::declare(own, all);)*
+                }
+
+                fn take(_: Parameter, args: &mut &[Value], kwargs: &Keywords) -> Result<Self, Rejection> {
+                    $(let $name = <$kind as Field>::take(parameter!($name $($mark)*), args, kwargs)?;)*
+                    Ok(Self { $($name,)* })
+                }
+
+                #[inline]
+                fn write(value: Self, _: Parameter, request: &mut Request) {
+                    $(<$kind as Field>::write(value.$name, parameter!($name $($mark)*), request);)*
+                }
+            }
+        };
+    };
+}
+
+/// The procedures of a service, and an enum of them. Each is `Type(positional) { keywords } = declaration;`.
+macro_rules! procedures {
+    ($enum:ident in $service:ident; $(
+        $(#[$doc:meta])* $type:ident
+        ($($(#[$mark:ident])* $name:ident: $kind:ty $(as $shape:literal)? $(= $about:literal)?),*)
+        $({ $($keywords:tt)* })? = $declaration:expr;
+    )*) => {
+        $(
+            arguments!($(#[$doc])* $type {
+                $(#[positional] $(#[$mark])* $name: $kind $(as $shape)? $(= $about)?,)* $($($keywords)*)?
+            });
+
+            impl $crate::arguments::Procedure for $type {
+                fn declaration() -> &'static Declaration {
+                    static DECLARATION: std::sync::LazyLock<Declaration> = std::sync::LazyLock::new(|| {
+                        let mut it = Declaration { service: Service::$service, ..$declaration };
+                        $type::declare(Default::default(), &mut it.parameters);
+                        it
+                    });
+                    &DECLARATION
+                }
+            }
+        )*
+
+        pub enum $enum {
+            $($type($type),)*
+        }
+
+        impl $enum {
+            /// Every declaration, with its variant and default arguments.
+            pub fn all() -> Vec<(&'static Declaration, Self)> {
+                vec![$(($type::declaration(), Self::$type($type::default()))),*]
+            }
+
+            /// Reads the arguments that follow the realm.
+            pub fn parse(
+                declaration: &Declaration,
+                args: &[Value],
+                kwargs: &$crate::arguments::Keywords,
+            ) -> Result<Self, $crate::rejection::Rejection> {
+                $(if std::ptr::eq(declaration, $type::declaration()) {
+                    return $type::parse(args, kwargs).map(Self::$type);
+                })*
+                Err($crate::rejection::Rejection::unknown_procedure(declaration.name))
+            }
+        }
+    };
+}

@@ -1,0 +1,91 @@
+//! The declarations, by the service that handles them.
+
+mod coordination;
+mod endpoints;
+mod node;
+mod security;
+mod shapes;
+
+pub use coordination::*;
+pub use endpoints::*;
+pub use node::*;
+pub use security::*;
+pub use shapes::SHAPES;
+
+use crate::declaration::Declaration;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// `name`: the URI after `signalbox.`.
+pub fn named(name: &str) -> Option<&'static Declaration> {
+    PROCEDURES.get(name).copied()
+}
+
+/// All procedures. [`Endpoint::all`] has the routes that call none.
+pub fn procedures() -> impl Iterator<Item = &'static Declaration> {
+    PROCEDURES.values().copied()
+}
+
+static PROCEDURES: LazyLock<BTreeMap<&str, &Declaration>> = LazyLock::new(|| {
+    let security = SecurityProcedure::all().into_iter().map(|(it, _)| it);
+    let coordination = CoordinationProcedure::all().into_iter().map(|(it, _)| it);
+    let node = NodeProcedure::all().into_iter().map(|(it, _)| it);
+    security.chain(coordination).chain(node).map(|it| (it.name, it)).collect()
+});
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::arguments::{Field, Procedure};
+    use crate::declaration::{Access, Service};
+    use model::security::order::{Asker, Order};
+    use serde_json::json;
+
+    #[test]
+    fn names_are_unique_and_agree_with_the_data_plane() {
+        let count = SecurityProcedure::all().len() + CoordinationProcedure::all().len();
+        assert_eq!(procedures().count(), count + NodeProcedure::all().len());
+        for it in procedures() {
+            let is_forwarded = model::coordination::Procedure::named(it.name).is_some();
+            assert_eq!(is_forwarded, it.service == Service::Coordination, "{}", it.name);
+            let order = Order { procedure: it.name.into(), ..Ping {}.request().order(Asker::default()) };
+            let reads = matches!(it.access, Access::Read | Access::ReadAll);
+            assert!(order.is_reading() == reads || it.access == Access::Operator, "{}", it.name);
+        }
+    }
+
+    #[test]
+    fn a_request_is_read_as_it_was_written() {
+        let put = KvPut { key: "k".into(), ttl_ms: Some(5), ..KvPut::default() }.request();
+        assert_eq!(json!([put.args, put.kwargs]), json!([["k"], { "value": null, "ttl_ms": 5 }]));
+        assert_eq!(KvPut::parse(&put.args, &put.kwargs).unwrap().ttl_ms, Some(5));
+        assert!(put.declaration.check_keys(1, &put.kwargs).is_ok());
+        assert!(put.declaration.check_keys(2, &put.kwargs).is_err(), "the value is given twice");
+    }
+
+    #[test]
+    fn only_operators_reach_other_realms_and_viewers_change_nothing() {
+        let admit = |name: &str, args: &str, asker: &Asker| {
+            let order =
+                Order { asker: asker.clone(), procedure: name.into(), args: args.into(), kwargs: "".into() };
+            named(name).unwrap().admit(order)
+        };
+        let own = Asker { realm: "a".into(), ..Asker::default() };
+        let operator = Asker { is_operator: true, ..own.clone() };
+        let viewer = Asker { is_viewer: true, ..operator.clone() };
+        for (write, read) in [("mqtt_session.delete", "session.get"), ("user.delete", "user.get")] {
+            assert_eq!(admit(write, "[1]", &own).unwrap().realm, "a");
+            assert!(admit(write, r#"["a", 1]"#, &own).is_ok());
+            assert!(admit(write, r#"["b", 1]"#, &own).is_err());
+            assert_eq!(admit(write, r#"["b", 1]"#, &operator).unwrap().realm, "b");
+            assert!(admit(write, "[1]", &viewer).is_err());
+            assert!(admit(read, r#"["b", 1]"#, &viewer).is_ok());
+            for bad in ["[]", "[1, 2]", r#"["a", 1, 2]"#, "{}", "x"] {
+                assert!(admit(read, bad, &operator).is_err(), "{bad}");
+            }
+        }
+        for (asker, may) in [(own, false), (viewer, false), (operator, true)] {
+            assert_eq!(admit("token.list", "[]", &asker).is_ok(), may);
+        }
+    }
+}
