@@ -225,7 +225,7 @@ pub fn change_password(
     let realm = if local.sso_realm.is_empty() { &call.realm } else { &local.sso_realm };
     let missing = || Refusal::no_such_users(format!("there is no user {name:?} in realm {realm:?}"));
     let before = context.members(realm).users.get(&name).ok_or_else(missing)?;
-    let (wanted, old) = (it.new_password, it.old_password.or(it.old));
+    let (wanted, old) = (it.new_password, it.old_password.map(Some).or(it.old));
     let is_foreign = *realm != call.realm && !call.asker.is_operator;
     if is_foreign && old.is_none() {
         return Err(Refusal::missing_required_value(format!(
@@ -233,6 +233,7 @@ pub fn change_password(
         )));
     }
     if let Some(old) = old {
+        let old = old.ok_or_else(|| Refusal::invalid_argument("the old password must be a text"))?;
         let wrong = || Refusal::bad_signature("the old password is wrong");
         let credential = before.user.password.as_ref().ok_or_else(wrong)?;
         match secrets.check(&name, old, credential) {

@@ -51,7 +51,7 @@ procedures! {
         .route(Users, "DELETE /realms/{realm}/users/{user}", "Remove a user");
     /// `initial`: the password yields to any that another node has for the user.
     UserChangePassword(user: String, new_password: String, old_password: Option<String>) {
-        old: Given<String>, initial: Option<bool>,
+        old: Given<Option<String>>, initial: Option<bool>,
     } = procedure("user.change_password", Write)
         .route(Users, "POST /realms/{realm}/users/{user}/change_password", "Change a password");
     UserIsEnabled(user: String) = procedure("user.is_enabled", Read).answers("boolean")
