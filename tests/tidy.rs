@@ -250,8 +250,8 @@ fn lines_fit() {
 }
 
 #[test]
-fn architecture_gives_a_reason_for_every_dependency() {
-    let text = read("ARCHITECTURE.md");
+fn every_dependency_has_a_written_reason() {
+    let text = read("docs/internals/dependencies.md");
     let mut missing = vec![];
     for member in members() {
         for name in dependencies_of(&member) {
@@ -265,7 +265,7 @@ fn architecture_gives_a_reason_for_every_dependency() {
     assert!(missing.is_empty(), "{missing:#?}");
     let table = workspace_dependencies(&read("Cargo.toml"));
     let rows =
-        text.split_once("## Dependencies").expect("a section").1.split("\n## ").next().unwrap_or_default();
+        text.split_once("## Libraries").expect("a section").1.split("\n## ").next().unwrap_or_default();
     let named =
         rows.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`').map(|(name, _)| name));
     let gone: Vec<&str> = named.filter(|name| !table.iter().any(|had| had == name)).collect();
