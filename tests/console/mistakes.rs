@@ -100,3 +100,14 @@ fn only_grants_on_topics_get_advice_about_mqtt() {
         assert!(output.status.success() && text.contains("MQTT") == warns, "{text}");
     }
 }
+
+#[test]
+fn a_missing_field_is_not_filled_by_another_argument() {
+    let node = Node::start();
+    operate(&node, "POST /realms/realm1/users", &json!({"username": "ann", "password": "correct horse"}));
+    let request = "POST /realms/realm1/users/ann/change_password";
+    for body in [json!({}), json!({"old_password": "battery staple"})] {
+        let (status, answer) = ask(&node, &node.operator_token(), request, &body);
+        assert!(status == 400 && answer["message"].to_string().contains("new_password"), "{answer}");
+    }
+}

@@ -96,10 +96,15 @@ pub(super) async fn read(
             return Ok((args, query.into_iter().chain(fields).collect()));
         }
         (Passed::Fields(names), Value::Object(mut fields)) => {
+            let missing = layout.required.iter().find(|name| !fields.contains_key(**name));
             args.extend(names.iter().filter_map(|name| fields.remove(*name)));
             if let Some(other) = fields.keys().next() {
                 let other: String = other.chars().take(64).collect();
                 return Err(refuse(&format!("{other:?} is no key here; there are {}", names.join(", "))));
+            }
+            // Else the other arguments would move into its place.
+            if let Some(name) = missing {
+                return Err(refuse(&format!("the body needs {name}")));
             }
         }
         (Passed::Keywords | Passed::Fields(_), _) => return Err(refuse("the body must be an object")),

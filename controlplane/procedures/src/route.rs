@@ -6,6 +6,8 @@ pub struct Layout {
     /// The parts of the path, the realm included.
     pub path: Vec<Parameter>,
     pub passed: Passed,
+    /// The positional arguments after the path that must be given.
+    pub required: Vec<&'static str>,
     pub query: Vec<Parameter>,
     /// The shape of the body.
     pub body: Option<String>,
@@ -39,6 +41,7 @@ impl Declaration {
         let listed = self.parameters.iter().filter(|it| !it.is_positional && !it.is_unlisted);
         let (listed, names): (Vec<_>, _) =
             (listed.copied().collect(), rest.iter().map(|it| it.name).collect());
+        let required = rest.iter().filter(|it| it.is_required).map(|it| it.name).collect();
         let has_body = matches!(route.method, "POST" | "PUT");
         let (passed, query, body) = match rest.first().filter(|first| first.is_required) {
             Some(first) if first.is_body => (Passed::Body, vec![], Some(first.shape.to_owned())),
@@ -50,7 +53,7 @@ impl Declaration {
             None if has_body => (Passed::Keywords, vec![], Some(object(&listed))),
             None => (Passed::Keywords, listed, None),
         };
-        Layout { path, passed, query, body }
+        Layout { path, passed, required, query, body }
     }
 }
 
