@@ -140,20 +140,23 @@ fn circles(mut imports: Imports) -> Imports {
 /// The parts of a shard. Each may use those before it, so none can be changed by a later one.
 #[rustfmt::skip]
 const SHARD_PARTS: &[&str] = &[
-    "tls", "secrets", "usage", "config", "output", "feed", "session", "conn", "pushback", "wamp", "resume",
-    "http", "gateway", "upkeep", "drain",
+    "tls", "secrets", "usage", "config", "output", "feed", "session", "conn", "pushback", "service", "wamp",
+    "mqtt", "resume", "http", "gateway", "upkeep", "drain",
 ];
 /// Files that put the parts together.
-const COMPOSITION: &[&str] =
-    &["dataplane/shard/src/lib.rs", "dataplane/shard/src/dispatch.rs", "dataplane/shard/src/machine.rs"];
+const COMPOSITION: &[&str] = &[
+    "dataplane/shard/src/lib.rs",
+    "dataplane/shard/src/dispatch.rs",
+    "dataplane/shard/src/protocols.rs",
+    "dataplane/shard/src/machine.rs",
+];
 const SHARD_FIELDS_MAX: usize = 15;
 
 #[test]
 fn parts_of_a_shard_use_only_those_before_them() {
     let place = |path: &str| {
         let part = path.strip_prefix("crate::")?.split("::").next()?;
-        // The two protocols of `Sessions` are one layer.
-        let part = if part == "mqtt" { "wamp" } else { part };
+
         SHARD_PARTS.iter().position(|known| *known == part)
     };
     let mut wrong = vec![];
@@ -168,6 +171,29 @@ fn parts_of_a_shard_use_only_those_before_them() {
         wrong.extend(later.map(|path| format!("{file} names {path}")));
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// Long-poll and server-sent events (`http`) and resumption are transports of WAMP, not front ends.
+#[test]
+fn front_ends_do_not_name_each_other() {
+    const FRONT_ENDS: [&str; 3] = ["wamp", "mqtt", "gateway"];
+    let front_end = |path: &str| FRONT_ENDS.into_iter().find(|name| path.split("::").nth(1) == Some(name));
+    for (file, imports) in imports(&sources(), "dataplane/shard") {
+        let Some(own) = front_end(&file) else { continue };
+        let others: Vec<_> = imports.iter().filter(|it| front_end(it).is_some_and(|it| it != own)).collect();
+        assert!(others.is_empty(), "{file} names {others:?}");
+    }
+    forbid(|source| {
+        let is_in = |part: &str| source.is_in(&format!("dataplane/shard/src/{part}"));
+        let mut words = vec![];
+        if ["service", "wamp", "gateway"].into_iter().any(is_in) {
+            words.extend(["mqtt", "is_mqtt", "codec::mqtt", "crate::conn::mqtt"]);
+        }
+        if ["service", "mqtt"].into_iter().any(is_in) {
+            words.extend(["encode::", "codec::http"]);
+        }
+        words
+    });
 }
 
 #[test]

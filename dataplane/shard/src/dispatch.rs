@@ -1,6 +1,5 @@
 //! What goes to which part of a shard, and when work that waits goes on.
 
-use crate::Shard;
 use crate::conn::Phase;
 use crate::conn::away::Carrier;
 use crate::conn::handshake::Opened;
@@ -8,7 +7,8 @@ use crate::conn::http_side::Http;
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
 use crate::resume::port::Far;
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::{Shard, mqtt};
 use arrayvec::ArrayVec;
 use base::ids::{ShardId, ShardSet};
 use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
@@ -101,7 +101,9 @@ impl Shard {
         }
         let conn = cx.clients.at(slot);
         let (id, framing) = (conn.id, conn.framing);
-        let Some(mut framer) = conn.framer.take() else { return self.sessions.receive_mqtt(slot, chunk) };
+        let Some(mut framer) = conn.framer.take() else {
+            return mqtt::input::receive(&mut self.sessions, slot, chunk);
+        };
         let mut whole = ArrayVec::<&[u8], BURST_MAX>::new();
         loop {
             whole.clear();
@@ -216,7 +218,7 @@ impl Shard {
             && let Some(conn) = self.cx().clients.get(id)
         {
             let count = match conn.phase {
-                Phase::Open => self.sessions.messages(id.slot, messages),
+                Phase::Open => crate::wamp::messages::handle_messages(&mut self.sessions, id.slot, messages),
                 Phase::Flushing | Phase::Lingering => return,
                 _ => {
                     self.rare_message(id.slot, first);
@@ -230,7 +232,7 @@ impl Shard {
     #[inline(always)]
     fn message(&mut self, slot: u32, bytes: &[u8]) {
         if self.cx().clients.at(slot).phase == Phase::Open {
-            self.sessions.message(slot, bytes);
+            crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
         } else {
             self.rare_message(slot, bytes);
         }
@@ -245,13 +247,13 @@ impl Shard {
             Phase::Resuming => self.resumption.leave_port(&mut self.sessions, slot),
             _ => {}
         }
-        self.sessions.message(slot, bytes);
+        crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
         self.look_for_session();
     }
 
     /// Looks for the session that the current client wants to resume.
     pub(super) fn look_for_session(&mut self) {
-        if let Some(wanted) = self.sessions.wanted.take() {
+        if let Some(wanted) = self.sessions.take_wanted() {
             self.resumption.request_session(&mut self.sessions, &wanted);
         }
     }
@@ -307,7 +309,9 @@ impl Shard {
         let (conn, message_max) = (cx.clients.peek(slot), cx.clients.listener(slot).message_max as usize);
         let beginning = &beginning[..beginning.len().min(BEGINNING_BYTES_MAX)];
         match conn.phase {
-            Phase::Open => self.sessions.refuse_too_large(slot, beginning, message_max),
+            Phase::Open => {
+                crate::wamp::refused::refuse_too_large(&mut self.sessions, slot, beginning, message_max)
+            }
             Phase::Carrying => {
                 self.resumption.carry_too_large(&mut self.sessions, slot, beginning, message_max);
             }
@@ -474,7 +478,7 @@ impl Shard {
                 let (op, bytes) = unpack(&frame, ToPort::from_number)?;
                 self.resumption.handle_port_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
             }
-            (Kind::ClientIds, _) => self.sessions.titles_from_node(circuit, &frame)?,
+            (Kind::ClientIds, _) => mqtt::takeover::titles_from_node(&mut self.sessions, circuit, &frame)?,
             (Kind::Hold, Role::Guest) => {
                 let &[on] = frame.extra else { return Err(BadFrame::Extra) };
                 let shards = router.cx.core.config.shards;
@@ -524,7 +528,13 @@ impl Shard {
             }
             Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
             Item::ClientIds { token, is_answer, titles } => {
-                self.sessions.titles_from_shard(from, token, is_answer, batch.bytes(titles));
+                mqtt::takeover::titles_from_shard(
+                    &mut self.sessions,
+                    from,
+                    token,
+                    is_answer,
+                    batch.bytes(titles),
+                );
             }
             Item::ToSeat { port, op, bytes } => {
                 let carrier = Carrier { shard: from, port };
@@ -553,9 +563,9 @@ impl Shard {
         if !self.cx().relay.losses.is_empty() {
             self.handle_losses();
         }
-        self.sessions.advance_requests();
+        crate::wamp::sequence::advance_requests(&mut self.sessions);
         self.resumption.drop_broken_ports(&mut self.sessions);
-        self.sessions.take_notices();
+        mqtt::traffic::take_notices(&mut self.sessions);
         if !self.cx().core.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
             self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
         }
@@ -667,7 +677,7 @@ impl Shard {
         match conn.phase {
             _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
             Phase::Open if conn.away.is_some() => self.resumption.check_seat(&mut self.sessions, id),
-            Phase::Open if conn.mqtt.is_some() => self.sessions.check_mqtt(id),
+            Phase::Open if conn.mqtt.is_some() => mqtt::keep_alive::check(&mut self.sessions, id),
             Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.core, id),
             Phase::Resuming => {
                 conn.scheduled = Tick::MAX;

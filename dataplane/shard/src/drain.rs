@@ -4,8 +4,9 @@ use crate::conn::Phase;
 use crate::conn::http_side::Http;
 use crate::gateway::Gateway;
 use crate::http::Transports;
+use crate::mqtt::{self, WithMqtt};
 use crate::resume::Resumption;
-use crate::wamp::Sessions;
+use crate::service::Sessions;
 use base::uri::wamp;
 use router::core::Core;
 use router::core::timers::{TICK, Tick, ticks};
@@ -45,7 +46,7 @@ impl Drain {
     /// Notifies further connections that the node shuts down, within the turn's budget.
     pub fn go_on(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl WithMqtt>,
         resumption: &mut Resumption,
         transports: &mut Transports,
         gateway: &mut Gateway,
@@ -64,7 +65,7 @@ impl Drain {
 }
 
 fn end(
-    sessions: &mut Sessions,
+    sessions: &mut Sessions<impl WithMqtt>,
     resumption: &mut Resumption,
     transports: &mut Transports,
     gateway: &mut Gateway,
@@ -78,7 +79,7 @@ fn end(
         _ if conn.is_hosted() => {}
         Phase::Http if conn.http == Some(Http::Gateway) => gateway.drain(sessions, slot, left),
         Phase::Login | Phase::Open if conn.mqtt.is_some() => {
-            sessions.redirect_mqtt(slot);
+            mqtt::ending::redirect(sessions, slot);
             let cx = &mut sessions.router.cx;
             cx.clients.set_deadline(&cx.core, slot, left);
         }

@@ -22,9 +22,11 @@ pub(crate) mod http;
 mod machine;
 pub(crate) mod mqtt;
 pub(crate) mod output;
+mod protocols;
 pub(crate) mod pushback;
 pub(crate) mod resume;
 pub mod secrets;
+pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod tls;
 pub(crate) mod upkeep;
@@ -41,10 +43,19 @@ use crate::gateway::Gateway;
 use crate::http::Transports;
 pub use crate::machine::Machine;
 pub use crate::output::{Flow, Output};
+use crate::protocols::Protocols;
 use crate::resume::Resumption;
+use crate::service::Sessions;
+use crate::service::authorizer;
+use crate::service::endings;
+use crate::service::procedures::coordination;
+use crate::service::procedures::orders;
+use crate::service::questions;
+use crate::service::users;
+use crate::service::users::certificates;
 pub use crate::tls::offload::SendKey;
 use crate::upkeep::Upkeep;
-use crate::wamp::Sessions;
+
 use auth::values::Request;
 use base::ids::{ShardId, ShardSet};
 pub use identity::ConnId;
@@ -64,7 +75,7 @@ use std::time::{Duration, Instant};
 /// One core's state: the parts, and what goes to which of them.
 #[derive(Debug)]
 pub struct Shard {
-    sessions: Sessions,
+    sessions: Sessions<Protocols>,
     resumption: Resumption,
     transports: Transports,
     gateway: Gateway,
@@ -80,7 +91,7 @@ impl Shard {
         let router = Router::new(config.for_router(), config.relay.take(), Conns::new(config), now);
         Self {
             resumption: Resumption::default(),
-            sessions: Sessions::new(router),
+            sessions: Sessions::new(router, Protocols::default()),
             transports: Transports::default(),
             gateway: Gateway::default(),
             upkeep: Upkeep::default(),
@@ -105,6 +116,7 @@ impl Shard {
     /// the cluster, what this names has leaked.
     pub fn remains(&self) -> Vec<(&'static str, usize)> {
         let mut all = self.sessions.remains();
+        all.push(("client ids", self.sessions.frontends.mqtt.connections()));
         all.extend(self.resumption.remains());
         all.extend(self.gateway.remains());
         all.retain(|(_, count)| *count > 0);
@@ -133,7 +145,7 @@ impl Shard {
 
     /// Hands the metrics to the uplink thread.
     fn report(&mut self) {
-        let Sessions { router, mqtt, .. } = &mut self.sessions;
+        let Sessions { router, frontends, .. } = &mut self.sessions;
         let clients = &router.cx.clients;
         router.report(&[
             (Gauge::Connections, (clients.len - clients.seated) as u64),
@@ -145,7 +157,7 @@ impl Shard {
             (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
             (Gauge::GatewayConnections, self.gateway.len() as u64),
-            (Gauge::MqttConnections, mqtt.client_ids.len() as u64),
+            (Gauge::MqttConnections, frontends.mqtt.connections() as u64),
             (Gauge::SnapshotVersion, self.upkeep.version.0),
         ]);
     }
@@ -308,7 +320,7 @@ impl Machine for Shard {
         }
         self.sessions.pushback.crowd_examined(cx, conn, vitals);
         if cx.clients.is_mqtt(conn.slot) {
-            self.sessions.mqtt_examined(conn, vitals);
+            mqtt::keep_alive::examined(&mut self.sessions, conn, vitals);
             self.end_input();
         } else if cx.clients.is_dead(&mut cx.core, conn, vitals) {
             self.resumption.lose(&mut self.sessions, conn.slot);
@@ -393,12 +405,17 @@ impl Machine for Shard {
                 self.gateway.password_checked(&mut self.sessions, *answer);
             }
             FeedDown::Login(answer) => {
-                self.sessions.take_login(*answer);
+                match router.cx.clients.get(answer.conn).is_some_and(|conn| conn.mqtt.is_some()) {
+                    true => {
+                        mqtt::authenticating::take_login(&mut self.sessions, answer.conn.slot, answer.outcome)
+                    }
+                    false => self.sessions.take_login(*answer),
+                }
                 self.look_for_session();
             }
             FeedDown::Users(changes) => {
                 self.resumption.follow_users(&self.sessions, &changes);
-                self.sessions.follow_users(changes);
+                users::follow_users(&mut self.sessions, changes);
             }
             FeedDown::Confirm { number } => {
                 let shard = router.cx.core.me;
@@ -407,18 +424,15 @@ impl Machine for Shard {
             FeedDown::Answer { number, reply } if self.gateway.endpoints.has_ordered(number) => {
                 self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
             }
-            FeedDown::Answer { number, .. } if self.sessions.rotations.has_ordered(number) => {
-                self.sessions.rotations.release(&mut self.sessions.router.cx.clients, number);
-            }
-            FeedDown::Answer { number, reply } => self.sessions.order_answered(number, &reply),
+            FeedDown::Answer { number, reply } => self.sessions.take_order_reply(number, &reply),
             FeedDown::Ask { number, order } => {
                 let Sessions { router, meta, .. } = &mut self.sessions;
                 meta.asked_by_control(router, number, &order);
             }
-            FeedDown::Coordination(news) => self.sessions.coordinated(news),
-            FeedDown::Inbox(news) => self.sessions.take_inbox_news(news),
+            FeedDown::Coordination(news) => coordination::coordinated(&mut self.sessions.router, news),
+            FeedDown::Inbox(news) => mqtt::persistent::take_inbox_news(&mut self.sessions, news),
             FeedDown::Resync => router.restart_reports(),
-            FeedDown::Renewal(renewal) => self.sessions.renew(&renewal),
+            FeedDown::Renewal(renewal) => certificates::renew(&mut self.sessions, &renewal),
             FeedDown::Stats => self.report(),
             FeedDown::Drain => {
                 self.drain.begin(&mut router.cx.core, router.cx.clients.config.timeouts.drain);
@@ -498,7 +512,7 @@ impl Machine for Shard {
 
     /// When [`Shard::timeout`] must be called at the latest.
     fn deadline(&self) -> Option<Instant> {
-        let Sessions { router, meta, pushback, orders, .. } = &self.sessions;
+        let Sessions { router, meta, pushback, .. } = &self.sessions;
         let now = router.cx.core.now;
         [
             self.has_jobs().then_some(now),
@@ -508,10 +522,8 @@ impl Machine for Shard {
             router.broker.deadline(),
             router.dealer.deadline(),
             meta.deadline(),
-            orders.deadline(),
             router.cx.coordination.deadline(),
-            self.sessions.questions.deadline(),
-            self.sessions.next_expiry(),
+            self.sessions.deadline(),
             pushback.deadline(now),
         ]
         .into_iter()
@@ -528,10 +540,10 @@ impl Machine for Shard {
         meta.end_late_queries(router);
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
-        self.sessions.end_late_orders();
-        self.sessions.repeat_titles();
-        self.sessions.end_head_starts();
-        self.sessions.check_coordination();
+        orders::end_late_orders(&mut self.sessions);
+        mqtt::takeover::repeat_titles(&mut self.sessions);
+        mqtt::takeover::end_head_starts(&mut self.sessions);
+        coordination::check_coordination(&mut self.sessions.router);
         self.end_input();
     }
 
@@ -605,32 +617,38 @@ const JOBS: [Job<Shard>; 26] = [
         go_on: |shard| shard.sessions.router.dealer.continue_rechecks(&mut shard.sessions.router.cx),
     },
     Job {
-        waits: |shard| !shard.sessions.endings.is_empty(),
-        go_on: |shard| shard.sessions.end_more_sessions(),
+        waits: |shard| endings::has_endings(&shard.sessions),
+        go_on: |shard| endings::end_more_sessions(&mut shard.sessions),
     },
     Job {
-        waits: |shard| shard.sessions.has_users_to_follow(),
+        waits: |shard| users::has_users_to_follow(&shard.sessions),
         go_on: |shard| {
-            shard.sessions.follow_more_users();
-            while let Some(slot) = shard.sessions.recheck_certificates() {
+            users::follow_more_users(&mut shard.sessions);
+            while let Some(slot) = certificates::recheck_certificates(&mut shard.sessions) {
                 shard.resumption.forget(&mut shard.sessions, slot);
             }
         },
     },
     Job {
-        waits: |shard| shard.sessions.has_expired_logins(),
-        go_on: |shard| shard.sessions.end_expired_logins(),
+        waits: |shard| users::has_expired_logins(&shard.sessions),
+        go_on: |shard| users::end_expired_logins(&mut shard.sessions),
     },
     Job {
-        waits: |shard| shard.sessions.limited.has_uncounted(),
+        waits: |shard| shard.sessions.has_uncounted(),
         go_on: |shard| shard.sessions.count_more_sessions(),
     },
     Job {
         waits: |shard| !shard.sessions.router.dealer.own.bridge_answers.is_empty(),
         go_on: |shard| shard.gateway.take_forwarded(&mut shard.sessions),
     },
-    Job { waits: |shard| shard.sessions.has_decisions(), go_on: |shard| shard.sessions.take_decisions() },
-    Job { waits: |shard| shard.sessions.gates.has_ready(), go_on: |shard| shard.sessions.open_gates() },
+    Job {
+        waits: |shard| questions::has_decisions(&shard.sessions),
+        go_on: |shard| questions::take_decisions(&mut shard.sessions),
+    },
+    Job {
+        waits: |shard| authorizer::has_ready_gates(&shard.sessions),
+        go_on: |shard| authorizer::open_gates(&mut shard.sessions),
+    },
     Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
     Job {
         waits: |shard| !shard.resumption.lost.is_empty(),

@@ -1,7 +1,9 @@
 //! Applies snapshots and deltas: opens, changes and closes realms, and sweeps obsolete overlay entries.
 
 use crate::feed::{FeedUp, SharedSnapshot};
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::users::revoking;
 use base::ids::SnapshotVersion;
 use base::uri::{UriRule, wamp};
 use model::history::History;
@@ -45,7 +47,11 @@ pub(crate) struct Taking {
 }
 
 impl Upkeep {
-    pub(crate) fn take_snapshot(&mut self, sessions: &mut Sessions, snapshot: &SharedSnapshot) {
+    pub(crate) fn take_snapshot(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        snapshot: &SharedSnapshot,
+    ) {
         let cx = &mut sessions.router.cx;
         let process = (cx.core.config.epoch, cx.core.config.shards);
         if cx.routes.folded.take(snapshot, process, &mut cx.core.nodes, cx.routes.changes.span()) {
@@ -74,7 +80,7 @@ impl Upkeep {
     }
 
     /// Opens and closes realms according to the current snapshot.
-    pub(crate) fn take_realms(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn take_realms(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some(mut taking) = self.taking.take() else { return };
         let snapshot = taking.snapshot.clone();
         let steps = sessions.router.cx.core.budget.steps(REALM_NS);
@@ -109,7 +115,7 @@ impl Upkeep {
     }
 
     /// Removes overlay entries that the current snapshot contains, and follows its shared subscriptions.
-    pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some((mut index, mut sweep)) = self.sweep.take() else { return };
         let cx = &mut sessions.router.cx;
         let steps = cx.core.budget.steps(ENTRY_NS);
@@ -133,7 +139,7 @@ impl Upkeep {
     }
 
     /// Applies a delta, which changes realms only. The uplink thread has checked that it is the next one.
-    pub(crate) fn take_delta(&mut self, sessions: &mut Sessions, delta: &Arc<Delta>) {
+    pub(crate) fn take_delta(&mut self, sessions: &mut Sessions<impl Frontends>, delta: &Arc<Delta>) {
         if self.taking.is_some() {
             self.deltas.push_back(delta.clone());
         } else {
@@ -141,7 +147,7 @@ impl Upkeep {
         }
     }
 
-    fn apply_delta(&mut self, sessions: &mut Sessions, delta: &Delta) {
+    fn apply_delta(&mut self, sessions: &mut Sessions<impl Frontends>, delta: &Delta) {
         for realm in &delta.realms_put {
             self.open_realm(sessions, &realm.view(), realm.histories.clone());
         }
@@ -153,7 +159,7 @@ impl Upkeep {
         self.taken(sessions, delta.version);
     }
 
-    fn taken(&mut self, sessions: &mut Sessions, version: SnapshotVersion) {
+    fn taken(&mut self, sessions: &mut Sessions<impl Frontends>, version: SnapshotVersion) {
         self.version = version;
         let cx = &mut sessions.router.cx;
         cx.core.metrics.count(Counter::SnapshotsTaken);
@@ -161,7 +167,12 @@ impl Upkeep {
         cx.core.reports.push_back(FeedUp::Taken { shard: cx.core.me, version });
     }
 
-    fn open_realm(&mut self, sessions: &mut Sessions, realm: &RealmView<'_>, histories: Vec<History>) {
+    fn open_realm(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        realm: &RealmView<'_>,
+        histories: Vec<History>,
+    ) {
         let RealmView { id, name, strict, uri_strict, anonymous, rules } = *realm;
         let cx = &mut sessions.router.cx;
         let known = cx.routes.realms.len();
@@ -201,12 +212,12 @@ impl Upkeep {
             });
         }
         if recheck {
-            sessions.recheck_logins(index as u32);
+            revoking::recheck_logins(sessions, index as u32);
         }
     }
 
     /// Removes a realm: ends its sessions and refuses new ones.
-    fn close_realm(&mut self, sessions: &mut Sessions, index: u32) {
+    fn close_realm(&mut self, sessions: &mut Sessions<impl Frontends>, index: u32) {
         sessions.router.broker.retained.forget(index);
         let realm = &mut sessions.router.cx.routes.realms[index as usize];
         realm.settings = None;

@@ -19,9 +19,7 @@ use apispec::Table;
 use auth::values::Request;
 use base::ids::ShardId;
 use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
-use codec::wamp::encode::{self, Field};
-use codec::wamp::message::code;
-use codec::wamp::{OwnedValue, Payload, Serializer};
+use codec::wamp::{OwnedValue, Payload, Serializer, encode};
 use identity::ConnId;
 use model::config::Listener;
 use model::metrics::Counter;
@@ -250,15 +248,6 @@ impl Conns {
     pub fn push_unframed(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
         self.queued_bytes += self.at(slot).out.write_unframed(&mut core.pool, write);
         self.mark_dirty(slot);
-    }
-
-    /// Queues a GOODBYE, with details only if `message` is not empty.
-    pub fn goodbye(&mut self, core: &mut Core, slot: u32, reason: &str, message: &str) {
-        let details = [("message", Field::Str(message))];
-        let details = if message.is_empty() { &[] } else { &details[..] };
-        self.reply(core, slot, |serializer, out| {
-            encode::dict_uri(serializer, out, code::GOODBYE, details, reason);
-        });
     }
 
     /// Queues an ERROR for a request, with `message` as its argument unless that is too long for the client.

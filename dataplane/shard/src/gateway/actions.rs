@@ -1,10 +1,12 @@
 //! Starts the actions of requests, and turns their outcomes into responses.
 
 use crate::gateway::connection::{Exchange, Step};
+use crate::gateway::hosted;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Failure, Outcome, Token};
 use crate::gateway::routing::{content, named_charset, named_media, unsupported_media};
-use crate::wamp::hosted::{self, Verb};
+use crate::service::frontends::Frontends;
+use crate::session::request::Verb;
 use apispec::{Action, Charset, Form, Input, Media, Operation, Reply, Wamp, status_of};
 use arrayvec::ArrayVec;
 use codec::http::{Problem, Request, media_type};
@@ -26,7 +28,7 @@ pub(super) const DECODE_NS: usize = 20;
 /// The same for a field of a form, beside its bytes.
 const FIELD_NS: usize = 300;
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     pub fn run_action(
         &mut self,
         mut request: Incoming<'_>,
@@ -116,7 +118,7 @@ impl Exchange<'_> {
         self.state.operation = Some((operation.clone(), operation.capture(request)));
         self.submit(
             request.head,
-            &hosted::Request { verb, uri: &made.uri, options: &options, payload },
+            &hosted::Submission { verb, uri: &made.uri, options: &options, payload },
             wamp.timeout,
         )
     }
@@ -125,7 +127,7 @@ impl Exchange<'_> {
     pub fn submit(
         &mut self,
         head: &Request<'_>,
-        request: &hosted::Request<'_>,
+        request: &hosted::Submission<'_>,
         time: Duration,
     ) -> Result<(), Failure> {
         let mut options = ArrayVec::<_, OPTIONS_MAX>::new();
@@ -149,7 +151,11 @@ impl Exchange<'_> {
         self.state.style.patience = if time.is_zero() { cx.clients.config.gateway.timeout } else { time };
         self.state.style.is_endless =
             self.state.style.streams && Procedure::of(request.uri).is_some_and(Procedure::is_stream);
-        if !self.sessions.submit(self.session_slot(), &hosted::Request { options: &options, ..*request }) {
+        if !hosted::submit(
+            self.sessions,
+            self.session_slot(),
+            &hosted::Submission { options: &options, ..*request },
+        ) {
             return Err(Failure::invalid_body(
                 "arguments must be a list or a dictionary, and not nested too deeply",
             ));

@@ -8,11 +8,13 @@ use crate::gateway::login::Login;
 use crate::gateway::outcome::{Failure, Token};
 use crate::gateway::respond::Style;
 use crate::output::Output;
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
 use apispec::{Operation, Values};
 use base::uri::wamp;
 use bytes::{Buf, BytesMut};
 use codec::http::{Problem, Reader};
+
 use router::core::Core;
 use router::core::slots::SlotPool;
 use router::core::timers::{Tick, ticks};
@@ -78,16 +80,16 @@ impl Connection {
 }
 
 /// A connection with everything that serving it takes.
-pub(super) struct Exchange<'g> {
+pub(super) struct Exchange<'g, F> {
     pub slot: u32,
     pub state: &'g mut Connection,
-    pub sessions: &'g mut Sessions,
+    pub sessions: &'g mut Sessions<F>,
     pub session_slots: &'g mut SlotPool,
     pub endpoints: &'g mut Endpoints,
     pub forwards: &'g mut Forwards,
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     pub fn clients(&mut self) -> &mut Conns {
         &mut self.sessions.router.cx.clients
     }

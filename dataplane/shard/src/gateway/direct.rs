@@ -3,10 +3,12 @@
 use crate::conn::http_side::{CALL_PATH, PUBLISH_PATH};
 use crate::gateway::actions::DECODE_NS;
 use crate::gateway::connection::Exchange;
+use crate::gateway::hosted;
 use crate::gateway::outcome::{Failure, INVALID_BODY};
 use crate::gateway::respond::Style;
 use crate::gateway::routing::{content, named_charset, named_media};
-use crate::wamp::hosted::{self, Verb};
+use crate::service::frontends::Frontends;
+use crate::session::request::Verb;
 use apispec::Media;
 use codec::http::{Request, unescaped};
 use codec::wamp::encode::Field;
@@ -65,7 +67,7 @@ impl<'h> Direct<'h> {
     }
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     pub fn run_direct(
         &mut self,
         head: &Request<'_>,
@@ -89,7 +91,7 @@ impl Exchange<'_> {
         };
         let payload = Payload { args: args.as_deref(), kwargs: kwargs.as_deref() };
         let retain = direct.retain.then_some(("retain", Field::Bool(true)));
-        let request = hosted::Request { verb, uri: &direct.uri, options: retain.as_slice(), payload };
+        let request = hosted::Submission { verb, uri: &direct.uri, options: retain.as_slice(), payload };
         let time_max = self.clients().config.gateway.timeout;
         self.submit(head, &request, direct.timeout.min(time_max)).map_err(|failure| {
             if failure.code != INVALID_BODY {

@@ -11,14 +11,15 @@ use crate::gateway::Gateway;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Outcome, Token};
 use crate::gateway::routing::named_charset;
-use crate::wamp::Sessions;
-use crate::wamp::authenticating::client;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::logins::client;
 use apispec::{Endpoint, Form, parse_form};
-use auth::values::{self as login, Answer, Hello, Password, Presented, Refusal, Step, TICKETS_SINCE};
+use auth::values as login;
+use auth::values::{Answer, Hello, Password, Presented, Refusal, Step, TICKETS_SINCE};
 use base::limits::LOGIN_PLACE_BYTES;
 use codec::wamp::{OwnedValue, Serializer};
-use identity::ConnId;
-use identity::Origin;
+use identity::{ConnId, Origin};
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use router::core::Core;
@@ -53,7 +54,7 @@ impl Endpoints {
     /// Answers a request, or returns `None` to park it.
     pub(super) fn begin(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         token: Token,
         request: &Incoming<'_>,
         endpoint: &Endpoint,
@@ -87,7 +88,7 @@ impl Endpoints {
     }
 
     /// Has the next password checked, or gives the order in its turn.
-    fn advance(&mut self, sessions: &mut Sessions, mut parked: Parked) {
+    fn advance(&mut self, sessions: &mut Sessions<impl Frontends>, mut parked: Parked) {
         let cx = &mut sessions.router.cx;
         let (shard, Token { slot, number }) = (cx.core.me, parked.token);
         if let Some((keyword, name, password)) = parked.logins.pop() {
@@ -123,7 +124,11 @@ impl Endpoints {
 
 impl Gateway {
     #[cold]
-    pub fn password_checked(&mut self, sessions: &mut Sessions, Answer { conn, outcome }: Answer) {
+    pub fn password_checked(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        Answer { conn, outcome }: Answer,
+    ) {
         let Some((number, keyword)) = self.endpoints.checks.remove(&(conn.slot, conn.generation)) else {
             return;
         };
@@ -160,7 +165,7 @@ impl Gateway {
     }
 
     #[cold]
-    pub fn endpoint_answered(&mut self, sessions: &mut Sessions, number: u64, reply: &Reply) {
+    pub fn endpoint_answered(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64, reply: &Reply) {
         self.endpoints.ordered.remove(&number);
         self.endpoints.order_queued(&mut sessions.router.cx.core);
         if let Some(parked) = self.endpoints.parked.remove(&number) {
@@ -168,7 +173,7 @@ impl Gateway {
         }
     }
 
-    fn answer(&mut self, sessions: &mut Sessions, parked: &Parked, outcome: Outcome) {
+    fn answer(&mut self, sessions: &mut Sessions<impl Frontends>, parked: &Parked, outcome: Outcome) {
         log_refusal(sessions, parked.peer, &outcome, parked.cause.as_deref());
         self.finish(sessions, parked.token, outcome);
     }
@@ -265,7 +270,12 @@ impl std::fmt::Debug for Parked {
 }
 
 /// Logs an outcome if it is an error. `cause` replaces the texts that are vague on purpose.
-fn log_refusal(sessions: &mut Sessions, peer: Origin, outcome: &Outcome, cause: Option<&str>) {
+fn log_refusal(
+    sessions: &mut Sessions<impl Frontends>,
+    peer: Origin,
+    outcome: &Outcome,
+    cause: Option<&str>,
+) {
     let Outcome::Response { status: 400.., body, .. } = outcome else { return };
     let Ok(error) = OwnedValue::decode(Serializer::Json, body) else { return };
     let [Some(code), Some(text)] = ["error", "error_description"].map(|key| error.get(key)?.as_str()) else {

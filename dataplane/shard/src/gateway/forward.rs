@@ -2,10 +2,12 @@
 
 use crate::gateway::Gateway;
 use crate::gateway::connection::{Exchange, Step};
+use crate::gateway::hosted::{self, Submission};
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Failure, Outcome, Token};
-use crate::wamp::Sessions;
-use crate::wamp::hosted::{Request, Verb};
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::session::request::Verb;
 use apispec::{Context, Forward, ForwardRequest, Headers, Input, Method, Route};
 use base::ids::RealmId;
 use base::uri::wamp;
@@ -26,7 +28,7 @@ impl Forwards {
     /// Answers a request, or returns `None` to park it.
     pub(super) fn begin(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         token: Token,
         request: &Incoming<'_>,
         forward: &Forward,
@@ -47,14 +49,14 @@ impl Forwards {
     }
 
     /// Forgets a parked request whose client has left or whose time is over.
-    pub(super) fn abandon(&mut self, sessions: &mut Sessions, token: Token) {
+    pub(super) fn abandon(&mut self, sessions: &mut Sessions<impl Frontends>, token: Token) {
         if self.open.remove(&token.number).is_some() {
             sessions.router.dealer.cancel_own(&mut sessions.router.cx, token.number);
         }
     }
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     /// Returns true if the request may be forwarded; otherwise the connection waits for the decision.
     /// The session asks by a call without effect, so grants, limits and the authoriser apply as to any other.
     pub fn authorize_forward(&mut self, route: &Route) -> Result<bool, Failure> {
@@ -65,8 +67,11 @@ impl Exchange<'_> {
             return Err(Failure::route_changed());
         }
         let (uri, payload) = (route.forward_uri(), Payload { args: None, kwargs: None });
-        self.sessions
-            .submit(self.session_slot(), &Request { verb: Verb::Call, uri: &uri, options: &[], payload });
+        hosted::submit(
+            self.sessions,
+            self.session_slot(),
+            &Submission { verb: Verb::Call, uri: &uri, options: &[], payload },
+        );
         self.state.permit = Some(route.spec.clone());
         let time = self.clients().config.gateway.timeout;
         self.wait(Step::Authorizing, time);
@@ -76,7 +81,7 @@ impl Exchange<'_> {
 
 impl Gateway {
     /// Passes the bridge's answers to their clients, as far as the turn's budget allows.
-    pub fn take_forwarded(&mut self, sessions: &mut Sessions) {
+    pub fn take_forwarded(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while !sessions.router.cx.core.budget.is_spent()
             && let Some(answer) = sessions.router.dealer.own.bridge_answers.pop_front()
         {

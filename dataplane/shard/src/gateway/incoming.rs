@@ -2,6 +2,7 @@
 
 use crate::gateway::connection::Exchange;
 use crate::gateway::login::{Member, after_scheme};
+use crate::service::frontends::Frontends;
 use apispec::{Context, Input, Route, parse_form};
 use codec::http::Request;
 use codec::wamp::OwnedValue;
@@ -29,7 +30,7 @@ pub(crate) struct Incoming<'a> {
     pub member: Option<Rc<Member>>,
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     /// A request before its login and body.
     pub fn incoming<'a>(&mut self, head: &'a Request<'a>, route: &'a Route, path: &'a str) -> Incoming<'a> {
         let (id, is_foreign) = (self.core().global_id(), self.state.style.is_foreign);

@@ -1,18 +1,16 @@
 //! The credentials of a request, and the session that a connection keeps for them.
 
 use crate::gateway::connection::{Exchange, Step};
+use crate::gateway::hosted::{self, Visitor};
 use crate::gateway::outcome::Failure;
 use crate::gateway::respond::Style;
-use crate::wamp::hosted::Visitor;
-use auth::values::Presented;
-use identity::ConnId;
-use identity::Identity;
-use identity::Origin;
-
+use crate::service::frontends::Frontends;
 use apispec::Security;
+use auth::values::Presented;
 use base::uri::wamp;
 use codec::http::Request;
 use codec::wamp::{Dict, OwnedValue, Serializer};
+use identity::{ConnId, Identity, Origin};
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
 use std::borrow::Cow;
@@ -126,7 +124,7 @@ impl std::fmt::Debug for Shown<'_> {
     }
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     /// Returns true if the connection has a session on these terms; otherwise it waits for one. Without
     /// `realm` it is the configured one.
     pub fn log_in(
@@ -166,7 +164,8 @@ impl Exchange<'_> {
         };
         session.slot += slots.start;
         let tls = self.conn().tls_identity().filter(|_| !shown.is_foreign);
-        self.sessions.open_hosted(
+        hosted::open(
+            self.sessions,
             session,
             Visitor { host: self.slot, realm: &realm, serializer, presented, tls, is_foreign_page },
         );
@@ -213,7 +212,7 @@ impl Exchange<'_> {
 
     pub fn log_out(&mut self) {
         if let Some(login) = self.state.login.take()
-            && self.sessions.close_hosted(login.session)
+            && hosted::close(self.sessions, login.session)
         {
             let first = self.clients().config.hosted_slots().start;
             self.session_slots.give_back(login.session.slot - first);

@@ -12,6 +12,7 @@ mod connection;
 mod direct;
 pub(crate) mod endpoints;
 pub(crate) mod forward;
+mod hosted;
 mod incoming;
 mod login;
 pub(crate) mod outcome;
@@ -21,7 +22,8 @@ mod routing;
 
 use crate::conn::Phase;
 use crate::conn::http_side::{Ended, Http};
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
 use connection::{Connection, Exchange};
 use endpoints::Endpoints;
 use forward::Forwards;
@@ -40,7 +42,7 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Takes over a connection, whose next request begins with `bytes`.
-    pub fn begin(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
+    pub fn begin(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
         let clients = &mut sessions.router.cx.clients;
         if clients.at(slot).phase.is_login() {
             clients.uncount_login(slot);
@@ -53,7 +55,12 @@ impl Gateway {
 
     /// Handles received bytes. If they begin a request for a WAMP transport, the connection is like a new one
     /// again, and the bytes to open it with are returned.
-    pub fn receive(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) -> Option<Vec<u8>> {
+    pub fn receive(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        bytes: &[u8],
+    ) -> Option<Vec<u8>> {
         let unread = self.exchange(sessions, slot)?.receive(bytes)?;
         self.remove(sessions, slot);
         let cx = &mut sessions.router.cx;
@@ -62,14 +69,14 @@ impl Gateway {
     }
 
     /// Continues because output was sent, or because the connection's session has a reply.
-    pub fn go_on(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub fn go_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.go_on();
         }
     }
 
     /// Answers a parked request, unless it has ended.
-    pub fn finish(&mut self, sessions: &mut Sessions, token: Token, outcome: Outcome) {
+    pub fn finish(&mut self, sessions: &mut Sessions<impl Frontends>, token: Token, outcome: Outcome) {
         if let Some(mut exchange) = self.exchange(sessions, token.slot) {
             exchange.finish(token, outcome);
             exchange.go_on();
@@ -77,21 +84,21 @@ impl Gateway {
     }
 
     /// Handles the timer of a connection.
-    pub fn check(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub fn check(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.check();
         }
     }
 
     /// Closes a connection after its current request; `wait` is the time left.
-    pub fn drain(&mut self, sessions: &mut Sessions, slot: u32, wait: Duration) {
+    pub fn drain(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, wait: Duration) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.drain(wait);
         }
     }
 
     /// Refuses an incomplete request because memory is short.
-    pub fn refuse_request(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.give_up(codec::http::Problem::Unavailable.into());
         }
@@ -99,7 +106,7 @@ impl Gateway {
 
     /// Cleans up after the end of a connection or of its session.
     #[cold]
-    pub fn ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+    pub fn ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         let slots = sessions.router.cx.clients.config.hosted_slots();
         if !slots.contains(&ended.id.slot) {
             self.remove(sessions, ended.id.slot);
@@ -123,14 +130,14 @@ impl Gateway {
         self.connections.len()
     }
 
-    fn remove(&mut self, sessions: &mut Sessions, slot: u32) {
+    fn remove(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.abandon();
         }
         self.connections.remove(slot);
     }
 
-    fn exchange<'g>(&'g mut self, sessions: &'g mut Sessions, slot: u32) -> Option<Exchange<'g>> {
+    fn exchange<'g, F>(&'g mut self, sessions: &'g mut Sessions<F>, slot: u32) -> Option<Exchange<'g, F>> {
         let Self { connections, session_slots, endpoints, forwards } = self;
         Some(Exchange {
             slot,

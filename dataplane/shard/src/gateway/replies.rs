@@ -2,21 +2,22 @@
 
 use crate::gateway::actions::error_text;
 use crate::gateway::connection::{Exchange, Step};
+use crate::gateway::hosted::{self, Reply};
 use crate::gateway::outcome::{Failure, Outcome};
+use crate::service::frontends::Frontends;
 use crate::session::rules::is_set;
-use crate::wamp::hosted::Reply;
 use base::uri::wamp;
 use codec::http::media_type;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{Dict, OwnedValue, Payload, Serializer, transcode};
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     /// Handles the next reply. Returns false if there is none.
     pub fn take_reply(&mut self) -> bool {
         let Some(login) = &self.state.login else { return false };
         let (session, from) = (login.session, login.serializer);
         let mut frame = Vec::new();
-        let Some(reply) = self.sessions.take_reply(session, &mut frame) else { return false };
+        let Some(reply) = hosted::take_reply(self.sessions, session, &mut frame) else { return false };
         let is_limited = self.sessions.router.cx.clients.get(session).is_some_and(|conn| conn.take_limited());
         if let Err(mut failure) = self.handle_reply(reply, from, is_limited) {
             // The rest of a call must not be taken for the answer to the next request.

@@ -2,6 +2,7 @@
 
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::outcome::Failure;
+use crate::service::frontends::Frontends;
 use apispec::Headers;
 use codec::http::answer::{self, Manner};
 use codec::http::response::{self, header};
@@ -167,7 +168,7 @@ impl Style {
     }
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     pub fn queue(&mut self, write: impl FnOnce(&Style, &mut Vec<u8>)) {
         let cx = &mut self.sessions.router.cx;
         cx.clients.push_unframed(&mut cx.core, self.slot, |out| write(&self.state.style, out));

@@ -6,6 +6,7 @@ use crate::gateway::direct::Direct;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::login::Shown;
 use crate::gateway::outcome::Failure;
+use crate::service::frontends::Frontends;
 use apispec::{Action, Charset, Input, Media, Method, Route, Security};
 use codec::http::{HeaderRoom, Problem, Request, answer};
 use model::security::order::ADMIN_REALM;
@@ -23,7 +24,7 @@ struct Body<'r, 'b> {
     rest: &'r mut &'b [u8],
 }
 
-impl Exchange<'_> {
+impl<F: Frontends> Exchange<'_, F> {
     /// Serves a request as far as possible. After waiting for its login or its body (`whole`) it starts over,
     /// so it always runs by the current routes.
     pub fn serve<'b>(

@@ -3,7 +3,8 @@
 use crate::conn::Phase;
 use crate::conn::http_side::{Ended, Http, is_for_gateway};
 use crate::http::{Requester, Transports};
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
 use base::ids::{ShardId, ShardSet};
 use codec::http::answer::{self, Manner};
 use codec::http::{
@@ -91,7 +92,7 @@ impl HttpConnection {
 
 impl Transports {
     /// Treats a new connection as HTTP. It keeps its deadline for the first request.
-    pub(crate) fn begin_http(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn begin_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         cx.clients.uncount_login(slot);
         let conn = cx.clients.at(slot);
@@ -105,7 +106,7 @@ impl Transports {
     }
 
     #[cold]
-    pub(crate) fn http(&mut self, sessions: &mut Sessions, slot: u32, mut bytes: &[u8]) {
+    pub(crate) fn http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, mut bytes: &[u8]) {
         let id = sessions.router.cx.clients.at(slot).id;
         while sessions.router.cx.clients.is_read(id) {
             if !self.connection(slot).is_reading() {
@@ -125,7 +126,7 @@ impl Transports {
         self.connections.remove(slot).map(|connection| connection.held)
     }
 
-    fn hold(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
+    fn hold(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
         let connection = self.connection(slot);
         let cx = &mut sessions.router.cx;
         if connection.held.len() + bytes.len() > HELD_BYTES_MAX {
@@ -138,7 +139,7 @@ impl Transports {
     /// Reads the next part of a request. Returns false if more bytes are needed.
     fn next_request(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         slot: u32,
         bytes: &mut &[u8],
     ) -> Result<bool, Problem> {
@@ -174,7 +175,12 @@ impl Transports {
     }
 
     /// Handles a well-formed request head. Errors are answered before the connection is closed.
-    fn take_head(&mut self, sessions: &mut Sessions, slot: u32, head: &Head) -> Result<(), Problem> {
+    fn take_head(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        head: &Head,
+    ) -> Result<(), Problem> {
         let cx = &mut sessions.router.cx;
         let listener = cx.clients.listener(slot);
         let origin = head.origin.as_ref().map(|origin| origin.as_bytes());
@@ -228,7 +234,12 @@ impl Transports {
     }
 
     /// The target of a request, or why it is refused.
-    fn check_head(&self, sessions: &mut Sessions, head: &Head, admits: bool) -> Result<Target, Problem> {
+    fn check_head(
+        &self,
+        sessions: &mut Sessions<impl Frontends>,
+        head: &Head,
+        admits: bool,
+    ) -> Result<Target, Problem> {
         if !admits {
             return Err(Problem::Origin);
         }
@@ -253,7 +264,7 @@ impl Transports {
     /// Handles a complete request.
     fn serve_request(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         slot: u32,
         target: Target,
         content: Content,
@@ -278,12 +289,12 @@ impl Transports {
         self.send_request(sessions, from, (kind, id), ask, body);
     }
 
-    fn requester(&self, sessions: &mut Sessions, slot: u32) -> Requester {
+    fn requester(&self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> Requester {
         let cx = &mut sessions.router.cx;
         Requester { shard: cx.core.me, conn: cx.clients.at(slot).id }
     }
 
-    fn open_for(&mut self, sessions: &mut Sessions, slot: u32, kind: Kind, body: &[u8]) {
+    fn open_for(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, kind: Kind, body: &[u8]) {
         let credentials = self.connection(slot).credentials.take();
         let opening = match http::parse_open(kind, body) {
             Ok(opening) => opening,
@@ -306,7 +317,7 @@ impl Transports {
     /// the transport is told separately.
     pub(crate) fn handle_response(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         conn: ConnId,
         tell: TransportAnswer,
         bytes: &[u8],
@@ -360,7 +371,14 @@ impl Transports {
         }
     }
 
-    fn answer(&mut self, sessions: &mut Sessions, slot: u32, status: &str, media_type: &str, body: &[u8]) {
+    fn answer(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        status: &str,
+        media_type: &str,
+        body: &[u8],
+    ) {
         let mut out = Vec::new();
         let unix_ms = sessions.router.cx.core.unix_ms();
         answer::write(&self.connection(slot).manner, unix_ms, status, media_type, body, &mut out);
@@ -368,7 +386,13 @@ impl Transports {
     }
 
     /// Answers with an error. `is_whole`: the next request can be found.
-    fn refuse_with(&mut self, sessions: &mut Sessions, slot: u32, problem: Problem, is_whole: bool) {
+    fn refuse_with(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        problem: Problem,
+        is_whole: bool,
+    ) {
         let cx = &mut sessions.router.cx;
         cx.core.metrics.count(Counter::HttpRefused);
         cx.clients.refused_request(&cx.core, slot, problem);
@@ -380,7 +404,7 @@ impl Transports {
     }
 
     /// Queues the last part of the response to the current request.
-    fn answer_request(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
+    fn answer_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
         let cx = &mut sessions.router.cx;
         cx.core.metrics.count(Counter::HttpRequests);
         cx.clients.push_bytes(&mut cx.core, slot, bytes);
@@ -396,7 +420,7 @@ impl Transports {
 
     /// Called when output was sent.
     #[cold]
-    pub(crate) fn sent_http(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn sent_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.at(slot);
         if !conn.out.is_empty() || conn.transport_kind().is_some() {
@@ -425,7 +449,7 @@ impl Transports {
         }
     }
 
-    pub(crate) fn check_connection(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn check_connection(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         let tick = cx.core.tick;
         let conn = cx.clients.at(slot);
@@ -469,7 +493,7 @@ impl Transports {
     /// `is_with_driver`: the driver has all output and has reported no failure. A client may read the
     /// response and close before the driver reports success, so the messages count as received: none is
     /// delivered twice.
-    pub(crate) fn connection_ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+    pub(crate) fn connection_ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         let Some(connection) = self.connections.remove(ended.id.slot) else { return };
         if let Some(to) = connection.asked {
             let from = Requester { shard: sessions.router.cx.core.me, conn: ended.id };
@@ -481,7 +505,12 @@ impl Transports {
     }
 
     /// Limits how long the connection stays open while the node drains; `wait` is the time left.
-    pub(crate) fn drain_connection(&mut self, sessions: &mut Sessions, slot: u32, wait: Duration) {
+    pub(crate) fn drain_connection(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        wait: Duration,
+    ) {
         let connection = self.connection(slot);
         let is_idle = connection.step == Step::Head && connection.reader.is_idle();
         connection.manner.keep_alive = false;
@@ -490,7 +519,7 @@ impl Transports {
     }
 
     /// Refuses an incomplete request because memory is short.
-    pub(crate) fn refuse_request(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let connection = self.connection(slot);
         if connection.is_reading() {
             self.refuse_with(sessions, slot, Problem::Unavailable, false);
@@ -502,10 +531,10 @@ impl Transports {
     }
 }
 
-fn settings(sessions: &Sessions) -> Option<&Settings> {
+fn settings(sessions: &Sessions<impl Frontends>) -> Option<&Settings> {
     sessions.router.cx.clients.config.http.as_ref().map(|http| &http.settings)
 }
 
-fn ping_interval(sessions: &Sessions) -> Duration {
+fn ping_interval(sessions: &Sessions<impl Frontends>) -> Duration {
     settings(sessions).map_or(Duration::ZERO, |http| http.ping_interval)
 }

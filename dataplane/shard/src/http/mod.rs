@@ -19,7 +19,8 @@ pub(crate) mod staged;
 pub(crate) mod transport;
 
 use crate::conn::http_side::{Ended, Http};
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
 use base::ids::ShardId;
 use codec::http::{Kind, TransportId};
 use connection::HttpConnection;
@@ -60,7 +61,7 @@ impl Transports {
     /// Sends a request to a transport of any shard.
     fn send_request(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         from: Requester,
         to: (Kind, TransportId),
         ask: TransportRequest,
@@ -78,7 +79,13 @@ impl Transports {
     }
 
     /// Sends a transport's response to a connection of any shard.
-    fn respond(&mut self, sessions: &mut Sessions, to: Requester, tell: TransportAnswer, bytes: &[u8]) {
+    fn respond(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        to: Requester,
+        tell: TransportAnswer,
+        bytes: &[u8],
+    ) {
         if to.shard == sessions.router.cx.core.me {
             return self.handle_response(sessions, to.conn, tell, bytes);
         }
@@ -90,7 +97,13 @@ impl Transports {
 
     /// Handles a request or response from another shard.
     #[cold]
-    pub(crate) fn mesh_http(&mut self, sessions: &mut Sessions, shard: ShardId, batch: &Batch, item: &Item) {
+    pub(crate) fn mesh_http(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        shard: ShardId,
+        batch: &Batch,
+        item: &Item,
+    ) {
         match *item {
             Item::TransportRequest { slot, generation, kind, ask, id, body } => {
                 let id = batch.bytes(id).first_chunk().expect("the sender wrote a complete id");
@@ -107,7 +120,7 @@ impl Transports {
 
     /// Handles the timer of an HTTP connection or transport.
     #[cold]
-    pub(crate) fn check_http(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn check_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         match sessions.router.cx.clients.at(slot).http {
             Some(Http::Requests { .. }) => self.check_connection(sessions, slot),
             Some(Http::Transport { .. }) => self.check_transport(sessions, slot),
@@ -117,7 +130,7 @@ impl Transports {
 
     /// Cleans up after the end of an HTTP connection, a transport or a transport's session.
     #[cold]
-    pub(crate) fn ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+    pub(crate) fn ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         if self.open.get(ended.id.slot).is_some() {
             self.transport_ended(sessions, ended);
         } else if !ended.keeps_slot {

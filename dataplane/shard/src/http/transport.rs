@@ -5,7 +5,9 @@ use crate::conn::{Conn, Phase};
 use crate::http::staged::{Form, Staged};
 use crate::http::{Requester, Transports};
 use crate::output::Flow;
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::wamp::messages;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
 use codec::transport::{Framer, Framing, Role, batch};
@@ -55,7 +57,7 @@ impl Transports {
     /// Opens a transport for the client connected in slot `connection`.
     pub(crate) fn open_transport(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         connection: u32,
         kind: Kind,
         opening: Opening,
@@ -106,7 +108,12 @@ impl Transports {
     }
 
     /// Whether this shard has a transport with this id.
-    pub(crate) fn has_transport(&self, sessions: &mut Sessions, kind: Kind, id: TransportId) -> bool {
+    pub(crate) fn has_transport(
+        &self,
+        sessions: &mut Sessions<impl Frontends>,
+        kind: Kind,
+        id: TransportId,
+    ) -> bool {
         let transport = self.open.get(id.slot);
         let conn = sessions.router.cx.clients.slots.get(id.slot as usize).and_then(Option::as_ref);
         transport.is_some_and(|transport| transport.secret == id.secret && transport.kind == kind)
@@ -116,7 +123,7 @@ impl Transports {
     /// Handles a request for a transport of this shard, or refuses it if there is none.
     pub(crate) fn handle_request(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         from: Requester,
         (kind, id): (Kind, TransportId),
         ask: TransportRequest,
@@ -151,7 +158,7 @@ impl Transports {
 
     fn handle_send(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         from: Requester,
         slot: u32,
         content: Content,
@@ -194,7 +201,7 @@ impl Transports {
     }
 
     /// Handles the message or batch in a request body. Stops when the session no longer accepts input.
-    fn take_messages(&mut self, sessions: &mut Sessions, slot: u32, body: &[u8]) {
+    fn take_messages(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, body: &[u8]) {
         let conn = sessions.router.cx.clients.at(slot);
         let (id, serializer) = (conn.id, conn.serializer);
         let Some(transport) = self.open.get_mut(slot) else { return };
@@ -206,20 +213,20 @@ impl Transports {
                 return;
             }
             match message {
-                Ok(message) => sessions.message(slot, message),
+                Ok(message) => messages::handle_message(sessions, slot, message),
                 Err(error) => return sessions.bad_frame(slot, &error),
             }
         }
     }
 
     /// Accepts the request that was held back, now that there is room.
-    pub(crate) fn resume(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn resume(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         if let Some(held) = self.open.get_mut(slot).and_then(|transport| transport.held.take()) {
             self.respond(sessions, held, TransportAnswer::Accepted, &[]);
         }
     }
 
-    fn handle_receive(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+    fn handle_receive(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
         let core = &sessions.router.cx.core;
         let http = sessions
             .router
@@ -252,7 +259,7 @@ impl Transports {
     }
 
     /// Removes messages that were sent and continues with the next ones.
-    fn messages_sent(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+    fn messages_sent(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
         let transport = self.open.get_mut(slot);
         let Some(transport) = transport.filter(|transport| transport.serving == Some(from)) else { return };
         transport.serving = None;
@@ -268,7 +275,7 @@ impl Transports {
     }
 
     /// Handles the end of a connection that had a request for this transport.
-    fn request_ended(&mut self, sessions: &mut Sessions, from: Requester, slot: u32) {
+    fn request_ended(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
         let Some(transport) = self.open.get_mut(slot) else { return };
         // The messages of a broken response are still staged, and are sent again with another one.
         for request in [&mut transport.serving, &mut transport.waiting, &mut transport.held] {
@@ -281,7 +288,7 @@ impl Transports {
     }
 
     /// Sends queued messages if a request waits for them, or closes a transport with nothing left to send.
-    pub(crate) fn ready(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn ready(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let Some(Some(conn)) = sessions.router.cx.clients.slots.get_mut(slot as usize) else { return };
         let (serializer, phase, queued) = (conn.serializer, conn.phase, conn.out.bytes());
         let Some(transport) = self.open.get_mut(slot) else { return };
@@ -316,7 +323,7 @@ impl Transports {
         self.respond(sessions, to, tell, &bytes);
     }
 
-    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let tick = sessions.router.cx.core.tick;
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.poll_until.is_some_and(|until| until <= tick) {
@@ -336,7 +343,7 @@ impl Transports {
     }
 
     /// Handles the deadline of a transport. Returns false if the transport was removed.
-    fn handle_deadline(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
+    fn handle_deadline(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
         let Some(transport) = self.open.get(slot) else { return false };
         let cx = &mut sessions.router.cx;
         let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");
@@ -369,7 +376,7 @@ impl Transports {
     }
 
     /// Answers the requests that wait for a transport that has ended, and frees its slot unless it is kept.
-    pub(crate) fn transport_ended(&mut self, sessions: &mut Sessions, ended: &Ended) {
+    pub(crate) fn transport_ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         let slot = ended.id.slot;
         let Some(transport) = self.open.get_mut(slot) else { return };
         let (kind, held, waiting) = (transport.kind, transport.held.take(), transport.waiting.take());

@@ -3,13 +3,14 @@
 
 use crate::conn::mqtt::{AuthMethod, Stage};
 use crate::conn::table::transport_details;
+use crate::mqtt::{WithMqtt, connect, ending, input};
+use crate::service::joining::check_anonymous;
+use crate::service::logins::{LATER_CODE, admits_anonymous, client};
+use crate::service::users::{self, revoking};
+use crate::service::{Sessions, questions};
 use crate::session::joining::{Joining, LoggingIn};
-use crate::wamp::Sessions;
-use crate::wamp::authenticating::{LATER_CODE, admits_anonymous, client};
-use crate::wamp::login::check_anonymous;
 use auth::sasl::{self, ClientFirst};
 use auth::values::{Admitted, Client, Hello, Outcome, Password, Proof, Refusal, Step};
-use base::ids::RealmId;
 use codec::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
 use codec::wamp::{OwnedValue, Serializer};
 use identity::{Identity, NAME_BYTES_MAX};
@@ -28,216 +29,218 @@ enum Offer {
     Scram(ClientFirst),
 }
 
-impl Sessions {
-    /// Begins the login of CONNECT.
-    pub(super) fn log_in(&mut self, slot: u32, connect: Connect) -> Result<(), Error> {
-        let method = connect.properties.auth_method.as_deref().map(method_named).transpose()?;
-        let offer = match (method, connect.password.filter(|password| !password.is_empty())) {
-            (Some(method), _) => Offer::of(method, connect.properties.auth_data)?,
-            (None, Some(password)) => Offer::Password(secret(password)),
-            (None, None) => Offer::Nothing,
-        };
-        let user_name = match &offer {
-            Offer::Scram(first) => first.user.clone(),
-            _ => connect.user_name.unwrap_or_default(),
-        };
-        let (name, user) = self.realm_and_user(slot, &user_name);
-        let refused = |words: String| Error::new(Reason::NOT_AUTHORIZED, words);
-        let realm = self.realm_named(&name);
-        let realm = realm.ok_or_else(|| refused(format!("there is no realm {:?} here", shorten(&name))))?;
-        let cx = &mut self.router.cx;
-        cx.clients.mqtt(slot).auth_method = method;
-        let (id, conn, state) = (cx.core.global_id(), cx.clients.at(slot), &cx.routes.realms[realm as usize]);
-        let claimed = Claimed { realm: shorten(&name).to_owned(), authid: shorten(user).to_owned() };
-        let joining = Joining { id, realm, ..Joining::default() };
-        conn.login = Some(LoggingIn::new(joining, None, claimed));
-        let Some(settings) = state.settings.as_ref().filter(|_| !state.needs_login) else {
-            return self.check_offer(slot, (realm, id), user, offer);
-        };
-        if method.is_some() {
-            return Err(Error::new(Reason::BAD_AUTHENTICATION_METHOD, format!("realm {name} has no users")));
+/// Begins the login of CONNECT.
+pub(super) fn log_in(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    connect: Connect,
+) -> Result<(), Error> {
+    let method = connect.properties.auth_method.as_deref().map(method_named).transpose()?;
+    let offer = match (method, connect.password.filter(|password| !password.is_empty())) {
+        (Some(method), _) => Offer::of(method, connect.properties.auth_data)?,
+        (None, Some(password)) => Offer::Password(secret(password)),
+        (None, None) => Offer::Nothing,
+    };
+    let user_name = match &offer {
+        Offer::Scram(first) => first.user.clone(),
+        _ => connect.user_name.unwrap_or_default(),
+    };
+    let (name, user) = realm_and_user(sessions, slot, &user_name);
+    let refused = |words: String| Error::new(Reason::NOT_AUTHORIZED, words);
+    let (realm, _) = sessions.find_realm(&name).map_err(|(_, words)| refused(words))?;
+    let cx = &mut sessions.router.cx;
+    cx.clients.mqtt(slot).auth_method = method;
+    let (id, conn, state) = (cx.core.global_id(), cx.clients.at(slot), &cx.routes.realms[realm as usize]);
+    let claimed = Claimed { realm: shorten(&name).to_owned(), authid: shorten(user).to_owned() };
+    let joining = Joining { id, realm, ..Joining::default() };
+    conn.login = Some(LoggingIn::new(joining, None, claimed));
+    let Some(settings) = state.settings.as_ref().filter(|_| !state.needs_login) else {
+        return check_offer(sessions, slot, (realm, id), user, offer);
+    };
+    if method.is_some() {
+        return Err(Error::new(Reason::BAD_AUTHENTICATION_METHOD, format!("realm {name} has no users")));
+    }
+    check_anonymous(settings, conn.origin.is_local()).map_err(|(_, words)| refused(words))?;
+    admit(sessions, slot, Admitted { user: None, authextra: Vec::new() });
+    Ok(())
+}
+
+/// The realm is that of the listener, of a user name `REALM/user`, of TLS, or of the configuration.
+fn realm_and_user<'n>(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    user_name: &'n str,
+) -> (String, &'n str) {
+    let conn = sessions.router.cx.clients.at(slot);
+    let server_name = conn.tls_identity().and_then(|tls| tls.server_name);
+    let fixed = &sessions.router.cx.clients.listener(slot).mqtt_realm;
+    let may_be =
+        |name: &str| if fixed.is_empty() { sessions.find_realm(name).is_ok() } else { name == fixed };
+    if let Some((realm, user)) = user_name.split_once('/').filter(|(realm, _)| may_be(realm)) {
+        return (realm.to_owned(), user);
+    }
+    let default = if fixed.is_empty() { &sessions.router.cx.clients.config.mqtt.realm } else { fixed };
+    (server_name.filter(|name| may_be(name)).unwrap_or_else(|| default.clone()), user_name)
+}
+
+fn check_offer(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    (realm, session): (u32, u64),
+    user: &str,
+    offer: Offer,
+) -> Result<(), Error> {
+    if user.len() > NAME_BYTES_MAX {
+        return Err(Error::new(
+            Reason::NOT_AUTHORIZED,
+            format!("a user name may have {NAME_BYTES_MAX} bytes"),
+        ));
+    }
+    let cx = &mut sessions.router.cx;
+    let (conn, realm) = (cx.clients.at(slot), &cx.routes.realms[realm as usize]);
+    let mut hello = Box::new(Hello {
+        realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
+        session,
+        authid: (!user.is_empty() && !matches!(offer, Offer::Bearer(_))).then(|| user.to_owned()),
+        authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
+        client: Client {
+            transport: transport_details(conn),
+            presence: conn.login.as_ref().map(|login| login.presence()),
+            ..client(conn.origin, conn.tls_identity())
+        },
+        admits_anonymous: admits_anonymous(realm, conn.origin),
+        ..Hello::default()
+    });
+    let step = match offer {
+        Offer::Nothing => {
+            hello.methods = vec![Method::Tls, Method::Trust, Method::Anonymous];
+            Step::Hello(hello)
         }
-        check_anonymous(settings, conn.origin.is_local()).map_err(|(_, words)| refused(words))?;
-        self.admit_mqtt(slot, Admitted { user: None, authextra: Vec::new() });
-        Ok(())
-    }
-
-    /// The realm is that of the listener, of a user name `REALM/user`, of TLS, or of the configuration.
-    fn realm_and_user<'n>(&mut self, slot: u32, user_name: &'n str) -> (String, &'n str) {
-        let conn = self.router.cx.clients.at(slot);
-        let server_name = conn.tls_identity().and_then(|tls| tls.server_name);
-        let fixed = &self.router.cx.clients.listener(slot).mqtt_realm;
-        let may_be =
-            |name: &str| if fixed.is_empty() { self.realm_named(name).is_some() } else { name == fixed };
-        if let Some((realm, user)) = user_name.split_once('/').filter(|(realm, _)| may_be(realm)) {
-            return (realm.to_owned(), user);
+        Offer::Password(text) | Offer::Bearer(text) => {
+            Step::Connect(hello, Password { text, unescaped: None })
         }
-        let default = if fixed.is_empty() { &self.router.cx.clients.config.mqtt.realm } else { fixed };
-        (server_name.filter(|name| may_be(name)).unwrap_or_else(|| default.clone()), user_name)
-    }
-
-    fn realm_named(&self, name: &str) -> Option<u32> {
-        let routes = &self.router.cx.routes;
-        let realm = routes.find(RealmId::of(name))?;
-        (*routes.realms[realm as usize].settings.as_ref()?.name == *name).then_some(realm)
-    }
-
-    fn check_offer(
-        &mut self,
-        slot: u32,
-        (realm, session): (u32, u64),
-        user: &str,
-        offer: Offer,
-    ) -> Result<(), Error> {
-        if user.len() > NAME_BYTES_MAX {
-            return Err(Error::new(
-                Reason::NOT_AUTHORIZED,
-                format!("a user name may have {NAME_BYTES_MAX} bytes"),
-            ));
+        Offer::Scram(first) => {
+            (hello.methods, hello.sasl) = (vec![Method::WampScram, Method::Scram], Some(Box::new(first)));
+            Step::Hello(hello)
         }
-        let cx = &mut self.router.cx;
-        let (conn, realm) = (cx.clients.at(slot), &cx.routes.realms[realm as usize]);
-        let mut hello = Box::new(Hello {
-            realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
-            session,
-            authid: (!user.is_empty() && !matches!(offer, Offer::Bearer(_))).then(|| user.to_owned()),
-            authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
-            client: Client {
-                transport: transport_details(conn),
-                presence: conn.login.as_ref().map(|login| login.presence()),
-                ..client(conn.origin, conn.tls_identity())
-            },
-            admits_anonymous: admits_anonymous(realm, conn.origin),
-            ..Hello::default()
-        });
-        let step = match offer {
-            Offer::Nothing => {
-                hello.methods = vec![Method::Tls, Method::Trust, Method::Anonymous];
-                Step::Hello(hello)
-            }
-            Offer::Password(text) | Offer::Bearer(text) => {
-                Step::Connect(hello, Password { text, unescaped: None })
-            }
-            Offer::Scram(first) => {
-                (hello.methods, hello.sasl) = (vec![Method::WampScram, Method::Scram], Some(Box::new(first)));
-                Step::Hello(hello)
-            }
-        };
-        self.request_login(slot, step);
-        Ok(())
-    }
+    };
+    sessions.request_login(slot, step);
+    Ok(())
+}
 
-    /// Handles AUTH. Other packets wait while the router checks it.
-    pub(super) fn auth(&mut self, slot: u32, Notice { reason, properties }: Notice) -> Result<(), Error> {
-        let mqtt = self.router.cx.clients.mqtt(slot);
-        let method = mqtt.auth_method.filter(|own| properties.auth_method.as_deref() == Some(own.name()));
-        let method = method.ok_or_else(|| Error::protocol("AUTH must name the method that CONNECT had"))?;
-        match (reason, mqtt.greeting.as_mut().map(|greeting| greeting.challenge.take())) {
-            (Reason::CONTINUE_AUTHENTICATION, Some(Some(challenge))) => {
-                let signature = secret(properties.auth_data.unwrap_or_default());
-                self.request_login(
-                    slot,
-                    Step::Authenticate(challenge, Proof { signature, ..Proof::default() }),
-                );
-            }
-            (Reason::REAUTHENTICATE, None) => {
-                mqtt.greeting.insert(Box::default()).answer.auth_method = properties.auth_method;
-                let offer = Offer::of(method, properties.auth_data)?;
-                let user = match &offer {
-                    Offer::Scram(first) => self.realm_and_user(slot, &first.user).1.to_owned(),
-                    _ => String::new(),
-                };
-                let session = self.router.cx.clients.session(slot);
-                let session = (session.realm, session.id);
-                self.check_offer(slot, session, &user, offer)?;
-            }
-            _ => {
-                return Err(Error::protocol(
-                    "this AUTH neither answers a challenge nor begins a new exchange",
-                ));
-            }
+/// Handles AUTH. Other packets wait while the router checks it.
+pub(super) fn handle_auth(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    Notice { reason, properties }: Notice,
+) -> Result<(), Error> {
+    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let method = mqtt.auth_method.filter(|own| properties.auth_method.as_deref() == Some(own.name()));
+    let method = method.ok_or_else(|| Error::protocol("AUTH must name the method that CONNECT had"))?;
+    match (reason, mqtt.greeting.as_mut().map(|greeting| greeting.challenge.take())) {
+        (Reason::CONTINUE_AUTHENTICATION, Some(Some(challenge))) => {
+            let signature = secret(properties.auth_data.unwrap_or_default());
+            sessions
+                .request_login(slot, Step::Authenticate(challenge, Proof { signature, ..Proof::default() }));
         }
-        self.hold_mqtt(slot);
-        Ok(())
-    }
-
-    /// Handles an answer of [`auth`], unless the connection has ended.
-    pub(crate) fn take_mqtt_login(&mut self, slot: u32, outcome: Outcome) {
-        let cx = &mut self.router.cx;
-        let mqtt = cx.clients.mqtt(slot);
-        let Some(greeting) = &mut mqtt.greeting else { return };
-        let is_scram = mqtt.auth_method == Some(AuthMethod::Scram);
-        match outcome {
-            Outcome::Challenge { extra, challenge } if is_scram => {
-                greeting.challenge = Some(challenge);
-                let properties = Properties {
-                    auth_method: greeting.answer.auth_method.clone(),
-                    auth_data: sasl_data(extra.as_dict().unwrap_or_default()),
-                    ..Properties::default()
-                };
-                self.send_auth(slot, Notice { reason: Reason::CONTINUE_AUTHENTICATION, properties });
-            }
-            Outcome::Ask { question, challenge } => self.ask(slot, *question, Some(challenge)),
-            Outcome::Welcome(admitted) => {
-                cx.core.metrics.count(Counter::LoginsAccepted);
-                greeting.answer.auth_data = sasl_data(&admitted.authextra).filter(|_| is_scram);
-                self.admit_mqtt(slot, *admitted);
-            }
-            Outcome::Refused(refusal) => self.refuse_login(slot, refusal),
-            Outcome::Challenge { .. } | Outcome::Renewed { .. } => self.refuse_login(slot, Refusal::NoMethod),
+        (Reason::REAUTHENTICATE, None) => {
+            mqtt.greeting.insert(Box::default()).answer.auth_method = properties.auth_method;
+            let offer = Offer::of(method, properties.auth_data)?;
+            let user = match &offer {
+                Offer::Scram(first) => realm_and_user(sessions, slot, &first.user).1.to_owned(),
+                _ => String::new(),
+            };
+            let session = sessions.router.cx.clients.session(slot);
+            let session = (session.realm, session.id);
+            check_offer(sessions, slot, session, &user, offer)?;
+        }
+        _ => {
+            return Err(Error::protocol("this AUTH neither answers a challenge nor begins a new exchange"));
         }
     }
+    input::hold(&mut sessions.router.cx, slot);
+    Ok(())
+}
 
-    fn admit_mqtt(&mut self, slot: u32, Admitted { user, .. }: Admitted) {
-        let clients = &mut self.router.cx.clients;
-        if let Some(login) = clients.at(slot).login.take() {
-            let user = user.map(|user| Rc::new(Identity::of_user(user)));
-            let joining = Joining { user, ..login.joining };
-            if self.is_barred(slot, &joining) {
-                return self.refuse_login(slot, Refusal::Failed);
-            }
-            return self.join_mqtt(slot, &joining);
+/// Handles an answer of [`auth`], unless the connection has ended.
+pub(crate) fn take_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outcome: Outcome) {
+    let cx = &mut sessions.router.cx;
+    let mqtt = cx.clients.mqtt(slot);
+    let Some(greeting) = &mut mqtt.greeting else { return };
+    let is_scram = mqtt.auth_method == Some(AuthMethod::Scram);
+    match outcome {
+        Outcome::Challenge { extra, challenge } if is_scram => {
+            greeting.challenge = Some(challenge);
+            let properties = Properties {
+                auth_method: greeting.answer.auth_method.clone(),
+                auth_data: sasl_data(extra.as_dict().unwrap_or_default()),
+                ..Properties::default()
+            };
+            send_auth(sessions, slot, Notice { reason: Reason::CONTINUE_AUTHENTICATION, properties });
         }
-        let Some(user) = user.filter(|user| *user.authid == *clients.session(slot).identity.authid) else {
-            return self.end_mqtt(slot, Reason::NOT_AUTHORIZED, "a connection cannot change its user");
-        };
-        let properties = clients.mqtt(slot).greeting.take().unwrap_or_default().answer;
-        self.renew_user(slot, user);
-        self.send_auth(slot, Notice { reason: Reason::SUCCESS, properties });
+        Outcome::Ask { question, challenge } => questions::ask(sessions, slot, *question, Some(challenge)),
+        Outcome::Welcome(admitted) => {
+            cx.core.metrics.count(Counter::LoginsAccepted);
+            greeting.answer.auth_data = sasl_data(&admitted.authextra).filter(|_| is_scram);
+            admit(sessions, slot, *admitted);
+        }
+        Outcome::Refused(refusal) => sessions.refuse_login(slot, refusal),
+        Outcome::Challenge { .. } | Outcome::Renewed { .. } => sessions.refuse_login(slot, Refusal::NoMethod),
     }
+}
 
-    fn send_auth(&mut self, slot: u32, notice: Notice) {
-        if self.router.cx.clients.send_packet(&mut self.router.cx.core, slot, &Packet::Auth(notice)) {
-            self.release_mqtt(slot);
-        } else {
-            self.end_mqtt(slot, Reason::PACKET_TOO_LARGE, "AUTH exceeds the client's maximum packet size");
+fn admit(sessions: &mut Sessions<impl WithMqtt>, slot: u32, Admitted { user, .. }: Admitted) {
+    let clients = &mut sessions.router.cx.clients;
+    if let Some(login) = clients.at(slot).login.take() {
+        let user = user.map(|user| Rc::new(Identity::of_user(user)));
+        let joining = Joining { user, ..login.joining };
+        if revoking::is_barred(sessions, slot, &joining) {
+            return sessions.refuse_login(slot, Refusal::Failed);
         }
+        return connect::join(sessions, slot, &joining);
     }
+    let Some(user) = user.filter(|user| *user.authid == *clients.session(slot).identity.authid) else {
+        return ending::close(sessions, slot, Reason::NOT_AUTHORIZED, "a connection cannot change its user");
+    };
+    let properties = clients.mqtt(slot).greeting.take().unwrap_or_default().answer;
+    users::renew_user(sessions, slot, user);
+    send_auth(sessions, slot, Notice { reason: Reason::SUCCESS, properties });
+}
 
-    pub(crate) fn refuse_mqtt_login(&mut self, slot: u32, refusal: Refusal, words: &str) {
-        let mqtt = self.router.cx.clients.mqtt(slot);
-        // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
-        if refusal == Refusal::Busy && mqtt.stage == Stage::Login {
-            self.router.cx.clients.refused(&self.router.cx.core, slot, &words);
-            return self.hang_up(slot, LATER_CODE);
-        }
-        let (reason, words) = match refusal {
-            Refusal::Limited => (Reason::CONNECTION_RATE_EXCEEDED, words),
-            Refusal::Busy | Refusal::Undecided => (Reason::SERVER_BUSY, words),
-            _ if mqtt.stage == Stage::Connected => (Reason::NOT_AUTHORIZED, words),
-            Refusal::Failed | Refusal::Disallowed(_) => (Reason::BAD_USER_NAME_OR_PASSWORD, words),
-            Refusal::NoMethod if mqtt.auth_method.is_some() => (Reason::BAD_AUTHENTICATION_METHOD, words),
-            Refusal::NoMethod if mqtt.greeting.as_ref().is_some_and(|greeting| greeting.has_password) => {
-                (Reason::NOT_AUTHORIZED, "the realm takes no passwords: its authmethods lack password")
-            }
-            Refusal::NoMethod => {
-                (Reason::NOT_AUTHORIZED, "the realm needs a password, a token or a certificate")
-            }
-            Refusal::NoRole | Refusal::Closed => (Reason::NOT_AUTHORIZED, words),
-        };
-        let cause = if let Refusal::Disallowed(ban) = refusal { &ban.to_string() } else { words };
-        self.end_with(slot, Notice::new(reason, words), cause);
+fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) {
+    if sessions.router.cx.clients.send_packet(&mut sessions.router.cx.core, slot, &Packet::Auth(notice)) {
+        input::release(&mut sessions.router.cx, slot);
+    } else {
+        ending::close(
+            sessions,
+            slot,
+            Reason::PACKET_TOO_LARGE,
+            "AUTH exceeds the client's maximum packet size",
+        );
     }
+}
+
+pub(super) fn refuse_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, refusal: Refusal, words: &str) {
+    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
+    if refusal == Refusal::Busy && mqtt.stage == Stage::Login {
+        sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &words);
+        return sessions.hang_up(slot, LATER_CODE);
+    }
+    let (reason, words) = match refusal {
+        Refusal::Limited => (Reason::CONNECTION_RATE_EXCEEDED, words),
+        Refusal::Busy | Refusal::Undecided => (Reason::SERVER_BUSY, words),
+        _ if mqtt.stage == Stage::Connected => (Reason::NOT_AUTHORIZED, words),
+        Refusal::Failed | Refusal::Disallowed(_) => (Reason::BAD_USER_NAME_OR_PASSWORD, words),
+        Refusal::NoMethod if mqtt.auth_method.is_some() => (Reason::BAD_AUTHENTICATION_METHOD, words),
+        Refusal::NoMethod if mqtt.greeting.as_ref().is_some_and(|greeting| greeting.has_password) => {
+            (Reason::NOT_AUTHORIZED, "the realm takes no passwords: its authmethods lack password")
+        }
+        Refusal::NoMethod => (Reason::NOT_AUTHORIZED, "the realm needs a password, a token or a certificate"),
+        Refusal::NoRole | Refusal::Closed => (Reason::NOT_AUTHORIZED, words),
+    };
+    let cause = if let Refusal::Disallowed(ban) = refusal { &ban.to_string() } else { words };
+    ending::end_with(sessions, slot, Notice::new(reason, words), cause);
 }
 
 impl Offer {

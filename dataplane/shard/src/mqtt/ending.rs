@@ -1,114 +1,152 @@
 //! The end of a connection, by the client or by the router.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
-use crate::wamp::Sessions;
-use crate::wamp::login::SHUTTING_DOWN;
+use crate::mqtt::persistent::attach;
+use crate::mqtt::{WithMqtt, authenticating, connect, outranked, takeover, wills};
+use crate::service::Sessions;
+use crate::service::frontends::End;
+use crate::service::joining::SHUTTING_DOWN;
 use base::uri::wamp;
 use codec::mqtt::{Connack, Error, Notice, Packet, Reason};
+use router::context::Context;
 use router::sessions::Claimed;
 
-impl Sessions {
-    /// Tells the client why its connection ends, as far as its version allows, and closes it.
-    pub(crate) fn end_mqtt(&mut self, slot: u32, reason: Reason, words: &str) {
-        self.end_with(slot, Notice::new(reason, words), words);
-    }
+/// Tells the client why its connection ends, as far as its version allows, and closes it.
+pub(super) fn close(sessions: &mut Sessions<impl WithMqtt>, slot: u32, reason: Reason, words: &str) {
+    end_with(sessions, slot, Notice::new(reason, words), words);
+}
 
-    /// Ends a connection of a node that shuts down, and names another server if there is one.
-    pub(crate) fn redirect_mqtt(&mut self, slot: u32) {
-        let mut notice = Notice::new(Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN);
-        let server = &self.router.cx.clients.config.mqtt.redirect;
-        if !server.is_empty() {
-            notice.reason = Reason::USE_ANOTHER_SERVER;
-            notice.properties.server_reference = Some(server.clone());
-        }
-        self.end_with(slot, notice, SHUTTING_DOWN);
+/// Ends a connection of a node that shuts down, and names another server if there is one.
+pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+    let mut notice = Notice::new(Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN);
+    let server = &sessions.router.cx.clients.config.mqtt.redirect;
+    if !server.is_empty() {
+        notice.reason = Reason::USE_ANOTHER_SERVER;
+        notice.properties.server_reference = Some(server.clone());
     }
+    end_with(sessions, slot, notice, SHUTTING_DOWN);
+}
 
-    /// `cause` is for the operator.
-    pub(super) fn end_with(&mut self, slot: u32, notice: Notice, cause: &str) {
-        if self.router.cx.clients.mqtt(slot).stage != Stage::Ended {
-            self.queue_farewell(slot, notice, cause);
-            self.hang_up(slot, 1000);
-        }
+/// `cause` is for the operator.
+pub(super) fn end_with(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice, cause: &str) {
+    if sessions.router.cx.clients.mqtt(slot).stage != Stage::Ended {
+        queue_farewell(sessions, slot, notice, cause);
+        sessions.hang_up(slot, 1000);
     }
+}
 
-    /// Ends the session, if any, and queues the last packet.
-    pub(crate) fn queue_farewell(&mut self, slot: u32, notice: Notice, cause: &str) {
-        let cx = &mut self.router.cx;
-        let mqtt = cx.clients.mqtt(slot);
-        let (stage, version) = (mqtt.stage, mqtt.version);
-        match stage {
-            Stage::Connect | Stage::Login => cx.clients.refused(&cx.core, slot, &cause),
-            Stage::Claim | Stage::Attach => {
-                let claimed = self.claimed_by_session(slot).unwrap_or_default();
-                self.router.cx.clients.refused_as(&self.router.cx.core, slot, claimed, &cause);
-            }
-            Stage::Connected => cx.clients.log_end(&cx.core, slot, notice.reason, cause),
-            Stage::Ended => {}
+/// Ends the session, if any, and queues the last packet.
+fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice, cause: &str) {
+    let cx = &mut sessions.router.cx;
+    let mqtt = cx.clients.mqtt(slot);
+    let (stage, version) = (mqtt.stage, mqtt.version);
+    match stage {
+        Stage::Connect | Stage::Login => cx.clients.refused(&cx.core, slot, &cause),
+        Stage::Claim | Stage::Attach => {
+            let claimed = claimed_by_session(&mut sessions.router.cx, slot).unwrap_or_default();
+            sessions.router.cx.clients.refused_as(&sessions.router.cx.core, slot, claimed, &cause);
         }
-        self.end_session(slot);
-        let packet = match stage {
-            Stage::Login | Stage::Claim | Stage::Attach => match refusal(notice, version.is_v5()) {
-                Some(connack) => Packet::Connack(connack),
-                None => return,
-            },
-            Stage::Connected if version.is_v5() => Packet::Disconnect(notice),
-            Stage::Connect | Stage::Connected | Stage::Ended => return,
-        };
-        self.router.cx.clients.send_packet(&mut self.router.cx.core, slot, &packet);
+        Stage::Connected => cx.clients.log_end(&cx.core, slot, notice.reason, cause),
+        Stage::Ended => {}
     }
+    sessions.end_session(slot);
+    let packet = match stage {
+        Stage::Login | Stage::Claim | Stage::Attach => match refusal(notice, version.is_v5()) {
+            Some(connack) => Packet::Connack(connack),
+            None => return,
+        },
+        Stage::Connected if version.is_v5() => Packet::Disconnect(notice),
+        Stage::Connect | Stage::Connected | Stage::Ended => return,
+    };
+    sessions.router.cx.clients.send_packet(&mut sessions.router.cx.core, slot, &packet);
+}
 
-    fn claimed_by_session(&mut self, slot: u32) -> Option<Claimed> {
-        let cx = &mut self.router.cx;
-        let realm = &cx.routes.realms[cx.clients.at(slot).session.as_ref()?.realm as usize];
-        Some(Claimed { realm: realm.settings.as_ref()?.name.to_string(), authid: self.mqtt_user(slot) })
+fn claimed_by_session(cx: &mut Context<Conns>, slot: u32) -> Option<Claimed> {
+    let realm = &cx.routes.realms[cx.clients.at(slot).session.as_ref()?.realm as usize];
+    Some(Claimed { realm: realm.settings.as_ref()?.name.to_string(), authid: connect::user_of(cx, slot) })
+}
+
+/// Handles the client's DISCONNECT (MQTT 5, 3.14).
+pub(super) fn handle_disconnect(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    notice: &Notice,
+) -> Result<(), Error> {
+    let expiry_max_s = connect::session_expiry_max_s(&sessions.router.cx);
+    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    match notice.properties.session_expiry {
+        Some(1..) if mqtt.session_expiry_s == 0 && expiry_max_s > 0 => {
+            return Err(Error::protocol("DISCONNECT may set a session expiry only if CONNECT had one"));
+        }
+        Some(seconds) => mqtt.session_expiry_s = seconds.min(expiry_max_s),
+        None => {}
     }
-
-    /// Handles the client's DISCONNECT (MQTT 5, 3.14).
-    pub(super) fn disconnect(&mut self, slot: u32, notice: &Notice) -> Result<(), Error> {
-        let expiry_max_s = self.session_expiry_max_s();
-        let mqtt = self.router.cx.clients.mqtt(slot);
-        match notice.properties.session_expiry {
-            Some(1..) if mqtt.session_expiry_s == 0 && expiry_max_s > 0 => {
-                return Err(Error::protocol("DISCONNECT may set a session expiry only if CONNECT had one"));
-            }
-            Some(seconds) => mqtt.session_expiry_s = seconds.min(expiry_max_s),
-            None => {}
-        }
-        if notice.reason == Reason::SUCCESS {
-            mqtt.will = None;
-        }
-        self.hang_up(slot, 1000);
-        Ok(())
+    if notice.reason == Reason::SUCCESS {
+        mqtt.will = None;
     }
+    sessions.hang_up(slot, 1000);
+    Ok(())
+}
 
-    /// The first step of every end of a connection.
-    pub(crate) fn end_mqtt_session(&mut self, slot: u32) {
-        let clients = &mut self.router.cx.clients;
-        let mqtt = clients.mqtt(slot);
-        let stage = std::mem::replace(&mut mqtt.stage, Stage::Ended);
-        if stage == Stage::Ended {
-            return;
+/// The first step of every end of a connection.
+pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+    let clients = &mut sessions.router.cx.clients;
+    let mqtt = clients.mqtt(slot);
+    let stage = std::mem::replace(&mut mqtt.stage, Stage::Ended);
+    if stage == Stage::Ended {
+        return;
+    }
+    mqtt.input = None;
+    let round = mqtt.greeting.take().map_or(0, |greeting| greeting.round);
+    if stage != Stage::Connected {
+        mqtt.will = None;
+    }
+    // Closing a socket with unread input would discard the last packet.
+    clients.wake_input(slot);
+    if clients.has_session(slot) {
+        takeover::give_up_title(sessions, slot, round);
+        outranked::begin_last_words(sessions, slot);
+        hand_over(sessions, slot);
+        outranked::end_last_words(&mut sessions.router, slot);
+        sessions.router.cx.clients.end_flow(&mut sessions.router.cx.core, slot);
+    }
+}
+
+/// Ends a connection for a reason of the session service.
+pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: u32, end: End<'_>) {
+    match end {
+        End::Abort { reason, message, cause } => {
+            queue_farewell(sessions, slot, Notice::new(reason_of(reason), message), cause);
         }
-        mqtt.input = None;
-        let round = mqtt.greeting.take().map_or(0, |greeting| greeting.round);
-        if stage != Stage::Connected {
-            mqtt.will = None;
+        End::Leave { reason, message } => {
+            close(sessions, slot, reason_of(reason), if message.is_empty() { reason } else { message });
         }
-        // Closing a socket with unread input would discard the last packet.
-        clients.wake_input(slot);
-        if clients.has_session(slot) {
-            self.give_up_title(slot, round);
-            self.begin_last_words(slot);
-            self.mqtt_leaving(slot);
-            self.end_last_words(slot);
-            self.router.cx.clients.end_flow(&mut self.router.cx.core, slot);
+        End::LoginRefused { refusal, message, .. } => {
+            authenticating::refuse_login(sessions, slot, refusal, message)
+        }
+        End::Expired(message) => close(sessions, slot, Reason::MAXIMUM_CONNECT_TIME, message),
+        End::Revoked(message) => close(sessions, slot, Reason::NOT_AUTHORIZED, message),
+        End::Slow(message) => {
+            let cx = &mut sessions.router.cx;
+            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);
+            close(sessions, slot, Reason::QUOTA_EXCEEDED, message);
         }
     }
 }
 
-/// The reason code for the URI with which a WAMP session would end.
-pub(crate) fn reason_of(uri: &str) -> Reason {
+/// Runs once at the end of a connection, while its session still exists.
+fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+    let sent = sessions.router.cx.clients.sent_tokens(slot);
+    sessions.router.broker.hand_on(&mut sessions.router.cx, slot, &sent);
+    attach::detach_session(sessions, slot);
+    if let Some(will) = sessions.router.cx.clients.mqtt(slot).will.take() {
+        wills::publish_will(sessions, slot, &will);
+    }
+}
+
+/// The reason code for an error URI of the router.
+fn reason_of(uri: &str) -> Reason {
     match uri {
         wamp::PROTOCOL_VIOLATION => Reason::PROTOCOL_ERROR,
         wamp::UNAVAILABLE => Reason::QUOTA_EXCEEDED,

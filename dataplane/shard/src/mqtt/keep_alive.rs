@@ -2,81 +2,82 @@
 //!
 //! Only input counts: the kernel takes output for a dead peer too. A client that is not read is not silent.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
 use crate::conn::vitals::{EXAMINE_NS, Vitals};
+use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
-use crate::wamp::Sessions;
+use crate::service::Sessions;
 use codec::mqtt::Reason;
 use identity::ConnId;
 use model::metrics::Counter;
+use router::context::Context;
 use router::core::timers::{TICK, Tick, ticks};
 use std::time::Duration;
 
-impl Sessions {
-    /// Handles the timer of a connection with a session.
-    pub(crate) fn check_mqtt(&mut self, id: ConnId) {
-        self.end_late_round(id.slot);
-        let clients = &mut self.router.cx.clients;
-        if clients.mqtt(id.slot).stage == Stage::Ended {
-            let deadline = clients.at(id.slot).deadline;
-            return clients.schedule(id.slot, deadline);
-        }
-        let left = self.silence_left(id.slot);
-        let cx = &mut self.router.cx;
-        // Clients without a keep-alive are watched like those of WAMP.
-        let Some(left) = left else { return cx.clients.check_idle(&mut cx.core, id) };
-        if left == 0 {
-            cx.core.budget.spend(EXAMINE_NS);
-            cx.clients.outputs.push_back(Output::Examine(id));
-        }
-        cx.clients.at(id.slot).scheduled = Tick::MAX;
-        cx.clients.set_deadline(&cx.core, id.slot, TICK * left);
+/// Handles the timer of a connection with a session.
+pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
+    takeover::end_late_round(sessions, id.slot);
+    let clients = &mut sessions.router.cx.clients;
+    if clients.mqtt(id.slot).stage == Stage::Ended {
+        let deadline = clients.at(id.slot).deadline;
+        return clients.schedule(id.slot, deadline);
     }
+    let left = silence_left(&mut sessions.router.cx, id.slot);
+    let cx = &mut sessions.router.cx;
+    // Clients without a keep-alive are watched like those of WAMP.
+    let Some(left) = left else { return cx.clients.check_idle(&mut cx.core, id) };
+    if left == 0 {
+        cx.core.budget.spend(EXAMINE_NS);
+        cx.clients.outputs.push_back(Output::Examine(id));
+    }
+    cx.clients.at(id.slot).scheduled = Tick::MAX;
+    cx.clients.set_deadline(&cx.core, id.slot, TICK * left);
+}
 
-    /// Takes what the kernel knows of a connection with a session.
-    pub(crate) fn mqtt_examined(&mut self, id: ConnId, vitals: Vitals) {
-        if self.end_if_heard_out(id.slot, vitals) {
-            return;
-        }
-        let cx = &mut self.router.cx;
-        if cx.clients.mqtt(id.slot).keep_alive_s > 0 {
-            self.end_if_silent(id.slot, vitals);
-        } else if cx.clients.is_dead(&mut cx.core, id, vitals) {
-            let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
-            cx.clients.log_end(&cx.core, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
-            self.forget(id.slot);
-        }
+/// Takes what the kernel knows of a connection with a session.
+pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vitals: Vitals) {
+    if outranked::end_if_heard_out(sessions, id.slot, vitals) {
+        return;
     }
+    let cx = &mut sessions.router.cx;
+    if cx.clients.mqtt(id.slot).keep_alive_s > 0 {
+        end_if_silent(sessions, id.slot, vitals);
+    } else if cx.clients.is_dead(&mut cx.core, id, vitals) {
+        let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
+        cx.clients.log_end(&cx.core, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
+        sessions.forget(id.slot);
+    }
+}
 
-    /// Ends a connection whose time is over, unless the kernel has input of it.
-    fn end_if_silent(&mut self, slot: u32, vitals: Vitals) {
-        if vitals.unread {
-            self.router.cx.clients.at(slot).last_heard = self.router.cx.core.tick;
-        } else if self.silence_left(slot) == Some(0) {
-            let cx = &mut self.router.cx;
-            cx.core.metrics.count(Counter::PingTimeouts);
-            let seconds = cx.clients.mqtt(slot).keep_alive_s;
-            let words = format!("nothing arrived for one and a half times the keep-alive of {seconds} s");
-            self.end_mqtt(slot, Reason::KEEP_ALIVE_TIMEOUT, &words);
-        }
+/// Ends a connection whose time is over, unless the kernel has input of it.
+fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) {
+    if vitals.unread {
+        sessions.router.cx.clients.at(slot).last_heard = sessions.router.cx.core.tick;
+    } else if silence_left(&mut sessions.router.cx, slot) == Some(0) {
+        let cx = &mut sessions.router.cx;
+        cx.core.metrics.count(Counter::PingTimeouts);
+        let seconds = cx.clients.mqtt(slot).keep_alive_s;
+        let words = format!("nothing arrived for one and a half times the keep-alive of {seconds} s");
+        ending::close(sessions, slot, Reason::KEEP_ALIVE_TIMEOUT, &words);
     }
+}
 
-    pub(super) fn begin_keep_alive(&mut self, slot: u32) {
-        self.router.cx.clients.at(slot).last_heard = self.router.cx.core.tick;
-        if let Some(left) = self.silence_left(slot) {
-            self.router.cx.clients.set_deadline(&self.router.cx.core, slot, TICK * left);
-        }
+pub(super) fn begin_keep_alive(cx: &mut Context<Conns>, slot: u32) {
+    cx.clients.at(slot).last_heard = cx.core.tick;
+    if let Some(left) = silence_left(cx, slot) {
+        cx.clients.set_deadline(&cx.core, slot, TICK * left);
     }
+}
 
-    /// How much longer the client may stay silent; `None` without a keep-alive.
-    fn silence_left(&mut self, slot: u32) -> Option<Tick> {
-        let (tick, conn) = (self.router.cx.core.tick, self.router.cx.clients.at(slot));
-        let mqtt = conn.mqtt.as_ref().filter(|mqtt| mqtt.keep_alive_s > 0)?;
-        if conn.paused || mqtt.stage != Stage::Connected {
-            conn.last_heard = tick;
-        }
-        // The last input may have come at the end of its tick.
-        let patience = ticks(Duration::from_secs(mqtt.keep_alive_s.into()) * 3 / 2) + 1;
-        Some((conn.last_heard + patience).saturating_sub(tick))
+/// How much longer the client may stay silent; `None` without a keep-alive.
+fn silence_left(cx: &mut Context<Conns>, slot: u32) -> Option<Tick> {
+    let (tick, conn) = (cx.core.tick, cx.clients.at(slot));
+    let mqtt = conn.mqtt.as_ref().filter(|mqtt| mqtt.keep_alive_s > 0)?;
+    if conn.paused || mqtt.stage != Stage::Connected {
+        conn.last_heard = tick;
     }
+    // The last input may have come at the end of its tick.
+    let patience = ticks(Duration::from_secs(mqtt.keep_alive_s.into()) * 3 / 2) + 1;
+    Some((conn.last_heard + patience).saturating_sub(tick))
 }

@@ -7,51 +7,51 @@
 //! ```
 //! Invariant: packets are handled in their order; while one waits for something, all behind it wait too.
 
-mod authenticating;
+pub(crate) mod authenticating;
 mod client_ids;
 mod connect;
 pub(crate) mod ending;
-mod head_starts;
-mod input;
-mod keep_alive;
-mod last_words;
-mod lasting;
+pub(crate) mod input;
+pub(crate) mod keep_alive;
+mod outranked;
+pub(crate) mod persistent;
 mod publish;
 mod reading;
 mod requests;
-mod screening;
+pub(crate) mod screening;
 mod subscribe;
-mod takeover;
-mod traffic;
+pub(crate) mod takeover;
+pub(crate) mod traffic;
+mod will_barriers;
 mod wills;
 
 use crate::conn::mqtt::Input;
 use crate::mqtt::client_ids::ClientIds;
-use crate::mqtt::last_words::LastWords;
+use crate::mqtt::outranked::LastWords;
 use crate::mqtt::takeover::Takeovers;
-use crate::wamp::Sessions;
+use crate::service::frontends::Frontends;
 
 /// The state that the MQTT sessions of a shard share.
 #[derive(Debug, Default)]
 pub(crate) struct Mqtt {
     /// `None` while a PUBLISH is being handled.
     scratch: Option<Box<publish::Scratch>>,
-    lasting: lasting::Lasting,
-    pub client_ids: ClientIds,
+    lasting: persistent::Lasting,
+    client_ids: ClientIds,
     takeovers: Takeovers,
     last_words: LastWords,
     /// Lent to a TCP connection for one read; it stays there if the read ends within a packet.
     spare_input: Option<Box<Input>>,
 }
 
-impl Sessions {
-    /// Runs once at the end of a connection, while its session still exists.
-    fn mqtt_leaving(&mut self, slot: u32) {
-        let sent = self.router.cx.clients.sent_tokens(slot);
-        self.router.broker.hand_on(&mut self.router.cx, slot, &sent);
-        self.detach_session(slot);
-        if let Some(will) = self.router.cx.clients.mqtt(slot).will.take() {
-            self.publish_will(slot, &will);
-        }
+/// Front ends among which one is that of MQTT.
+pub(crate) trait WithMqtt: Frontends {
+    fn mqtt(&mut self) -> &mut Mqtt;
+}
+
+impl Mqtt {
+    /// Number of connections that hold a client id.
+    pub fn connections(&self) -> usize {
+        self.client_ids.len()
     }
 }

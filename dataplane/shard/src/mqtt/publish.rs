@@ -3,17 +3,21 @@
 //! A message with QoS 2 is published when it arrives, and its id is kept until PUBREL (MQTT 5, 4.3.3).
 //! Invariant: clients get from a run what they would get if its messages were handled one by one.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::window::{first_ack, puback};
+use crate::mqtt::persistent::queue;
 use crate::mqtt::reading::{Parts, Received};
-use crate::mqtt::screening::{Passage, Screened, Turn};
-use crate::wamp::Sessions;
+use crate::mqtt::screening::{self, Passage, Screened, Turn};
+use crate::mqtt::{WithMqtt, input, requests};
+use crate::service::Sessions;
 use arrayvec::ArrayVec;
 use base::ids::{Match, RouteKind};
 use codec::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
 use codec::wamp::BURST_MAX;
 use model::metrics::Counter;
+use router::Router;
 use router::broker::publish::Publish as Publication;
-use router::context::Request;
+use router::context::{Context, Request};
 use router::core::text::shorten;
 use router::rights::forbidden;
 use router::values::Published;
@@ -40,285 +44,304 @@ struct Target<'a> {
     disclose: bool,
 }
 
-impl Sessions {
-    /// Handles a PUBLISH, and takes from `rest` those that form a run with it.
-    ///
-    /// # Errors
-    /// The connection must end.
-    pub(super) fn handle_message(
-        &mut self,
-        slot: u32,
-        frame: Frame<'_>,
-        rest: &mut &[u8],
-        turn: Turn,
-    ) -> Result<(), Error> {
-        let cx = &mut self.router.cx;
-        let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
-        let alias_max = cx.clients.config.mqtt.topic_aliases_max;
-        let client = cx.clients.mqtt(slot);
-        client.flow.published = cx.core.tick;
-        let publish = Publish::read(frame, client.version)?;
-        let mut scratch = self.mqtt.scratch.take().unwrap_or_default();
-        let mut received =
-            Received::read((&cx.core, alias_max), &mut client.flow, (frame, &publish), &mut scratch.parts)?;
-        cx.core.metrics.add(RECEIVED[publish.qos as usize], matches!(turn, Turn::First).into());
-        if publish.qos != Qos::Zero {
-            received.message.delivery.source = Source::new(cx.core.config.epoch.0, feeder);
-        }
-        if publish.qos == Qos::Zero || client.flow.owes_nothing() || self.is_new(slot, &publish)? {
-            let routed = match received.is_request {
-                true => self.route_request(slot, &received, turn, &mut scratch.uri).map(|()| 0),
-                false => self.route_message(slot, &received, rest, turn, &mut scratch.uri),
-            };
-            match routed {
-                Ok(used) => *rest = &rest[used..],
-                Err(error) => self.refuse_packet(slot, &publish, received.message.topic, error)?,
+/// Handles a PUBLISH, and takes from `rest` those that form a run with it.
+///
+/// # Errors
+/// The connection must end.
+pub(super) fn handle_message(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    frame: Frame<'_>,
+    rest: &mut &[u8],
+    turn: Turn,
+) -> Result<(), Error> {
+    let cx = &mut sessions.router.cx;
+    let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+    let alias_max = cx.clients.config.mqtt.topic_aliases_max;
+    let client = cx.clients.mqtt(slot);
+    client.flow.published = cx.core.tick;
+    let publish = Publish::read(frame, client.version)?;
+    let mut scratch = sessions.frontends.mqtt().scratch.take().unwrap_or_default();
+    let mut received =
+        Received::read((&cx.core, alias_max), &mut client.flow, (frame, &publish), &mut scratch.parts)?;
+    cx.core.metrics.add(RECEIVED[publish.qos as usize], matches!(turn, Turn::First).into());
+    if publish.qos != Qos::Zero {
+        received.message.delivery.source = Source::new(cx.core.config.epoch.0, feeder);
+    }
+    if publish.qos == Qos::Zero
+        || client.flow.owes_nothing()
+        || is_new(&mut sessions.router.cx, slot, &publish)?
+    {
+        let routed = match received.is_request {
+            true => requests::route_request(sessions, slot, &received, turn, &mut scratch.uri).map(|()| 0),
+            false => route_message(sessions, slot, &received, rest, turn, &mut scratch.uri),
+        };
+        match routed {
+            Ok(used) => *rest = &rest[used..],
+            Err(error) => {
+                refuse_packet(&mut sessions.router.cx, slot, &publish, received.message.topic, error)?
             }
         }
-        self.mqtt.scratch = Some(scratch);
-        Ok(())
     }
+    sessions.frontends.mqtt().scratch = Some(scratch);
+    Ok(())
+}
 
-    /// Whether a message with an id is to be published. A repetition is only acknowledged.
-    fn is_new(&mut self, slot: u32, publish: &Publish<'_>) -> Result<bool, Error> {
-        let receive_max = self.router.cx.clients.config.mqtt.receive_max;
-        let client = self.router.cx.clients.mqtt(slot);
-        let busy = client.flow.busy();
-        if publish.qos == Qos::Two && busy.unreleased.contains(&publish.id) {
-            self.acknowledge(slot, Kind::Pubrec, publish.id, Ok(()));
-            return Ok(false);
-        }
-        // A client that is owed acknowledgements is only slowed down: without them it would send the same
-        // messages again on its next connection.
-        if client.version.is_v5() && busy.answers.len() == 0 && busy.unreleased.len() >= receive_max.into() {
-            let words = format!("at most {receive_max} messages may await their acknowledgement");
-            return Err(Error::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, words));
-        }
-        Ok(true)
+/// Whether a message with an id is to be published. A repetition is only acknowledged.
+fn is_new(cx: &mut Context<Conns>, slot: u32, publish: &Publish<'_>) -> Result<bool, Error> {
+    let receive_max = cx.clients.config.mqtt.receive_max;
+    let client = cx.clients.mqtt(slot);
+    let busy = client.flow.busy();
+    if publish.qos == Qos::Two && busy.unreleased.contains(&publish.id) {
+        acknowledge(cx, slot, Kind::Pubrec, publish.id, Ok(()));
+        return Ok(false);
     }
-
-    /// Returns the bytes of `rest` that were published with the message.
-    ///
-    /// # Errors
-    /// The message is refused.
-    #[inline(always)]
-    pub(super) fn route_message(
-        &mut self,
-        slot: u32,
-        received: &Received<'_>,
-        rest: &[u8],
-        turn: Turn,
-        uri: &mut String,
-    ) -> Result<usize, Error> {
-        received.check()?;
-        let Message { topic, ref delivery, payload } = received.message;
-        let realm = self.router.cx.clients.session(slot).realm;
-        let uri = self.uri_of(realm, topic, uri)?;
-        let (mut passage, mut rest) = (Passage::ByGrants, rest);
-        if self.needs_check(slot) {
-            let (retain, frame) = (delivery.retain, Some(received.frame));
-            let request =
-                Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame };
-            (passage, rest) = (self.screen(slot, &request, turn)?, &[]);
-        }
-        if passage == Passage::Waits {
-            return Ok(0);
-        }
-        let near = self.find_route(slot, (realm, uri), passage)?;
-        let target =
-            Target { slot, realm, uri, near, disclose: passage == Passage::Approved { disclose: true } };
-        let cx = &mut self.router.cx;
-        let is_prompt = match delivery.qos {
-            Qos::Zero => true,
-            Qos::One => cx.clients.mqtt(slot).flow.owes_nothing(),
-            Qos::Two => false,
-        };
-        let is_plain = is_prompt && !delivery.retain && !target.disclose;
-        if is_plain && self.router.broker.takes_runs(cx, near as usize, delivery.qos) {
-            return Ok(self.publish_run(&target, received, rest));
-        }
-        if delivery.retain && self.router.broker.is_store_failing() {
-            self.check_repeat(&target, received)?;
-        }
-        let cx = &mut self.router.cx;
-        if delivery.qos == Qos::Two {
-            cx.clients.mqtt(slot).flow.busy().unreleased.insert(received.id);
-        }
-        let request =
-            (delivery.qos != Qos::Zero).then(|| cx.clients.owe(slot, first_ack(delivery.qos), received.id));
-        self.publish_one(&target, &received.message, request);
-        if request.is_some() {
-            self.bound_answers(slot);
-        }
-        Ok(0)
+    // A client that is owed acknowledgements is only slowed down: without them it would send the same
+    // messages again on its next connection.
+    if client.version.is_v5() && busy.answers.len() == 0 && busy.unreleased.len() >= receive_max.into() {
+        let words = format!("at most {receive_max} messages may await their acknowledgement");
+        return Err(Error::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, words));
     }
+    Ok(true)
+}
 
-    /// Refuses a repeated retained message of MQTT 3 before it is delivered, while the store fails. Such a
-    /// client repeats it until it is stored. The store still gets it, to show when it works again.
-    #[cold]
-    fn check_repeat(&mut self, target: &Target<'_>, received: &Received<'_>) -> Result<(), Error> {
-        let (Target { slot, realm, uri, .. }, cx) = (*target, &mut self.router.cx);
-        let (version, Message { delivery, payload, .. }) = (cx.clients.mqtt(slot).version, &received.message);
-        if version.is_v5() || delivery.qos == Qos::Zero || !Publish::read(received.frame, version)?.dup {
-            return Ok(());
-        }
-        let (mut extra, mut args) = (Vec::new(), Vec::new());
-        with_delivery(&[], delivery, &mut extra);
-        let format = cx.routes.realms[realm as usize].rules.space().format(uri);
-        let (from, payload) = format.payload(payload, &mut args);
-        let published = Published::new(uri, cx.core.global_id(), &extra, from, payload);
-        self.router.broker.retain(cx, (slot, realm), &published, 0, None, true);
-        cx.core.metrics.count(Counter::RetainedUnstored);
-        let words = "retained messages cannot be stored now; check the control plane and its disk";
-        Err(Error::new(Reason::QUOTA_EXCEEDED, words))
+/// Returns the bytes of `rest` that were published with the message.
+///
+/// # Errors
+/// The message is refused.
+#[inline(always)]
+pub(super) fn route_message(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    received: &Received<'_>,
+    rest: &[u8],
+    turn: Turn,
+    uri: &mut String,
+) -> Result<usize, Error> {
+    received.check()?;
+    let Message { topic, ref delivery, payload } = received.message;
+    let realm = sessions.router.cx.clients.session(slot).realm;
+    let uri = uri_of(&sessions.router.cx, realm, topic, uri)?;
+    let (mut passage, mut rest) = (Passage::ByGrants, rest);
+    if sessions.needs_check(slot) {
+        let (retain, frame) = (delivery.retain, Some(received.frame));
+        let request = Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame };
+        (passage, rest) = (screening::screen(sessions, slot, &request, turn)?, &[]);
     }
-
-    #[inline]
-    pub(super) fn uri_of<'u>(&self, realm: u32, topic: &str, uri: &'u mut String) -> Result<&'u str, Error> {
-        let space = self.router.cx.routes.realms[realm as usize].rules.space();
-        space.uri(topic, uri).map_err(|error| Error::new(Reason::TOPIC_NAME_INVALID, error.to_string()))
+    if passage == Passage::Waits {
+        return Ok(0);
     }
+    let near = find_route(sessions, slot, (realm, uri), passage)?;
+    let target = Target { slot, realm, uri, near, disclose: passage == Passage::Approved { disclose: true } };
+    let cx = &mut sessions.router.cx;
+    let is_prompt = match delivery.qos {
+        Qos::Zero => true,
+        Qos::One => cx.clients.mqtt(slot).flow.owes_nothing(),
+        Qos::Two => false,
+    };
+    let is_plain = is_prompt && !delivery.retain && !target.disclose;
+    if is_plain && sessions.router.broker.takes_runs(cx, near as usize, delivery.qos) {
+        return Ok(publish_run(&mut sessions.router, &target, received, rest));
+    }
+    if delivery.retain && sessions.router.broker.is_store_failing() {
+        check_repeat(&mut sessions.router, &target, received)?;
+    }
+    let cx = &mut sessions.router.cx;
+    if delivery.qos == Qos::Two {
+        cx.clients.mqtt(slot).flow.busy().unreleased.insert(received.id);
+    }
+    let request =
+        (delivery.qos != Qos::Zero).then(|| cx.clients.owe(slot, first_ack(delivery.qos), received.id));
+    publish_one(&mut sessions.router, &target, &received.message, request);
+    if request.is_some() {
+        bound_answers(&mut sessions.router.cx, slot);
+    }
+    Ok(0)
+}
 
-    /// The place of a URI in the route cache, if the session may publish to it.
-    #[inline]
-    fn find_route(&mut self, slot: u32, (realm, uri): (u32, &str), passage: Passage) -> Result<u32, Error> {
-        let is_guarded = passage == Passage::ByGrants && self.is_guarded(slot);
-        if is_guarded && !self.may_use(slot, RouteKind::Topic, uri) {
-            self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
-            return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("publish to", uri)));
-        }
-        let cx = &mut self.router.cx;
+/// Refuses a repeated retained message of MQTT 3 before it is delivered, while the store fails. Such a
+/// client repeats it until it is stored. The store still gets it, to show when it works again.
+#[cold]
+fn check_repeat(
+    router: &mut Router<Conns>,
+    target: &Target<'_>,
+    received: &Received<'_>,
+) -> Result<(), Error> {
+    let (Target { slot, realm, uri, .. }, cx) = (*target, &mut router.cx);
+    let (version, Message { delivery, payload, .. }) = (cx.clients.mqtt(slot).version, &received.message);
+    if version.is_v5() || delivery.qos == Qos::Zero || !Publish::read(received.frame, version)?.dup {
+        return Ok(());
+    }
+    let (mut extra, mut args) = (Vec::new(), Vec::new());
+    with_delivery(&[], delivery, &mut extra);
+    let format = cx.routes.realms[realm as usize].rules.space().format(uri);
+    let (from, payload) = format.payload(payload, &mut args);
+    let published = Published::new(uri, cx.core.global_id(), &extra, from, payload);
+    router.broker.retain(cx, (slot, realm), &published, 0, None, true);
+    cx.core.metrics.count(Counter::RetainedUnstored);
+    let words = "retained messages cannot be stored now; check the control plane and its disk";
+    Err(Error::new(Reason::QUOTA_EXCEEDED, words))
+}
+
+#[inline]
+pub(super) fn uri_of<'u>(
+    cx: &Context<Conns>,
+    realm: u32,
+    topic: &str,
+    uri: &'u mut String,
+) -> Result<&'u str, Error> {
+    let space = cx.routes.realms[realm as usize].rules.space();
+    space.uri(topic, uri).map_err(|error| Error::new(Reason::TOPIC_NAME_INVALID, error.to_string()))
+}
+
+/// The place of a URI in the route cache, if the session may publish to it.
+#[inline]
+fn find_route(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    (realm, uri): (u32, &str),
+    passage: Passage,
+) -> Result<u32, Error> {
+    let is_guarded = passage == Passage::ByGrants && sessions.is_guarded(slot);
+    if is_guarded && !sessions.may_use(slot, RouteKind::Topic, uri) {
+        sessions.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("publish to", uri)));
+    }
+    let cx = &mut sessions.router.cx;
+    let session = cx.clients.session(slot);
+    let mut near = session.last_topic;
+    if cx.routes.topic_near(&mut cx.core, realm, uri, &mut near).is_none() {
+        let words = format!("this realm allows no publications to {:?}", shorten(uri));
+        return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
+    }
+    if is_guarded {
+        sessions.note_use(slot, RouteKind::Topic, uri, near);
+    } else {
+        (session.last_topic, session.may_publish) = (near, 0);
+    }
+    Ok(near)
+}
+
+/// Publishes and acknowledges a message with those like it. Returns their bytes in `following`.
+#[inline]
+fn publish_run<'a>(
+    router: &mut Router<Conns>,
+    target: &Target<'_>,
+    received: &Received<'a>,
+    following: &'a [u8],
+) -> usize {
+    let (Target { slot, realm, uri, near, .. }, cx) = (*target, &mut router.cx);
+    let Message { topic, ref delivery, payload } = received.message;
+    let packet_max = cx.clients.listener(slot).message_max as usize;
+    let mut payloads = ArrayVec::new();
+    let mut acks = ArrayVec::<_, BURST_MAX>::new();
+    payloads.push(payload);
+    acks.push(puback(received.id));
+    let mut rest = following;
+    received.take_run(&mut rest, packet_max, &mut payloads, |id| acks.push(puback(id)));
+    let more = payloads.len() as u64 - 1;
+    cx.core.metrics.add(Counter::MessagesReceived, more);
+    cx.core.metrics.add(RECEIVED[delivery.qos as usize], more);
+    let run = Run { topic, delivery, payloads: &payloads };
+    router.broker.publish_run(cx, slot, (realm, uri, near as usize), &run);
+    if delivery.qos != Qos::Zero {
+        cx.clients.push_packet(&mut cx.core, slot, |out| out.extend_from_slice(acks.as_flattened()));
+        cx.core.metrics.add(Counter::MessagesSent, more);
+    }
+    following.len() - rest.len()
+}
+
+/// Publishes a message as an event. The broker answers `request`.
+#[inline(never)]
+fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Message<'_>, request: Option<u64>) {
+    let Target { slot, realm, uri, mut near, disclose } = *target;
+    let (cx, delivery) = (&mut router.cx, &message.delivery);
+    let (mut extra, mut args, mut publisher) = (cx.core.pool.buffer(), cx.core.pool.buffer(), Vec::new());
+    if disclose {
         let session = cx.clients.session(slot);
-        let mut near = session.last_topic;
-        if cx.routes.topic_near(&mut cx.core, realm, uri, &mut near).is_none() {
-            let words = format!("this realm allows no publications to {:?}", shorten(uri));
-            return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
-        }
-        if is_guarded {
-            self.note_use(slot, RouteKind::Topic, uri, near);
-        } else {
-            (session.last_topic, session.may_publish) = (near, 0);
-        }
-        Ok(near)
+        publisher = pack_publisher(&session.identity.disclosed(session.id));
     }
+    with_delivery(&publisher, delivery, &mut extra);
+    let format = cx.routes.realms[realm as usize].rules.space().format(uri);
+    let (from, payload) = format.payload(message.payload, &mut args);
+    let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.core.unix_ms()).max(1));
+    let publication = Publication {
+        realm,
+        topic: uri,
+        extra: &extra,
+        from,
+        payload,
+        acknowledge: request.is_some(),
+        exclude_me: slot != u32::MAX,
+        retain: delivery.retain.then(|| (delivery.expires_ms != 0).then(lifetime)),
+    };
+    router.broker.publish(cx, slot, request.unwrap_or(0), &publication, &mut near);
+    cx.core.pool.put_back(args);
+    cx.core.pool.put_back(extra);
+}
 
-    /// Publishes and acknowledges a message with those like it. Returns their bytes in `following`.
-    #[inline]
-    fn publish_run<'a>(
-        &mut self,
-        target: &Target<'_>,
-        received: &Received<'a>,
-        following: &'a [u8],
-    ) -> usize {
-        let (Target { slot, realm, uri, near, .. }, cx) = (*target, &mut self.router.cx);
-        let Message { topic, ref delivery, payload } = received.message;
-        let packet_max = cx.clients.listener(slot).message_max as usize;
-        let mut payloads = ArrayVec::new();
-        let mut acks = ArrayVec::<_, BURST_MAX>::new();
-        payloads.push(payload);
-        acks.push(puback(received.id));
-        let mut rest = following;
-        received.take_run(&mut rest, packet_max, &mut payloads, |id| acks.push(puback(id)));
-        let more = payloads.len() as u64 - 1;
-        cx.core.metrics.add(Counter::MessagesReceived, more);
-        cx.core.metrics.add(RECEIVED[delivery.qos as usize], more);
-        let run = Run { topic, delivery, payloads: &payloads };
-        self.router.broker.publish_run(cx, slot, (realm, uri, near as usize), &run);
-        if delivery.qos != Qos::Zero {
-            cx.clients.push_packet(&mut cx.core, slot, |out| out.extend_from_slice(acks.as_flattened()));
-            cx.core.metrics.add(Counter::MessagesSent, more);
+/// Publishes a message without checks or an answer. `slot` is `u32::MAX` if its session has ended.
+pub(super) fn publish_unasked(router: &mut Router<Conns>, slot: u32, realm: u32, message: &Message<'_>) {
+    match uri_of(&router.cx, realm, message.topic, &mut String::new()) {
+        Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
+            publish_one(router, &Target { slot, realm, uri, near: 0, disclose: false }, message, None);
         }
-        following.len() - rest.len()
+        _ => router.cx.core.metrics.count(Counter::LimitReached),
     }
+}
 
-    /// Publishes a message as an event. The broker answers `request`.
-    #[inline(never)]
-    fn publish_one(&mut self, target: &Target<'_>, message: &Message<'_>, request: Option<u64>) {
-        let Target { slot, realm, uri, mut near, disclose } = *target;
-        let (cx, delivery) = (&mut self.router.cx, &message.delivery);
-        let (mut extra, mut args, mut publisher) = (cx.core.pool.buffer(), cx.core.pool.buffer(), Vec::new());
-        if disclose {
-            let session = cx.clients.session(slot);
-            publisher = pack_publisher(&session.identity.disclosed(session.id));
-        }
-        with_delivery(&publisher, delivery, &mut extra);
-        let format = cx.routes.realms[realm as usize].rules.space().format(uri);
-        let (from, payload) = format.payload(message.payload, &mut args);
-        let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.core.unix_ms()).max(1));
-        let publication = Publication {
-            realm,
-            topic: uri,
-            extra: &extra,
-            from,
-            payload,
-            acknowledge: request.is_some(),
-            exclude_me: slot != u32::MAX,
-            retain: delivery.retain.then(|| (delivery.expires_ms != 0).then(lifetime)),
-        };
-        self.router.broker.publish(cx, slot, request.unwrap_or(0), &publication, &mut near);
-        cx.core.pool.put_back(args);
-        cx.core.pool.put_back(extra);
+/// Answers a message that is not published. With QoS 0 there is no answer, so a fault of the message
+/// itself ends the connection.
+#[cold]
+fn refuse_packet(
+    cx: &mut Context<Conns>,
+    slot: u32,
+    publish: &Publish<'_>,
+    topic: &str,
+    error: Error,
+) -> Result<(), Error> {
+    cx.clients.log_refused_message(&cx.core, slot, Some(topic), &error);
+    match (publish.qos, error.reason) {
+        (Qos::Zero, Reason::NOT_AUTHORIZED | Reason::QUOTA_EXCEEDED | Reason::UNSPECIFIED_ERROR) => {}
+        (Qos::Zero, _) | (_, Reason::RETAIN_NOT_SUPPORTED) => return Err(error),
+        (qos, _) => acknowledge(cx, slot, first_ack(qos), publish.id, Err(error)),
     }
+    Ok(())
+}
 
-    /// Publishes a message without checks or an answer. `slot` is `u32::MAX` if its session has ended.
-    pub(super) fn publish_unasked(&mut self, slot: u32, realm: u32, message: &Message<'_>) {
-        match self.uri_of(realm, message.topic, &mut String::new()) {
-            Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
-                self.publish_one(&Target { slot, realm, uri, near: 0, disclose: false }, message, None);
-            }
-            _ => self.router.cx.core.metrics.count(Counter::LimitReached),
-        }
+pub(super) fn handle_release(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+    let client = cx.clients.mqtt(slot);
+    let id = Ack::read(frame, client.version)?.id;
+    let is_known = client.flow.busy().unreleased.remove(&id);
+    if is_known && let Some(line) = cx.core.lines.of_slot(slot) {
+        queue::store_release(cx, slot, line, id);
+        return Ok(());
     }
+    let outcome = if is_known { Ok(()) } else { Err(Error::new(Reason::PACKET_ID_NOT_FOUND, "")) };
+    acknowledge(cx, slot, Kind::Pubcomp, id, outcome);
+    Ok(())
+}
 
-    /// Answers a message that is not published. With QoS 0 there is no answer, so a fault of the message
-    /// itself ends the connection.
-    #[cold]
-    fn refuse_packet(
-        &mut self,
-        slot: u32,
-        publish: &Publish<'_>,
-        topic: &str,
-        error: Error,
-    ) -> Result<(), Error> {
-        self.router.cx.clients.log_refused_message(&self.router.cx.core, slot, Some(topic), &error);
-        match (publish.qos, error.reason) {
-            (Qos::Zero, Reason::NOT_AUTHORIZED | Reason::QUOTA_EXCEEDED | Reason::UNSPECIFIED_ERROR) => {}
-            (Qos::Zero, _) | (_, Reason::RETAIN_NOT_SUPPORTED) => return Err(error),
-            (qos, _) => self.acknowledge(slot, first_ack(qos), publish.id, Err(error)),
-        }
-        Ok(())
-    }
+/// Sends an acknowledgement behind those that are owed.
+pub(super) fn acknowledge(
+    cx: &mut Context<Conns>,
+    slot: u32,
+    kind: Kind,
+    id: u16,
+    outcome: Result<(), Error>,
+) {
+    let request = cx.clients.owe(slot, kind, id);
+    cx.clients.answer_owed(&mut cx.core, slot, request, outcome);
+    bound_answers(cx, slot);
+}
 
-    pub(super) fn handle_release(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
-        let client = self.router.cx.clients.mqtt(slot);
-        let id = Ack::read(frame, client.version)?.id;
-        let is_known = client.flow.busy().unreleased.remove(&id);
-        if is_known && let Some(line) = self.router.cx.core.lines.of_slot(slot) {
-            self.store_release(slot, line, id);
-            return Ok(());
-        }
-        let outcome = if is_known { Ok(()) } else { Err(Error::new(Reason::PACKET_ID_NOT_FOUND, "")) };
-        self.acknowledge(slot, Kind::Pubcomp, id, outcome);
-        Ok(())
-    }
-
-    /// Sends an acknowledgement behind those that are owed.
-    pub(super) fn acknowledge(&mut self, slot: u32, kind: Kind, id: u16, outcome: Result<(), Error>) {
-        let cx = &mut self.router.cx;
-        let request = cx.clients.owe(slot, kind, id);
-        cx.clients.answer_owed(&mut cx.core, slot, request, outcome);
-        self.bound_answers(slot);
-    }
-
-    /// Has the packets of a client wait while it is owed too many acknowledgements.
-    pub(super) fn bound_answers(&mut self, slot: u32) {
-        let cx = &mut self.router.cx;
-        let receive_max = cx.clients.config.mqtt.receive_max;
-        let answers = &mut cx.clients.mqtt(slot).flow.busy().answers;
-        if answers.len() > receive_max.into() && !answers.holds_input {
-            answers.holds_input = true;
-            self.hold_mqtt(slot);
-        }
+/// Has the packets of a client wait while it is owed too many acknowledgements.
+pub(super) fn bound_answers(cx: &mut Context<Conns>, slot: u32) {
+    let receive_max = cx.clients.config.mqtt.receive_max;
+    let answers = &mut cx.clients.mqtt(slot).flow.busy().answers;
+    if answers.len() > receive_max.into() && !answers.holds_input {
+        answers.holds_input = true;
+        input::hold(cx, slot);
     }
 }
 

@@ -13,15 +13,17 @@ use crate::conn::mqtt::calls::{Calls, Progress, Reply};
 use crate::conn::mqtt::flow::Notice;
 use crate::conn::mqtt::window::first_ack;
 use crate::mqtt::reading::Received;
-use crate::mqtt::screening::{Passage, Screened, Turn};
-use crate::wamp::Sessions;
+use crate::mqtt::screening::{self, Passage, Screened, Turn};
+use crate::mqtt::{WithMqtt, publish};
+use crate::service::Sessions;
 use base::ids::Match;
 use base::uri::order_name;
 use codec::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
-use router::context::{Clients, Request, Sent};
+use router::Router;
+use router::context::{Clients, Context, Request, Sent};
 use router::mesh::{Caller, Terms};
 use router::rights::forbidden;
 use router::routes::resolve::Callee;
@@ -29,167 +31,160 @@ use router::values::delivery::{Delivery, Message};
 use router::values::{Answer, Answering, Calling};
 use std::time::Duration;
 
-impl Sessions {
-    /// Handles a message with a response topic.
-    ///
-    /// # Errors
-    /// The message is refused.
-    #[inline(never)]
-    pub(super) fn route_request(
-        &mut self,
-        slot: u32,
-        received: &Received<'_>,
-        mut turn: Turn,
-        buffer: &mut String,
-    ) -> Result<(), Error> {
-        received.check()?;
-        let realm = self.router.cx.clients.session(slot).realm;
-        let uri = self.uri_of(realm, received.message.topic, buffer)?;
-        let mut progress = match turn {
-            Turn::First if self.has_callee(realm, uri) => Progress::Asked,
-            Turn::First => Progress::NoCall,
-            Turn::Again(_) => self.router.cx.clients.calls(slot).progress,
-        };
-        if progress == Progress::Asked {
-            progress = match self.try_call(slot, (realm, uri), received, turn) {
-                // Another MQTT client may answer instead.
-                Err(error) if error.reason == Reason::NOT_AUTHORIZED && self.is_heard(realm, uri) => {
-                    Progress::NoCall
-                }
-                outcome => outcome?,
-            };
-            turn = Turn::Again(None);
-        }
-        self.router.cx.clients.calls(slot).progress = progress;
-        if progress == Progress::Asked {
-            return Ok(());
-        }
-        let qos = received.message.delivery.qos;
-        match self.route_message(slot, received, &[], turn, buffer) {
-            Err(error) if progress == Progress::NoCall => return Err(error),
-            Err(_) if qos != Qos::Zero => {
-                let unreleased = &mut self.router.cx.clients.mqtt(slot).flow.busy().unreleased;
-                unreleased.extend((qos == Qos::Two).then_some(received.id));
-                self.acknowledge(slot, first_ack(qos), received.id, Ok(()));
+/// Handles a message with a response topic.
+///
+/// # Errors
+/// The message is refused.
+#[inline(never)]
+pub(super) fn route_request(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    received: &Received<'_>,
+    mut turn: Turn,
+    buffer: &mut String,
+) -> Result<(), Error> {
+    received.check()?;
+    let realm = sessions.router.cx.clients.session(slot).realm;
+    let uri = publish::uri_of(&sessions.router.cx, realm, received.message.topic, buffer)?;
+    let mut progress = match turn {
+        Turn::First if has_callee(&mut sessions.router.cx, realm, uri) => Progress::Asked,
+        Turn::First => Progress::NoCall,
+        Turn::Again(_) => sessions.router.cx.clients.calls(slot).progress,
+    };
+    if progress == Progress::Asked {
+        progress = match try_call(sessions, slot, (realm, uri), received, turn) {
+            // Another MQTT client may answer instead.
+            Err(error)
+                if error.reason == Reason::NOT_AUTHORIZED
+                    && is_heard(&mut sessions.router.cx, realm, uri) =>
+            {
+                Progress::NoCall
             }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// The router's own procedures are not for MQTT clients.
-    fn has_callee(&mut self, realm: u32, uri: &str) -> bool {
-        let cx = &mut self.router.cx;
-        let callee = cx.routes.callee(&mut cx.core, realm, uri);
-        order_name(uri).is_none() && callee.is_some_and(|(callee, _)| callee != Callee::Nobody)
-    }
-
-    fn is_heard(&mut self, realm: u32, uri: &str) -> bool {
-        let cx = &mut self.router.cx;
-        cx.routes.topic(&mut cx.core, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
-    }
-
-    fn is_granted(&mut self, slot: u32, permission: Permission, uri: &str) -> bool {
-        let realm = self.router.cx.clients.session(slot).realm;
-        self.router.cx.coverage(slot, realm, permission, (Match::Exact, uri)) == Coverage::Whole
-    }
-
-    fn try_call(
-        &mut self,
-        slot: u32,
-        (realm, uri): (u32, &str),
-        received: &Received<'_>,
-        turn: Turn,
-    ) -> Result<Progress, Error> {
-        let Message { ref delivery, payload, .. } = received.message;
-        let frame = Some(received.frame);
-        let request =
-            Screened { what: Request::Call, policy: Match::Exact, uri, retain: false, payload, frame };
-        let passage =
-            if self.needs_check(slot) { self.screen(slot, &request, turn)? } else { Passage::ByGrants };
-        let flags = match passage {
-            Passage::Waits => return Ok(Progress::Asked),
-            Passage::ByGrants if !self.is_granted(slot, Permission::Call, uri) => {
-                self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
-                return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("call", uri)));
-            }
-            Passage::Approved { disclose: true } => Terms::DISCLOSE,
-            _ => 0,
+            outcome => outcome?,
         };
-        let reply = self.reply_for(slot, (realm, uri), delivery)?;
-        let cx = &mut self.router.cx;
-        let (mut args, mut who) = (Vec::new(), Vec::new());
-        let (from, payload) = reply.format.payload(payload, &mut args);
-        let Some(request) = cx.clients.calls(slot).open(reply) else {
-            cx.core.metrics.count(Counter::LimitReached);
-            return Err(Error::new(Reason::QUOTA_EXCEEDED, "too many requests wait for their responses"));
-        };
-        let time = match delivery.expires_ms {
-            0 => RESPONSE_TIME,
-            expires_ms => Duration::from_millis(expires_ms.saturating_sub(cx.core.unix_ms())),
-        };
-        let timeout_ms = time
-            .min(cx.core.config.limits.call_timeout_max)
-            .as_millis()
-            .max(1)
-            .try_into()
-            .unwrap_or(u32::MAX);
-        let owner = cx.clients.owner(cx.core.me, slot);
-        let identity = &cx.clients.session(slot).identity;
-        if !identity.is_anonymous() {
-            identity.disclosed(owner.session).pack(&mut who);
-        }
-        let (caller, terms) =
-            (Caller { owner, request }, Terms { session: owner.session, timeout_ms, flags });
-        let calling = Calling { caller, terms, key: 0, who: &who, ppt: &[], from, payload: &payload };
-        let called = self.router.dealer.call(cx, realm, uri, &calling, &mut 0);
-        called.map(|_| Progress::Called).map_err(|violation| Error::protocol(violation.text))
+        turn = Turn::Again(None);
     }
-
-    fn reply_for(
-        &mut self,
-        slot: u32,
-        (realm, uri): (u32, &str),
-        delivery: &Delivery<'_>,
-    ) -> Result<Reply, Error> {
-        let properties = PublishProperties::read(delivery.properties)?;
-        let (topic, mut target) = (properties.response_topic.unwrap_or_default(), String::new());
-        let target = self.uri_of(realm, topic, &mut target)?;
-        let cx = &mut self.router.cx;
-        if cx.routes.topic(&mut cx.core, realm, target).is_none() {
-            return Err(Error::new(
-                Reason::TOPIC_NAME_INVALID,
-                "this realm does not allow the response topic",
-            ));
-        }
-        if !self.is_granted(slot, Permission::Publish, target)
-            && self.router.broker.own_receivers(&mut self.router.cx, slot, (realm, target)).is_empty()
-        {
-            let words = "subscribe to the response topic first: this session may not publish to it";
-            return Err(Error::new(Reason::NOT_AUTHORIZED, words));
-        }
-        Ok(Reply {
-            topic: topic.to_owned(),
-            correlation_data: properties.correlation_data.map(<[u8]>::to_vec),
-            qos: delivery.qos,
-            format: self.router.cx.routes.realms[realm as usize].rules.space().format(uri),
-        })
+    sessions.router.cx.clients.calls(slot).progress = progress;
+    if progress == Progress::Asked {
+        return Ok(());
     }
-
-    /// Publishes the response to a request of the client in `slot`, or sends it to that client alone.
-    pub(super) fn respond(&mut self, slot: u32, response: &mqtt::Message) {
-        let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
-        let Ok(uri) = self.uri_of(realm, &response.topic, &mut uri) else { return };
-        let properties = response.properties.encode();
-        let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
-        let message = Message { topic: &response.topic, delivery, payload: &response.payload };
-        if self.is_granted(slot, Permission::Publish, uri) {
-            self.publish_unasked(u32::MAX, realm, &message);
-        } else {
-            let cx = &mut self.router.cx;
-            let receivers = self.router.broker.own_receivers(cx, slot, (realm, uri));
-            cx.clients.messages(&mut cx.core, &message.as_run(), &receivers, false);
+    let qos = received.message.delivery.qos;
+    match publish::route_message(sessions, slot, received, &[], turn, buffer) {
+        Err(error) if progress == Progress::NoCall => return Err(error),
+        Err(_) if qos != Qos::Zero => {
+            let unreleased = &mut sessions.router.cx.clients.mqtt(slot).flow.busy().unreleased;
+            unreleased.extend((qos == Qos::Two).then_some(received.id));
+            publish::acknowledge(&mut sessions.router.cx, slot, first_ack(qos), received.id, Ok(()));
         }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The router's own procedures are not for MQTT clients.
+fn has_callee(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
+    let callee = cx.routes.callee(&mut cx.core, realm, uri);
+    order_name(uri).is_none() && callee.is_some_and(|(callee, _)| callee != Callee::Nobody)
+}
+
+fn is_heard(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
+    cx.routes.topic(&mut cx.core, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
+}
+
+fn is_granted(cx: &mut Context<Conns>, slot: u32, permission: Permission, uri: &str) -> bool {
+    let realm = cx.clients.session(slot).realm;
+    cx.coverage(slot, realm, permission, (Match::Exact, uri)) == Coverage::Whole
+}
+
+fn try_call(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    (realm, uri): (u32, &str),
+    received: &Received<'_>,
+    turn: Turn,
+) -> Result<Progress, Error> {
+    let Message { ref delivery, payload, .. } = received.message;
+    let frame = Some(received.frame);
+    let request = Screened { what: Request::Call, policy: Match::Exact, uri, retain: false, payload, frame };
+    let passage = if sessions.needs_check(slot) {
+        screening::screen(sessions, slot, &request, turn)?
+    } else {
+        Passage::ByGrants
+    };
+    let flags = match passage {
+        Passage::Waits => return Ok(Progress::Asked),
+        Passage::ByGrants if !is_granted(&mut sessions.router.cx, slot, Permission::Call, uri) => {
+            sessions.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+            return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("call", uri)));
+        }
+        Passage::Approved { disclose: true } => Terms::DISCLOSE,
+        _ => 0,
+    };
+    let reply = reply_for(&mut sessions.router, slot, (realm, uri), delivery)?;
+    let cx = &mut sessions.router.cx;
+    let (mut args, mut who) = (Vec::new(), Vec::new());
+    let (from, payload) = reply.format.payload(payload, &mut args);
+    let Some(request) = cx.clients.calls(slot).open(reply) else {
+        cx.core.metrics.count(Counter::LimitReached);
+        return Err(Error::new(Reason::QUOTA_EXCEEDED, "too many requests wait for their responses"));
+    };
+    let time = match delivery.expires_ms {
+        0 => RESPONSE_TIME,
+        expires_ms => Duration::from_millis(expires_ms.saturating_sub(cx.core.unix_ms())),
+    };
+    let timeout_ms =
+        time.min(cx.core.config.limits.call_timeout_max).as_millis().max(1).try_into().unwrap_or(u32::MAX);
+    let owner = cx.clients.owner(cx.core.me, slot);
+    let identity = &cx.clients.session(slot).identity;
+    if !identity.is_anonymous() {
+        identity.disclosed(owner.session).pack(&mut who);
+    }
+    let (caller, terms) = (Caller { owner, request }, Terms { session: owner.session, timeout_ms, flags });
+    let calling = Calling { caller, terms, key: 0, who: &who, ppt: &[], from, payload: &payload };
+    let called = sessions.router.dealer.call(cx, realm, uri, &calling, &mut 0);
+    called.map(|_| Progress::Called).map_err(|violation| Error::protocol(violation.text))
+}
+
+fn reply_for(
+    router: &mut Router<Conns>,
+    slot: u32,
+    (realm, uri): (u32, &str),
+    delivery: &Delivery<'_>,
+) -> Result<Reply, Error> {
+    let properties = PublishProperties::read(delivery.properties)?;
+    let (topic, mut target) = (properties.response_topic.unwrap_or_default(), String::new());
+    let target = publish::uri_of(&router.cx, realm, topic, &mut target)?;
+    let cx = &mut router.cx;
+    if cx.routes.topic(&mut cx.core, realm, target).is_none() {
+        return Err(Error::new(Reason::TOPIC_NAME_INVALID, "this realm does not allow the response topic"));
+    }
+    if !is_granted(&mut router.cx, slot, Permission::Publish, target)
+        && router.broker.own_receivers(&mut router.cx, slot, (realm, target)).is_empty()
+    {
+        let words = "subscribe to the response topic first: this session may not publish to it";
+        return Err(Error::new(Reason::NOT_AUTHORIZED, words));
+    }
+    Ok(Reply {
+        topic: topic.to_owned(),
+        correlation_data: properties.correlation_data.map(<[u8]>::to_vec),
+        qos: delivery.qos,
+        format: router.cx.routes.realms[realm as usize].rules.space().format(uri),
+    })
+}
+
+/// Publishes the response to a request of the client in `slot`, or sends it to that client alone.
+pub(super) fn respond(router: &mut Router<Conns>, slot: u32, response: &mqtt::Message) {
+    let (realm, mut uri) = (router.cx.clients.session(slot).realm, String::new());
+    let Ok(uri) = publish::uri_of(&router.cx, realm, &response.topic, &mut uri) else { return };
+    let properties = response.properties.encode();
+    let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
+    let message = Message { topic: &response.topic, delivery, payload: &response.payload };
+    if is_granted(&mut router.cx, slot, Permission::Publish, uri) {
+        publish::publish_unasked(router, u32::MAX, realm, &message);
+    } else {
+        let cx = &mut router.cx;
+        let receivers = router.broker.own_receivers(cx, slot, (realm, uri));
+        cx.clients.messages(&mut cx.core, &message.as_run(), &receivers, false);
     }
 }
 

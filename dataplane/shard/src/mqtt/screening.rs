@@ -1,9 +1,10 @@
 //! Applies traces, rate limits, rules and the authoriser of a realm to MQTT's requests.
 
 use crate::conn::mqtt::Stage;
-use crate::wamp::Sessions;
-use crate::wamp::authorizing::Ruling;
-use crate::wamp::gates::{Fate, Verdict};
+use crate::mqtt::{WithMqtt, input, publish, subscribe, traffic, wills};
+use crate::service::Sessions;
+use crate::service::authorizer::{self, Ruling};
+use crate::service::held::{Fate, Verdict};
 use base::ids::{Match, RouteKind};
 use base::uri::wamp;
 use codec::mqtt::{Error, Frame, Reason};
@@ -41,87 +42,99 @@ pub(super) enum Passage {
     Waits,
 }
 
-impl Sessions {
-    /// # Errors
-    /// The request is refused.
-    #[inline(never)]
-    pub(super) fn screen(&mut self, slot: u32, request: &Screened<'_>, turn: Turn) -> Result<Passage, Error> {
-        let Screened { what, policy, uri, retain, payload, frame } = *request;
-        let (name, permission) = match what {
-            Request::Publish => ("PUBLISH", Permission::Publish),
-            Request::Call => ("PUBLISH", Permission::Call),
-            _ => ("SUBSCRIBE", Permission::Subscribe),
-        };
-        let verdict = match turn {
-            Turn::First => {
-                let bytes = frame.map_or(uri.len(), |frame| frame.body.len());
-                self.meta.traces.record_named(&mut self.router, slot, (name, Some(uri)), bytes);
-                self.renew_rules(slot);
-                if let Some(words) = self.spend_request(slot) {
-                    return Err(Error::new(Reason::QUOTA_EXCEEDED, words));
-                }
-                None
+/// # Errors
+/// The request is refused.
+#[inline(never)]
+pub(super) fn screen(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    request: &Screened<'_>,
+    turn: Turn,
+) -> Result<Passage, Error> {
+    let Screened { what, policy, uri, retain, payload, frame } = *request;
+    let (name, permission) = match what {
+        Request::Publish => ("PUBLISH", Permission::Publish),
+        Request::Call => ("PUBLISH", Permission::Call),
+        _ => ("SUBSCRIBE", Permission::Subscribe),
+    };
+    let verdict = match turn {
+        Turn::First => {
+            let bytes = frame.map_or(uri.len(), |frame| frame.body.len());
+            sessions.meta.traces.record_named(&mut sessions.router, slot, (name, Some(uri)), bytes);
+            sessions.renew_rules(slot);
+            if let Some(words) = sessions.spend_request(slot) {
+                return Err(Error::new(Reason::QUOTA_EXCEEDED, words));
             }
-            Turn::Again(verdict) => verdict,
-        };
-        self.check_rules(slot, what, (policy, uri), retain, payload)?;
-        let Some(mut action) = self.undecided_action(slot, permission, policy, uri, &[]) else {
-            return Ok(Passage::ByGrants);
-        };
-        if retain {
-            action.options = OwnedValue::dict([("retain", true)]).to_bytes(Serializer::MsgPack);
+            None
         }
-        let fate = match self.gates.is_busy(slot) {
-            true => Fate::Unchecked,
-            false => match self.rule_on(slot, action, frame.is_none(), verdict) {
-                Ruling::Allowed { disclose } => return Ok(Passage::Approved { disclose }),
-                Ruling::Refused(uri, text) => return Err(refusal(what, uri, &text)),
-                Ruling::Asked => Fate::Asked,
-            },
-        };
-        self.hold_mqtt(slot);
-        self.hold_back(
-            slot,
-            &frame.map_or_else(Vec::new, |frame| [&[frame.first], frame.body].concat()),
-            fate,
-        );
-        Ok(Passage::Waits)
+        Turn::Again(verdict) => verdict,
+    };
+    check_rules(sessions, slot, what, (policy, uri), retain, payload)?;
+    let Some(mut action) =
+        authorizer::undecided_action(&sessions.router.cx, slot, permission, policy, uri, &[])
+    else {
+        return Ok(Passage::ByGrants);
+    };
+    if retain {
+        action.options = OwnedValue::dict([("retain", true)]).to_bytes(Serializer::MsgPack);
     }
+    let fate = match authorizer::is_holding(sessions, slot) {
+        true => Fate::Unchecked,
+        false => match authorizer::rule_on(sessions, slot, action, frame.is_none(), verdict) {
+            Ruling::Allowed { disclose } => return Ok(Passage::Approved { disclose }),
+            Ruling::Refused(uri, text) => return Err(refusal(what, uri, &text)),
+            Ruling::Asked => Fate::Asked,
+        },
+    };
+    input::hold(&mut sessions.router.cx, slot);
+    authorizer::hold_back(
+        sessions,
+        slot,
+        &frame.map_or_else(Vec::new, |frame| [&[frame.first], frame.body].concat()),
+        fate,
+    );
+    Ok(Passage::Waits)
+}
 
-    pub(super) fn check_rules(
-        &mut self,
-        slot: u32,
-        what: Request,
-        (policy, uri): (Match, &str),
-        retain: bool,
-        payload: &[u8],
-    ) -> Result<(), Error> {
-        let features = match policy {
-            Match::Exact if retain => FeatureSet::of(Feature::EventRetention),
-            Match::Exact => FeatureSet::EMPTY,
-            Match::Prefix | Match::Wildcard => FeatureSet::of(Feature::PatternBasedSubscription),
-        };
-        let rules = &self.router.cx.clients.session(slot).rules;
-        let refused = rules.refusal(features, uri, Payload { args: Some(payload), kwargs: None });
-        let Some((error, text)) = refused.or_else(|| rules.api_refusal(uri, RouteKind::Topic)) else {
-            return Ok(());
-        };
-        self.count_refusal(error);
-        Err(refusal(what, error, &text))
-    }
+pub(super) fn check_rules(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    what: Request,
+    (policy, uri): (Match, &str),
+    retain: bool,
+    payload: &[u8],
+) -> Result<(), Error> {
+    let features = match policy {
+        Match::Exact if retain => FeatureSet::of(Feature::EventRetention),
+        Match::Exact => FeatureSet::EMPTY,
+        Match::Prefix | Match::Wildcard => FeatureSet::of(Feature::PatternBasedSubscription),
+    };
+    let rules = &sessions.router.cx.clients.session(slot).rules;
+    let refused = rules.refusal(features, uri, Payload { args: Some(payload), kwargs: None });
+    let Some((error, text)) = refused.or_else(|| rules.api_refusal(uri, RouteKind::Topic)) else {
+        return Ok(());
+    };
+    sessions.count_refusal(error);
+    Err(refusal(what, error, &text))
+}
 
-    /// Goes on with a request that has waited at its gate: a will, the PUBLISH in `held`, or a filter.
-    pub(crate) fn mqtt_released(&mut self, slot: u32, held: &[u8], verdict: Option<Verdict>) {
-        self.release_mqtt(slot);
-        if self.router.cx.clients.mqtt(slot).stage == Stage::Claim {
-            return self.admit_will(slot, verdict);
-        }
-        let Some((&first, body)) = held.split_first() else {
-            return self.continue_filters(slot, Turn::Again(verdict));
-        };
-        let outcome = self.handle_message(slot, Frame { first, body }, &mut &[][..], Turn::Again(verdict));
-        self.end_packet(slot, outcome);
+/// Goes on with a request that has waited at its gate: a will, the PUBLISH in `held`, or a filter.
+pub(crate) fn release_held(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    held: &[u8],
+    verdict: Option<Verdict>,
+) {
+    input::release(&mut sessions.router.cx, slot);
+    if sessions.router.cx.clients.mqtt(slot).stage == Stage::Claim {
+        return wills::admit_will(sessions, slot, verdict);
     }
+    let Some((&first, body)) = held.split_first() else {
+        return subscribe::continue_filters(sessions, slot, Turn::Again(verdict));
+    };
+    let outcome =
+        publish::handle_message(sessions, slot, Frame { first, body }, &mut &[][..], Turn::Again(verdict));
+    traffic::end_packet(sessions, slot, outcome);
 }
 
 /// The reason code for one of the router's errors.

@@ -4,9 +4,12 @@
 //! find its subscriptions as it has asked for them. The SUBACK then waits for the other nodes; SUBSCRIBE
 //! packets that arrived together share that wait.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::{AskedFilter, Filters};
-use crate::mqtt::screening::{Passage, Screened, Turn};
-use crate::wamp::Sessions;
+use crate::mqtt::persistent::{attach, filters};
+use crate::mqtt::screening::{self, Passage, Screened, Turn};
+use crate::mqtt::{WithMqtt, input};
+use crate::service::{Sessions, authorizer};
 use base::ids::{Match, RouteKind, route_id};
 use codec::mqtt::{
     Error, Filter, Frame, Kind, Options, Packet, Properties, Qos, Reason, RetainHandling, Suback,
@@ -14,9 +17,10 @@ use codec::mqtt::{
 use model::features::Feature;
 use model::inbox::client_key;
 use model::metrics::Counter;
+use router::Router;
 use router::broker::shared::members::{Joining, member_id};
 use router::broker::subscribe::Subscribe;
-use router::context::Request;
+use router::context::{Context, Request};
 use router::routes::groups::Member;
 use router::values::delivery::Wanted;
 
@@ -27,224 +31,226 @@ const SLICE_FILTERS: usize = 64;
 /// No further packet is joined to this many filters, because messages for the client wait behind them.
 const JOINED_FILTERS: usize = 256;
 
-impl Sessions {
-    /// Handles a packet, and in a cluster the SUBSCRIBE packets that follow it at the start of `rest`.
-    pub(super) fn handle_filters(
-        &mut self,
-        slot: u32,
-        frame: Frame<'_>,
-        rest: &mut &[u8],
-    ) -> Result<(), Error> {
-        let mut filters = self.read_filters(slot, frame)?;
-        let core = &self.router.cx.core;
-        let joins =
-            !core.nodes.live().is_empty() && core.lines.of_slot(slot).is_none() && !filters.unsubscribes();
-        while joins
-            && filters.asked.len() < JOINED_FILTERS
-            && let Some(Ok(Some((next, length)))) = self.packet_max(slot).map(|max| Frame::read(rest, max))
-            && next.kind() == Kind::Subscribe
-            && let Ok(Filters { answer: Some((_, id)), asked, .. }) = self.read_filters(slot, next)
-        {
-            self.router.cx.core.metrics.count(Counter::MessagesReceived);
-            filters.later.push((id, filters.asked.len()));
-            filters.asked.extend(asked);
-            *rest = &rest[length..];
+/// Handles a packet, and in a cluster the SUBSCRIBE packets that follow it at the start of `rest`.
+pub(super) fn handle_filters(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    frame: Frame<'_>,
+    rest: &mut &[u8],
+) -> Result<(), Error> {
+    let mut filters = read_filters(&mut sessions.router.cx, slot, frame)?;
+    let core = &sessions.router.cx.core;
+    let joins =
+        !core.nodes.live().is_empty() && core.lines.of_slot(slot).is_none() && !filters.unsubscribes();
+    while joins
+        && filters.asked.len() < JOINED_FILTERS
+        && let Some(Ok(Some((next, length)))) =
+            input::packet_max(&mut sessions.router.cx, slot).map(|max| Frame::read(rest, max))
+        && next.kind() == Kind::Subscribe
+        && let Ok(Filters { answer: Some((_, id)), asked, .. }) =
+            read_filters(&mut sessions.router.cx, slot, next)
+    {
+        sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+        filters.later.push((id, filters.asked.len()));
+        filters.asked.extend(asked);
+        *rest = &rest[length..];
+    }
+    begin_filters(sessions, slot, filters);
+    Ok(())
+}
+
+fn read_filters(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<Filters, Error> {
+    let client = cx.clients.mqtt(slot);
+    let is_lasting = cx.core.lines.of_slot(slot).is_some();
+    let ask = |filter: String, options, identifier| {
+        let Options { qos, no_local, retain_as_published, retain_handling } = options;
+        let no_local =
+            no_local || client.is_bridge && Filter::parse(&filter).is_ok_and(|it| it.group.is_none());
+        let retain_as_published = retain_as_published || client.is_bridge;
+        let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
+        AskedFilter { filter, wanted, retain_handling }
+    };
+    let (answer, asked) = match Packet::read(frame, client.version)? {
+        Packet::Subscribe(packet) => {
+            let identifier = packet.properties.subscription_ids.first().copied().unwrap_or(0);
+            let asked = packet.filters.into_iter().map(|(filter, options)| ask(filter, options, identifier));
+            ((Kind::Suback, packet.id), asked.collect::<Vec<_>>())
         }
-        self.begin_filters(slot, filters);
-        Ok(())
-    }
-
-    fn read_filters(&mut self, slot: u32, frame: Frame<'_>) -> Result<Filters, Error> {
-        let client = self.router.cx.clients.mqtt(slot);
-        let is_lasting = self.router.cx.core.lines.of_slot(slot).is_some();
-        let ask = |filter: String, options, identifier| {
-            let Options { qos, no_local, retain_as_published, retain_handling } = options;
-            let no_local =
-                no_local || client.is_bridge && Filter::parse(&filter).is_ok_and(|it| it.group.is_none());
-            let retain_as_published = retain_as_published || client.is_bridge;
-            let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
-            AskedFilter { filter, wanted, retain_handling }
-        };
-        let (answer, asked) = match Packet::read(frame, client.version)? {
-            Packet::Subscribe(packet) => {
-                let identifier = packet.properties.subscription_ids.first().copied().unwrap_or(0);
-                let asked =
-                    packet.filters.into_iter().map(|(filter, options)| ask(filter, options, identifier));
-                ((Kind::Suback, packet.id), asked.collect::<Vec<_>>())
-            }
-            Packet::Unsubscribe(packet) => {
-                let asked = packet.filters.into_iter().map(|filter| ask(filter, Qos::Zero.into(), 0));
-                ((Kind::Unsuback, packet.id), asked.collect())
-            }
-            _ => return Err(Error::protocol("a packet with filters was expected")),
-        };
-        for AskedFilter { filter, wanted, .. } in &asked {
-            if Filter::parse(filter)?.group.is_some() && wanted.no_local {
-                return Err(Error::protocol("a shared subscription may not have the option No Local"));
-            }
+        Packet::Unsubscribe(packet) => {
+            let asked = packet.filters.into_iter().map(|filter| ask(filter, Qos::Zero.into(), 0));
+            ((Kind::Unsuback, packet.id), asked.collect())
         }
-        Ok(Filters { answer: Some(answer), asked, ..Filters::default() })
-    }
-
-    /// Subscribes to the filters of a stored session, with the usual checks.
-    pub(super) fn restore_filters(&mut self, slot: u32, filters: Vec<(String, Wanted)>) {
-        let ask = |(filter, wanted)| AskedFilter { filter, wanted, retain_handling: RetainHandling::Never };
-        self.begin_filters(
-            slot,
-            Filters { asked: filters.into_iter().map(ask).collect(), ..Filters::default() },
-        );
-    }
-
-    fn begin_filters(&mut self, slot: u32, filters: Filters) {
-        self.router.cx.clients.mqtt(slot).flow.filters = Some(Box::new(filters));
-        self.continue_filters(slot, Turn::First);
-    }
-
-    pub(super) fn filters(&mut self, slot: u32) -> Option<&mut Filters> {
-        self.router.cx.clients.mqtt(slot).flow.filters.as_deref_mut()
-    }
-
-    /// Goes on with the current filter, whose turn this is.
-    pub(super) fn continue_filters(&mut self, slot: u32, mut turn: Turn) {
-        for count in 0.. {
-            let Some(filters) = self.filters(slot) else { return };
-            let Some(asked) = filters.current().cloned() else { return self.conclude(slot) };
-            let (decided, unsubscribes) = (filters.reasons.len(), filters.unsubscribes());
-            if filters.answer.is_none() && matches!(turn, Turn::First) {
-                // A restored filter is no request, so no rate limit takes it away.
-                turn = Turn::Again(None);
-                self.renew_rules(slot);
-            }
-            if count >= SLICE_FILTERS && self.router.cx.core.budget.is_spent() {
-                self.hold_mqtt(slot);
-                return self.yield_at_gate(slot);
-            }
-            self.router.cx.core.budget.spend(FILTER_NS);
-            match self.take_filter(slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
-                Ok(Passage::Waits) => return,
-                Ok(_) => {}
-                Err(error) => self.router.cx.clients.decide_filter(slot, Err(error)),
-            }
-            if let Some(filters) = self.filters(slot).filter(|filters| filters.reasons.len() == decided) {
-                filters.awaits_broker = true;
-                return self.hold_mqtt(slot);
-            }
+        _ => return Err(Error::protocol("a packet with filters was expected")),
+    };
+    for AskedFilter { filter, wanted, .. } in &asked {
+        if Filter::parse(filter)?.group.is_some() && wanted.no_local {
+            return Err(Error::protocol("a shared subscription may not have the option No Local"));
         }
     }
+    Ok(Filters { answer: Some(answer), asked, ..Filters::default() })
+}
 
-    /// Hands a filter to the broker, unless it is refused or must wait.
-    fn take_filter(
-        &mut self,
-        slot: u32,
-        asked: &AskedFilter,
-        unsubscribes: bool,
-        turn: Turn,
-    ) -> Result<Passage, Error> {
-        let (filter, mut uri) = (Filter::parse(&asked.filter)?, String::new());
-        let cx = &mut self.router.cx;
-        let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
-        let pattern @ (policy, uri) = space
-            .pattern(filter.filter, &mut uri)
-            .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
-        let shared = filter.group.map(|_| self.joining(slot, asked));
-        let subscription = shared.map_or_else(|| self.subscription_of(slot, pattern), |it| it.member.id);
-        if unsubscribes {
-            self.router.broker.unsubscribe(&mut self.router.cx, slot, 0, subscription);
-            return Ok(Passage::ByGrants);
+/// Subscribes to the filters of a stored session, with the usual checks.
+pub(super) fn restore_filters(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    filters: Vec<(String, Wanted)>,
+) {
+    let ask = |(filter, wanted)| AskedFilter { filter, wanted, retain_handling: RetainHandling::Never };
+    begin_filters(
+        sessions,
+        slot,
+        Filters { asked: filters.into_iter().map(ask).collect(), ..Filters::default() },
+    );
+}
+
+fn begin_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32, filters: Filters) {
+    sessions.router.cx.clients.mqtt(slot).flow.filters = Some(Box::new(filters));
+    continue_filters(sessions, slot, Turn::First);
+}
+
+pub(super) fn filters_of(cx: &mut Context<Conns>, slot: u32) -> Option<&mut Filters> {
+    cx.clients.mqtt(slot).flow.filters.as_deref_mut()
+}
+
+/// Goes on with the current filter, whose turn this is.
+pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32, mut turn: Turn) {
+    for count in 0.. {
+        let Some(filters) = filters_of(&mut sessions.router.cx, slot) else { return };
+        let Some(asked) = filters.current().cloned() else { return conclude(sessions, slot) };
+        let (decided, unsubscribes) = (filters.reasons.len(), filters.unsubscribes());
+        if filters.answer.is_none() && matches!(turn, Turn::First) {
+            // A restored filter is no request, so no rate limit takes it away.
+            turn = Turn::Again(None);
+            sessions.renew_rules(slot);
         }
-        if asked.wanted.is_lasting {
-            self.check_room_to_store(slot, subscription)?;
+        if count >= SLICE_FILTERS && sessions.router.cx.core.budget.is_spent() {
+            input::hold(&mut sessions.router.cx, slot);
+            return authorizer::yield_at_gate(sessions, slot);
         }
-        let request =
-            Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
-        let passage = self.screen(slot, &request, turn)?;
-        if passage != Passage::Waits && self.permits_holding(slot, 0, RouteKind::Topic, pattern) {
-            self.subscribe_filter(slot, asked, pattern, shared);
+        sessions.router.cx.core.budget.spend(FILTER_NS);
+        match take_filter(sessions, slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
+            Ok(Passage::Waits) => return,
+            Ok(_) => {}
+            Err(error) => sessions.router.cx.clients.decide_filter(slot, Err(error)),
         }
-        Ok(passage)
-    }
-
-    fn subscribe_filter(
-        &mut self,
-        slot: u32,
-        asked: &AskedFilter,
-        (policy, uri): (Match, &str),
-        shared: Option<Joining<'_>>,
-    ) {
-        let subscription = self.subscription_of(slot, (policy, uri));
-        let session = self.router.cx.clients.session(slot);
-        let mut get_retained = match asked.retain_handling {
-            _ if shared.is_some() || session.rules.off.has(Feature::EventRetention) => false,
-            RetainHandling::Always => true,
-            RetainHandling::IfNew => !self.router.broker.is_subscribed(slot, subscription),
-            RetainHandling::Never => false,
-        };
-        let (realm, options) = (session.realm, Some(asked.wanted));
-        if asked.wanted.is_lasting
-            && std::mem::take(&mut get_retained)
-            && let Some(filters) = self.filters(slot)
-        {
-            filters.replays.push(subscription);
-        }
-        let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, options, shared };
-        self.router.broker.subscribe(&mut self.router.cx, slot, 0, &wanted);
-    }
-
-    fn joining<'a>(
-        &mut self,
-        slot: u32,
-        AskedFilter { filter: text, wanted, .. }: &'a AskedFilter,
-    ) -> Joining<'a> {
-        let session = self.router.cx.clients.session(slot);
-        let realm = self.router.cx.routes.realms[session.realm as usize].id;
-        let id = member_id(realm, session.id, text);
-        let client = (wanted.is_lasting && wanted.qos != Qos::Zero)
-            .then(|| client_key(realm, &self.stored_name(slot)));
-        Joining { text, member: Member { id, client, is_busy: false } }
-    }
-
-    fn subscription_of(&mut self, slot: u32, (policy, uri): (Match, &str)) -> u64 {
-        let cx = &mut self.router.cx;
-        route_id(cx.routes.realms[cx.clients.session(slot).realm as usize].id, RouteKind::Topic, policy, uri)
-    }
-
-    /// All filters have their outcomes.
-    fn conclude(&mut self, slot: u32) {
-        if self.router.broker.awaits_nodes(&self.router.cx, slot)
-            && let Some(filters) = self.filters(slot)
+        if let Some(filters) =
+            filters_of(&mut sessions.router.cx, slot).filter(|filters| filters.reasons.len() == decided)
         {
             filters.awaits_broker = true;
-            return self.hold_mqtt(slot);
-        }
-        match self.router.cx.core.lines.of_slot(slot) {
-            Some(_) => self.store_filters(slot),
-            None => self.answer_filters(slot),
+            return input::hold(&mut sessions.router.cx, slot);
         }
     }
+}
 
-    /// Sends SUBACK or UNSUBACK, and then the messages that have waited for it.
-    pub(super) fn answer_filters(&mut self, slot: u32) {
-        let cx = &mut self.router.cx;
-        let bytes_max = cx.clients.at(slot).peer_message_max as usize;
-        let client = cx.clients.mqtt(slot);
-        let Some(filters) = client.flow.filters.take() else { return };
-        if let Filters { answer: Some((kind, id)), later, reasons, mut words, .. } = *filters {
-            let (version, wants_problems) = (client.version, client.wants_problems);
-            let ends = later.iter().map(|(_, start)| *start).chain([reasons.len()]);
-            for ((id, start), end) in [(id, 0)].into_iter().chain(later.iter().copied()).zip(ends) {
-                let reasons = reasons[start..end].to_vec();
-                let is_refused = later.is_empty() || reasons.iter().any(|reason| reason.is_error());
-                let words =
-                    if is_refused && wants_problems { std::mem::take(&mut words) } else { String::new() };
-                let properties =
-                    if words.is_empty() { Properties::default() } else { Properties::words(&words) };
-                let answer = Suback { id, reasons, properties };
-                let packet =
-                    if kind == Kind::Suback { Packet::Suback(answer) } else { Packet::Unsuback(answer) };
-                cx.clients
-                    .push_packet(&mut cx.core, slot, |out| _ = packet.write_within(version, bytes_max, out));
-            }
-        }
-        cx.clients.refill(&mut cx.core, slot);
+/// Hands a filter to the broker, unless it is refused or must wait.
+fn take_filter(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    asked: &AskedFilter,
+    unsubscribes: bool,
+    turn: Turn,
+) -> Result<Passage, Error> {
+    let (filter, mut uri) = (Filter::parse(&asked.filter)?, String::new());
+    let cx = &mut sessions.router.cx;
+    let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
+    let pattern @ (policy, uri) = space
+        .pattern(filter.filter, &mut uri)
+        .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
+    let shared = filter.group.map(|_| membership(&mut sessions.router.cx, slot, asked));
+    let subscription =
+        shared.map_or_else(|| subscription_of(&mut sessions.router.cx, slot, pattern), |it| it.member.id);
+    if unsubscribes {
+        sessions.router.broker.unsubscribe(&mut sessions.router.cx, slot, 0, subscription);
+        return Ok(Passage::ByGrants);
     }
+    if asked.wanted.is_lasting {
+        filters::check_room_to_store(sessions, slot, subscription)?;
+    }
+    let request =
+        Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
+    let passage = screening::screen(sessions, slot, &request, turn)?;
+    if passage != Passage::Waits && sessions.permits_holding(slot, 0, RouteKind::Topic, pattern) {
+        subscribe_filter(&mut sessions.router, slot, asked, pattern, shared);
+    }
+    Ok(passage)
+}
+
+fn subscribe_filter(
+    router: &mut Router<Conns>,
+    slot: u32,
+    asked: &AskedFilter,
+    (policy, uri): (Match, &str),
+    shared: Option<Joining<'_>>,
+) {
+    let subscription = subscription_of(&mut router.cx, slot, (policy, uri));
+    let session = router.cx.clients.session(slot);
+    let mut get_retained = match asked.retain_handling {
+        _ if shared.is_some() || session.rules.off.has(Feature::EventRetention) => false,
+        RetainHandling::Always => true,
+        RetainHandling::IfNew => !router.broker.is_subscribed(slot, subscription),
+        RetainHandling::Never => false,
+    };
+    let (realm, options) = (session.realm, Some(asked.wanted));
+    if asked.wanted.is_lasting
+        && std::mem::take(&mut get_retained)
+        && let Some(filters) = filters_of(&mut router.cx, slot)
+    {
+        filters.replays.push(subscription);
+    }
+    let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, options, shared };
+    router.broker.subscribe(&mut router.cx, slot, 0, &wanted);
+}
+
+fn membership<'a>(
+    cx: &mut Context<Conns>,
+    slot: u32,
+    AskedFilter { filter: text, wanted, .. }: &'a AskedFilter,
+) -> Joining<'a> {
+    let session = cx.clients.session(slot);
+    let realm = cx.routes.realms[session.realm as usize].id;
+    let id = member_id(realm, session.id, text);
+    let client = (wanted.is_lasting && wanted.qos != Qos::Zero)
+        .then(|| client_key(realm, &attach::stored_name(cx, slot)));
+    Joining { text, member: Member { id, client, is_busy: false } }
+}
+
+fn subscription_of(cx: &mut Context<Conns>, slot: u32, (policy, uri): (Match, &str)) -> u64 {
+    route_id(cx.routes.realms[cx.clients.session(slot).realm as usize].id, RouteKind::Topic, policy, uri)
+}
+
+/// All filters have their outcomes.
+fn conclude(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+    if sessions.router.broker.awaits_nodes(&sessions.router.cx, slot)
+        && let Some(filters) = filters_of(&mut sessions.router.cx, slot)
+    {
+        filters.awaits_broker = true;
+        return input::hold(&mut sessions.router.cx, slot);
+    }
+    match sessions.router.cx.core.lines.of_slot(slot) {
+        Some(_) => filters::store_filters(sessions, slot),
+        None => answer_filters(&mut sessions.router.cx, slot),
+    }
+}
+
+/// Sends SUBACK or UNSUBACK, and then the messages that have waited for it.
+pub(super) fn answer_filters(cx: &mut Context<Conns>, slot: u32) {
+    let bytes_max = cx.clients.at(slot).peer_message_max as usize;
+    let client = cx.clients.mqtt(slot);
+    let Some(filters) = client.flow.filters.take() else { return };
+    if let Filters { answer: Some((kind, id)), later, reasons, mut words, .. } = *filters {
+        let (version, wants_problems) = (client.version, client.wants_problems);
+        let ends = later.iter().map(|(_, start)| *start).chain([reasons.len()]);
+        for ((id, start), end) in [(id, 0)].into_iter().chain(later.iter().copied()).zip(ends) {
+            let reasons = reasons[start..end].to_vec();
+            let is_refused = later.is_empty() || reasons.iter().any(|reason| reason.is_error());
+            let words = if is_refused && wants_problems { std::mem::take(&mut words) } else { String::new() };
+            let properties = if words.is_empty() { Properties::default() } else { Properties::words(&words) };
+            let answer = Suback { id, reasons, properties };
+            let packet = if kind == Kind::Suback { Packet::Suback(answer) } else { Packet::Unsuback(answer) };
+            cx.clients
+                .push_packet(&mut cx.core, slot, |out| _ = packet.write_within(version, bytes_max, out));
+        }
+    }
+    cx.clients.refill(&mut cx.core, slot);
 }

@@ -2,92 +2,101 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Notice;
+use crate::mqtt::persistent::queue;
 use crate::mqtt::screening::Turn;
-use crate::wamp::Sessions;
+use crate::mqtt::{WithMqtt, ending, input, publish, requests, subscribe};
+use crate::service::Sessions;
 use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
 use model::metrics::Counter;
-use router::context::RouterError;
-use router::context::{Request, Tell};
+use router::context::{Context, Request, RouterError, Tell};
 use router::core::Core;
 
-impl Sessions {
-    /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
-    /// packet, which has `length` bytes. Returns the bytes that it has used.
-    #[inline]
-    pub(super) fn mqtt_traffic(&mut self, slot: u32, bytes: &[u8], frame: Frame<'_>, length: usize) -> usize {
-        self.router.cx.core.metrics.count(Counter::MessagesReceived);
-        let mut rest = &bytes[length..];
-        let outcome = match frame.kind() {
-            Kind::Publish => self.handle_message(slot, frame, &mut rest, Turn::First),
-            Kind::Pubrel => self.handle_release(slot, frame),
-            Kind::Subscribe | Kind::Unsubscribe => self.handle_filters(slot, frame, &mut rest),
-            _ => match self.router.cx.clients.take_pubacks(slot, bytes) {
-                0 => self.handle_ack(slot, frame),
-                count => {
-                    rest = &bytes[count * length..];
-                    let cx = &mut self.router.cx;
-                    cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
-                    cx.clients.refill(&mut cx.core, slot);
-                    Ok(())
-                }
-            },
-        };
-        self.end_packet(slot, outcome);
-        bytes.len() - rest.len()
-    }
-
-    fn handle_ack(&mut self, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
-        let cx = &mut self.router.cx;
-        let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
-        cx.clients.take_ack(&mut cx.core, slot, ack)?;
-        cx.clients.refill(&mut cx.core, slot);
-        Ok(())
-    }
-
-    #[inline]
-    pub(super) fn end_packet(&mut self, slot: u32, outcome: Result<(), Error>) {
-        if let Err(error) = outcome {
-            self.bad_packet(slot, &error);
-        }
-        self.take_notices();
-    }
-
-    #[inline]
-    pub(crate) fn take_notices(&mut self) {
-        while !self.router.cx.clients.post.notices.is_empty() {
-            self.take_each_notice();
-        }
-    }
-
-    #[inline(never)]
-    fn take_each_notice(&mut self) {
-        let mut notices = std::mem::take(&mut self.router.cx.clients.post.notices);
-        for (id, notice) in notices.drain(..) {
-            if self.router.cx.clients.get(id).is_some_and(|conn| conn.session.is_some()) {
-                self.flow_notice(id.slot, notice);
-                self.settle();
+/// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
+/// packet, which has `length` bytes. Returns the bytes that it has used.
+#[inline]
+pub(super) fn handle_traffic(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    bytes: &[u8],
+    frame: Frame<'_>,
+    length: usize,
+) -> usize {
+    sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+    let mut rest = &bytes[length..];
+    let outcome = match frame.kind() {
+        Kind::Publish => publish::handle_message(sessions, slot, frame, &mut rest, Turn::First),
+        Kind::Pubrel => publish::handle_release(&mut sessions.router.cx, slot, frame),
+        Kind::Subscribe | Kind::Unsubscribe => subscribe::handle_filters(sessions, slot, frame, &mut rest),
+        _ => match sessions.router.cx.clients.take_pubacks(slot, bytes) {
+            0 => handle_ack(&mut sessions.router.cx, slot, frame),
+            count => {
+                rest = &bytes[count * length..];
+                let cx = &mut sessions.router.cx;
+                cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
+                cx.clients.refill(&mut cx.core, slot);
+                Ok(())
             }
-        }
-        notices.append(&mut self.router.cx.clients.post.notices);
-        self.router.cx.clients.post.notices = notices;
-    }
+        },
+    };
+    end_packet(sessions, slot, outcome);
+    bytes.len() - rest.len()
+}
 
-    fn flow_notice(&mut self, slot: u32, notice: Notice) {
-        match notice {
-            Notice::Room => self.router.broker.resume_pages(&mut self.router.cx, slot),
-            Notice::Response(response) => self.respond(slot, &response),
-            Notice::Filter => {
-                self.release_mqtt(slot);
-                self.continue_filters(slot, Turn::First);
-            }
-            Notice::Ended { token } => self.router.broker.drop_copy(&mut self.router.cx, slot, token),
-            Notice::Answered => self.release_mqtt(slot),
-            Notice::Stored { id, step } => self.store_step(slot, id, step),
-            Notice::Refused(refused) => {
-                self.router.cx.clients.log_refused_filter(&self.router.cx.core, slot, &refused.0, &refused.1);
-            }
-            Notice::Fault(error) => self.end_mqtt(slot, error.reason, &error.words),
+fn handle_ack(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+    let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
+    cx.clients.take_ack(&mut cx.core, slot, ack)?;
+    cx.clients.refill(&mut cx.core, slot);
+    Ok(())
+}
+
+#[inline]
+pub(super) fn end_packet(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outcome: Result<(), Error>) {
+    if let Err(error) = outcome {
+        input::bad_packet(sessions, slot, &error);
+    }
+    take_notices(sessions);
+}
+
+#[inline]
+pub(crate) fn take_notices(sessions: &mut Sessions<impl WithMqtt>) {
+    while !sessions.router.cx.clients.post.notices.is_empty() {
+        take_each_notice(sessions);
+    }
+}
+
+#[inline(never)]
+fn take_each_notice(sessions: &mut Sessions<impl WithMqtt>) {
+    let mut notices = std::mem::take(&mut sessions.router.cx.clients.post.notices);
+    for (id, notice) in notices.drain(..) {
+        if sessions.router.cx.clients.get(id).is_some_and(|conn| conn.session.is_some()) {
+            flow_notice(sessions, id.slot, notice);
+            sessions.settle();
         }
+    }
+    notices.append(&mut sessions.router.cx.clients.post.notices);
+    sessions.router.cx.clients.post.notices = notices;
+}
+
+fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) {
+    match notice {
+        Notice::Room => sessions.router.broker.resume_pages(&mut sessions.router.cx, slot),
+        Notice::Response(response) => requests::respond(&mut sessions.router, slot, &response),
+        Notice::Filter => {
+            input::release(&mut sessions.router.cx, slot);
+            subscribe::continue_filters(sessions, slot, Turn::First);
+        }
+        Notice::Ended { token } => sessions.router.broker.drop_copy(&mut sessions.router.cx, slot, token),
+        Notice::Answered => input::release(&mut sessions.router.cx, slot),
+        Notice::Stored { id, step } => queue::store_step(sessions, slot, id, step),
+        Notice::Refused(refused) => {
+            sessions.router.cx.clients.log_refused_filter(
+                &sessions.router.cx.core,
+                slot,
+                &refused.0,
+                &refused.1,
+            );
+        }
+        Notice::Fault(error) => ending::close(sessions, slot, error.reason, &error.words),
     }
 }
 

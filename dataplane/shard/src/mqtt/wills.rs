@@ -1,95 +1,107 @@
 //! Checks a will at CONNECT, while the client can still be told, and again when it is due.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::will::Will;
 use crate::mqtt::reading::expires_ms;
-use crate::mqtt::screening::{Passage, Screened, Turn};
-use crate::wamp::Sessions;
-use crate::wamp::gates::Verdict;
+use crate::mqtt::screening::{self, Passage, Screened, Turn};
+use crate::mqtt::{WithMqtt, ending, publish, takeover};
+use crate::service::Sessions;
+use crate::service::held::Verdict;
 use base::ids::Match;
 use codec::mqtt::{Error, PublishProperties, Reason};
 use model::metrics::Counter;
 use model::security::Permission;
+use router::Router;
 use router::context::Request;
 use router::core::text::shorten;
 use router::rights::forbidden;
 use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
-impl Sessions {
-    /// Goes on with a CONNECT if its will may be published. `verdict`: the authoriser's, after a wait.
-    pub(super) fn admit_will(&mut self, slot: u32, verdict: Option<Verdict>) {
-        let will = self.router.cx.clients.mqtt(slot).will.take();
-        let passage = will.as_ref().map(|will| self.screen_will(slot, will, verdict));
-        self.router.cx.clients.mqtt(slot).will = will;
-        match passage {
-            Some(Err(Error { reason, words })) => {
-                self.end_mqtt(slot, reason, &format!("the will is refused: {words}"))
-            }
-            Some(Ok(Passage::Waits)) => {}
-            _ => self.take_over(slot),
+/// Goes on with a CONNECT if its will may be published. `verdict`: the authoriser's, after a wait.
+pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, verdict: Option<Verdict>) {
+    let will = sessions.router.cx.clients.mqtt(slot).will.take();
+    let passage = will.as_ref().map(|will| screen_will(sessions, slot, will, verdict));
+    sessions.router.cx.clients.mqtt(slot).will = will;
+    match passage {
+        Some(Err(Error { reason, words })) => {
+            ending::close(sessions, slot, reason, &format!("the will is refused: {words}"))
         }
+        Some(Ok(Passage::Waits)) => {}
+        _ => takeover::take_over(sessions, slot),
     }
+}
 
-    fn screen_will(&mut self, slot: u32, will: &Will, verdict: Option<Verdict>) -> Result<Passage, Error> {
-        let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
-        let uri = self.uri_of(realm, &will.topic, &mut uri)?;
-        let cx = &mut self.router.cx;
-        check_content(will, cx.clients.listener(slot).message_max as usize)?;
-        if cx.routes.topic_near(&mut cx.core, realm, uri, &mut 0).is_none() {
-            let words = format!("this realm allows no publications to {:?}", shorten(uri));
-            return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
+fn screen_will(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: u32,
+    will: &Will,
+    verdict: Option<Verdict>,
+) -> Result<Passage, Error> {
+    let (realm, mut uri) = (sessions.router.cx.clients.session(slot).realm, String::new());
+    let uri = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri)?;
+    let cx = &mut sessions.router.cx;
+    check_content(will, cx.clients.listener(slot).message_max as usize)?;
+    if cx.routes.topic_near(&mut cx.core, realm, uri, &mut 0).is_none() {
+        let words = format!("this realm allows no publications to {:?}", shorten(uri));
+        return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
+    }
+    let (retain, payload) = (will.retain, &*will.payload);
+    let request =
+        Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame: None };
+    match screening::screen(sessions, slot, &request, Turn::Again(verdict))? {
+        Passage::ByGrants if !may_publish_will(sessions, slot, will) => {
+            Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("publish to", uri)))
         }
-        let (retain, payload) = (will.retain, &*will.payload);
-        let request =
-            Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame: None };
-        match self.screen(slot, &request, Turn::Again(verdict))? {
-            Passage::ByGrants if !self.may_publish_will(slot, will) => {
-                Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("publish to", uri)))
-            }
-            passage => Ok(passage),
-        }
+        passage => Ok(passage),
     }
+}
 
-    /// Whether rules and permissions allow the will of a session now.
-    pub(super) fn may_publish_will(&mut self, slot: u32, will: &Will) -> bool {
-        self.renew_rules(slot);
-        let (realm, mut uri) = (self.router.cx.clients.session(slot).realm, String::new());
-        let Ok(uri) = self.uri_of(realm, &will.topic, &mut uri) else { return false };
-        let rights = &self.router.cx.clients.session(slot).rights;
-        if rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, uri)) {
-            self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
-            return false;
-        }
-        self.check_rules(slot, Request::Publish, (Match::Exact, uri), will.retain, &will.payload).is_ok()
+/// Whether rules and permissions allow the will of a session now.
+pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) -> bool {
+    sessions.renew_rules(slot);
+    let (realm, mut uri) = (sessions.router.cx.clients.session(slot).realm, String::new());
+    let Ok(uri) = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri) else { return false };
+    let rights = &sessions.router.cx.clients.session(slot).rights;
+    if rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, uri)) {
+        sessions.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        return false;
     }
+    screening::check_rules(sessions, slot, Request::Publish, (Match::Exact, uri), will.retain, &will.payload)
+        .is_ok()
+}
 
-    /// Publishes a will in the name of its session, if it may.
-    pub(super) fn publish_will(&mut self, slot: u32, will: &Will) {
-        if self.may_publish_will(slot, will) {
-            let realm = self.router.cx.clients.session(slot).realm;
-            self.execute(slot, realm, will);
-            self.give_head_start(slot);
-        }
+/// Publishes a will in the name of its session, if it may.
+pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) {
+    if may_publish_will(sessions, slot, will) {
+        let realm = sessions.router.cx.clients.session(slot).realm;
+        execute(&mut sessions.router, slot, realm, will);
+        takeover::give_head_start(sessions, slot);
     }
+}
 
-    /// Publishes a will whose session has ended.
-    pub(super) fn publish_unowned(&mut self, realm: u32, will: &Will) {
-        self.execute(u32::MAX, realm, will);
-    }
+/// Publishes a will whose session has ended.
+pub(super) fn publish_unowned(router: &mut Router<Conns>, realm: u32, will: &Will) {
+    execute(router, u32::MAX, realm, will);
+}
 
-    fn execute(&mut self, slot: u32, realm: u32, will: &Will) {
-        let Ok(read) = PublishProperties::read(&will.properties) else { return };
-        let (core, mut properties) = (&mut self.router.cx.core, Vec::new());
-        read.forward(&mut properties);
-        core.budget.spend(WILL_NS + will.payload.len());
-        let delivery = Delivery {
-            qos: will.qos,
-            retain: will.retain,
-            expires_ms: expires_ms(core, read.message_expiry),
-            properties: &properties,
-            ..Delivery::default()
-        };
-        self.publish_unasked(slot, realm, &Message { topic: &will.topic, delivery, payload: &will.payload });
-    }
+fn execute(router: &mut Router<Conns>, slot: u32, realm: u32, will: &Will) {
+    let Ok(read) = PublishProperties::read(&will.properties) else { return };
+    let (core, mut properties) = (&mut router.cx.core, Vec::new());
+    read.forward(&mut properties);
+    core.budget.spend(WILL_NS + will.payload.len());
+    let delivery = Delivery {
+        qos: will.qos,
+        retain: will.retain,
+        expires_ms: expires_ms(core, read.message_expiry),
+        properties: &properties,
+        ..Delivery::default()
+    };
+    publish::publish_unasked(
+        router,
+        slot,
+        realm,
+        &Message { topic: &will.topic, delivery, payload: &will.payload },
+    );
 }
 
 fn check_content(will: &Will, bytes_max: usize) -> Result<(), Error> {

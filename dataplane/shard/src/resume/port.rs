@@ -4,9 +4,10 @@ use crate::conn::Phase;
 use crate::conn::away::Carrier;
 use crate::resume::ask::Ask;
 use crate::resume::{ASK_TIME, MESSAGES_WINDOW, PORTS_MAX, Resumption};
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::joining::Wanted;
 use crate::session::joining::Joining;
-use crate::wamp::Sessions;
-use crate::wamp::login::Wanted;
 use auth::values::UserChanges;
 use base::ids::ShardId;
 use codec::transport::{FrameError, Framing, walk_own_frame, write_message};
@@ -53,7 +54,7 @@ pub(crate) struct Port {
 
 impl Resumption {
     /// Requests the session that a client wants to resume. If none can be found, the client gets a new one.
-    pub(crate) fn request_session(&mut self, sessions: &mut Sessions, wanted: &Wanted) {
+    pub(crate) fn request_session(&mut self, sessions: &mut Sessions<impl Frontends>, wanted: &Wanted) {
         if !self.ask_for_session(sessions, wanted) {
             sessions.router.cx.core.metrics.count(Counter::ResumptionsRefused);
             sessions.welcome_new_session(wanted.slot, wanted.joining.clone());
@@ -61,7 +62,7 @@ impl Resumption {
     }
 
     /// Requests a session from the shard that holds it. Returns false if none does.
-    fn ask_for_session(&mut self, sessions: &mut Sessions, wanted: &Wanted) -> bool {
+    fn ask_for_session(&mut self, sessions: &mut Sessions<impl Frontends>, wanted: &Wanted) -> bool {
         let Wanted { slot, ref joining, session, token } = *wanted;
         let Some(far) = self.holder_of(sessions, session, &token) else { return false };
         let cx = &mut sessions.router.cx;
@@ -85,7 +86,12 @@ impl Resumption {
     }
 
     /// Finds the shard or node that issued a token.
-    pub(crate) fn holder_of(&self, sessions: &Sessions, session: u64, token: &ResumeToken) -> Option<Far> {
+    pub(crate) fn holder_of(
+        &self,
+        sessions: &Sessions<impl Frontends>,
+        session: u64,
+        token: &ResumeToken,
+    ) -> Option<Far> {
         let cx = &sessions.router.cx;
         if token.is_of(cx.core.config.epoch) {
             let is_shard = token.shard().index() < cx.core.config.shards;
@@ -97,12 +103,25 @@ impl Resumption {
     }
 
     /// Sends a message to the seat of a port.
-    fn send_to_seat(&mut self, sessions: &mut Sessions, number: u64, op: ToSeat, bytes: &[u8]) {
+    fn send_to_seat(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        number: u64,
+        op: ToSeat,
+        bytes: &[u8],
+    ) {
         let Some(port) = self.ports.get(&number) else { return };
         self.send_to_seat_at(sessions, port.far, number, op, bytes);
     }
 
-    fn send_to_seat_at(&mut self, sessions: &mut Sessions, far: Far, number: u64, op: ToSeat, bytes: &[u8]) {
+    fn send_to_seat_at(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        far: Far,
+        number: u64,
+        op: ToSeat,
+        bytes: &[u8],
+    ) {
         match far {
             Far::Shard(shard) if shard == sessions.router.cx.core.me => {
                 self.handle_for_seat(sessions, Carrier { shard, port: number }, op, bytes);
@@ -124,7 +143,7 @@ impl Resumption {
     /// Sends a message to the port that carries a session of this shard.
     pub(crate) fn send_to_port(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
         op: ToPort,
         bytes: &[u8],
@@ -140,7 +159,7 @@ impl Resumption {
     /// Handles a message from a seat to a port of this shard.
     pub(crate) fn handle_port_message(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         from: Far,
         number: u64,
         op: ToPort,
@@ -185,7 +204,13 @@ impl Resumption {
     }
 
     /// Queues frames of the carried session for the client.
-    fn receive_frames(&mut self, sessions: &mut Sessions, slot: u32, number: u64, mut frames: &[u8]) {
+    fn receive_frames(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        number: u64,
+        mut frames: &[u8],
+    ) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.slots[slot as usize].as_mut().expect("a port has its connection");
         let (framing, serializer, message_max) = (conn.framing, conn.serializer, conn.peer_message_max);
@@ -214,7 +239,7 @@ impl Resumption {
     }
 
     /// Asks the seat for more frames once everything has been sent to the client.
-    pub(crate) fn port_drained(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn port_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let conn = sessions.router.cx.clients.at(slot);
         let (number, is_idle) = (conn.port, !conn.sending && conn.out.is_empty());
         let port = self.ports.get_mut(&number).filter(|_| is_idle);
@@ -224,14 +249,14 @@ impl Resumption {
     }
 
     /// Whether the connection in a slot carries a session of this node.
-    pub(crate) fn carries_own(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
+    pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
         let number = sessions.router.cx.clients.at(slot).port;
         self.ports.get(&number).is_some_and(|port| matches!(port.far, Far::Shard(_)))
     }
 
     /// Forwards a message from the client to the seat.
     #[cold]
-    pub(crate) fn carry_message(&mut self, sessions: &mut Sessions, slot: u32, bytes: &[u8]) {
+    pub(crate) fn carry_message(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
         let number = sessions.router.cx.clients.at(slot).port;
         let Some(port) = self.ports.get_mut(&number) else { return };
         port.unhandled += bytes.len();
@@ -245,7 +270,7 @@ impl Resumption {
     #[cold]
     pub(crate) fn carry_too_large(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         slot: u32,
         beginning: &[u8],
         message_max: usize,
@@ -265,14 +290,19 @@ impl Resumption {
     }
 
     /// Reports an invalid frame to the seat, which aborts the session.
-    pub(crate) fn carry_broken(&mut self, sessions: &mut Sessions, slot: u32, error: &FrameError) {
+    pub(crate) fn carry_broken(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        error: &FrameError,
+    ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
         let number = sessions.router.cx.clients.at(slot).port;
         self.send_to_seat(sessions, number, ToSeat::Broken, &bytes);
     }
 
     /// Removes the port, if any, of a connection that is about to end.
-    pub(crate) fn leave_port(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn leave_port(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let number = std::mem::take(&mut sessions.router.cx.clients.at(slot).port);
         if number != 0
             && let Some(port) = self.remove_port(number)
@@ -282,7 +312,7 @@ impl Resumption {
     }
 
     /// Applies changes of users to those whose sessions are being looked for.
-    pub(crate) fn follow_users(&mut self, sessions: &Sessions, changes: &UserChanges) {
+    pub(crate) fn follow_users(&mut self, sessions: &Sessions<impl Frontends>, changes: &UserChanges) {
         let realm = sessions.router.cx.routes.find(changes.realm);
         for joining in self.ports.values_mut().filter_map(|port| port.joining.as_mut()) {
             if Some(joining.realm) == realm {
@@ -301,7 +331,7 @@ impl Resumption {
 
     /// Closes a port whose seat refuses it or cannot be reached. A client that requested a session gets a new
     /// one; a client that had one may request it again.
-    pub(crate) fn close_port(&mut self, sessions: &mut Sessions, number: u64) {
+    pub(crate) fn close_port(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64) {
         let Some(port) = self.remove_port(number) else { return };
         match port.near {
             Near::Asking { slot } => {
@@ -323,7 +353,7 @@ impl Resumption {
     }
 
     /// Closes ports with an unreachable end.
-    pub(crate) fn drop_broken_ports(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn drop_broken_ports(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while let Some(number) = self.broken.pop() {
             self.close_port(sessions, number);
         }
@@ -331,21 +361,21 @@ impl Resumption {
 
     /// Closes the ports whose seats were reached by a broken lane. Until its turn a port fails to reach its
     /// seat, or reaches one that does not know it.
-    pub(crate) fn ports_lost(&mut self, sessions: &mut Sessions, at: usize) {
+    pub(crate) fn ports_lost(&mut self, sessions: &mut Sessions<impl Frontends>, at: usize) {
         let lost = |(number, port): (&u64, &Port)| (port.far == Far::Lane(at)).then_some(*number);
         self.lost.extend(self.ports.iter().filter_map(lost));
         self.give_up_ports(sessions);
     }
 
     /// Closes the ports of another node's connections after their circuit has broken.
-    pub(crate) fn guest_ports_lost(&mut self, sessions: &mut Sessions, gone: u64) {
+    pub(crate) fn guest_ports_lost(&mut self, sessions: &mut Sessions<impl Frontends>, gone: u64) {
         let of_circuit = |((circuit, _), number): (&(u64, u64), &u64)| (*circuit == gone).then_some(*number);
         self.lost.extend(self.guests.iter().filter_map(of_circuit));
         self.give_up_ports(sessions);
     }
 
     /// Closes ports that have lost one end, within the turn's budget.
-    pub(crate) fn give_up_ports(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn give_up_ports(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while !sessions.router.cx.core.budget.is_spent()
             && let Some(number) = self.lost.pop_front()
         {
@@ -357,7 +387,7 @@ impl Resumption {
     /// Forwards a message from another node's connection to a seat. Returns false if it is malformed.
     pub(crate) fn guest_to_seat(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (u32, u64, u64),
         op: ToSeat,
         bytes: &[u8],
@@ -378,7 +408,7 @@ impl Resumption {
 
     fn guest_asks_for_session(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (u32, u64, u64),
         bytes: &[u8],
     ) -> bool {
@@ -402,13 +432,13 @@ impl Resumption {
     }
 
     /// Ends a connection's session or its port, and closes the connection after its queue has been sent.
-    pub(crate) fn hang_up(&mut self, sessions: &mut Sessions, slot: u32, close_code: u16) {
+    pub(crate) fn hang_up(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, close_code: u16) {
         self.leave_port(sessions, slot);
         sessions.hang_up(slot, close_code);
     }
 
     /// Removes a connection immediately and closes its socket.
-    pub(crate) fn forget(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn forget(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         self.leave_port(sessions, slot);
         sessions.finish_held(slot);
         sessions.end_session(slot);

@@ -6,7 +6,10 @@ use crate::conn::outbound::Outbound;
 use crate::pushback::memory::Memory;
 use crate::resume::ask::Ask;
 use crate::resume::{FRAMES_WINDOW, LAST_OUTPUT_TIME, Resumption};
-use crate::wamp::Sessions;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::procedures::{coordination, testaments};
+use crate::wamp::{login, messages, refused};
 use codec::transport::{FrameKind, write_header};
 use identity::ConnId;
 use model::features::Feature;
@@ -20,7 +23,7 @@ const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Resumption {
     /// Handles a broken connection: detaches its session if it can be resumed, otherwise ends it.
-    pub(crate) fn lose(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let has_left = sessions.router.cx.clients.at(slot).away.is_some();
         if has_left || self.detach(sessions, slot, Outbound::default()) {
             sessions.router.cx.clients.park(&mut sessions.router.cx.core, slot);
@@ -31,11 +34,16 @@ impl Resumption {
 
     /// Detaches a session that has lost its own connection or the one that carried it. `last` is sent on its
     /// own connection before that closes. Returns false if the session cannot be detached.
-    pub(crate) fn detach(&mut self, sessions: &mut Sessions, slot: u32, last: Outbound) -> bool {
+    pub(crate) fn detach(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        last: Outbound,
+    ) -> bool {
         if !self.may_wait(sessions, slot) {
             return false;
         }
-        sessions.publish_testaments(slot, false);
+        testaments::publish_testaments(sessions, slot, false);
         let cx = &mut sessions.router.cx;
         if cx.clients.at(slot).session.is_none() {
             return false;
@@ -65,11 +73,11 @@ impl Resumption {
             queues.count_kept(conn);
         }
         cx.clients.set_deadline(&cx.core, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
-        sessions.interrupt_streams(slot);
+        coordination::interrupt_streams(&mut sessions.router, slot);
         true
     }
 
-    fn may_wait(&mut self, sessions: &mut Sessions, slot: u32) -> bool {
+    fn may_wait(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
         let conn = sessions.router.cx.clients.at(slot);
         let session = conn.session.as_ref().filter(|_| conn.phase == Phase::Open);
         if !session.is_some_and(|session| session.token.is_some() && !session.is_detached) {
@@ -88,7 +96,7 @@ impl Resumption {
     /// Handles a message from a port that carries or requests a session of this shard.
     pub(crate) fn handle_for_seat(
         &mut self,
-        sessions: &mut Sessions,
+        sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
         op: ToSeat,
         bytes: &[u8],
@@ -106,7 +114,12 @@ impl Resumption {
             ToSeat::Message => self.seat_message(sessions, slot, carrier, bytes),
             ToSeat::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
-                sessions.refuse_too_large(slot, beginning, u32::from_le_bytes(*message_max) as usize);
+                refused::refuse_too_large(
+                    sessions,
+                    slot,
+                    beginning,
+                    u32::from_le_bytes(*message_max) as usize,
+                );
             }
             ToSeat::Taken => {
                 if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
@@ -136,7 +149,7 @@ impl Resumption {
     }
 
     /// The slot of the requested session if the client may resume it.
-    fn seat_of(&self, sessions: &mut Sessions, ask: &Ask<'_>) -> Option<u32> {
+    fn seat_of(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<u32> {
         let cx = &mut sessions.router.cx;
         let slot = *cx.clients.ids.get(&ask.session)?;
         let conn = cx.clients.slots.get(slot as usize)?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
@@ -152,7 +165,13 @@ impl Resumption {
     }
 
     /// Gives the session to the connection of `carrier`, and takes it from any other.
-    fn take_seat(&mut self, sessions: &mut Sessions, slot: u32, carrier: Carrier, ask: &Ask<'_>) {
+    fn take_seat(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        carrier: Carrier,
+        ask: &Ask<'_>,
+    ) {
         let cx = &mut sessions.router.cx;
         cx.clients.clear_detached(slot);
         if cx.clients.at(slot).away.is_none() {
@@ -189,7 +208,7 @@ impl Resumption {
         let mut waits = std::mem::take(&mut cx.clients.at(slot).out);
         cx.clients.queued_bytes -= waits.bytes();
         sessions.drop_forbidden_events(slot, &mut waits);
-        sessions.push_welcome(slot, Some(true), &[]);
+        login::push_welcome(&mut sessions.router.cx, slot, Some(true), &[]);
         let cx = &mut sessions.router.cx;
         cx.clients.queued_bytes += waits.bytes();
         cx.clients.at(slot).out.append_all(waits);
@@ -197,10 +216,16 @@ impl Resumption {
         cx.clients.set_deadline(&cx.core, slot, CARRIED_INTERVAL);
         // The queued events follow.
         self.send_to_port(sessions, carrier, ToPort::Accepted, &[]);
-        sessions.interrupt_streams(slot);
+        coordination::interrupt_streams(&mut sessions.router, slot);
     }
 
-    fn seat_message(&mut self, sessions: &mut Sessions, slot: u32, carrier: Carrier, bytes: &[u8]) {
+    fn seat_message(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: u32,
+        carrier: Carrier,
+        bytes: &[u8],
+    ) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.at(slot);
         let seat = conn.id;
@@ -210,7 +235,7 @@ impl Resumption {
         if cx.core.feeder == Feeder::Nobody {
             cx.core.feeder = cx.core.feeder_of(seat);
         }
-        sessions.message(slot, bytes);
+        messages::handle_message(sessions, slot, bytes);
         let cx = &mut sessions.router.cx;
         let is_short = cx.is_short_of_memory() || sessions.pushback.is_held(cx, seat);
         let Some(away) = cx.clients.get(seat).and_then(|conn| conn.away.as_mut()) else { return };
@@ -228,7 +253,7 @@ impl Resumption {
     }
 
     /// Sends the acknowledgements that were delayed because memory was short.
-    pub(crate) fn send_delayed_acks(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn send_delayed_acks(&mut self, sessions: &mut Sessions<impl Frontends>) {
         for id in std::mem::take(&mut self.unacked_seats) {
             if sessions.pushback.is_held(&mut sessions.router.cx, id) {
                 self.unacked_seats.push(id);
@@ -245,7 +270,7 @@ impl Resumption {
 
     /// Sends queued frames of a carried session to its port, up to the window.
     #[cold]
-    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
         let (phase, framing) = (conn.phase, conn.framing);
@@ -267,7 +292,7 @@ impl Resumption {
     }
 
     /// Tells the port that carries a session that the session's slot is about to be freed.
-    pub(crate) fn leave_seat(&mut self, sessions: &mut Sessions, slot: u32) {
+    pub(crate) fn leave_seat(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { return };
         let Some(away) = &mut conn.away else { return };
@@ -280,7 +305,7 @@ impl Resumption {
     }
 
     /// Handles a WebSocket close frame without GOODBYE.
-    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions, slot: u32, code: u16) {
+    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, code: u16) {
         let conn = sessions.router.cx.clients.at(slot);
         let (framing, serializer) = (conn.framing, conn.serializer);
         if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {
@@ -297,7 +322,7 @@ impl Resumption {
     }
 
     /// Handles the timer of a session that is detached or carried.
-    pub(crate) fn check_seat(&mut self, sessions: &mut Sessions, id: ConnId) {
+    pub(crate) fn check_seat(&mut self, sessions: &mut Sessions<impl Frontends>, id: ConnId) {
         let cx = &mut sessions.router.cx;
         cx.clients.park(&mut cx.core, id.slot);
         let tick = cx.core.tick;
@@ -315,7 +340,7 @@ impl Resumption {
     }
 
     /// Ends detached sessions whose window has expired.
-    pub(crate) fn end_expired(&mut self, sessions: &mut Sessions) {
+    pub(crate) fn end_expired(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while !sessions.router.cx.core.budget.is_spent() {
             let Some(id) = self.expired.pop_front() else { return };
             let tick = sessions.router.cx.core.tick;

@@ -13,12 +13,14 @@ use router::values::Abilities;
 use std::cell::RefCell;
 use std::rc::Rc;
 
+pub(crate) mod delivery;
 pub(crate) mod features;
 pub(crate) mod joining;
-pub(crate) mod roles;
+pub(crate) mod options;
+pub(crate) mod request;
 pub(crate) mod rules;
 
-/// A WAMP session. Fields that every message needs come first.
+/// A session of any protocol. Fields that every message needs come first.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Session {

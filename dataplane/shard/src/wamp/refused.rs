@@ -2,8 +2,10 @@
 //! is too long or nested too deeply, only the request that it contains fails, not the session.
 
 use crate::conn::Phase;
-use crate::wamp::Sessions;
-use crate::wamp::gates::Fate;
+use crate::service::frontends::Frontends;
+use crate::service::held::Fate;
+use crate::service::{Sessions, authorizer};
+use crate::wamp::{messages, requests};
 use base::uri::wamp;
 use codec::transport::FrameError;
 use codec::wamp::message::{self, code};
@@ -12,79 +14,91 @@ use model::metrics::Counter;
 use router::context::Violation;
 use router::dealer::calls::CallState;
 
-impl Sessions {
-    /// Handles a message that could not be decoded.
-    #[cold]
-    pub(crate) fn undecodable(&mut self, slot: u32, bytes: &[u8], mut error: WireError) {
-        let conn = self.router.cx.clients.at(slot);
-        let (phase, serializer) = (conn.phase, conn.serializer);
-        if error.is_mendable() {
-            let mended = transcode::mended(serializer, bytes);
-            match mended.and_then(|mended| decode(serializer, &mended).map(drop).map(|()| mended)) {
-                Ok(mended) => return self.message(slot, &mended),
-                Err(left) => error = left,
-            }
-        }
-        self.router.cx.core.metrics.count(Counter::MessagesReceived);
-        let is_refusable =
-            phase == Phase::Open && (error.is_mendable() || matches!(error, WireError::TooDeep { .. }));
-        let text = error.to_string();
-        let refused = match is_refusable {
-            true => self.refuse_message(slot, bytes, wamp::INVALID_ARGUMENT, &text),
-            false => Ok(phase == Phase::Leaving),
-        };
-        match refused {
-            Ok(true) => {}
-            Ok(false) => self.violation(slot, &text),
-            Err(violation) => self.violation(slot, &violation.text),
+/// Handles a message that could not be decoded.
+#[cold]
+pub(super) fn undecodable(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    bytes: &[u8],
+    mut error: WireError,
+) {
+    let conn = sessions.router.cx.clients.at(slot);
+    let (phase, serializer) = (conn.phase, conn.serializer);
+    if error.is_mendable() {
+        let mended = transcode::mended(serializer, bytes);
+        match mended.and_then(|mended| decode(serializer, &mended).map(drop).map(|()| mended)) {
+            Ok(mended) => return messages::handle_message(sessions, slot, &mended),
+            Err(left) => error = left,
         }
     }
-
-    /// Refuses a message that exceeds the length limit. `beginning`: its first bytes.
-    pub(crate) fn refuse_too_large(&mut self, slot: u32, beginning: &[u8], message_max: usize) {
-        let error = FrameError::MessageTooLarge { bytes_max: message_max };
-        self.router.cx.clients.log_too_large(&self.router.cx.core, slot, message_max);
-        match self.refuse_message(slot, beginning, wamp::PAYLOAD_SIZE_EXCEEDED, &error.to_string()) {
-            Ok(true) => {}
-            Ok(false) => self.bad_frame(slot, &error),
-            Err(violation) => self.violation(slot, &violation.text),
-        }
+    sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+    let is_refusable =
+        phase == Phase::Open && (error.is_mendable() || matches!(error, WireError::TooDeep { .. }));
+    let text = error.to_string();
+    let refused = match is_refusable {
+        true => refuse_message(sessions, slot, bytes, wamp::INVALID_ARGUMENT, &text),
+        false => Ok(phase == Phase::Leaving),
+    };
+    match refused {
+        Ok(true) => {}
+        Ok(false) => sessions.violation(slot, &text),
+        Err(violation) => sessions.violation(slot, &violation.text),
     }
+}
 
-    /// Answers the request at the beginning of a message with an error. Returns false if there is none, or if
-    /// it cannot be known whether it expects an answer.
-    pub(super) fn refuse_message(
-        &mut self,
-        slot: u32,
-        beginning: &[u8],
-        uri: &'static str,
-        text: &str,
-    ) -> Result<bool, Violation> {
-        let serializer = self.router.cx.clients.at(slot).serializer;
-        let Some(Head { code, request, options }) = Head::read(serializer, beginning) else {
-            return Ok(false);
-        };
-        if self.holds_back(slot, (code, request), beginning, || Fate::Refused(uri, text.to_owned())) {
+/// Refuses a message that exceeds the length limit. `beginning`: its first bytes.
+pub(crate) fn refuse_too_large(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    beginning: &[u8],
+    message_max: usize,
+) {
+    let error = FrameError::MessageTooLarge { bytes_max: message_max };
+    sessions.router.cx.clients.log_too_large(&sessions.router.cx.core, slot, message_max);
+    match refuse_message(sessions, slot, beginning, wamp::PAYLOAD_SIZE_EXCEEDED, &error.to_string()) {
+        Ok(true) => {}
+        Ok(false) => sessions.bad_frame(slot, &error),
+        Err(violation) => sessions.violation(slot, &violation.text),
+    }
+}
+
+/// Answers the request at the beginning of a message with an error. Returns false if there is none, or if
+/// it cannot be known whether it expects an answer.
+pub(super) fn refuse_message(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    beginning: &[u8],
+    uri: &'static str,
+    text: &str,
+) -> Result<bool, Violation> {
+    let serializer = sessions.router.cx.clients.at(slot).serializer;
+    let Some(Head { code, request, options }) = Head::read(serializer, beginning) else {
+        return Ok(false);
+    };
+    if authorizer::holds_back(sessions, slot, (code, request), beginning, || {
+        Fate::Refused(uri, text.to_owned())
+    }) {
+        return Ok(true);
+    }
+    let is_set = |key| options.map(|options| matches!(options.get(key), Some(Value::Bool(true))));
+    let more = is_set("progress") == Some(true);
+    let is_answered = match (code, sessions.router.dealer.state_of(slot, request)) {
+        (code::CALL, CallState::Whole) => None,
+        (code::CALL, CallState::Unfinished) => {
+            sessions.router.dealer.drop_continuation(slot, request, more);
             return Ok(true);
         }
-        let is_set = |key| options.map(|options| matches!(options.get(key), Some(Value::Bool(true))));
-        let more = is_set("progress") == Some(true);
-        let is_answered = match (code, self.router.dealer.state_of(slot, request)) {
-            (code::CALL, CallState::Whole) => None,
-            (code::CALL, CallState::Unfinished) => {
-                self.router.dealer.drop_continuation(slot, request, more);
-                return Ok(true);
-            }
-            (code::PUBLISH, _) => is_set("acknowledge"),
-            _ => Some(true),
-        };
-        let Some(is_answered) = is_answered else { return Ok(false) };
-        self.router.cx.core.metrics.count(Counter::LimitReached);
-        match code {
-            code::CALL => self.refuse_call(slot, (request, more), uri, text)?,
-            code::YIELD | code::ERROR => self.refuse_answer(slot, message::name(code), request, uri, text)?,
-            _ => self.refuse_request(slot, (code, request), is_answered, uri, text)?,
+        (code::PUBLISH, _) => is_set("acknowledge"),
+        _ => Some(true),
+    };
+    let Some(is_answered) = is_answered else { return Ok(false) };
+    sessions.router.cx.core.metrics.count(Counter::LimitReached);
+    match code {
+        code::CALL => sessions.refuse_call(slot, (request, more), uri, text)?,
+        code::YIELD | code::ERROR => {
+            requests::refuse_answer(&mut sessions.router, slot, message::name(code), request, uri, text)?
         }
-        Ok(true)
+        _ => sessions.refuse_request(slot, (code, request), is_answered, uri, text)?,
     }
+    Ok(true)
 }

@@ -134,8 +134,9 @@ impl Conns {
         self.at(slot).mqtt.as_mut().expect("the connection speaks MQTT")
     }
 
-    pub fn is_mqtt(&mut self, slot: u32) -> bool {
-        self.at(slot).mqtt.is_some()
+    #[inline]
+    pub fn is_mqtt(&self, slot: u32) -> bool {
+        self.peek(slot).mqtt.is_some()
     }
 
     /// Ends the transport's handshake: CONNECT is expected.

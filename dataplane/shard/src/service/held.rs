@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 #[derive(Debug, Default)]
-pub(crate) struct Gates {
+pub(super) struct Gates {
     by_slot: BTreeMap<u32, Gate>,
     /// Slots whose gates have work to do.
     pub(super) ready: VecDeque<u32>,
@@ -43,7 +43,7 @@ pub(super) struct Gate {
 }
 
 #[derive(Debug)]
-pub(super) struct Held {
+pub(crate) struct Held {
     pub bytes: Vec<u8>,
     pub fate: Fate,
 }

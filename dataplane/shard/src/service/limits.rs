@@ -1,9 +1,10 @@
 //! Limits on the sessions and requests of an address, a user and a realm.
 
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::session::request::{Request, Verb};
 use crate::usage::{Place, Subject};
-use crate::wamp::Sessions;
 use base::uri::wamp;
-use codec::wamp::Message;
 use identity::Identity;
 use model::metrics::Counter;
 use router::context::Violation;
@@ -31,10 +32,6 @@ impl Limited {
         self.uncounted.add_all(slots);
     }
 
-    pub fn has_uncounted(&self) -> bool {
-        !self.uncounted.are_done()
-    }
-
     pub fn forget(&mut self, slot: u32) {
         self.sessions.remove(slot);
     }
@@ -44,7 +41,7 @@ impl Limited {
     }
 }
 
-impl Sessions {
+impl<F: Frontends> Sessions<F> {
     /// Counts a session against each limit that is set for it, once.
     pub(super) fn count_session(&mut self, slot: u32, realm: u32, identity: &Identity) {
         let cx = &mut self.router.cx;
@@ -116,17 +113,13 @@ impl Sessions {
     }
 
     /// Counts a request. Returns false if it is one too many; it has been refused then.
-    pub(super) fn admit_request(&mut self, slot: u32, message: &Message<'_>) -> Result<bool, Violation> {
-        use Message::{Call, Publish, Register, Subscribe};
-        if !matches!(message, Publish { .. } | Call { .. } | Subscribe { .. } | Register { .. }) {
-            return Ok(true);
-        }
+    pub(crate) fn admit_request(&mut self, slot: u32, request: &Request<'_>) -> Result<bool, Violation> {
         // The traffic of others must not let a session expire.
-        if matches!(message, Call { procedure, .. } if **procedure == *"wamp.session.renew_token") {
+        if request.verb == Verb::Call && request.uri == "wamp.session.renew_token" {
             return Ok(true);
         }
         let Some(text) = self.spend_request(slot) else { return Ok(true) };
-        self.refuse_any(slot, message, wamp::UNAVAILABLE, text).map(|()| false)
+        self.refuse_any(slot, request, wamp::UNAVAILABLE, text).map(|()| false)
     }
 
     /// Counts a request against the rates of its session. Returns the words for one too many.
@@ -144,6 +137,10 @@ impl Sessions {
         core.metrics.count(counter);
         self.router.cx.clients.at(slot).note_limited();
         Some(text)
+    }
+
+    pub(crate) fn has_uncounted(&self) -> bool {
+        !self.limited.uncounted.are_done()
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 ///
 /// # Errors
 /// Words for the publisher.
-pub(super) fn pack(
+pub(crate) fn pack(
     packed: Vec<u8>,
     asked: &mut PublishOptions,
     options: &Dict<'_>,

@@ -2,8 +2,9 @@
 
 use crate::conn::outbound::Outbound;
 use crate::feed::RealmPolicy;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
 use crate::session::rules::is_set;
-use crate::wamp::Sessions;
 use base::ids::{Match, RouteKind};
 use base::uri::wamp;
 use codec::wamp::message::code;
@@ -11,13 +12,12 @@ use codec::wamp::{Dict, OwnedValue};
 use model::metrics::Counter;
 use model::names::is_name_procedure;
 use model::security::{Coverage, Permission};
-use router::context::RouterError;
-use router::context::{Request, Violation};
+use router::context::{Request, RouterError, Violation};
 use router::dealer::calls::CallState;
 use router::meta::procedures::{Arguments, Refused, refuse};
 use router::rights::forbidden;
 
-impl Sessions {
+impl<F: Frontends> Sessions<F> {
     /// Puts the permissions of a realm in force. The realm itself may come later.
     pub(crate) fn take_policy(&mut self, policy: &RealmPolicy) {
         self.rotations.follow(policy);
@@ -93,7 +93,7 @@ impl Sessions {
 
     /// Whether a session may publish like this. If not, it has been answered where it wants an answer.
     #[inline]
-    pub(crate) fn permits_publish(
+    pub(super) fn permits_publish(
         &mut self,
         slot: u32,
         request: u64,
@@ -134,7 +134,7 @@ impl Sessions {
     /// # Errors
     /// The client breaks the protocol.
     #[inline]
-    pub(crate) fn permits_call(
+    pub(super) fn permits_call(
         &mut self,
         slot: u32,
         request: u64,
@@ -189,7 +189,7 @@ impl Sessions {
     ///
     /// # Errors
     /// The session may not call it.
-    pub(crate) fn permit_router_call(
+    pub(super) fn permit_router_call(
         &mut self,
         slot: u32,
         procedure: &str,
@@ -209,7 +209,7 @@ impl Sessions {
 
     /// Gives a session the rights that follow from its identity, whose groups have changed. They hold at
     /// once; what the session may not hold any more is revoked in slices.
-    pub(crate) fn groups_changed(&mut self, slot: u32) {
+    pub(super) fn groups_changed(&mut self, slot: u32) {
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
         let rights = cx.routes.realms[session.realm as usize].rights.of(&session.identity);

@@ -1,0 +1,158 @@
+//! Sessions that outlive their connections. The inbox of the control plane keeps them; a shard serves their
+//! clients while they are connected.
+//!
+//! ```text
+//! CONNECT ─▶ open a line ─▶ restore the filters ─▶ CONNACK ─▶ deliveries, requests ─▶ close the line
+//! ```
+//! Invariant: a client gets no PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK or UNSUBACK for a step that a restart
+//! of the node would undo.
+
+pub(super) mod attach;
+pub(super) mod filters;
+pub(super) mod queue;
+mod stored_wills;
+
+use crate::conn::mqtt::Stage;
+use crate::feed::InboxNews;
+use crate::mqtt::client_ids::Name;
+use crate::mqtt::{WithMqtt, ending, takeover};
+use crate::service::Sessions;
+use codec::mqtt::Reason;
+use model::inbox::{Down, Filter, Reason as Cause, Up};
+use router::core::inbox::Change;
+use router::core::lines::Sequel;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct Lasting {
+    /// By slot.
+    restoring: BTreeMap<u32, Restoring>,
+    /// Kept for its memory.
+    topic: String,
+}
+
+/// A session whose filters are being checked, before its CONNACK.
+#[derive(Debug)]
+struct Restoring {
+    is_present: bool,
+    filters: Vec<Filter>,
+    /// Deliveries that came meanwhile, at most a window of them.
+    early: Vec<Down>,
+}
+
+pub(crate) fn take_inbox_news(sessions: &mut Sessions<impl WithMqtt>, news: InboxNews) {
+    let cx = &mut sessions.router.cx;
+    match cx.core.lines.channel.take(news) {
+        Some(Change::Linked) => {
+            cx.routes.begin_interests();
+            cx.core.lines.greet(cx.core.config.epoch.0);
+        }
+        // Opened later, such a line could take the session from a newer connection on another node.
+        Some(Change::Unlinked) => {
+            cx.core
+                .lines
+                .unopened()
+                .into_iter()
+                .for_each(|line| line_closed(sessions, line, Cause::Interrupted));
+        }
+        None => {}
+    }
+    while let Some(down) = sessions.router.cx.core.lines.channel.next_message() {
+        take_down(sessions, down);
+        sessions.settle();
+    }
+    if !sessions.router.cx.core.lines.is_crowded() {
+        sessions.pushback.resume_depositors(&mut sessions.router.cx);
+    }
+}
+
+fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
+    let cx = &mut sessions.router.cx;
+    match down {
+        Down::Interest(interest, exists) => cx.routes.take_interest(interest, exists),
+        Down::Sync(number) => {
+            cx.routes.end_interests();
+            cx.core.lines.channel.send(&Up::Synced(number));
+        }
+        Down::Opened { connection, opened } => {
+            if let Some(slot) = cx.core.lines.opened(connection) {
+                attach::restore_session(sessions, slot, *opened);
+            }
+        }
+        Down::Done { connection, number } => line_answered(sessions, connection, number, None),
+        Down::Refused { connection, number } => {
+            line_answered(sessions, connection, number.saturating_sub(1), None);
+            line_answered(sessions, connection, number, Some(OVER_QUOTA));
+        }
+        Down::Deliver { connection, ref delivery } => {
+            queue::take_queued(sessions, connection, delivery.sequence, down)
+        }
+        Down::Release { connection, sequence, .. } => {
+            queue::take_queued(sessions, connection, sequence, down)
+        }
+        Down::Closed { connection, reason } => line_closed(sessions, connection, reason),
+        Down::Hand { ticket, realm, group: None, messages } => {
+            stored_wills::publish_wills(&mut sessions.router, ticket, realm, &messages)
+        }
+        Down::Hand { ticket, realm, group: Some(name), messages } => {
+            let outcomes = sessions.router.broker.serve_queue(cx, realm, &name, &messages);
+            cx.core.lines.channel.send(&Up::Handed { ticket, outcomes });
+        }
+    }
+}
+
+/// Takes the steps that waited for the requests up to `number`.
+fn line_answered(sessions: &mut Sessions<impl WithMqtt>, line: u64, number: u64, refusal: Option<&str>) {
+    while let Some(sequel) = sessions.router.cx.core.lines.next_answered(line, number) {
+        take_sequel(sessions, sessions.router.cx.core.lines.slot(line), sequel, refusal);
+    }
+}
+
+fn take_sequel(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Option<u32>,
+    sequel: Sequel,
+    refusal: Option<&str>,
+) {
+    let cx = &mut sessions.router.cx;
+    match (sequel, slot) {
+        (Sequel::Publication(id), _) => sessions.router.broker.report_deposited(cx, id, refusal),
+        (Sequel::Wills { ticket, count }, _) => {
+            stored_wills::report_wills(&mut sessions.router.cx, ticket, count)
+        }
+        (Sequel::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.core.me),
+        (Sequel::Successor(name), _) => takeover::will_stored(sessions, Name(name)),
+        (Sequel::Nothing, _) | (_, None) => {}
+        (Sequel::Owed(request), Some(slot)) => cx.clients.answer_owed(&mut cx.core, slot, request, Ok(())),
+        (Sequel::Release(id), Some(slot)) => cx.clients.resend_release(&mut cx.core, slot, id),
+        (Sequel::Filters, Some(slot)) => filters::filters_stored(sessions, slot, refusal.is_none()),
+    }
+}
+
+/// Ends the client of a line. It gets no answers to its open packets, so it repeats them when it is back.
+fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) {
+    let lines = &mut sessions.router.cx.core.lines;
+    let (slot, sequels) = (lines.slot(line), lines.remove(line));
+    if let Some(slot) = slot {
+        let mqtt = sessions.router.cx.clients.mqtt(slot);
+        let reason = match cause {
+            Cause::TakenOver => Reason::SESSION_TAKEN_OVER,
+            Cause::Removed => Reason::ADMINISTRATIVE_ACTION,
+            Cause::TooMany => Reason::QUOTA_EXCEEDED,
+            // DISCONNECT has no code for an unavailable server.
+            _ if mqtt.stage == Stage::Connected => Reason::SERVER_BUSY,
+            _ => Reason::SERVER_UNAVAILABLE,
+        };
+        // The inbox publishes the will.
+        mqtt.will = None;
+        ending::close(sessions, slot, reason, &cause.to_string());
+    }
+    for sequel in sequels {
+        match sequel {
+            Sequel::Wills { ticket, .. } => stored_wills::report_wills(&mut sessions.router.cx, ticket, 0),
+            _ => take_sequel(sessions, None, sequel, Some(&cause.to_string())),
+        }
+    }
+}
+
+const OVER_QUOTA: &str = "a subscriber's queue is full, or the node has no room for more messages";

@@ -1,0 +1,182 @@
+//! Hands the calls of the session service and of the router to the front end of each connection.
+//!
+//! A hosted session has a queue and held requests in WAMP's encoding, which the gateway reads and writes.
+
+use crate::conn::Conn;
+use crate::conn::bursts::Size;
+use crate::conn::conns::Conns;
+use crate::conn::pipelines::Outcome;
+use crate::mqtt::{self, Mqtt, WithMqtt};
+use crate::service::Sessions;
+use crate::service::frontends::{End, Frontends};
+use crate::service::held::{Held, Verdict};
+use crate::session::joining::Joining;
+use crate::wamp::{self, clients};
+use base::ids::Match;
+use codec::wamp::{OwnedValue, Plain, Serializer};
+use model::security::{Coverage, Permission};
+use router::context::{Clients, Invocation, Sent, Tell, Violation};
+use router::core::Core;
+use router::mesh::Owner;
+use router::rights::RealmRights;
+use router::values::delivery::{Message, Receiver, Run};
+use router::values::{Answering, Event};
+
+/// The state of the front ends that the service calls back.
+#[derive(Debug, Default)]
+pub(crate) struct Protocols {
+    pub mqtt: Mqtt,
+}
+
+impl WithMqtt for Protocols {
+    #[inline]
+    fn mqtt(&mut self) -> &mut Mqtt {
+        &mut self.mqtt
+    }
+}
+
+impl Frontends for Protocols {
+    fn challenge(sessions: &mut Sessions<Self>, slot: u32, method: &str, extra: &OwnedValue) {
+        wamp::authenticating::challenge(&mut sessions.router.cx, slot, method, extra);
+    }
+
+    fn welcome(sessions: &mut Sessions<Self>, slot: u32, joining: &Joining) {
+        wamp::login::push_welcome(
+            &mut sessions.router.cx,
+            slot,
+            joining.resumable.map(|_| false),
+            &joining.authextra,
+        );
+    }
+
+    fn release(
+        sessions: &mut Sessions<Self>,
+        slot: u32,
+        held: Held,
+        verdict: Option<Verdict>,
+    ) -> Result<(), Violation> {
+        if !sessions.router.cx.clients.is_mqtt(slot) {
+            return wamp::messages::release_held(sessions, slot, held, verdict);
+        }
+        mqtt::screening::release_held(sessions, slot, &held.bytes, verdict);
+        Ok(())
+    }
+
+    fn finish_held(sessions: &mut Sessions<Self>, slot: u32) -> bool {
+        !sessions.router.cx.clients.is_mqtt(slot) && wamp::sequence::finish_held(sessions, slot)
+    }
+
+    fn end(sessions: &mut Sessions<Self>, slot: u32, end: End<'_>) {
+        match sessions.router.cx.clients.is_mqtt(slot) {
+            true => mqtt::ending::end(sessions, slot, end),
+            false => wamp::ending::end(sessions, slot, end),
+        }
+    }
+
+    fn ending(sessions: &mut Sessions<Self>, slot: u32) {
+        if sessions.router.cx.clients.is_mqtt(slot) {
+            mqtt::ending::leave_session(sessions, slot);
+        }
+    }
+
+    fn ended(sessions: &mut Sessions<Self>, owner: Owner) {
+        wamp::sequence::drop_pipeline(&mut sessions.router, owner);
+    }
+
+    fn has_will(conn: &Conn) -> bool {
+        conn.mqtt.as_ref().is_some_and(|client| client.will.is_some())
+    }
+
+    fn discard_will(conn: &mut Conn, ends_stored: bool) {
+        if let Some(client) = &mut conn.mqtt {
+            client.will = None;
+            if ends_stored {
+                client.session_expiry_s = 0;
+            }
+        }
+    }
+
+    fn maps_topics(conn: &Conn) -> bool {
+        conn.mqtt.is_some()
+    }
+}
+
+impl Clients for Conns {
+    #[inline]
+    fn event(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
+        self.deliver(core, event, slots, except);
+    }
+
+    fn events(
+        &mut self,
+        core: &mut Core,
+        of: (u64, Serializer),
+        burst: &[Plain<'_>],
+        slots: &[u32],
+        except: u32,
+    ) {
+        self.deliver_burst(core, of, burst, slots, except);
+    }
+
+    fn messages(&mut self, core: &mut Core, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
+        self.deliver_run(core, run, receivers, retained);
+    }
+
+    fn expect_pages(&mut self, core: &mut Core, slot: u32, more: bool) {
+        self.set_replay(core, slot, more);
+    }
+
+    fn has_room(&mut self, slot: u32) -> bool {
+        self.has_page_room(slot)
+    }
+
+    fn shared_message(&mut self, core: &mut Core, message: &Message<'_>, member: Receiver, token: u64) {
+        self.deliver_shared(core, message, member, token);
+    }
+
+    fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
+        let conn = self.at(slot);
+        conn.mqtt.is_none() && conn.takes_burst(core, from, Size::of(burst))
+    }
+
+    fn defers(&mut self, slot: u32, request: u64, handle: u64) -> bool {
+        self.pipelines.keeps(slot, request, || Outcome::Deferred(handle))
+    }
+
+    fn coverage(
+        &mut self,
+        realm: &mut RealmRights,
+        slot: u32,
+        permission: Permission,
+        (policy, uri): (Match, &str),
+    ) -> Coverage {
+        let conn = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
+        let Some(session) = conn.and_then(|conn| conn.session.as_mut()) else { return Coverage::None };
+        session.renew_rights(realm);
+        session.rights.as_ref().map_or(Coverage::Whole, |rights| rights.coverage(permission, policy, uri))
+    }
+
+    #[inline]
+    fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent {
+        clients::invocation(self, core, slot, invocation)
+    }
+
+    #[inline]
+    fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+        match self.is_mqtt(slot) {
+            true => self.answer_mqtt(slot, request, answering),
+            false => clients::answer(self, core, slot, request, answering),
+        }
+    }
+
+    fn send_burst(&mut self, core: &mut Core, slot: u32, registration: Option<u64>, messages: &[Plain<'_>]) {
+        clients::send_burst(self, core, slot, registration, messages);
+    }
+
+    fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
+        match self.is_mqtt(slot) {
+            true => self.tell_mqtt(core, slot, message),
+            false => clients::tell(self, core, slot, message),
+        }
+    }
+}

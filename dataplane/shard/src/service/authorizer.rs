@@ -1,0 +1,494 @@
+//! Requests that the realm's authoriser decides.
+//!
+//! ```text
+//! request ─▶ granted or denied? ─ no ─▶ cached? ─ no ─▶ waits at its gate ─▶ authoriser
+//!                  │                      │                                     │
+//!                  └──▶ the usual checks ◀┴─────────── approval ◀───────────────┘
+//! ```
+//! A session has one question open at a time, and its later requests wait behind it. Its answers to calls do
+//! not, since the authoriser may need them.
+
+use crate::conn::conns::Conns;
+use crate::service::frontends::Frontends;
+use crate::service::held::{Fate, Gate, Held, Verdict};
+use crate::service::procedures::testaments;
+use crate::service::{Sessions, questions};
+use crate::session::options::policy;
+use crate::session::request::{Request, Verb};
+use crate::session::rules::is_set;
+use auth::values::{Decision, Question};
+use base::ids::{Match, RouteKind, route_id};
+use base::uri::wamp;
+use codec::wamp::message::code;
+use codec::wamp::{OwnedValue, Serializer};
+use model::metrics::Counter;
+use model::rules::Bound;
+use model::security::{Decider, Permission, PermissionSet};
+use router::Router;
+use router::context::{Context, Violation};
+use router::dealer::calls::CallState;
+use router::meta::procedures::Arguments;
+use router::rights::approvals::Action;
+use router::rights::forbidden;
+use router::sessions::SessionTable;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The outcome of an action that is the authoriser's to decide.
+pub(crate) enum Ruling {
+    Allowed {
+        disclose: bool,
+    },
+    /// With error URI and text.
+    Refused(&'static str, String),
+    /// The request must wait at its gate.
+    Asked,
+}
+
+/// Passes a request to `handle`, or has it wait. `fresh`: the verdict that it has waited for.
+pub(crate) fn authorize<F: Frontends>(
+    sessions: &mut Sessions<F>,
+    slot: u32,
+    bytes: &[u8],
+    request: &Request<'_>,
+    fresh: Option<Verdict>,
+    handle: impl FnOnce(&mut Sessions<F>, u32, &Request<'_>) -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    let Some((action, is_lasting)) = undecided(&mut sessions.router, slot, request) else {
+        return handle(sessions, slot, request);
+    };
+    let bytes_max = if is_lasting { HELD_OPTIONS_BYTES_MAX } else { OPTIONS_BYTES_MAX };
+    if action.options.len() > bytes_max {
+        let text = format!("the authoriser takes options of at most {bytes_max} bytes");
+        return sessions.refuse_any(slot, request, wamp::INVALID_ARGUMENT, &text);
+    }
+    let permission = action.permission;
+    match rule_on(sessions, slot, action, is_lasting, fresh) {
+        Ruling::Allowed { disclose } => pass(sessions, slot, request, permission, disclose, handle),
+        Ruling::Refused(uri, text) => sessions.refuse_any(slot, request, uri, &text),
+        Ruling::Asked => {
+            hold_back(sessions, slot, bytes, Fate::Asked);
+            Ok(())
+        }
+    }
+}
+
+/// Applies a fresh or cached verdict to an action, or asks for one. `is_lasting`: an approval is kept.
+pub(crate) fn rule_on(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    action: Action,
+    is_lasting: bool,
+    fresh: Option<Verdict>,
+) -> Ruling {
+    let now = sessions.router.cx.core.now;
+    if let Some(verdict @ Verdict::Given { cache: true, .. }) = fresh {
+        let time = Duration::from_millis(
+            authorizer_of(&mut sessions.router.cx, slot).map_or(0, |it| it.cache_ms.into()),
+        );
+        gate_of(sessions, slot).cache(action.clone(), verdict, now + time);
+    }
+    let (name, counter) = describe(action.permission);
+    let (uri, text) = match fresh.or_else(|| gate_of(sessions, slot).cached(&action, now)) {
+        None => {
+            ask_authorizer(sessions, slot, &action);
+            return Ruling::Asked;
+        }
+        Some(Verdict::Given { allow: true, disclose, .. }) => {
+            if !is_lasting || approve(sessions, slot, action) {
+                return Ruling::Allowed { disclose };
+            }
+            (wamp::UNAVAILABLE, "this session holds too much that the authoriser has allowed".to_owned())
+        }
+        Some(Verdict::Given { .. }) => (wamp::NOT_AUTHORIZED, forbidden(name, &action.uri)),
+        Some(Verdict::Absent) => (wamp::AUTHORIZATION_FAILED, "the authoriser gave no answer".to_owned()),
+        Some(Verdict::Failed) => (wamp::AUTHORIZATION_FAILED, "the authoriser has failed".to_owned()),
+    };
+    sessions.router.cx.core.metrics.count(counter);
+    Ruling::Refused(uri, text)
+}
+
+/// The action to ask the authoriser about, unless there is none or grants and denials decide.
+pub(crate) fn undecided_action(
+    cx: &Context<Conns>,
+    slot: u32,
+    permission: Permission,
+    policy: Match,
+    uri: &str,
+    options: &[u8],
+) -> Option<Action> {
+    let session = cx.clients.slots[slot as usize].as_ref()?.session.as_ref()?;
+    let rights = session.rights.as_ref().filter(|rights| rights.approvals.is_some())?;
+    let realm = &cx.routes.realms[session.realm as usize].rights;
+    let is_open = realm.may_approve(permission, policy, uri) && rights.is_undecided(permission, policy, uri);
+    is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
+}
+
+/// Handles a request that the authoriser has allowed. `disclose`: its receivers learn who sent it.
+fn pass<F: Frontends>(
+    sessions: &mut Sessions<F>,
+    slot: u32,
+    request: &Request<'_>,
+    permission: Permission,
+    disclose: bool,
+    handle: impl FnOnce(&mut Sessions<F>, u32, &Request<'_>) -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    let (mut bytes, mut request) = (Vec::new(), *request);
+    let disclosure = match (request.verb, permission) {
+        (Verb::Publish, _) => Permission::DisclosePublisher,
+        (Verb::Call, Permission::Call) => Permission::DiscloseCaller,
+        (Verb::Call, _) if disclose => {
+            let count = sessions.router.cx.clients.session(slot).testaments.len();
+            return handle(sessions, slot, &request)
+                .map(|()| testaments::disclose_testament(&mut sessions.router.cx, slot, count));
+        }
+        _ => return handle(sessions, slot, &request),
+    };
+    if disclose {
+        request.options = request.options.with_flag("disclose_me", &mut bytes);
+    }
+    let rights = sessions.router.cx.clients.session(slot).rights.clone();
+    let set_passing =
+        |passing| rights.iter().flat_map(|it| &it.approvals).for_each(|it| it.borrow_mut().passing = passing);
+    set_passing(PermissionSet::of([permission, disclosure]));
+    let outcome = handle(sessions, slot, &request);
+    set_passing(PermissionSet::default());
+    outcome
+}
+
+/// Records an approval for later checks. Returns false if the session has too many.
+fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -> bool {
+    let count = sessions.router.cx.clients.session(slot).approvals().map_or(0, |it| it.borrow().len());
+    let now = sessions.router.cx.core.now;
+    let bounds = sessions.router.cx.clients.session(slot).rules.bounds;
+    let held = [Bound::Subscriptions, Bound::Registrations, Bound::CallsPending];
+    let count_max = held.into_iter().map(|bound| bounds.get(bound) as usize).sum::<usize>() + UNUSED_MAX;
+    let gate = gate_of(sessions, slot);
+    if count > UNUSED_MAX && gate.swept_at.is_none_or(|at| at + GRACE_TIME <= now) {
+        gate.swept_at = Some(now);
+        drop_unused_approvals(sessions, slot);
+    }
+    let approvals = sessions.router.cx.clients.session(slot).approvals();
+    approvals
+        .filter(|it| it.borrow().len() < count_max)
+        .map(|it| it.borrow_mut().insert(action, now))
+        .is_some()
+}
+
+fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
+    let (cx, broker, dealer) = (&mut sessions.router.cx, &sessions.router.broker, &sessions.router.dealer);
+    let has_will = F::has_will(cx.clients.at(slot));
+    let session = cx.clients.session(slot);
+    let Some(approvals) = session.approvals() else { return };
+    let realm = cx.routes.realms[session.realm as usize].id;
+    cx.core.budget.spend(approvals.borrow().len() * APPROVAL_NS);
+    approvals.borrow_mut().retain(|permission, policy, uri, at| {
+        let id = |kind| route_id(realm, kind, policy, uri);
+        match permission {
+            _ if cx.core.now < at + GRACE_TIME => true,
+            Permission::Subscribe => {
+                broker.is_subscribed(slot, id(RouteKind::Topic))
+                    || broker.is_in_group(slot, id(RouteKind::Topic))
+            }
+            Permission::Register => dealer.is_callee(slot, id(RouteKind::Procedure)),
+            Permission::Publish => has_will || !session.testaments.is_empty(),
+            _ => dealer.has_calls(slot),
+        }
+    });
+}
+
+fn gate_of(sessions: &mut Sessions<impl Frontends>, slot: u32) -> &mut Gate {
+    sessions.gates.get_or_make(slot, sessions.router.cx.clients.session(slot).realm)
+}
+
+fn authorizer_of(cx: &mut Context<Conns>, slot: u32) -> Option<&Decider> {
+    cx.routes.realms[cx.clients.session(slot).realm as usize].rights.authorizer().map(|it| &it.decider)
+}
+
+fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &Action) {
+    let Some(decider) = authorizer_of(&mut sessions.router.cx, slot).cloned() else {
+        return take_verdict(sessions, slot, &Decision::Unavailable);
+    };
+    let cx = &mut sessions.router.cx;
+    let conn = cx.clients.peek(slot);
+    let Some(session) = &conn.session else { return };
+    let entries = |serializer, bytes: &[u8]| match OwnedValue::decode(serializer, bytes) {
+        Ok(OwnedValue::Dict(entries)) => entries,
+        _ => Vec::new(),
+    };
+    let realm = cx.routes.realms[session.realm as usize].settings.as_ref().map_or("", |it| &it.name);
+    let mut details = cx.clients.describe(slot);
+    set(&mut details, "authextra", session.identity.authextra());
+    set(&mut details, "realm", realm.into());
+    // As the router reads them: of a key that comes twice the last counts, and null is no value.
+    let options: BTreeMap<_, _> = entries(conn.serializer, &action.options).into_iter().collect();
+    let mut options: Vec<_> = options.into_iter().filter(|(_, value)| !value.is_null()).collect();
+    if matches!(action.permission, Permission::Subscribe | Permission::Register) {
+        set(&mut options, "match", action.policy.name().into());
+    }
+    let name = action.permission.name().trim_start_matches("wamp.");
+    let args =
+        OwnedValue::List(vec![details.into(), action.uri.as_str().into(), name.into(), options.into()]);
+    gate_of(sessions, slot).is_asking = true;
+    questions::ask(sessions, slot, Question { decider, args: args.to_bytes(Serializer::MsgPack) }, None);
+}
+
+pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: u32, decision: &Decision) {
+    let Some(gate) = sessions.gates.get(slot) else { return };
+    gate.is_asking = false;
+    gate.verdict = Some(match decision {
+        Decision::Answer(answer) => Verdict::read(answer),
+        Decision::Error => Verdict::Failed,
+        Decision::Unavailable => Verdict::Absent,
+    });
+    sessions.gates.ready.push_back(slot);
+}
+
+/// Keeps a message until its turn. A client that is far ahead is read no further.
+pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8], fate: Fate) {
+    let held = Held { bytes: bytes.to_vec(), fate };
+    let (size, gate) = (held.size(), gate_of(sessions, slot));
+    gate.held_bytes += size;
+    let (held_bytes, is_first) = (gate.held_bytes, matches!(held.fate, Fate::Asked));
+    if is_first {
+        gate.held.push_front(held)
+    } else {
+        gate.held.push_back(held)
+    }
+    let core = &mut sessions.router.cx.core;
+    core.partial_bytes += size;
+    if held_bytes > core.replies_max() || core.partial_bytes as u64 > core.config.memory_max / 2 {
+        core.metrics.count(Counter::LimitReached);
+        sessions.abort(slot, wamp::UNAVAILABLE, "too many requests wait for earlier ones");
+    } else if held_bytes > PAUSE_BYTES + gate_of(sessions, slot).held.front().map_or(0, Held::size) {
+        pause_for_gate(sessions, slot, true);
+    }
+}
+
+/// Has a long request go on in a later turn.
+pub(crate) fn yield_at_gate(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    hold_back(sessions, slot, &[], Fate::Unchecked);
+    sessions.gates.ready.push_back(slot);
+}
+
+fn pause_for_gate(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
+    let cx = &mut sessions.router.cx;
+    let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+    gate_of(sessions, slot).is_paused = on;
+    sessions.pushback.hold_feeder(&mut sessions.router.cx, feeder, on);
+}
+
+/// Goes on with the sessions that wait for no verdict, one step of each in turn.
+pub(crate) fn open_gates(sessions: &mut Sessions<impl Frontends>) {
+    while !sessions.router.cx.core.budget.is_spent()
+        && let Some(slot) = sessions.gates.ready.pop_front()
+    {
+        sessions.router.cx.core.budget.spend(STEP_NS);
+        if !sessions.gates.is_busy(slot) {
+            continue;
+        }
+        sessions.renew_rules(slot);
+        if std::mem::take(&mut gate_of(sessions, slot).is_outdated) {
+            begin_reviews(sessions, slot);
+        }
+        match gate_of(sessions, slot) {
+            gate if gate.waits() => {}
+            gate if gate.reviews.is_empty() => release(sessions, slot),
+            _ => review(sessions, slot),
+        }
+        match sessions.gates.get(slot) {
+            Some(gate) if gate.waits() => {}
+            Some(gate) if gate.is_busy() => sessions.gates.ready.push_back(slot),
+            Some(gate) if gate.is_paused => pause_for_gate(sessions, slot, false),
+            _ => {}
+        }
+        resume_quick_path(sessions, slot);
+    }
+}
+
+/// Forgets all verdicts. The session keeps what it holds until the authoriser has been asked again.
+fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    questions::withdraw_question(sessions, slot);
+    drop_unused_approvals(sessions, slot);
+    let approvals = sessions.router.cx.clients.session(slot).approvals();
+    let reviews = approvals.map(|it| it.borrow().actions().collect()).unwrap_or_default();
+    let gate = gate_of(sessions, slot);
+    (gate.reviews, gate.is_asking, gate.verdict) = (reviews, false, None);
+    gate.clear_cache();
+    if std::mem::take(&mut gate.has_losses) {
+        sessions.groups_changed(slot);
+    }
+}
+
+fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    let gate = gate_of(sessions, slot);
+    let Some(action) = gate.reviews.last().cloned() else { return };
+    let lost = match gate.verdict.take() {
+        None => return ask_authorizer(sessions, slot, &action),
+        Some(Verdict::Given { allow, .. }) => gate.reviews.pop().filter(|_| !allow).into_iter().collect(),
+        Some(Verdict::Failed) => gate.reviews.pop().into_iter().collect(),
+        // Else each of them would stay for one more time-out.
+        Some(Verdict::Absent) => std::mem::take(&mut gate.reviews),
+    };
+    gate.has_losses |= !lost.is_empty();
+    let must_recheck = gate.reviews.is_empty() && std::mem::take(&mut gate.has_losses);
+    if let Some(approvals) = sessions.router.cx.clients.session(slot).approvals() {
+        lost.iter().for_each(|action| approvals.borrow_mut().remove(action));
+    }
+    if must_recheck {
+        sessions.groups_changed(slot);
+    }
+}
+
+/// Handles the oldest message of a gate.
+fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
+    let gate = gate_of(sessions, slot);
+    let Some(held) = gate.held.pop_front() else { return };
+    let verdict = gate.verdict.take();
+    gate.held_bytes -= held.size();
+    let cx = &mut sessions.router.cx;
+    cx.core.partial_bytes -= held.size();
+    cx.core.budget.spend(held.size());
+    sessions.gates.releasing = Some(slot);
+    let outcome = F::release(sessions, slot, held, verdict);
+    sessions.gates.releasing = None;
+    sessions.end_request(slot, outcome);
+}
+
+/// Drops the messages of a session that has ended.
+pub(super) fn close_gate(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    let Some(gate) = sessions.gates.remove(slot) else { return };
+    let cx = &mut sessions.router.cx;
+    cx.core.partial_bytes -= gate.held_bytes;
+    if gate.is_paused {
+        let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+        sessions.pushback.hold_feeder(cx, feeder, false);
+    }
+}
+
+/// Holds a message back if it must wait for earlier ones. Returns whether it did.
+pub(crate) fn holds_back(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    (code, request): (u64, u64),
+    bytes: &[u8],
+    fate: impl FnOnce() -> Fate,
+) -> bool {
+    let is_first = !sessions.gates.is_busy(slot);
+    if is_first && sessions.router.cx.clients.pipelines.admits(slot, code, request) {
+        return false;
+    }
+    // The authoriser may need this answer.
+    if matches!(code, code::YIELD | code::ERROR) && has_authorizer(&mut sessions.router.cx, slot) {
+        return false;
+    }
+    hold_back(sessions, slot, bytes, fate());
+    if let Some(gate) = sessions.gates.get(slot).filter(|_| is_first) {
+        gate.held.rotate_right(1);
+        gate.next_in_line = Some((code, request));
+    }
+    true
+}
+
+pub(super) fn has_authorizer(cx: &mut Context<Conns>, slot: u32) -> bool {
+    cx.clients.session(slot).approvals().is_some()
+}
+
+/// Returns a session to the quick path if nothing of it waits any more.
+fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    let clients = &mut sessions.router.cx.clients;
+    if !clients.has_session(slot)
+        || sessions.gates.is_busy(slot)
+        || has_authorizer(&mut sessions.router.cx, slot)
+    {
+        return;
+    }
+    close_gate(sessions, slot);
+    let session = sessions.router.cx.clients.session(slot);
+    session.apply_rules(session.rules.clone(), session.rules_at);
+    sessions.restrict_if_screened(slot);
+}
+
+/// Goes on with the held messages of a session after an earlier request was answered.
+pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    let pipelines = &sessions.router.cx.clients.pipelines;
+    let is_admitted = |&mut (code, request): &mut _| pipelines.admits(slot, code, request);
+    if sessions.gates.get(slot).is_some_and(|gate| gate.next_in_line.take_if(is_admitted).is_some()) {
+        sessions.gates.ready.push_back(slot);
+        open_gates(sessions);
+    } else {
+        resume_quick_path(sessions, slot);
+    }
+}
+
+/// Takes all held messages of a session.
+pub(crate) fn take_held(sessions: &mut Sessions<impl Frontends>, slot: u32) -> VecDeque<Held> {
+    let held = sessions.gates.get(slot).map(|gate| std::mem::take(&mut gate.held)).unwrap_or_default();
+    close_gate(sessions, slot);
+    held
+}
+
+/// Whether a new message of the session must wait behind held ones.
+pub(crate) fn is_holding(sessions: &Sessions<impl Frontends>, slot: u32) -> bool {
+    sessions.gates.is_busy(slot)
+}
+
+pub(crate) fn has_ready_gates(sessions: &Sessions<impl Frontends>) -> bool {
+    sessions.gates.has_ready()
+}
+
+/// The action to ask the authoriser about, and whether the request has effects that last.
+fn undecided(router: &mut Router<Conns>, slot: u32, request: &Request<'_>) -> Option<(Action, bool)> {
+    let Request { verb, id, ref options, uri, payload } = *request;
+    let session = router.cx.clients.session(slot);
+    let strict = session.approvals().map(|_| session.strict)?;
+    let (permission, policy, is_kept) = match verb {
+        Verb::Subscribe => (Permission::Subscribe, policy(options, "", strict).ok()?, true),
+        Verb::Register => (Permission::Register, policy(options, "", strict).ok()?, true),
+        Verb::Publish => (Permission::Publish, Match::Exact, false),
+        Verb::Call if router.dealer.state_of(slot, id) != CallState::New => return None,
+        Verb::Call if uri == "wamp.session.add_testament" => {
+            let given = Arguments::read(options.serializer(), payload).ok()?;
+            let options = given.named("publish_options").map(|it| it.to_bytes(options.serializer()));
+            let (topic, options) = (given.at(0)?.as_str()?, options.unwrap_or_default());
+            return Some((
+                undecided_action(&router.cx, slot, Permission::Publish, Match::Exact, topic, &options)?,
+                true,
+            ));
+        }
+        Verb::Call => (
+            Permission::Call,
+            Match::Exact,
+            is_set(options, "progress") || is_set(options, "receive_progress"),
+        ),
+    };
+    Some((undecided_action(&router.cx, slot, permission, policy, uri, options.bytes())?, is_kept))
+}
+
+fn set(entries: &mut Vec<(String, OwnedValue)>, key: &str, value: OwnedValue) {
+    entries.retain(|(other, _)| other != key);
+    entries.push((key.to_owned(), value));
+}
+
+/// The words and the counter for a refusal.
+fn describe(permission: Permission) -> (&'static str, Counter) {
+    match permission {
+        Permission::Publish => ("publish to", Counter::ForbiddenPublishes),
+        Permission::Subscribe => ("subscribe to", Counter::ForbiddenSubscribes),
+        Permission::Register => ("register", Counter::ForbiddenRegisters),
+        _ => ("call", Counter::ForbiddenCalls),
+    }
+}
+
+/// Longest options of a request, and of one whose approval is kept with them.
+const OPTIONS_BYTES_MAX: usize = 64 << 10;
+const HELD_OPTIONS_BYTES_MAX: usize = 1 << 10;
+/// Bytes of held messages behind the first at which their client is read no further.
+const PAUSE_BYTES: usize = 64 << 10;
+/// Fewer unused approvals are kept.
+const UNUSED_MAX: usize = 64;
+/// A new approval is kept so long, since its request may still wait for other shards.
+const GRACE_TIME: Duration = Duration::from_secs(10);
+/// Estimated cost of a step, and of looking at an approval.
+const STEP_NS: usize = 5_000;
+const APPROVAL_NS: usize = 200;

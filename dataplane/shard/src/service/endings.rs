@@ -1,0 +1,146 @@
+//! Ends many sessions together: those killed by the meta API, and those of a removed realm.
+//!
+//! Ending a session notifies its peers, other shards and the control plane, so the work is spread over
+//! several turns. Sessions that join later are unaffected.
+
+use crate::conn::Phase;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::users::revoking;
+use crate::session::Session;
+use model::metrics::Counter;
+use router::meta::endings::{Ending, SessionFilter};
+use router::meta::query::Part;
+use std::time::Duration;
+
+/// Estimated cost of checking a session.
+const LOOK_NS: usize = 300;
+/// Estimated cost of checking a login against the rules of its realm.
+const RECHECK_NS: usize = 1_000;
+/// Maximum number of endings in progress that callers wait for; further ones are refused.
+const ENDINGS_MAX: usize = 64;
+/// How long such a client may take to answer GOODBYE.
+pub(crate) const GOODBYE_TIME: Duration = Duration::from_secs(2);
+
+/// An ending in progress.
+#[derive(Debug)]
+pub(crate) struct EndingProgress {
+    ending: Ending,
+    /// Only sessions that joined earlier are ended; see [`Session::join_order`].
+    before: u64,
+    /// Sessions up to this id have been checked.
+    after: u64,
+    part: Part,
+}
+
+/// Ends matching sessions as far as this turn's budget allows, and the rest in later turns. Returns the
+/// result if all are done; otherwise the asker gets it later.
+fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Option<Part> {
+    if ending.asker.is_some() && sessions.endings.len() >= ENDINGS_MAX {
+        sessions.router.cx.core.metrics.count(Counter::LimitReached);
+        return Some(Part { partial: true, ..Part::default() });
+    }
+    if let SessionFilter::Session(id) = ending.whom {
+        if let Some(&slot) = sessions.router.cx.clients.ids.get(&id) {
+            end_target(sessions, slot, &ending);
+        }
+        return None;
+    }
+    let mut progress =
+        EndingProgress { ending, before: sessions.router.cx.core.token(), after: 0, part: Part::default() };
+    if sessions.endings.is_empty() && continue_ending(sessions, &mut progress) {
+        return Some(progress.part);
+    }
+    sessions.endings.push_back(progress);
+    None
+}
+
+/// Continues the endings in progress.
+pub(crate) fn end_more_sessions(sessions: &mut Sessions<impl Frontends>) {
+    while !sessions.router.cx.core.budget.is_spent()
+        && let Some(mut progress) = sessions.endings.pop_front()
+    {
+        if !continue_ending(sessions, &mut progress) {
+            sessions.endings.push_front(progress);
+            return;
+        }
+        let EndingProgress { ending, part, .. } = progress;
+        if let Some((shard, token)) = ending.asker {
+            sessions.meta.answer_shard(&mut sessions.router, shard, token, part);
+        }
+    }
+}
+
+/// Returns true when all matching sessions have ended.
+fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut EndingProgress) -> bool {
+    while !sessions.router.cx.core.budget.is_spent() {
+        let mut later = sessions.router.cx.clients.ids.range(progress.after.saturating_add(1)..);
+        let Some((&id, &slot)) = later.next() else {
+            progress.part.bound(progress.ending.limit);
+            return true;
+        };
+        progress.after = id;
+        sessions.router.cx.core.budget.spend(LOOK_NS);
+        if is_target(sessions, slot, progress) {
+            progress.part.count += 1;
+            // One id more than requested shows that there are more.
+            if progress.part.ids[0].len() <= progress.ending.limit {
+                progress.part.ids[0].push(id);
+            }
+            end_target(sessions, slot, &progress.ending);
+        }
+    }
+    false
+}
+
+fn is_target<F: Frontends>(
+    sessions: &Sessions<F>,
+    slot: u32,
+    EndingProgress { ending, before, .. }: &EndingProgress,
+) -> bool {
+    let Some(Some(conn)) = sessions.router.cx.clients.slots.get(slot as usize) else { return false };
+    let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else {
+        return false;
+    };
+    let Session { id, realm, join_order, ref identity, .. } = *session;
+    let is_whom = match &ending.whom {
+        SessionFilter::All | SessionFilter::Refused => true,
+        SessionFilter::Mqtt => F::maps_topics(conn),
+        SessionFilter::Session(session) => id == *session,
+        SessionFilter::Authid(authid) => identity.name().is(authid),
+        SessionFilter::Authrole(authrole) => identity.authrole == *authrole,
+    };
+    realm == ending.realm && join_order < *before && id != ending.except && is_whom
+}
+
+fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, ending: &Ending) {
+    if ending.whom == SessionFilter::Refused {
+        sessions.router.cx.core.budget.spend(RECHECK_NS);
+        return revoking::recheck_login(sessions, slot);
+    }
+    if ending.silent {
+        let session = sessions.router.cx.clients.session(slot);
+        session.silent = true;
+        session.testaments = Vec::new();
+        F::discard_will(sessions.router.cx.clients.at(slot), false);
+    }
+    if let Some(counter) = ending.counter {
+        sessions.router.cx.core.metrics.count(counter);
+    }
+    sessions.leave(slot, &ending.reason, &ending.message);
+    sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, GOODBYE_TIME);
+}
+
+#[cold]
+pub(super) fn begin_endings(sessions: &mut Sessions<impl Frontends>) {
+    for ending in std::mem::take(&mut sessions.meta.endings) {
+        let asker = ending.asker;
+        if let (Some(part), Some((shard, token))) = (end_sessions(sessions, ending), asker) {
+            sessions.meta.answer_shard(&mut sessions.router, shard, token, part);
+        }
+    }
+}
+
+pub(crate) fn has_endings(sessions: &Sessions<impl Frontends>) -> bool {
+    !sessions.endings.is_empty()
+}

@@ -1,0 +1,172 @@
+//! Opens sessions.
+
+use crate::conn::Phase;
+use crate::service::Sessions;
+use crate::service::frontends::Frontends;
+use crate::service::users::{self, revoking};
+use crate::session::Session;
+use crate::session::features::Features;
+use crate::session::joining::{Former, Joining};
+use auth::values::Refusal;
+use base::ids::{RealmId, is_wamp_id};
+use base::uri::{UriRule, is_valid, wamp};
+use identity::Identity;
+use model::features::Feature;
+use model::metrics::Counter;
+use model::resume::ResumeToken;
+use model::rules::Bound;
+use model::snapshot::Anonymous;
+use model::uplink::Claim;
+use router::core::text::shorten;
+use router::meta::procedures::{Refused, refuse};
+use router::routes::realm::Settings;
+use std::rc::Rc;
+
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
+
+/// A request to resume a session. The client gets a new one if the old one cannot be found.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    pub slot: u32,
+    pub joining: Joining,
+    pub session: u64,
+    pub token: ResumeToken,
+}
+
+impl<F: Frontends> Sessions<F> {
+    /// Checks that the node takes new sessions, and that a realm could have this name.
+    pub(crate) fn check_realm_name(&self, name: &str) -> Result<(), Refused> {
+        if self.router.cx.core.draining {
+            return refuse(wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
+        }
+        if !is_valid(name, UriRule::Loose) {
+            return refuse(wamp::INVALID_URI, format!("HELLO.Realm {:?} is not a valid URI", shorten(name)));
+        }
+        Ok(())
+    }
+
+    /// The index and the settings of an open realm.
+    pub(crate) fn find_realm(&self, name: &str) -> Result<(u32, &Settings), Refused> {
+        let routes = &self.router.cx.routes;
+        let open = |index| Some((index, routes.realms[index as usize].settings.as_ref()?));
+        let found = routes.find(RealmId::of(name)).and_then(open).filter(|(_, it)| *it.name == *name);
+        found.ok_or_else(|| (wamp::NO_SUCH_REALM, format!("there is no realm {:?} here", shorten(name))))
+    }
+
+    pub(crate) fn needs_login(&self, realm: u32) -> bool {
+        self.router.cx.routes.realms[realm as usize].needs_login
+    }
+
+    /// Draws the id of a new session. The listener of the bridge vouches for its clients.
+    pub(crate) fn new_joining(&mut self, slot: u32, realm: u32) -> Joining {
+        let user = self.router.cx.clients.listener(slot).is_of_bridge().then(|| Rc::new(Identity::bridge()));
+        Joining { id: self.router.cx.core.global_id(), realm, user, ..Joining::default() }
+    }
+
+    /// Whether a client can only join a realm anonymously.
+    pub(crate) fn is_anonymous_in(&self, slot: u32, realm: u32) -> bool {
+        !self.router.cx.clients.listener(slot).is_of_bridge() && !self.needs_login(realm)
+    }
+
+    /// Takes the request to resume a session that [`Self::join`] has left.
+    pub(crate) fn take_wanted(&mut self) -> Option<Wanted> {
+        self.wanted.take()
+    }
+
+    /// Opens a new session, or looks for the one to resume.
+    pub(crate) fn join(&mut self, slot: u32, joining: Joining, former: Former) {
+        match former {
+            None => self.welcome(slot, joining),
+            Some((session, token)) if self.can_resume(slot) => {
+                self.wanted = Some(Wanted { slot, joining, session, token });
+            }
+            Some(_) => {
+                self.router.cx.core.metrics.count(Counter::ResumptionsRefused);
+                self.welcome(slot, joining);
+            }
+        }
+    }
+
+    /// Whether sessions on this connection can be resumed. HTTP transports already outlive connections.
+    fn can_resume(&mut self, slot: u32) -> bool {
+        !self.router.cx.clients.config.resume.window.is_zero()
+            && self.router.cx.clients.at(slot).transport_kind().is_none()
+    }
+
+    /// Opens a new session because the requested one cannot be resumed.
+    pub(crate) fn welcome_new_session(&mut self, slot: u32, joining: Joining) {
+        self.router.cx.clients.at(slot).phase = Phase::Login;
+        if self.router.cx.core.draining {
+            self.abort(slot, wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
+        } else if self.router.cx.routes.realms[joining.realm as usize].settings.is_none() {
+            self.abort(slot, wamp::NO_SUCH_REALM, "the realm was removed");
+        } else if revoking::is_barred(self, slot, &joining) {
+            self.refuse_login(slot, Refusal::Failed);
+        } else {
+            self.welcome(slot, joining);
+        }
+    }
+
+    fn welcome(&mut self, slot: u32, joining: Joining) {
+        let identity = joining.identity();
+        if self.admit_session(slot, joining.realm, &identity) {
+            self.open_session(slot, &joining, identity);
+            F::welcome(self, slot, &joining);
+            self.meta.joined(&mut self.router, slot);
+        }
+    }
+
+    /// Makes the session of a client of any protocol. The caller tells the client and the meta API.
+    pub(crate) fn open_session(&mut self, slot: u32, joining: &Joining, identity: Rc<Identity>) {
+        let Joining { id, realm, features, resumable, .. } = *joining;
+        debug_assert!(is_wamp_id(id));
+        let strict = self.router.cx.routes.realms[realm as usize]
+            .settings
+            .as_ref()
+            .is_some_and(|settings| settings.strict);
+        let (rules, version) = self.rules_of(realm, &identity.authrole);
+        let is_off = rules.off.has(Feature::SessionResumption);
+        let mut session = Session::new(id, identity, realm, strict, features, (rules, version));
+        session.join_order = self.router.cx.core.token();
+        session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
+        if resumable == Some(true) && !is_off && self.can_resume(slot) {
+            session.token = Some(self.router.cx.clients.config.resume_token());
+        }
+        let cx = &mut self.router.cx;
+        let conn = cx.clients.at(slot);
+        conn.wants_trust_level = session.features.has(Features::SUBSCRIBER_TRUST);
+        self.router.dealer.join(slot, id, session.abilities());
+        let subscriptions_max = session.rules.bounds.get(Bound::Subscriptions);
+        self.router.broker.join(slot, (id, realm), session.identity.clone(), subscriptions_max);
+        conn.session = Some(Box::new(session));
+        users::index_user(self, slot);
+        self.restrict_if_screened(slot);
+        let cx = &mut self.router.cx;
+        cx.clients.logged_in(&cx.core, slot, Phase::Open);
+        cx.clients.sessions += 1;
+        cx.core.metrics.count(Counter::SessionsOpened);
+        let joined = &mut cx.routes.realms[realm as usize];
+        joined.sessions += 1;
+        cx.core.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.core.metrics);
+        cx.clients.ids.insert(id, slot);
+    }
+}
+
+/// Checks that a realm without users admits a client.
+pub(crate) fn check_anonymous(settings: &Settings, loopback: bool) -> Result<(), Refused> {
+    let name = &settings.name;
+    match settings.anonymous {
+        Anonymous::Nobody => {
+            let text = format!("realm {name} admits no anonymous sessions");
+            refuse(wamp::NO_MATCHING_AUTH_METHOD, text)
+        }
+        Anonymous::Loopback if !loopback => {
+            let text = format!(
+                "realm {name} admits anonymous sessions from loopback addresses only, and web pages only \
+                 from localhost or listener.origins"
+            );
+            refuse(wamp::NOT_AUTHORIZED, text)
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,184 @@
+//! Ends sessions and connections. The slot of an ended session stays occupied until the session has left all
+//! tables of broker and dealer.
+
+use crate::conn::Phase;
+use crate::service::frontends::{End, Frontends};
+use crate::service::procedures::testaments;
+use crate::service::{Sessions, authorizer, questions, users};
+use base::uri::wamp;
+use codec::transport::FrameError;
+use model::metrics::Counter;
+use model::uplink::Claim;
+use router::context::Violation;
+use router::mesh::Owner;
+
+/// Estimated cost of ending a session, not counting what it holds.
+const END_SESSION_NS: usize = 12_000;
+
+impl<F: Frontends> Sessions<F> {
+    /// Ends the session, if any, removes the connection and closes its socket.
+    pub(crate) fn forget(&mut self, slot: u32) {
+        self.finish_held(slot);
+        self.end_session(slot);
+        if self.is_leaving(slot) {
+            return self.forget_later(slot);
+        }
+        let cx = &mut self.router.cx;
+        cx.clients.remove(&mut cx.core, slot);
+        self.pushback.clear_congestion(cx, slot);
+        self.pushback.forget(slot);
+    }
+
+    /// Ends the session, if any, and closes the connection after its queue has been sent.
+    pub(crate) fn hang_up(&mut self, slot: u32, close_code: u16) {
+        self.finish_held(slot);
+        self.end_session(slot);
+        self.router.cx.clients.close(&mut self.router.cx.core, slot, close_code);
+    }
+
+    /// Ends the session in an orderly way. The caller sets the deadline for the client's answer.
+    pub(crate) fn leave(&mut self, slot: u32, reason: &str, message: &str) {
+        F::end(self, slot, End::Leave { reason, message });
+    }
+
+    /// Disconnects a client that reads too slowly.
+    pub(crate) fn end_slow(&mut self, slot: u32) {
+        let conn = self.router.cx.clients.at(slot);
+        if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+            return;
+        }
+        let text =
+            format!("receiver too slow: {} bytes were queued", conn.out.bytes() + conn.backlog_bytes());
+        self.router.cx.core.metrics.count(Counter::KilledSlow);
+        F::end(self, slot, End::Slow(&text));
+    }
+
+    /// Handles a framing error: aborts the session, then closes the connection with the transport's code.
+    pub(crate) fn bad_frame(&mut self, slot: u32, error: &FrameError) {
+        self.finish_held(slot);
+        if matches!(self.router.cx.clients.at(slot).phase, Phase::Open | Phase::Login) {
+            self.router.cx.core.metrics.count(Counter::ProtocolViolations);
+            self.router.cx.clients.at(slot).note_violation();
+            let text = error.to_string();
+            F::end(self, slot, End::Abort { reason: wamp::PROTOCOL_VIOLATION, message: &text, cause: &text });
+        }
+        self.hang_up(slot, error.close_code());
+    }
+
+    /// Aborts the session with `wamp.error.protocol_violation`.
+    pub(crate) fn violation(&mut self, slot: u32, text: &str) {
+        self.router.cx.core.metrics.count(Counter::ProtocolViolations);
+        self.router.cx.clients.at(slot).note_violation();
+        self.abort(slot, wamp::PROTOCOL_VIOLATION, text);
+    }
+
+    pub(super) fn report_violation(&mut self, slot: u32, Violation { text, is_tolerated }: Violation) {
+        if !is_tolerated || self.router.cx.clients.session(slot).strict {
+            self.violation(slot, &text);
+        }
+    }
+
+    /// Tells the client of a fault, then closes the connection.
+    pub(crate) fn abort(&mut self, slot: u32, reason: &str, message: &str) {
+        self.abort_for(slot, reason, message, message);
+    }
+
+    /// Like [`Self::abort`], but logs a cause that the client must not learn.
+    pub(crate) fn abort_for(&mut self, slot: u32, reason: &str, message: &str, cause: &str) {
+        F::end(self, slot, End::Abort { reason, message, cause });
+        self.hang_up(slot, 1002);
+    }
+
+    /// Ends a session: its subscriptions, registrations and calls. The connection stays open.
+    pub(crate) fn end_session(&mut self, slot: u32) {
+        questions::withdraw_question(self, slot);
+        questions::withdraw_login(self, slot);
+        let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize) else { return };
+        if conn.session.as_ref().is_some_and(|session| !session.testaments.is_empty()) {
+            testaments::publish_testaments(self, slot, true);
+        } else {
+            F::ending(self, slot);
+        }
+        let cx = &mut self.router.cx;
+        if !cx.clients.has_session(slot) {
+            return;
+        }
+        cx.clients.clear_detached(slot);
+        let conn = cx.clients.at(slot);
+        let Some(session) = conn.session.take() else { return };
+        users::forget_user(self, &session);
+        if self.router.cx.coordination.knows(session.id) {
+            self.router.cx.coordination.session_ended(session.id);
+        }
+        self.limited.forget(slot);
+        authorizer::close_gate(self, slot);
+        let cx = &mut self.router.cx;
+        let conn = cx.clients.at(slot);
+        // Makes event delivery check for a session, so that this one gets no events about its own end.
+        conn.dropped = 1;
+        conn.wants_trust_level = false;
+        conn.keeps_events = false;
+        // Not a pending login; the caller sets the final phase.
+        conn.phase = Phase::Leaving;
+        cx.clients.sessions -= 1;
+        cx.routes.realms[session.realm as usize].sessions -= 1;
+        cx.core.metrics.count(Counter::SessionsClosed);
+        cx.clients.ids.remove(&session.id);
+        cx.core.claims.push(Claim::Left { session: session.id }, &mut cx.core.metrics);
+        if !session.silent {
+            self.meta.left(&mut self.router, slot, (session.id, session.realm), &session.identity);
+        }
+        let cx = &mut self.router.cx;
+        self.pushback.clear_congestion(cx, slot);
+        self.router.dealer.leave(cx, slot, session.silent);
+        self.router.broker.leave(cx, slot, session.silent);
+        F::ended(self, Owner { shard: self.router.cx.core.me, slot, session: session.id });
+        self.router.cx.clients.at(slot).dropped = u32::from(self.is_leaving(slot));
+        self.router.cx.core.budget.spend(END_SESSION_NS);
+    }
+
+    /// Whether the last session in a slot still holds subscriptions or registrations.
+    fn is_leaving(&self, slot: u32) -> bool {
+        self.router.dealer.is_leaving(slot) || self.router.broker.is_leaving(slot)
+    }
+
+    /// Removes everything the last session held, because a new session begins on its connection.
+    pub(crate) fn finish_leaving(&mut self, slot: u32) {
+        self.router.dealer.finish_leaving(&mut self.router.cx, slot);
+        self.router.broker.finish_leaving(&mut self.router.cx, slot);
+        self.free_slots();
+    }
+
+    /// Frees slots whose sessions have left all tables.
+    #[cold]
+    pub(crate) fn free_slots(&mut self) {
+        while let Some(slot) = self.router.cx.left.pop() {
+            if !self.is_leaving(slot)
+                && let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize)
+            {
+                conn.dropped = 0;
+                if conn.gone {
+                    self.forget(slot);
+                }
+            }
+        }
+    }
+
+    /// Marks a connection as ended. Its slot is freed when its session has left all tables.
+    fn forget_later(&mut self, slot: u32) {
+        let cx = &mut self.router.cx;
+        cx.clients.login_failed(&mut cx.core, slot);
+        let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
+        conn.gone = true;
+        cx.clients.ended_transports.extend(conn.http_end(true));
+        cx.clients.queued_bytes -= conn.out.clear(&mut cx.core.pool);
+        conn.phase = Phase::Lingering;
+    }
+
+    /// Has the front end handle held messages at once. Returns whether that has ended the session.
+    pub(crate) fn finish_held(&mut self, slot: u32) -> bool {
+        self.gates.is_busy(slot)
+            && !authorizer::has_authorizer(&mut self.router.cx, slot)
+            && F::finish_held(self, slot)
+    }
+}

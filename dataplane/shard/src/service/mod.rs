@@ -1,0 +1,149 @@
+//! The session service: joins clients to realms, limits and authorises their requests, and ends sessions.
+//!
+//! It reads no client input and knows no front end. Front ends call it with values; it calls them back
+//! through [`Frontends`], within the same call, so the order of effects is the order of the code.
+//! ```text
+//! wamp | mqtt | gateway ─ join, screen, publish, call, leave ─▶ Sessions ─▶ router
+//!                       ◀─ Frontends: welcome, release, end ──┘
+//! ```
+
+pub(crate) mod authorizer;
+pub(crate) mod endings;
+pub(crate) mod frontends;
+pub(crate) mod held;
+pub(crate) mod joining;
+mod leaving;
+mod limits;
+pub(crate) mod logins;
+mod permissions;
+pub(crate) mod procedures;
+pub(crate) mod questions;
+pub(crate) mod requests;
+mod rotation;
+mod rules;
+pub(crate) mod users;
+
+use crate::conn::conns::Conns;
+use crate::pushback::Pushback;
+use crate::service::endings::EndingProgress;
+use crate::service::frontends::Frontends;
+use crate::service::held::Gates;
+use crate::service::joining::Wanted;
+use crate::service::limits::Limited;
+use crate::service::procedures::orders::{self, Orders};
+use crate::service::questions::Questions;
+use crate::service::rotation::KeyRotations;
+use crate::service::users::Users;
+use model::security::order::Reply;
+use router::Router;
+use router::meta::Meta;
+use router::routes::realm::Realm;
+use std::collections::VecDeque;
+use std::time::Instant;
+
+/// The sessions of a shard. `F` is the state of the front ends, which only they can read.
+#[derive(Debug)]
+pub(crate) struct Sessions<F> {
+    pub router: Router<Conns>,
+    pub meta: Meta,
+    pub pushback: Pushback,
+    pub frontends: F,
+    orders: Orders,
+    rotations: KeyRotations,
+    /// Sessions being ended together, in order of arrival.
+    endings: VecDeque<EndingProgress>,
+    users: Users,
+    limited: Limited,
+    questions: Questions,
+    gates: Gates,
+    /// The packed identity of the last caller; kept for its memory.
+    caller: Vec<u8>,
+    /// The current client has asked to resume a session.
+    wanted: Option<Wanted>,
+}
+
+impl<F: Frontends> Sessions<F> {
+    pub(crate) fn new(router: Router<Conns>, frontends: F) -> Self {
+        let meta = Meta::new(&router.cx.core.hasher);
+        Self {
+            router,
+            meta,
+            pushback: Pushback::default(),
+            orders: Orders::default(),
+            rotations: KeyRotations::default(),
+            endings: VecDeque::new(),
+            users: Users::default(),
+            limited: Limited::default(),
+            questions: Questions::default(),
+            gates: Gates::default(),
+            frontends,
+            caller: Vec::new(),
+            wanted: None,
+        }
+    }
+
+    /// Completes the current input: publishes meta events, begins endings, frees slots.
+    #[inline]
+    pub(crate) fn settle(&mut self) {
+        if !self.router.cx.changes.is_empty() {
+            self.meta.publish_changes(&mut self.router);
+        }
+        if !self.meta.endings.is_empty() {
+            endings::begin_endings(self);
+        }
+        if !self.router.cx.left.is_empty() {
+            self.free_slots();
+        }
+    }
+
+    /// Tables and counters for the leak check, with their sizes.
+    pub(crate) fn remains(&self) -> Vec<(&'static str, usize)> {
+        let Router { cx, broker, dealer } = &self.router;
+        let of_realms = |count: fn(&Realm) -> usize| cx.routes.realms.iter().map(count).sum();
+        let mut all = vec![
+            ("sessions", cx.clients.sessions as usize),
+            ("logins", cx.clients.logins as usize),
+            ("sessions of realms", of_realms(|realm| realm.sessions as usize)),
+            ("endings in progress", self.endings.len()),
+            ("sessions with limits", self.limited.len()),
+            ("connections with limits", cx.clients.addresses.len()),
+            ("credentials of pending logins", cx.clients.credentials.len()),
+            ("calls of deciding procedures", self.questions.len()),
+            ("sessions with an authoriser", self.gates.len()),
+            ("sessions with open requests", cx.clients.pipelines.len()),
+            ("clients of lasting sessions", cx.core.lines.clients()),
+            ("searches", self.meta.searches.len()),
+            ("calls to the control plane", self.orders.len()),
+            ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
+            ("procedures of realms", of_realms(|realm| realm.procedures.len())),
+            ("slots without a connection of their own", cx.clients.seated),
+            ("detached sessions", cx.clients.detached),
+            ("bytes queued", cx.clients.queued_bytes),
+            ("bytes kept for detached sessions", cx.clients.kept_bytes),
+            ("bytes of incomplete messages", cx.core.partial_bytes),
+        ];
+        all.extend(broker.remains());
+        all.extend(dealer.remains());
+        all.extend(cx.relay.remains());
+        all.extend(cx.coordination.remains());
+        all.extend(self.pushback.remains());
+        all.extend(users::user_remains(self));
+        all
+    }
+
+    /// When an order, a question or a login runs out next.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        [self.orders.deadline(), self.questions.deadline(), users::next_expiry(self)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Handles the control plane's answer to an order of the service.
+    pub(crate) fn take_order_reply(&mut self, number: u64, reply: &Reply) {
+        match self.rotations.has_ordered(number) {
+            true => self.rotations.release(&mut self.router.cx.clients, number),
+            false => orders::order_answered(self, number, reply),
+        }
+    }
+}

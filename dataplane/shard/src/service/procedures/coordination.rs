@@ -1,0 +1,259 @@
+//! Calls of `signalbox.name.*`, `.lock.*`, `.group.*` and `.kv.*`, their answers, and events for one session.
+
+use crate::conn::conns::Conns;
+use crate::feed::Coordinated;
+use crate::service::procedures::{groups, names};
+use base::uri::wamp;
+use codec::wamp::{OwnedValue, Payload, Serializer};
+use model::coordination::{
+    ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, MESSAGE_BYTES_MAX, Procedure, Response, TOPICS, UNKNOWN,
+    split_details,
+};
+use model::metrics::Counter;
+use router::Router;
+use router::context::Context;
+use router::coordination::Open;
+use router::coordination::locks::LockCall;
+use router::coordination::subjects::Subjects;
+use router::mesh::{Caller, CancelMode, Terms};
+use router::meta::procedures::{Refused, refuse};
+use router::rights::forbidden;
+use router::values::{Answer, Answering, Calling, Route};
+
+pub(super) fn call_coordination(
+    router: &mut Router<Conns>,
+    slot: u32,
+    procedure: &'static Procedure,
+    calling: &Calling<'_>,
+) -> Result<Option<Route>, Refused> {
+    let cx = &mut router.cx;
+    if let Some(rights) = &cx.clients.session(slot).rights
+        && Subjects::all(procedure).forbidden(rights).is_some()
+        && let Some(uri) = Subjects::of(procedure, &arguments(calling)?).forbidden(rights)
+        && !gives_up_its_own(router, slot, procedure, &arguments(calling)?)
+    {
+        router.cx.core.metrics.count(Counter::ForbiddenCalls);
+        return refuse(wamp::NOT_AUTHORIZED, forbidden("call", &uri));
+    }
+    if calling.terms.is(Terms::PROGRESS) {
+        return refuse(wamp::FEATURE_NOT_SUPPORTED, "this procedure takes no progressive calls");
+    }
+    if groups::serve_group(router, slot, procedure.name, calling)? {
+        return Ok(None);
+    }
+    pass_up(&mut router.cx, slot, procedure, calling).map(Some)
+}
+
+/// Whether the call can only end a holding of this session, which needs no permission.
+fn gives_up_its_own(
+    router: &mut Router<Conns>,
+    slot: u32,
+    procedure: &Procedure,
+    [args, kwargs]: &[OwnedValue; 2],
+) -> bool {
+    let given =
+        |at: usize, keyword| args.as_list().and_then(|args| args.get(at)).or_else(|| kwargs.get(keyword));
+    let name = given(0, "name").and_then(OwnedValue::as_str).unwrap_or_default();
+    let token = given(1, "token").filter(|token| !token.is_null());
+    let is_meant = |held: Option<u64>| token.is_none_or(|token| held.is_some() && token.as_u64() == held);
+    let cx = &mut router.cx;
+    match procedure.name {
+        "group.leave" => !cx.clients.at(slot).is_hosted(),
+        "lock.release" => {
+            let held = cx.coordination.locks.token_of(cx.clients.session(slot).id, name);
+            held.is_some() && is_meant(held)
+        }
+        "name.unregister" => router.dealer.names.held(slot, name).any(|grant| is_meant(grant.token)),
+        _ => false,
+    }
+}
+
+fn pass_up(
+    cx: &mut Context<Conns>,
+    slot: u32,
+    procedure: &'static Procedure,
+    calling: &Calling<'_>,
+) -> Result<Route, Refused> {
+    let (cx, caller) = (cx, calling.caller);
+    if procedure.is_stream() && !calling.terms.is(Terms::RECEIVE_PROGRESS) {
+        let text = match cx.clients.at(slot).is_hosted() {
+            true => "this procedure gives a stream: send the header Accept: text/event-stream",
+            false => "this procedure gives progressive results: call it with receive_progress",
+        };
+        return refuse(wamp::INVALID_ARGUMENT, text);
+    }
+    if let Some((uri, text)) = cx.coordination.refusal(caller.owner.session) {
+        return refuse(uri, text);
+    }
+    let given = arguments(calling)?;
+    let first = given[0].as_list().and_then(<[_]>::first);
+    let open = Open {
+        caller: Some(caller),
+        session: (!cx.clients.at(slot).is_hosted()).then_some(caller.owner.session),
+        stream: procedure.is_stream().then(|| Box::new(Subjects::of(procedure, &given))),
+        lock: LockCall::of(procedure.name, first.or_else(|| given[1].get("name"))),
+        bytes: 0,
+    };
+    let json = given.map(|part| match part {
+        OwnedValue::Null => String::new(),
+        part => String::from_utf8_lossy(&part.to_bytes(Serializer::Json)).into_owned(),
+    });
+    let realm = &cx.routes.realms[cx.clients.session(slot).realm as usize];
+    let Some(realm) = &realm.settings else {
+        return refuse(wamp::NO_SUCH_REALM, "the realm was removed");
+    };
+    cx.core.budget.spend(calling.payload.bytes_len() * BYTE_NS);
+    cx.coordination.watch(cx.core.now);
+    Ok(Route::Coordination(cx.coordination.call(&realm.name, procedure.name, json, open)))
+}
+
+pub(crate) fn coordinated(router: &mut Router<Conns>, news: Coordinated) {
+    match news {
+        Coordinated::Linked(link) => {
+            router.cx.coordination.linked(link);
+            coordination_linked(router);
+        }
+        Coordinated::Unlinked => {
+            give_up_coordination(router);
+            router.cx.coordination.unlinked(router.cx.core.now);
+        }
+        Coordinated::Responses(responses) => {
+            router.cx.coordination.heard();
+            responses.into_iter().for_each(|response| take_response(router, response));
+            router.cx.coordination.release_abandoned();
+        }
+    }
+}
+
+/// Sends the calls that must precede those of clients on a new uplink.
+fn coordination_linked(router: &mut Router<Conns>) {
+    names::restore_names(router);
+    router.cx.coordination.release_abandoned();
+}
+
+fn take_response(router: &mut Router<Conns>, response: Response) {
+    let cx = &mut router.cx;
+    match response {
+        Response::Progress { number, json } => continue_stream(router, number, &json),
+        Response::Result { number, json } => {
+            if let Some(caller) = cx.coordination.end(number, Some(&json)) {
+                answer_json(router, caller, Answer::Result, json.as_bytes(), None);
+            }
+        }
+        Response::Error { number, uri, text } => {
+            let Some(caller) = cx.coordination.end(number, None) else { return };
+            cx.core.metrics.count(Counter::CallsFailed);
+            let (message, details) = split_details(&text);
+            let message = OwnedValue::from(message).to_bytes(Serializer::Json);
+            answer_json(router, caller, Answer::Error(&uri), &message, details);
+        }
+        Response::Event { session, topic, json } => {
+            if let Some(&slot) = cx.clients.ids.get(&session) {
+                coordination_event(router, slot, &topic, &json);
+            }
+        }
+    }
+}
+
+fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
+    let cx = &mut router.cx;
+    let Some(&Open { caller: Some(caller), ref stream, .. }) = cx.coordination.get(number) else {
+        return;
+    };
+    let Some(&slot) = cx.clients.ids.get(&caller.owner.session) else { return };
+    let session = cx.clients.session(slot);
+    session.renew_rights(&mut cx.routes.realms[session.realm as usize].rights);
+    if let Some(uri) = session.rights.as_ref().and_then(|rights| stream.as_ref()?.forbidden(rights)) {
+        return give_up(router, caller, wamp::NOT_AUTHORIZED, &forbidden("call", &uri));
+    }
+    let queued = cx.clients.at(slot).out.bytes();
+    if queued > 0 && queued + json.len() > cx.core.config.slow_receiver.queue_max as usize {
+        return give_up(router, caller, INTERRUPTED, "this session reads too slowly; call again");
+    }
+    answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
+}
+
+fn coordination_event(router: &mut Router<Conns>, slot: u32, topic: &str, json: &str) {
+    if !names::name_event(router, slot, topic, json) {
+        return;
+    }
+    let cx = &mut router.cx;
+    let session = cx.clients.session(slot);
+    let realm = session.realm;
+    if topic == LOCK_LOST {
+        cx.coordination.locks.lost(session.id, json);
+    }
+    if TOPICS.contains(&topic) {
+        router.broker.notify(cx, slot, (realm, topic), format!("[{json}]").as_bytes());
+    }
+}
+
+/// Ends the streams of a session that has lost its connection, and perhaps results with it.
+pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: u32) {
+    let cx = &mut router.cx;
+    for caller in cx.coordination.streams_of(cx.clients.session(slot).id) {
+        give_up(router, caller, INTERRUPTED, "results may have been lost with the connection; call again");
+    }
+}
+
+/// Fails calls and warns the holders of locks if the control plane stays silent.
+pub(crate) fn check_coordination(router: &mut Router<Conns>) {
+    let (channel, now) = (&mut router.cx.coordination, router.cx.core.now);
+    if channel.deadline().is_none_or(|at| now < at) || !channel.check(now) {
+        return;
+    }
+    for lock in channel.locks.abandon_all() {
+        let (session, json) = (lock.session, lock.json(Some("cut_off")));
+        take_response(router, Response::Event { session, topic: LOCK_LOST.to_owned(), json });
+    }
+    if router.cx.coordination.is_stalled() {
+        give_up_coordination(router);
+    }
+}
+
+fn give_up_coordination(router: &mut Router<Conns>) {
+    for (caller, is_stream) in router.cx.coordination.callers() {
+        let (uri, text) = match is_stream {
+            true => (INTERRUPTED, "this node's control plane is away; call again"),
+            false => (UNKNOWN, "this node's control plane is away; it may or may not have done this"),
+        };
+        give_up(router, caller, uri, text);
+    }
+}
+
+fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, uri: &str, text: &str) {
+    let cx = &mut router.cx;
+    if cx.clients.ids.contains_key(&owner.session) {
+        router.dealer.give_up_call(cx, owner.slot, request, CancelMode::KillNoWait, uri, text);
+    }
+}
+
+fn answer_json(
+    router: &mut Router<Conns>,
+    caller: Caller,
+    kind: Answer<'_>,
+    value: &[u8],
+    kwargs: Option<&str>,
+) {
+    let args = [b"[", value, b"]"].concat();
+    let payload = &Payload { args: Some(&args), kwargs: kwargs.map(str::as_bytes) };
+    let answering = Answering { kind, ppt: &[], from: Serializer::Json, payload };
+    router.dealer.answer(&mut router.cx, caller, &answering);
+}
+
+/// The positional and the keyword arguments; null if absent.
+fn arguments(calling: &Calling<'_>) -> Result<[OwnedValue; 2], Refused> {
+    if calling.payload.bytes_len() > ARGUMENTS_BYTES_MAX {
+        let text = format!("this procedure takes arguments of at most {ARGUMENTS_BYTES_MAX} bytes");
+        return refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text);
+    }
+    let read = |part: Option<&[u8]>| {
+        let value = part.map_or(Ok(OwnedValue::Null), |bytes| OwnedValue::decode(calling.from, bytes));
+        value.map_err(|error| (wamp::INVALID_ARGUMENT, error.to_string()))
+    };
+    Ok([read(calling.payload.args)?, read(calling.payload.kwargs)?])
+}
+
+/// Estimated cost of converting a byte of arguments.
+const BYTE_NS: usize = 10;
+const _: () = assert!(12 * ARGUMENTS_BYTES_MAX < MESSAGE_BYTES_MAX, "a byte grows to at most 9 in JSON");

@@ -1,0 +1,88 @@
+//! Calls to the router's own procedures.
+
+pub(crate) mod coordination;
+mod groups;
+mod names;
+pub(crate) mod orders;
+pub(crate) mod testaments;
+
+use crate::service::frontends::Frontends;
+use crate::service::procedures::testaments::scope;
+use crate::service::{Sessions, users};
+use base::ids::RouteKind;
+use base::uri::{order_name, wamp};
+use model::coordination::Procedure;
+use model::metrics::Counter;
+use router::meta::Meta;
+use router::meta::gather::Asker;
+use router::meta::procedures::{Arguments, Refused, question, refuse};
+use router::meta::query::Part;
+use router::values::{Calling, Route};
+
+/// Handles a CALL to a reserved URI. Returns the route of the call, or `None` if it has been answered.
+#[cold]
+pub(super) fn call_router(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    procedure: &str,
+    calling: &Calling<'_>,
+) -> Option<Route> {
+    serve(sessions, slot, procedure, calling).unwrap_or_else(|(uri, text)| {
+        sessions.router.dealer.answer_error(&mut sessions.router.cx, calling.caller, uri, &text);
+        None
+    })
+}
+
+fn serve(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    procedure: &str,
+    calling: &Calling<'_>,
+) -> Result<Option<Route>, Refused> {
+    if let Some(procedure) = Procedure::of(procedure) {
+        return coordination::call_coordination(&mut sessions.router, slot, procedure, calling);
+    }
+    if let Some(name) = order_name(procedure) {
+        return orders::place_order(sessions, slot, name, calling);
+    }
+    let session = sessions.router.cx.clients.session(slot);
+    if let Some(refused) = session.rules.api_refusal(procedure, RouteKind::Procedure) {
+        sessions.router.cx.core.metrics.count(Counter::FeaturesRefused);
+        return Err(refused);
+    }
+    let given = Arguments::read(calling.from, *calling.payload)?;
+    sessions.permit_router_call(slot, procedure, &given)?;
+    if procedure.starts_with(apispec::Route::FORWARD_PREFIX)
+        && sessions.router.cx.clients.at(slot).is_hosted()
+    {
+        Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());
+        return Ok(None);
+    }
+    let session = sessions.router.cx.clients.session(slot);
+    let (me, realm) = (session.id, session.realm);
+    let query = match procedure {
+        "wamp.session.add_testament" | "wamp.session.flush_testaments" => {
+            if procedure == "wamp.session.add_testament" {
+                testaments::add_testament(sessions, slot, &given)?;
+            } else {
+                let scope = scope(&given)?;
+                let testaments = &mut sessions.router.cx.clients.session(slot).testaments;
+                testaments.retain(|(kept, _)| *kept != scope);
+            }
+            Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());
+            return Ok(None);
+        }
+        "wamp.session.renew_token" => {
+            return users::renew_login(sessions, calling.caller, &given).map(|()| Some(Route::Nowhere));
+        }
+        "wamp.subscription.get_events" => Some(Meta::events_query(&mut sessions.router, slot, &given)?),
+        _ => question(procedure, me, sessions.router.cx.routes.realms[realm as usize].id, &given)?,
+    };
+    let Some(query) = query else {
+        return refuse(wamp::NO_SUCH_PROCEDURE, format!("the router has no procedure {procedure}"));
+    };
+    Ok(sessions
+        .meta
+        .ask(&mut sessions.router, Asker::Session(calling.caller), realm, query)
+        .map(Route::Asked))
+}

@@ -1,0 +1,174 @@
+//! Calls of the procedures that decide over logins and permissions.
+//!
+//! Invariant: a question that is not withdrawn gets one [`Decision`], within the time-out of its procedure.
+
+use crate::service::frontends::Frontends;
+use crate::service::held::Verdict;
+use crate::service::{Sessions, authorizer};
+use auth::values::{Challenge, Decision, Question, Step};
+use base::deadlines::Deadlines;
+use base::ids::RealmId;
+use base::log_limiter::LogLimiter;
+use base::uri::wamp;
+use model::metrics::Counter;
+use router::core::text::shown;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// The open questions of a shard, for each slot at most one about a login and one about a request.
+#[derive(Debug, Default)]
+pub(crate) struct Questions {
+    open: BTreeMap<u64, Open>,
+    by_slot: BTreeMap<(u32, bool), u64>,
+    /// When each is due, with its token.
+    timers: Deadlines<u64>,
+    log_limiter: LogLimiter<1>,
+}
+
+#[derive(Debug)]
+struct Open {
+    slot: u32,
+    question: Question,
+    /// The login that waits; `None` for a question to the authoriser.
+    login: Option<Box<Challenge>>,
+    until: Instant,
+    /// `until`, or when to call again.
+    due: Instant,
+}
+
+impl Questions {
+    pub fn deadline(&self) -> Option<Instant> {
+        self.timers.earliest()
+    }
+
+    pub fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    fn insert(&mut self, token: u64, open: Open) {
+        self.by_slot.insert((open.slot, open.login.is_some()), token);
+        self.timers.insert(open.due, token);
+        self.open.insert(token, open);
+    }
+
+    fn remove(&mut self, token: u64) -> Option<Open> {
+        let open = self.open.remove(&token)?;
+        self.by_slot.remove(&(open.slot, open.login.is_some()));
+        self.timers.remove(open.due, token);
+        Some(open)
+    }
+}
+
+pub(crate) fn ask(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: u32,
+    question: Question,
+    login: Option<Box<Challenge>>,
+) {
+    let until = sessions.router.cx.core.now + Duration::from_millis(question.decider.timeout_ms.into());
+    call_decider(sessions, Open { slot, question, login, until, due: until });
+}
+
+fn call_decider(sessions: &mut Sessions<impl Frontends>, open: Open) {
+    let Question { decider, args } = &open.question;
+    let cx = &mut sessions.router.cx;
+    let (token, realm) = (cx.core.token(), cx.routes.realm_of(RealmId::of(&decider.realm)));
+    sessions.router.dealer.call_own(cx, token, realm, &decider.procedure, args);
+    sessions.questions.insert(token, Open { due: open.until, ..open });
+}
+
+/// Cancels a slot's question to the authoriser, if it has one.
+pub(super) fn withdraw_question(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    withdraw(sessions, (slot, false));
+}
+
+/// Cancels a slot's question to the authenticator, if it has one.
+pub(super) fn withdraw_login(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    withdraw(sessions, (slot, true));
+}
+
+fn withdraw(sessions: &mut Sessions<impl Frontends>, key: (u32, bool)) {
+    if let Some(&token) = sessions.questions.by_slot.get(&key) {
+        sessions.questions.remove(token);
+        sessions.router.dealer.cancel_own(&mut sessions.router.cx, token);
+    }
+}
+
+pub(crate) fn has_decisions(sessions: &Sessions<impl Frontends>) -> bool {
+    sessions.router.dealer.own.has_answers()
+        || sessions.questions.deadline().is_some_and(|at| at <= sessions.router.cx.core.now)
+}
+
+/// Handles answers and expired timers.
+pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
+    while !sessions.router.cx.core.budget.is_spent() && has_decisions(sessions) {
+        sessions.router.cx.core.budget.spend(DECISION_NS);
+        let now = sessions.router.cx.core.now;
+        let (token, answer) =
+            match (sessions.router.dealer.own.take_answer(), sessions.questions.timers.peek_due(now)) {
+                (Some((token, answer)), _) => (token, Some(answer)),
+                (None, Some(token)) => (*token, None),
+                (None, None) => return,
+            };
+        let Some(open) = sessions.questions.remove(token) else { continue };
+        match answer {
+            Some(Ok(value)) if open.login.is_none() && Verdict::read(&value) == Verdict::Failed => {
+                give_up_question(sessions, open, "its result has no boolean `allow`", Decision::Error);
+            }
+            Some(Ok(value)) => decide(sessions, open, Decision::Answer(value)),
+            // After a restart, clients may be back before their authenticator is.
+            Some(Err(uri))
+                if uri == wamp::NO_SUCH_PROCEDURE
+                    && open.login.is_some()
+                    && now + RETRY_TIME < open.until =>
+            {
+                sessions.questions.insert(token, Open { due: now + RETRY_TIME, ..open });
+            }
+            Some(Err(uri)) if UNANSWERED.contains(&uri.as_str()) => {
+                give_up_question(sessions, open, &uri, Decision::Unavailable)
+            }
+            Some(Err(uri)) if open.login.is_none() => give_up_question(sessions, open, &uri, Decision::Error),
+            Some(Err(_)) => decide(sessions, open, Decision::Error),
+            None if now < open.until => call_decider(sessions, open),
+            None => {
+                sessions.router.dealer.cancel_own(&mut sessions.router.cx, token);
+                give_up_question(sessions, open, wamp::TIMEOUT, Decision::Unavailable);
+            }
+        }
+    }
+}
+
+fn give_up_question(sessions: &mut Sessions<impl Frontends>, open: Open, error: &str, decision: Decision) {
+    if sessions.questions.log_limiter.admit(sessions.router.cx.core.now, 0).is_some() {
+        let decider = &open.question.decider;
+        let [realm, procedure, error] = [&decider.realm, &decider.procedure, error].map(shown);
+        tracing::warn!(%realm, %procedure, %error, "a deciding procedure has failed");
+    }
+    decide(sessions, open, decision);
+}
+
+fn decide(sessions: &mut Sessions<impl Frontends>, Open { slot, login, .. }: Open, decision: Decision) {
+    sessions.router.cx.core.metrics.count(match decision {
+        Decision::Answer(_) => Counter::DecisionsAnswered,
+        Decision::Error => Counter::DecisionsFailed,
+        Decision::Unavailable => Counter::DecisionsMissing,
+    });
+    match login {
+        Some(login) => sessions.request_login(slot, Step::Decided(login, decision)),
+        None => authorizer::take_verdict(sessions, slot, &decision),
+    }
+}
+
+/// Errors that say that the call or its answer did not arrive.
+const UNANSWERED: [&str; 7] = [
+    wamp::NO_SUCH_PROCEDURE,
+    wamp::NO_AVAILABLE_CALLEE,
+    wamp::UNAVAILABLE,
+    wamp::CANCELED,
+    wamp::TIMEOUT,
+    wamp::SESSION_UNATTACHED,
+    wamp::PAYLOAD_SIZE_EXCEEDED,
+];
+const RETRY_TIME: Duration = Duration::from_millis(200);
+/// Estimated cost of handling an answer.
+const DECISION_NS: usize = 3_000;

@@ -1,0 +1,66 @@
+//! Tells a client with ABORT or GOODBYE why its session ends.
+
+use crate::conn::Phase;
+use crate::conn::conns::Conns;
+use crate::service::Sessions;
+use crate::service::endings::GOODBYE_TIME;
+use crate::service::frontends::{End, Frontends};
+use crate::service::logins::LATER_CODE;
+use auth::values::Refusal;
+use base::uri::wamp;
+use codec::wamp::encode::{self, Field};
+use codec::wamp::message::code;
+use router::context::Context;
+
+pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'_>) {
+    match end {
+        End::Abort { reason, message, cause } => {
+            sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &cause);
+            sessions.end_session(slot);
+            sessions.router.cx.clients.reply(&mut sessions.router.cx.core, slot, |serializer, out| {
+                encode::dict_uri(serializer, out, code::ABORT, &[("message", Field::Str(message))], reason);
+            });
+        }
+        End::Leave { reason, message } => say_goodbye(sessions, slot, reason, message),
+        End::LoginRefused { reason: "", message, .. } => {
+            sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &message);
+            sessions.hang_up(slot, LATER_CODE);
+        }
+        End::LoginRefused { refusal: Refusal::Disallowed(ban), reason, message } => {
+            sessions.abort_for(slot, reason, message, &ban.to_string());
+        }
+        End::LoginRefused { reason, message, .. } => sessions.abort(slot, reason, message),
+        End::Expired(message) | End::Revoked(message) => {
+            say_goodbye(sessions, slot, wamp::KILLED, message);
+            sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, GOODBYE_TIME);
+        }
+        End::Slow(message) => {
+            sessions.end_session(slot);
+            let cx = &mut sessions.router.cx;
+            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);
+            push_goodbye(&mut sessions.router.cx, slot, wamp::KILLED, message);
+            sessions.hang_up(slot, 1008);
+        }
+    }
+}
+
+/// Ends the session with GOODBYE and waits for the client's answer.
+fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: u32, reason: &str, message: &str) {
+    sessions.end_session(slot);
+    push_goodbye(&mut sessions.router.cx, slot, reason, message);
+    let conn = sessions.router.cx.clients.at(slot);
+    conn.phase = Phase::Leaving;
+    if conn.has_no_client() {
+        // No client is connected that could answer.
+        sessions.hang_up(slot, 1000);
+    }
+}
+
+/// Queues a GOODBYE, with details only if `message` is not empty.
+pub(super) fn push_goodbye(cx: &mut Context<Conns>, slot: u32, reason: &str, message: &str) {
+    let details = [("message", Field::Str(message))];
+    let details = if message.is_empty() { &[] } else { &details[..] };
+    cx.clients.reply(&mut cx.core, slot, |serializer, out| {
+        encode::dict_uri(serializer, out, code::GOODBYE, details, reason);
+    });
+}
