@@ -35,6 +35,7 @@ pub(crate) mod wamp;
 
 pub use crate::config::{HttpConfig, Renewal, ResumeConfig, ShardConfig};
 use crate::conn::conns::Conns;
+use crate::conn::mqtt::outbox;
 pub use crate::conn::vitals::{Acknowledged, Vitals};
 use crate::conn::{Conn, Phase};
 use crate::drain::Drain;
@@ -296,7 +297,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         if awaits_room {
-            cx.clients.refill(&mut cx.core, conn.slot);
+            outbox::refill(&mut cx.clients, &mut cx.core, conn.slot);
             return self.end_input();
         }
         if carries {

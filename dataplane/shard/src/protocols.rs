@@ -5,6 +5,7 @@
 use crate::conn::Conn;
 use crate::conn::bursts::Size;
 use crate::conn::conns::Conns;
+use crate::conn::mqtt::outbox;
 use crate::conn::pipelines::Outcome;
 use crate::mqtt::{self, Mqtt, WithMqtt};
 use crate::service::Sessions;
@@ -119,19 +120,19 @@ impl Clients for Conns {
     }
 
     fn messages(&mut self, core: &mut Core, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
-        self.deliver_run(core, run, receivers, retained);
+        outbox::deliver_run(self, core, run, receivers, retained);
     }
 
     fn expect_pages(&mut self, core: &mut Core, slot: u32, more: bool) {
-        self.set_replay(core, slot, more);
+        outbox::set_replay(self, core, slot, more);
     }
 
     fn has_room(&mut self, slot: u32) -> bool {
-        self.has_page_room(slot)
+        outbox::has_page_room(self, slot)
     }
 
     fn shared_message(&mut self, core: &mut Core, message: &Message<'_>, member: Receiver, token: u64) {
-        self.deliver_shared(core, message, member, token);
+        outbox::deliver_shared(self, core, message, member, token);
     }
 
     fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
@@ -164,7 +165,7 @@ impl Clients for Conns {
     #[inline]
     fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
         match self.is_mqtt(slot) {
-            true => self.answer_mqtt(slot, request, answering),
+            true => mqtt::requests::answer(self, slot, request, answering),
             false => clients::answer(self, core, slot, request, answering),
         }
     }
@@ -175,7 +176,7 @@ impl Clients for Conns {
 
     fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
         match self.is_mqtt(slot) {
-            true => self.tell_mqtt(core, slot, message),
+            true => mqtt::traffic::tell(self, core, slot, message),
             false => clients::tell(self, core, slot, message),
         }
     }

@@ -1,7 +1,7 @@
 //! The end of a connection, by the client or by the router.
 
 use crate::conn::conns::Conns;
-use crate::conn::mqtt::Stage;
+use crate::conn::mqtt::{Stage, log, outbox};
 use crate::mqtt::persistent::attach;
 use crate::mqtt::{WithMqtt, authenticating, connect, outranked, takeover, wills};
 use crate::service::Sessions;
@@ -47,7 +47,7 @@ fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Not
             let claimed = claimed_by_session(&mut sessions.router.cx, slot).unwrap_or_default();
             sessions.router.cx.clients.refused_as(&sessions.router.cx.core, slot, claimed, &cause);
         }
-        Stage::Connected => cx.clients.log_end(&cx.core, slot, notice.reason, cause),
+        Stage::Connected => log::end(&mut cx.clients, &cx.core, slot, notice.reason, cause),
         Stage::Ended => {}
     }
     sessions.end_session(slot);
@@ -109,7 +109,7 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
         outranked::begin_last_words(sessions, slot);
         hand_over(sessions, slot);
         outranked::end_last_words(&mut sessions.router, slot);
-        sessions.router.cx.clients.end_flow(&mut sessions.router.cx.core, slot);
+        outbox::end_flow(&mut sessions.router.cx.clients, &mut sessions.router.cx.core, slot);
     }
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: u32, end: End<'_
 
 /// Runs once at the end of a connection, while its session still exists.
 fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    let sent = sessions.router.cx.clients.sent_tokens(slot);
+    let sent = outbox::sent_tokens(&mut sessions.router.cx.clients, slot);
     sessions.router.broker.hand_on(&mut sessions.router.cx, slot, &sent);
     attach::detach_session(sessions, slot);
     if let Some(will) = sessions.router.cx.clients.mqtt(slot).will.take() {

@@ -3,7 +3,7 @@
 //! Only input counts: the kernel takes output for a dead peer too. A client that is not read is not silent.
 
 use crate::conn::conns::Conns;
-use crate::conn::mqtt::Stage;
+use crate::conn::mqtt::{Stage, log};
 use crate::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
@@ -45,7 +45,7 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
         end_if_silent(sessions, id.slot, vitals);
     } else if cx.clients.is_dead(&mut cx.core, id, vitals) {
         let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
-        cx.clients.log_end(&cx.core, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
+        log::end(&mut cx.clients, &cx.core, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
         sessions.forget(id.slot);
     }
 }

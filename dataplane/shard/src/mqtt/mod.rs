@@ -17,7 +17,7 @@ mod outranked;
 pub(crate) mod persistent;
 mod publish;
 mod reading;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod screening;
 mod subscribe;
 pub(crate) mod takeover;

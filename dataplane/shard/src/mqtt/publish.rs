@@ -5,6 +5,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::window::{first_ack, puback};
+use crate::conn::mqtt::{answers, log};
 use crate::mqtt::persistent::queue;
 use crate::mqtt::reading::{Parts, Received};
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
@@ -150,8 +151,8 @@ pub(super) fn route_message(
     if delivery.qos == Qos::Two {
         cx.clients.mqtt(slot).flow.busy().unreleased.insert(received.id);
     }
-    let request =
-        (delivery.qos != Qos::Zero).then(|| cx.clients.owe(slot, first_ack(delivery.qos), received.id));
+    let request = (delivery.qos != Qos::Zero)
+        .then(|| answers::owe(&mut cx.clients, slot, first_ack(delivery.qos), received.id));
     publish_one(&mut sessions.router, &target, &received.message, request);
     if request.is_some() {
         bound_answers(&mut sessions.router.cx, slot);
@@ -300,7 +301,7 @@ fn refuse_packet(
     topic: &str,
     error: Error,
 ) -> Result<(), Error> {
-    cx.clients.log_refused_message(&cx.core, slot, Some(topic), &error);
+    log::refused_message(&mut cx.clients, &cx.core, slot, Some(topic), &error);
     match (publish.qos, error.reason) {
         (Qos::Zero, Reason::NOT_AUTHORIZED | Reason::QUOTA_EXCEEDED | Reason::UNSPECIFIED_ERROR) => {}
         (Qos::Zero, _) | (_, Reason::RETAIN_NOT_SUPPORTED) => return Err(error),
@@ -330,8 +331,8 @@ pub(super) fn acknowledge(
     id: u16,
     outcome: Result<(), Error>,
 ) {
-    let request = cx.clients.owe(slot, kind, id);
-    cx.clients.answer_owed(&mut cx.core, slot, request, outcome);
+    let request = answers::owe(&mut cx.clients, slot, kind, id);
+    answers::answer_owed(&mut cx.clients, &mut cx.core, slot, request, outcome);
     bound_answers(cx, slot);
 }
 

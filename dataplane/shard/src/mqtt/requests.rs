@@ -11,6 +11,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::calls::{Calls, Progress, Reply};
 use crate::conn::mqtt::flow::Notice;
+use crate::conn::mqtt::outbox;
 use crate::conn::mqtt::window::first_ack;
 use crate::mqtt::reading::Received;
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
@@ -49,7 +50,7 @@ pub(super) fn route_request(
     let mut progress = match turn {
         Turn::First if has_callee(&mut sessions.router.cx, realm, uri) => Progress::Asked,
         Turn::First => Progress::NoCall,
-        Turn::Again(_) => sessions.router.cx.clients.calls(slot).progress,
+        Turn::Again(_) => calls_of(&mut sessions.router.cx.clients, slot).progress,
     };
     if progress == Progress::Asked {
         progress = match try_call(sessions, slot, (realm, uri), received, turn) {
@@ -64,7 +65,7 @@ pub(super) fn route_request(
         };
         turn = Turn::Again(None);
     }
-    sessions.router.cx.clients.calls(slot).progress = progress;
+    calls_of(&mut sessions.router.cx.clients, slot).progress = progress;
     if progress == Progress::Asked {
         return Ok(());
     }
@@ -124,7 +125,7 @@ fn try_call(
     let cx = &mut sessions.router.cx;
     let (mut args, mut who) = (Vec::new(), Vec::new());
     let (from, payload) = reply.format.payload(payload, &mut args);
-    let Some(request) = cx.clients.calls(slot).open(reply) else {
+    let Some(request) = calls_of(&mut cx.clients, slot).open(reply) else {
         cx.core.metrics.count(Counter::LimitReached);
         return Err(Error::new(Reason::QUOTA_EXCEEDED, "too many requests wait for their responses"));
     };
@@ -188,38 +189,36 @@ pub(super) fn respond(router: &mut Router<Conns>, slot: u32, response: &mqtt::Me
     }
 }
 
-impl Conns {
-    fn calls(&mut self, slot: u32) -> &mut Calls {
-        self.mqtt(slot).flow.calls.get_or_insert_default()
-    }
+fn calls_of(conns: &mut Conns, slot: u32) -> &mut Calls {
+    conns.mqtt(slot).flow.calls.get_or_insert_default()
+}
 
-    /// Turns the answer to a call of an MQTT client into its response.
-    #[cold]
-    pub(crate) fn answer_mqtt(&mut self, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
-        let (calls, mut out) = (self.calls(slot), Vec::new());
-        let Some(Reply { format, .. }) = calls.get(request) else { return Sent::Yes };
-        let Some(payload) = format.bytes(answering.from, *answering.payload, &mut out) else {
-            return Sent::Untranslatable;
-        };
-        let user = match answering.kind {
-            Answer::Progress => return Sent::Yes,
-            Answer::Result => Vec::new(),
-            Answer::Error(uri) => vec![(ERROR_PROPERTY.to_owned(), uri.to_owned())],
-        };
-        if let Some(Reply { topic, correlation_data, qos, .. }) = calls.close(request) {
-            let properties = Properties { correlation_data, user, ..Properties::default() };
-            let response = mqtt::Message { properties, ..mqtt::Message::new(&topic, payload, qos) };
-            self.notify(slot, Notice::Response(Box::new(response)));
-        }
-        Sent::Yes
+/// Turns the answer to a call of an MQTT client into its response.
+#[cold]
+pub(crate) fn answer(conns: &mut Conns, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+    let (calls, mut out) = (calls_of(conns, slot), Vec::new());
+    let Some(Reply { format, .. }) = calls.get(request) else { return Sent::Yes };
+    let Some(payload) = format.bytes(answering.from, *answering.payload, &mut out) else {
+        return Sent::Untranslatable;
+    };
+    let user = match answering.kind {
+        Answer::Progress => return Sent::Yes,
+        Answer::Result => Vec::new(),
+        Answer::Error(uri) => vec![(ERROR_PROPERTY.to_owned(), uri.to_owned())],
+    };
+    if let Some(Reply { topic, correlation_data, qos, .. }) = calls.close(request) {
+        let properties = Properties { correlation_data, user, ..Properties::default() };
+        let response = mqtt::Message { properties, ..mqtt::Message::new(&topic, payload, qos) };
+        outbox::notify(conns, slot, Notice::Response(Box::new(response)));
     }
+    Sent::Yes
+}
 
-    /// Responds with an error of the router.
-    pub(super) fn fail_request(&mut self, slot: u32, request: u64, uri: &str, text: &str) {
-        let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
-        let payload = &Payload { args: Some(&args), kwargs: None };
-        self.answer_mqtt(slot, request, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
-    }
+/// Responds with an error of the router.
+pub(super) fn fail_request(conns: &mut Conns, slot: u32, request: u64, uri: &str, text: &str) {
+    let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
+    let payload = &Payload { args: Some(&args), kwargs: None };
+    answer(conns, slot, request, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
 }
 
 /// How long a request without a message expiry waits for its procedure.

@@ -6,9 +6,10 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::{AskedFilter, Filters};
+use crate::conn::mqtt::outbox;
 use crate::mqtt::persistent::{attach, filters};
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, input};
+use crate::mqtt::{WithMqtt, input, traffic};
 use crate::service::{Sessions, authorizer};
 use base::ids::{Match, RouteKind, route_id};
 use codec::mqtt::{
@@ -132,7 +133,7 @@ pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32
         match take_filter(sessions, slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
             Ok(Passage::Waits) => return,
             Ok(_) => {}
-            Err(error) => sessions.router.cx.clients.decide_filter(slot, Err(error)),
+            Err(error) => traffic::decide_filter(&mut sessions.router.cx.clients, slot, Err(error)),
         }
         if let Some(filters) =
             filters_of(&mut sessions.router.cx, slot).filter(|filters| filters.reasons.len() == decided)
@@ -252,5 +253,5 @@ pub(super) fn answer_filters(cx: &mut Context<Conns>, slot: u32) {
                 .push_packet(&mut cx.core, slot, |out| _ = packet.write_within(version, bytes_max, out));
         }
     }
-    cx.clients.refill(&mut cx.core, slot);
+    outbox::refill(&mut cx.clients, &mut cx.core, slot);
 }

@@ -2,6 +2,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Notice;
+use crate::conn::mqtt::{answers, log, outbox};
 use crate::mqtt::persistent::queue;
 use crate::mqtt::screening::Turn;
 use crate::mqtt::{WithMqtt, ending, input, publish, requests, subscribe};
@@ -27,13 +28,13 @@ pub(super) fn handle_traffic(
         Kind::Publish => publish::handle_message(sessions, slot, frame, &mut rest, Turn::First),
         Kind::Pubrel => publish::handle_release(&mut sessions.router.cx, slot, frame),
         Kind::Subscribe | Kind::Unsubscribe => subscribe::handle_filters(sessions, slot, frame, &mut rest),
-        _ => match sessions.router.cx.clients.take_pubacks(slot, bytes) {
+        _ => match outbox::take_pubacks(&mut sessions.router.cx.clients, slot, bytes) {
             0 => handle_ack(&mut sessions.router.cx, slot, frame),
             count => {
                 rest = &bytes[count * length..];
                 let cx = &mut sessions.router.cx;
                 cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
-                cx.clients.refill(&mut cx.core, slot);
+                outbox::refill(&mut cx.clients, &mut cx.core, slot);
                 Ok(())
             }
         },
@@ -44,8 +45,8 @@ pub(super) fn handle_traffic(
 
 fn handle_ack(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
     let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
-    cx.clients.take_ack(&mut cx.core, slot, ack)?;
-    cx.clients.refill(&mut cx.core, slot);
+    outbox::take_ack(&mut cx.clients, &mut cx.core, slot, ack)?;
+    outbox::refill(&mut cx.clients, &mut cx.core, slot);
     Ok(())
 }
 
@@ -89,7 +90,8 @@ fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice
         Notice::Answered => input::release(&mut sessions.router.cx, slot),
         Notice::Stored { id, step } => queue::store_step(sessions, slot, id, step),
         Notice::Refused(refused) => {
-            sessions.router.cx.clients.log_refused_filter(
+            log::refused_filter(
+                &mut sessions.router.cx.clients,
                 &sessions.router.cx.core,
                 slot,
                 &refused.0,
@@ -100,50 +102,45 @@ fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice
     }
 }
 
-impl Conns {
-    /// [`Clients::tell`](router::context::Clients::tell) for an MQTT client.
-    #[inline(never)]
-    pub(crate) fn tell_mqtt(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
-        match message {
-            Tell::Published { request, .. } => self.answer_owed(core, slot, request, Ok(())),
-            Tell::Refused { what: what @ Request::Publish, request, error: cause, text } => {
-                let error = error_of(what, cause, text);
-                self.log_refused_message(core, slot, None, &error);
-                // The message was delivered. Without an acknowledgement, a client that cannot be told of the
-                // limit would have it delivered again at each reconnect.
-                let is_settled = !self.mqtt(slot).version.is_v5() && cause == RouterError::RetainLimit;
-                self.answer_owed(core, slot, request, if is_settled { Ok(()) } else { Err(error) });
-            }
-            Tell::CallFailed { request, uri, text } => self.fail_request(slot, request, uri, text),
-            Tell::Subscribed { .. } | Tell::Ended { .. } => self.decide_filter(slot, Ok(())),
-            Tell::Refused {
-                what: what @ (Request::Subscribe | Request::Unsubscribe), error, text, ..
-            } => {
-                self.decide_filter(slot, Err(error_of(what, error, text)));
-            }
-            // MQTT has no packet for this. The client learns which one it was when it subscribes again.
-            Tell::Unsubscribed { reason, .. } => {
-                let words = format!("a subscription was revoked ({reason})");
-                self.notify(slot, Notice::Fault(Error::new(Reason::NOT_AUTHORIZED, words)));
-            }
-            _ => {}
+/// [`Clients::tell`](router::context::Clients::tell) for an MQTT client.
+#[inline(never)]
+pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<'_>) {
+    match message {
+        Tell::Published { request, .. } => answers::answer_owed(conns, core, slot, request, Ok(())),
+        Tell::Refused { what: what @ Request::Publish, request, error: cause, text } => {
+            let error = error_of(what, cause, text);
+            log::refused_message(conns, core, slot, None, &error);
+            // The message was delivered. Without an acknowledgement, a client that cannot be told of the
+            // limit would have it delivered again at each reconnect.
+            let is_settled = !conns.mqtt(slot).version.is_v5() && cause == RouterError::RetainLimit;
+            answers::answer_owed(conns, core, slot, request, if is_settled { Ok(()) } else { Err(error) });
         }
+        Tell::CallFailed { request, uri, text } => requests::fail_request(conns, slot, request, uri, text),
+        Tell::Subscribed { .. } | Tell::Ended { .. } => decide_filter(conns, slot, Ok(())),
+        Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), error, text, .. } => {
+            decide_filter(conns, slot, Err(error_of(what, error, text)));
+        }
+        // MQTT has no packet for this. The client learns which one it was when it subscribes again.
+        Tell::Unsubscribed { reason, .. } => {
+            let words = format!("a subscription was revoked ({reason})");
+            outbox::notify(conns, slot, Notice::Fault(Error::new(Reason::NOT_AUTHORIZED, words)));
+        }
+        _ => {}
     }
+}
 
-    /// Records the outcome of the current filter of a client.
-    pub(super) fn decide_filter(&mut self, slot: u32, outcome: Result<(), Error>) {
-        let Some(filters) = &mut self.mqtt(slot).flow.filters else { return };
-        let refusal = outcome.as_ref().err().filter(|error| error.reason.is_error());
-        let refused =
-            filters.current().zip(refusal).map(|(asked, error)| (asked.filter.clone(), error.clone()));
-        filters.decide(outcome);
-        let awaits_broker = std::mem::take(&mut filters.awaits_broker);
-        if let Some(refused) = refused {
-            self.notify(slot, Notice::Refused(Box::new(refused)));
-        }
-        if awaits_broker {
-            self.notify(slot, Notice::Filter);
-        }
+/// Records the outcome of the current filter of a client.
+pub(super) fn decide_filter(conns: &mut Conns, slot: u32, outcome: Result<(), Error>) {
+    let Some(filters) = &mut conns.mqtt(slot).flow.filters else { return };
+    let refusal = outcome.as_ref().err().filter(|error| error.reason.is_error());
+    let refused = filters.current().zip(refusal).map(|(asked, error)| (asked.filter.clone(), error.clone()));
+    filters.decide(outcome);
+    let awaits_broker = std::mem::take(&mut filters.awaits_broker);
+    if let Some(refused) = refused {
+        outbox::notify(conns, slot, Notice::Refused(Box::new(refused)));
+    }
+    if awaits_broker {
+        outbox::notify(conns, slot, Notice::Filter);
     }
 }
 

@@ -26,6 +26,7 @@ pub(crate) mod memory;
 mod mqtt;
 
 use crate::conn::conns::Conns;
+use crate::conn::mqtt::answers;
 use crate::conn::outbound::Outbound;
 use crate::conn::vitals::{STALL_TIME_MIN, Vitals};
 use crate::output::{Flow, Output};
@@ -255,7 +256,7 @@ impl Pushback {
         }
         let hold = self.holds.remove(&id.slot);
         if cx.clients.get(id).is_some() {
-            cx.clients.withhold_answers(&mut cx.core, id.slot, false);
+            answers::withhold_answers(&mut cx.clients, &mut cx.core, id.slot, false);
         }
         if !hold.is_some_and(|hold| hold.paused) {
             return;
@@ -278,7 +279,7 @@ impl Pushback {
             return false;
         }
         if cx.clients.get(id).is_some_and(|conn| conn.backlog_bytes() > 0) {
-            cx.clients.withhold_answers(&mut cx.core, id.slot, self.holds(id));
+            answers::withhold_answers(&mut cx.clients, &mut cx.core, id.slot, self.holds(id));
             return false;
         }
         self.holds(id) || self.holds_itself(cx, id)

@@ -3,6 +3,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Notice;
+use crate::conn::mqtt::outbox;
 use codec::mqtt::{Ack, Error, Kind, Reason};
 use model::inbox::Request;
 use router::core::Core;
@@ -48,85 +49,82 @@ impl Answers {
     }
 }
 
-impl Conns {
-    /// Reserves the place of an acknowledgement. Returns the request for [`Conns::answer_owed`], whose low 16
-    /// bits are the packet id.
-    pub(crate) fn owe(&mut self, slot: u32, kind: Kind, id: u16) -> u64 {
-        let answers = &mut self.mqtt(slot).flow.busy().answers;
-        let number = answers.first.wrapping_add(answers.owed.len() as u32);
-        answers.owed.push_back(Owed { kind, id, outcome: None });
-        u64::from(number) << 16 | u64::from(id)
-    }
+/// Reserves the place of an acknowledgement. Returns the request for [`answer_owed`], whose low 16
+/// bits are the packet id.
+pub(crate) fn owe(conns: &mut Conns, slot: u32, kind: Kind, id: u16) -> u64 {
+    let answers = &mut conns.mqtt(slot).flow.busy().answers;
+    let number = answers.first.wrapping_add(answers.owed.len() as u32);
+    answers.owed.push_back(Owed { kind, id, outcome: None });
+    u64::from(number) << 16 | u64::from(id)
+}
 
-    /// Sends a reserved acknowledgement in its turn.
-    pub(crate) fn answer_owed(
-        &mut self,
-        core: &mut Core,
-        slot: u32,
-        request: u64,
-        outcome: Result<(), Error>,
-    ) {
-        let is_v5 = self.mqtt(slot).version.is_v5();
-        let busy = self.mqtt(slot).flow.busy();
-        let place = ((request >> 16) as u32).wrapping_sub(busy.answers.first) as usize;
-        let Some(owed) = busy.answers.owed.get_mut(place).filter(|owed| owed.outcome.is_none()) else {
-            return;
-        };
-        let (kind, id) = (owed.kind, owed.id);
+/// Sends a reserved acknowledgement in its turn.
+pub(crate) fn answer_owed(
+    conns: &mut Conns,
+    core: &mut Core,
+    slot: u32,
+    request: u64,
+    outcome: Result<(), Error>,
+) {
+    let is_v5 = conns.mqtt(slot).version.is_v5();
+    let busy = conns.mqtt(slot).flow.busy();
+    let place = ((request >> 16) as u32).wrapping_sub(busy.answers.first) as usize;
+    let Some(owed) = busy.answers.owed.get_mut(place).filter(|owed| owed.outcome.is_none()) else {
+        return;
+    };
+    let (kind, id) = (owed.kind, owed.id);
+    match outcome {
+        // Before MQTT 5 only the end of the connection tells a client to send a message again.
+        Err(error)
+            if !is_v5 && ![Reason::NOT_AUTHORIZED, Reason::PACKET_ID_NOT_FOUND].contains(&error.reason) =>
+        {
+            return outbox::notify(conns, slot, Notice::Fault(error));
+        }
+        // The id is free again, and repetitions of the packet share its fate.
+        Err(error) if kind == Kind::Pubrec => {
+            if busy.unreleased.remove(&id) {
+                core.lines.request_for(slot, Request::Free(id), Sequel::Nothing);
+            }
+            let same = busy.answers.owed.range_mut(place..).filter(|owed| owed.id == id);
+            for owed in same.take_while(|owed| owed.kind == kind) {
+                owed.outcome = Some(Err(Box::new(error.clone())));
+            }
+        }
+        outcome => owed.outcome = Some(outcome.map_err(Box::new)),
+    }
+    send_answers(conns, core, slot);
+}
+
+/// Keeps a client's acknowledgements back, or sends them again.
+pub(crate) fn withhold_answers(conns: &mut Conns, core: &mut Core, slot: u32, on: bool) {
+    if let Some(busy) = conns.at(slot).mqtt.as_mut().and_then(|client| client.flow.busy.as_mut()) {
+        busy.answers.is_withheld = on;
+        send_answers(conns, core, slot);
+    }
+}
+
+fn send_answers(conns: &mut Conns, core: &mut Core, slot: u32) {
+    let owed_max = usize::from(conns.config.mqtt.receive_max);
+    while let Some(Owed { kind, id, outcome }) = conns.mqtt(slot).flow.busy().answers.take(owed_max) {
         match outcome {
-            // Before MQTT 5 only the end of the connection tells a client to send a message again.
-            Err(error)
-                if !is_v5
-                    && ![Reason::NOT_AUTHORIZED, Reason::PACKET_ID_NOT_FOUND].contains(&error.reason) =>
-            {
-                return self.notify(slot, Notice::Fault(error));
+            Some(Err(error)) => {
+                push_ack(conns, core, slot, Ack { kind, id, reason: error.reason }, &error.words)
             }
-            // The id is free again, and repetitions of the packet share its fate.
-            Err(error) if kind == Kind::Pubrec => {
-                if busy.unreleased.remove(&id) {
-                    core.lines.request_for(slot, Request::Free(id), Sequel::Nothing);
-                }
-                let same = busy.answers.owed.range_mut(place..).filter(|owed| owed.id == id);
-                for owed in same.take_while(|owed| owed.kind == kind) {
-                    owed.outcome = Some(Err(Box::new(error.clone())));
-                }
-            }
-            outcome => owed.outcome = Some(outcome.map_err(Box::new)),
+            _ => push_ack(conns, core, slot, Ack::new(kind, id), ""),
         }
-        self.send_answers(core, slot);
     }
+    let answers = &mut conns.mqtt(slot).flow.busy().answers;
+    if answers.len() <= owed_max && std::mem::take(&mut answers.holds_input) {
+        outbox::notify(conns, slot, Notice::Answered);
+    }
+}
 
-    /// Keeps a client's acknowledgements back, or sends them again.
-    pub(crate) fn withhold_answers(&mut self, core: &mut Core, slot: u32, on: bool) {
-        if let Some(busy) = self.at(slot).mqtt.as_mut().and_then(|client| client.flow.busy.as_mut()) {
-            busy.answers.is_withheld = on;
-            self.send_answers(core, slot);
-        }
-    }
-
-    fn send_answers(&mut self, core: &mut Core, slot: u32) {
-        let owed_max = usize::from(self.config.mqtt.receive_max);
-        while let Some(Owed { kind, id, outcome }) = self.mqtt(slot).flow.busy().answers.take(owed_max) {
-            match outcome {
-                Some(Err(error)) => {
-                    self.push_ack(core, slot, Ack { kind, id, reason: error.reason }, &error.words)
-                }
-                _ => self.push_ack(core, slot, Ack::new(kind, id), ""),
-            }
-        }
-        let answers = &mut self.mqtt(slot).flow.busy().answers;
-        if answers.len() <= owed_max && std::mem::take(&mut answers.holds_input) {
-            self.notify(slot, Notice::Answered);
-        }
-    }
-
-    pub(crate) fn push_ack(&mut self, core: &mut Core, slot: u32, ack: Ack, words: &str) {
-        let bytes_max = self.at(slot).peer_message_max as usize;
-        let client = self.mqtt(slot);
-        let (version, has_words) = (client.version, client.wants_problems && !words.is_empty());
-        self.push_packet(core, slot, |out| match has_words {
-            true => ack.write_with_words(version, words, bytes_max, out),
-            false => ack.write(version, out),
-        });
-    }
+pub(crate) fn push_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack, words: &str) {
+    let bytes_max = conns.at(slot).peer_message_max as usize;
+    let client = conns.mqtt(slot);
+    let (version, has_words) = (client.version, client.wants_problems && !words.is_empty());
+    conns.push_packet(core, slot, |out| match has_words {
+        true => ack.write_with_words(version, words, bytes_max, out),
+        false => ack.write(version, out),
+    });
 }

@@ -17,47 +17,44 @@ pub(super) struct Log {
     limiters: BTreeMap<(&'static str, u8), LogLimiter<1>>,
 }
 
-impl Conns {
-    #[cold]
-    pub(crate) fn log_end(&mut self, core: &Core, slot: u32, reason: Reason, cause: &str) {
-        self.log_line(core, slot, "closed an MQTT connection", None, reason, cause);
-    }
+#[cold]
+pub(crate) fn end(conns: &mut Conns, core: &Core, slot: u32, reason: Reason, cause: &str) {
+    log_line(conns, core, slot, "closed an MQTT connection", None, reason, cause);
+}
 
-    /// `topic` is `None` for a message that was refused after it was routed.
-    #[cold]
-    pub(crate) fn log_refused_message(&mut self, core: &Core, slot: u32, topic: Option<&str>, error: &Error) {
-        self.log_line(core, slot, "refused an MQTT message", topic, error.reason, &error.words);
-    }
+/// `topic` is `None` for a message that was refused after it was routed.
+#[cold]
+pub(crate) fn refused_message(conns: &mut Conns, core: &Core, slot: u32, topic: Option<&str>, error: &Error) {
+    log_line(conns, core, slot, "refused an MQTT message", topic, error.reason, &error.words);
+}
 
-    #[cold]
-    pub(crate) fn log_refused_filter(&mut self, core: &Core, slot: u32, filter: &str, error: &Error) {
-        self.log_line(core, slot, "refused an MQTT filter", Some(filter), error.reason, &error.words);
-    }
+#[cold]
+pub(crate) fn refused_filter(conns: &mut Conns, core: &Core, slot: u32, filter: &str, error: &Error) {
+    log_line(conns, core, slot, "refused an MQTT filter", Some(filter), error.reason, &error.words);
+}
 
-    fn log_line(
-        &mut self,
-        core: &Core,
-        slot: u32,
-        line: &'static str,
-        topic: Option<&str>,
-        reason: Reason,
-        cause: &str,
-    ) {
-        let Some(untold) = self.post.log.limiters.entry((line, reason.0)).or_default().admit(core.now, 0)
-        else {
-            return;
-        };
-        let conn = self.at(slot);
-        let identity = conn.session.as_ref().map(|session| &session.identity).filter(|it| !it.is_anonymous());
-        tracing::info!(
-            client = %conn.origin,
-            user = identity.map(|identity| shown(&identity.authid)),
-            client_id = conn.mqtt.as_ref().map(|mqtt| shown(&mqtt.client_id)),
-            topic = topic.map(shown),
-            code = %format_args!("{:#04X}", reason.0),
-            reason = %shown(cause),
-            untold = (untold > 0).then_some(untold),
-            "{line}"
-        );
-    }
+fn log_line(
+    conns: &mut Conns,
+    core: &Core,
+    slot: u32,
+    line: &'static str,
+    topic: Option<&str>,
+    reason: Reason,
+    cause: &str,
+) {
+    let Some(untold) = conns.post.log.limiters.entry((line, reason.0)).or_default().admit(core.now, 0) else {
+        return;
+    };
+    let conn = conns.at(slot);
+    let identity = conn.session.as_ref().map(|session| &session.identity).filter(|it| !it.is_anonymous());
+    tracing::info!(
+        client = %conn.origin,
+        user = identity.map(|identity| shown(&identity.authid)),
+        client_id = conn.mqtt.as_ref().map(|mqtt| shown(&mqtt.client_id)),
+        topic = topic.map(shown),
+        code = %format_args!("{:#04X}", reason.0),
+        reason = %shown(cause),
+        untold = (untold > 0).then_some(untold),
+        "{line}"
+    );
 }

@@ -4,13 +4,14 @@
 //! the same bytes; it has no [`Conn::framer`](super::Conn::framer), which keeps its input off WAMP's path.
 
 mod aliases;
-mod answers;
+pub(crate) mod answers;
 mod backlog;
 pub(crate) mod calls;
-mod delivery;
+
 mod encoding;
 pub(crate) mod flow;
-mod log;
+pub(crate) mod log;
+pub(crate) mod outbox;
 pub(crate) mod outlet;
 mod replay;
 pub(crate) mod websocket;

@@ -12,7 +12,7 @@ pub(super) mod filters;
 pub(super) mod queue;
 mod stored_wills;
 
-use crate::conn::mqtt::Stage;
+use crate::conn::mqtt::{Stage, answers, outbox};
 use crate::feed::InboxNews;
 use crate::mqtt::client_ids::Name;
 use crate::mqtt::{WithMqtt, ending, takeover};
@@ -123,8 +123,10 @@ fn take_sequel(
         (Sequel::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.core.me),
         (Sequel::Successor(name), _) => takeover::will_stored(sessions, Name(name)),
         (Sequel::Nothing, _) | (_, None) => {}
-        (Sequel::Owed(request), Some(slot)) => cx.clients.answer_owed(&mut cx.core, slot, request, Ok(())),
-        (Sequel::Release(id), Some(slot)) => cx.clients.resend_release(&mut cx.core, slot, id),
+        (Sequel::Owed(request), Some(slot)) => {
+            answers::answer_owed(&mut cx.clients, &mut cx.core, slot, request, Ok(()))
+        }
+        (Sequel::Release(id), Some(slot)) => outbox::resend_release(&mut cx.clients, &mut cx.core, slot, id),
         (Sequel::Filters, Some(slot)) => filters::filters_stored(sessions, slot, refusal.is_none()),
     }
 }

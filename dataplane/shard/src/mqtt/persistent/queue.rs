@@ -3,6 +3,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Step;
 use crate::conn::mqtt::outlet::Sending;
+use crate::conn::mqtt::{answers, outbox};
 use crate::mqtt::{WithMqtt, ending, publish};
 use crate::service::Sessions;
 use base::ids::Match;
@@ -24,7 +25,7 @@ pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, seq
         return restoring.early.push(down);
     }
     match down {
-        Down::Release { packet, .. } => cx.clients.resend_release(&mut cx.core, slot, packet),
+        Down::Release { packet, .. } => outbox::resend_release(&mut cx.clients, &mut cx.core, slot, packet),
         Down::Deliver { delivery, .. } => match send_queued(sessions, slot, &delivery) {
             Some(()) => {}
             // The client may hold the id, and would take the next message with it for a repetition.
@@ -63,13 +64,17 @@ fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: u32, queued: &Deliv
     }
     let Delivery { packet: id, qos, is_duplicate: dup, retain, ref identifiers, .. } = *queued;
     let sending = Sending { qos: Qos::new(qos)?, retain, identifiers, id, dup, ..Sending::default() };
-    cx.clients.send_message(&mut cx.core, slot, &message, &sending);
+    outbox::send_message(&mut cx.clients, &mut cx.core, slot, &message, &sending);
     Some(())
 }
 
 /// Answers the client's PUBREL once the id is free on disk: the client may then use it for a new message.
 pub(crate) fn store_release(cx: &mut Context<Conns>, slot: u32, line: u64, id: u16) {
-    cx.core.lines.request(line, Request::Free(id), Sequel::Owed(cx.clients.owe(slot, Kind::Pubcomp, id)));
+    cx.core.lines.request(
+        line,
+        Request::Free(id),
+        Sequel::Owed(answers::owe(&mut cx.clients, slot, Kind::Pubcomp, id)),
+    );
     publish::bound_answers(cx, slot);
 }
 
