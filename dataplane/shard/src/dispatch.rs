@@ -1,4 +1,4 @@
-//! What goes to which part of a shard, and when work that waits goes on.
+//! Hands each input to its part of the shard, and continues deferred work.
 
 use crate::conn::Phase;
 use crate::conn::away::Carrier;
@@ -6,7 +6,7 @@ use crate::conn::handshake::Opened;
 use crate::conn::http_side::Http;
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
-use crate::resume::port::Far;
+use crate::resume::tunnel::Far;
 use crate::service::Sessions;
 use crate::{Shard, mqtt};
 use arrayvec::ArrayVec;
@@ -27,12 +27,12 @@ use router::relay::carry::unpack;
 use router::relay::circuit::Role;
 use router::relay::frames::{BadFrame, Frames};
 
-/// What it takes to look at a connection whose time has come.
+/// Estimated cost of checking a connection whose timer has expired.
 const LOOK_NS: usize = 300;
-/// What it takes to unfold a byte.
+/// Estimated cost of inflating a byte.
 const INFLATE_NS: usize = 2;
 
-/// What clients send.
+/// Input from clients.
 impl Shard {
     /// Handles received bytes and says whether the connection may be read further.
     pub(super) fn receive_from_client(&mut self, conn: ConnId, bytes: &mut [u8]) -> Flow {
@@ -244,7 +244,7 @@ impl Shard {
         match self.cx().clients.at(slot).phase {
             Phase::Carrying => return self.resumption.carry_message(&mut self.sessions, slot, bytes),
             // It may not say anything now, and is closed.
-            Phase::Resuming => self.resumption.leave_port(&mut self.sessions, slot),
+            Phase::Resuming => self.resumption.leave_tunnel(&mut self.sessions, slot),
             _ => {}
         }
         crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
@@ -319,13 +319,13 @@ impl Shard {
         }
     }
 
-    /// What came is no message, and nobody knows where the next one begins.
+    /// Handles a framing error, after which the next message cannot be found.
     #[cold]
     fn bad_frame(&mut self, slot: u32, error: &FrameError) {
         if self.cx().clients.at(slot).phase == Phase::Carrying {
             return self.resumption.carry_broken(&mut self.sessions, slot, error);
         }
-        self.resumption.leave_port(&mut self.sessions, slot);
+        self.resumption.leave_tunnel(&mut self.sessions, slot);
         self.sessions.bad_frame(slot, error);
     }
 
@@ -429,7 +429,7 @@ impl Shard {
     }
 }
 
-/// What other shards and other nodes send.
+/// Input from other shards and nodes.
 impl Shard {
     /// Bytes came on a connection that is no client's.
     #[inline]
@@ -469,16 +469,16 @@ impl Shard {
             (Kind::ToSeat, Role::Guest) => {
                 let (op, bytes) = unpack(&frame, ToSeat::from_number)?;
                 let from = (circuit.slot, circuit.id, frame.id);
-                let is_known = self.resumption.guest_to_seat(&mut self.sessions, from, op, bytes);
-                // What comes next is somebody else's.
+                let is_known = self.resumption.guest_to_holder(&mut self.sessions, from, op, bytes);
+                // The next frame has another sender.
                 self.cx().core.feeder = Feeder::Nobody;
                 known(is_known)?;
             }
             (Kind::ToPort, Role::Lane(at)) => {
                 let (op, bytes) = unpack(&frame, ToPort::from_number)?;
-                self.resumption.handle_port_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
+                self.resumption.handle_tunnel_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
             }
-            (Kind::ClientIds, _) => mqtt::takeover::titles_from_node(&mut self.sessions, circuit, &frame)?,
+            (Kind::ClientIds, _) => mqtt::takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
             (Kind::Hold, Role::Guest) => {
                 let &[on] = frame.extra else { return Err(BadFrame::Extra) };
                 let shards = router.cx.core.config.shards;
@@ -503,12 +503,12 @@ impl Shard {
                     router.dealer.lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), uri, text));
                     router.broker.acks_lost(&mut router.cx, node, at);
                     meta.queries_lost(router, node, at);
-                    self.resumption.ports_lost(&mut self.sessions, at);
+                    self.resumption.tunnels_lost(&mut self.sessions, at);
                 }
                 Loss::Guest { slot, circuit, calls } => {
                     pushback.clear_congestion(&mut router.cx, slot);
                     router.abandon_guest(slot, circuit, calls);
-                    self.resumption.guest_ports_lost(&mut self.sessions, circuit);
+                    self.resumption.guest_tunnels_lost(&mut self.sessions, circuit);
                 }
                 Loss::Circuit { slot } => pushback.clear_congestion(&mut router.cx, slot),
                 Loss::Routes(source) => router.void_routes(source),
@@ -527,23 +527,29 @@ impl Shard {
                 meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
             }
             Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
-            Item::ClientIds { token, is_answer, titles } => {
-                mqtt::takeover::titles_from_shard(
+            Item::ClientIds { token, is_answer, titles: claims } => {
+                mqtt::takeover::claims_from_shard(
                     &mut self.sessions,
                     from,
                     token,
                     is_answer,
-                    batch.bytes(titles),
+                    batch.bytes(claims),
                 );
             }
-            Item::ToSeat { port, op, bytes } => {
-                let carrier = Carrier { shard: from, port };
-                self.resumption.handle_for_seat(&mut self.sessions, carrier, op, batch.bytes(bytes));
+            Item::ToSeat { port: tunnel, op, bytes } => {
+                let carrier = Carrier { shard: from, tunnel };
+                self.resumption.handle_for_holder(&mut self.sessions, carrier, op, batch.bytes(bytes));
                 self.cx().core.feeder = Feeder::Nobody;
             }
-            Item::ToPort { port, op, bytes } => {
+            Item::ToPort { port: tunnel, op, bytes } => {
                 let bytes = batch.bytes(bytes);
-                self.resumption.handle_port_message(&mut self.sessions, Far::Shard(from), port, op, bytes);
+                self.resumption.handle_tunnel_message(
+                    &mut self.sessions,
+                    Far::Shard(from),
+                    tunnel,
+                    op,
+                    bytes,
+                );
             }
             Item::TransportRequest { .. } | Item::TransportAnswer { .. } => {
                 self.transports.mesh_http(&mut self.sessions, from, batch, item);
@@ -554,7 +560,7 @@ impl Shard {
     }
 }
 
-/// What follows an input, and work that waits.
+/// The end of an input, and deferred work.
 impl Shard {
     /// Ends an input: does what follows from it, closes the connections whose queues overflowed while it was
     /// handled, and lets others be read again when there is room for what they send.
@@ -564,14 +570,14 @@ impl Shard {
             self.handle_losses();
         }
         crate::wamp::sequence::advance_requests(&mut self.sessions);
-        self.resumption.drop_broken_ports(&mut self.sessions);
+        self.resumption.drop_broken_tunnels(&mut self.sessions);
         mqtt::traffic::take_notices(&mut self.sessions);
         if !self.cx().core.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
             self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
         }
         while let Some(id) = self.cx().clients.overflowed.pop() {
             if self.cx().clients.get(id).is_some() {
-                self.resumption.leave_port(&mut self.sessions, id.slot);
+                self.resumption.leave_tunnel(&mut self.sessions, id.slot);
                 self.sessions.end_slow(id.slot);
             }
         }
@@ -597,7 +603,7 @@ impl Shard {
     /// Resumes the paused connections once there is room again.
     pub(super) fn resume(&mut self) {
         self.cx().report_memory();
-        if !self.resumption.unacked_seats.is_empty() && !self.cx().is_short_of_memory() {
+        if !self.resumption.unacked_holders.is_empty() && !self.cx().is_short_of_memory() {
             self.resumption.send_delayed_acks(&mut self.sessions);
         }
         self.wake_transports();
@@ -607,8 +613,8 @@ impl Shard {
         for id in std::mem::take(&mut self.cx().clients.paused) {
             let cx = self.cx();
             if let Some(conn) = cx.clients.get(id) {
-                let port = conn.port;
-                if port != 0 && self.resumption.is_stalled(port) {
+                let tunnel = conn.tunnel;
+                if tunnel != 0 && self.resumption.is_stalled(tunnel) {
                     self.cx().clients.paused.push(id);
                     continue;
                 }
@@ -676,13 +682,13 @@ impl Shard {
         let deadline = conn.deadline;
         match conn.phase {
             _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
-            Phase::Open if conn.away.is_some() => self.resumption.check_seat(&mut self.sessions, id),
+            Phase::Open if conn.away.is_some() => self.resumption.check_holder(&mut self.sessions, id),
             Phase::Open if conn.mqtt.is_some() => mqtt::keep_alive::check(&mut self.sessions, id),
             Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.core, id),
             Phase::Resuming => {
                 conn.scheduled = Tick::MAX;
-                let port = conn.port;
-                self.resumption.close_port(&mut self.sessions, port);
+                let tunnel = conn.tunnel;
+                self.resumption.close_tunnel(&mut self.sessions, tunnel);
             }
             Phase::Opening | Phase::Login | Phase::Http | Phase::Flushing | Phase::Lingering => {
                 if conn.phase.is_login() && !conn.served {

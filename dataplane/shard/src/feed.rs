@@ -37,7 +37,7 @@ pub enum FeedDown {
     /// The uplink was connected again: report all claims again. Route changes are numbered from the start,
     /// and the first snapshot replaces all earlier routes.
     Resync,
-    /// What may be done in a realm.
+    /// The permissions of a realm.
     Policy(Arc<RealmPolicy>),
     /// Replaces the routes of the API gateway.
     Apis(Arc<Table>),
@@ -49,7 +49,7 @@ pub enum FeedDown {
     Ask { number: u64, order: Arc<Order> },
     /// Concerns names, locks, groups and stores.
     Coordination(Coordinated),
-    /// Concerns lasting MQTT sessions.
+    /// Concerns persistent MQTT sessions.
     Inbox(InboxNews),
     /// The answer to a client that is logging in.
     Login(Box<Answer>),

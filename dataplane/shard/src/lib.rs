@@ -149,13 +149,13 @@ impl Shard {
         let Sessions { router, frontends, .. } = &mut self.sessions;
         let clients = &router.cx.clients;
         router.report(&[
-            (Gauge::Connections, (clients.len - clients.seated) as u64),
+            (Gauge::Connections, (clients.len - clients.holders) as u64),
             (Gauge::Sessions, u64::from(clients.sessions)),
             (Gauge::SessionsDetached, clients.detached as u64),
             (Gauge::DetachedBytes, clients.kept_bytes as u64),
             (Gauge::QueuedBytes, clients.queued_bytes as u64),
             (Gauge::CompressionBytes, clients.context_bytes as u64),
-            (Gauge::SessionsCarried, self.resumption.ports.len() as u64),
+            (Gauge::SessionsCarried, self.resumption.tunnels.len() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
             (Gauge::GatewayConnections, self.gateway.len() as u64),
             (Gauge::MqttConnections, frontends.mqtt.connections() as u64),
@@ -301,7 +301,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         if carries {
-            self.resumption.port_drained(&mut self.sessions, conn.slot);
+            self.resumption.tunnel_drained(&mut self.sessions, conn.slot);
         }
         self.resume();
     }
@@ -312,7 +312,7 @@ impl Machine for Shard {
         clients.is_read(conn) && clients.is_mqtt(conn.slot)
     }
 
-    /// What the kernel knows of a connection, after [`Output::Examine`].
+    /// Takes the kernel's view of a connection, after [`Output::Examine`].
     fn examined(&mut self, now: Instant, conn: ConnId, vitals: Vitals) {
         let cx = &mut self.sessions.router.cx;
         cx.core.set_now(now);
@@ -542,13 +542,13 @@ impl Machine for Shard {
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
         orders::end_late_orders(&mut self.sessions);
-        mqtt::takeover::repeat_titles(&mut self.sessions);
-        mqtt::takeover::end_head_starts(&mut self.sessions);
+        mqtt::takeover::repeat_claims(&mut self.sessions);
+        mqtt::takeover::lift_barriers(&mut self.sessions);
         coordination::check_coordination(&mut self.sessions.router);
         self.end_input();
     }
 
-    /// What the time of day is, since 1970-01-01 UTC. A shard that is not told lives in 1970.
+    /// Sets the time of day, since 1970-01-01 UTC. A shard that is not told lives in 1970.
     fn set_clock(&mut self, now: Instant, unix: Duration) {
         self.cx().core.set_clock(now, unix);
     }
@@ -647,13 +647,13 @@ const JOBS: [Job<Shard>; 26] = [
         go_on: |shard| questions::take_decisions(&mut shard.sessions),
     },
     Job {
-        waits: |shard| authorizer::has_ready_gates(&shard.sessions),
-        go_on: |shard| authorizer::open_gates(&mut shard.sessions),
+        waits: |shard| authorizer::has_ready_queues(&shard.sessions),
+        go_on: |shard| authorizer::release_ready(&mut shard.sessions),
     },
     Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
     Job {
         waits: |shard| !shard.resumption.lost.is_empty(),
-        go_on: |shard| shard.resumption.give_up_ports(&mut shard.sessions),
+        go_on: |shard| shard.resumption.give_up_tunnels(&mut shard.sessions),
     },
     Job {
         waits: |shard| !shard.resumption.expired.is_empty(),

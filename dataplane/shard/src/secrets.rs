@@ -59,7 +59,7 @@ impl SecretError {
     }
 }
 
-/// What a node authenticates itself with to other nodes.
+/// The credentials of a node for other nodes.
 #[derive(Clone, Debug)]
 pub struct Secrets {
     pub keys: ClusterKeys,

@@ -8,7 +8,7 @@ use crate::broker::publish::Publish;
 use crate::context::RouterError;
 use crate::context::{self, Clients, Context};
 use crate::core::Core;
-use crate::core::lines::Sequel;
+use crate::core::lines::Continuation;
 use crate::values::Published;
 use crate::values::delivery::Qos;
 use crate::values::delivery::{Delivery, Source};
@@ -105,8 +105,9 @@ impl Broker {
             }
         };
         let line = cx.core.lines.of_slot(slot).unwrap_or_else(|| cx.core.lines.common());
-        let sequel = if is_awaited { Sequel::Publication(publication) } else { Sequel::Nothing };
-        cx.core.lines.request(line, request, sequel);
+        let continuation =
+            if is_awaited { Continuation::Publication(publication) } else { Continuation::Nothing };
+        cx.core.lines.request(line, request, continuation);
         if is_awaited && cx.core.lines.is_crowded() {
             cx.core.crowded(INBOX);
         }

@@ -29,7 +29,7 @@ struct Line {
     slot: Option<u32>,
     /// Kept until the inbox has opened the line.
     open: Option<Box<Open>>,
-    unanswered: VecDeque<(Up, Sequel)>,
+    unanswered: VecDeque<(Up, Continuation)>,
     /// The number of the last answered request.
     answered: u64,
     /// The sequence number of the last delivery.
@@ -39,7 +39,7 @@ struct Line {
 
 /// The step that waits until a request is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Sequel {
+pub enum Continuation {
     Nothing,
     /// Acknowledges the publication with this id.
     Publication(u64),
@@ -99,7 +99,7 @@ impl Lines {
         *self.common.insert(line)
     }
 
-    pub fn request(&mut self, connection: u64, request: Request, sequel: Sequel) {
+    pub fn request(&mut self, connection: u64, request: Request, continuation: Continuation) {
         let Some(line) = self.lines.get_mut(&connection) else { return };
         let number = line.answered + line.unanswered.len() as u64 + 1;
         let up = Up::Request { connection, number, request };
@@ -107,28 +107,30 @@ impl Lines {
             self.channel.send(&up);
         }
         self.bytes += request_bytes(&up);
-        line.unanswered.push_back((up, sequel));
+        line.unanswered.push_back((up, continuation));
     }
 
     /// Sends a request for the client in `slot`. Returns false if it has no lasting session.
     #[inline]
-    pub fn request_for(&mut self, slot: u32, request: Request, sequel: Sequel) -> bool {
-        self.of_slot(slot).map(|line| self.request(line, request, sequel)).is_some()
+    pub fn request_for(&mut self, slot: u32, request: Request, continuation: Continuation) -> bool {
+        self.of_slot(slot).map(|line| self.request(line, request, continuation)).is_some()
     }
 
-    /// Lets `sequel` wait for the last request of the common line. Returns false if that needs no waiting.
+    /// Lets `continuation` wait for the last request of the common line. False: that needs no waiting.
     #[inline]
-    pub fn follow_common(&mut self, sequel: Sequel) -> bool {
+    pub fn follow_common(&mut self, continuation: Continuation) -> bool {
         let last = self.common.and_then(|line| self.lines.get_mut(&line)?.unanswered.back_mut());
-        last.filter(|(_, own)| *own == Sequel::Nothing).map(|(_, own)| *own = sequel).is_some()
+        last.filter(|(_, own)| *own == Continuation::Nothing).map(|(_, own)| *own = continuation).is_some()
     }
 
-    /// The free sequel of the deposit that the client in `slot` has just caused, if any.
+    /// The free continuation of the deposit that the client in `slot` has just caused, if any.
     #[inline]
-    pub fn sequel_of_deposit(&mut self, slot: u32) -> Option<&mut Sequel> {
+    pub fn continuation_of_deposit(&mut self, slot: u32) -> Option<&mut Continuation> {
         let line = self.of_slot(slot).or(self.common).filter(|_| self.channel.is_linked())?;
         match self.lines.get_mut(&line)?.unanswered.back_mut()? {
-            (Up::Request { request: Request::Deposit(_), .. }, sequel @ Sequel::Nothing) => Some(sequel),
+            (Up::Request { request: Request::Deposit(_), .. }, continuation @ Continuation::Nothing) => {
+                Some(continuation)
+            }
             _ => None,
         }
     }
@@ -141,7 +143,7 @@ impl Lines {
         if let Some(slot) = line.slot.take() {
             self.by_slot.remove(&slot);
         }
-        self.request(connection, Request::Close { expiry_s, with_will }, Sequel::Nothing);
+        self.request(connection, Request::Close { expiry_s, with_will }, Continuation::Nothing);
     }
 
     /// Sends the requests that waited for the line. Returns the slot of its client.
@@ -154,15 +156,15 @@ impl Lines {
     }
 
     /// Takes the oldest request if its number is at most `number`.
-    pub fn next_answered(&mut self, connection: u64, number: u64) -> Option<Sequel> {
+    pub fn next_answered(&mut self, connection: u64, number: u64) -> Option<Continuation> {
         let line = self.lines.get_mut(&connection).filter(|line| line.answered < number)?;
-        let (up, sequel) = line.unanswered.pop_front()?;
+        let (up, continuation) = line.unanswered.pop_front()?;
         if line.unanswered.is_empty() {
             line.unanswered = VecDeque::new();
         }
         line.answered += 1;
         self.bytes -= request_bytes(&up);
-        Some(sequel)
+        Some(continuation)
     }
 
     /// Notes a delivery. Returns the slot of the line's client.
@@ -174,15 +176,15 @@ impl Lines {
     }
 
     /// Forgets a line. Returns the steps that waited for it in vain.
-    pub fn remove(&mut self, connection: u64) -> Vec<Sequel> {
-        let sequels = std::iter::from_fn(|| self.next_answered(connection, u64::MAX)).collect();
+    pub fn remove(&mut self, connection: u64) -> Vec<Continuation> {
+        let continuations = std::iter::from_fn(|| self.next_answered(connection, u64::MAX)).collect();
         let line = self.lines.remove(&connection).unwrap_or_default();
         self.bytes -= line.open.as_deref().map_or(0, open_bytes);
         if let Some(slot) = line.slot {
             self.by_slot.remove(&slot);
         }
         self.common.take_if(|common| *common == connection);
-        sequels
+        continuations
     }
 
     /// The lines of clients that the inbox has not opened yet.
@@ -197,10 +199,10 @@ impl Lines {
         let resumed = opened.map(|(&connection, line)| Resumed { connection, delivered: line.delivered });
         self.channel.send(&Up::Hello { epoch, connections: resumed.collect() });
         for (&connection, line) in &mut self.lines {
-            for (_, sequel) in &mut line.unanswered {
+            for (_, continuation) in &mut line.unanswered {
                 // Tickets end with their uplink.
-                if matches!(sequel, Sequel::Wills { .. }) {
-                    *sequel = Sequel::Nothing;
+                if matches!(continuation, Continuation::Wills { .. }) {
+                    *continuation = Continuation::Nothing;
                 }
             }
             match line.open.clone() {

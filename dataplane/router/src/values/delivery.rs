@@ -55,7 +55,7 @@ pub struct Wanted {
     pub no_local: bool,
     pub retain_as_published: bool,
     /// The session has a queue that gets deposited messages.
-    pub is_lasting: bool,
+    pub is_persistent: bool,
     /// 0 if it has none.
     pub identifier: u32,
 }

@@ -15,11 +15,11 @@ use router::core::Core;
 use router::core::pool::SendBuf;
 use router::core::timers::Tick;
 
-/// The connection that carries a session: its port, numbered by the shard that accepted it.
+/// The connection that carries a session: its tunnel, numbered by the shard that accepted it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Carrier {
     pub shard: ShardId,
-    pub port: u64,
+    pub tunnel: u64,
 }
 
 /// State of a slot whose session has left the slot's own connection.
@@ -33,7 +33,7 @@ pub(crate) struct Away {
     pub sending: bool,
     /// The driver was told to close that connection.
     pub parked: bool,
-    /// The port has not yet acknowledged the last frames.
+    /// The tunnel has not yet acknowledged the last frames.
     pub in_flight: bool,
     /// Bytes of handled messages whose acknowledgement is delayed because memory is short.
     pub unacked: usize,
@@ -137,7 +137,7 @@ impl Conns {
         self.context_bytes -= conn.context_bytes();
         self.by_listener[usize::from(conn.listener)] -= 1;
         self.addresses.closed(slot);
-        self.seated += 1;
+        self.holders += 1;
         (conn.deflate, conn.framer) = (None, None);
         // Counts as sending, so that the driver never gets the queue; `Resumption::carry_on` sends it.
         (conn.framing, conn.sending) = (Framing::RawSocket, true);

@@ -85,7 +85,7 @@ pub(crate) struct Conns {
     /// New limits for the framer that is currently in use.
     pub new_bound: Option<MessageBound>,
     /// Slots whose sessions have left their own connections.
-    pub seated: usize,
+    pub holders: usize,
     /// Number of detached sessions.
     pub detached: usize,
     /// HTTP transports whose client may send again.
@@ -128,7 +128,7 @@ impl Conns {
             waiting: VecDeque::default(),
             is_put_off: false,
             new_bound: None,
-            seated: 0,
+            holders: 0,
             detached: 0,
             resumed_transports: Vec::default(),
             ended_transports: Vec::default(),

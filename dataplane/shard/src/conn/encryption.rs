@@ -25,7 +25,7 @@ const NO_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n
     Connection: close\r\n\r\nThis port speaks TLS: use wss:// or https://.\n";
 
 impl Conn {
-    /// What TLS tells of the client, for login: its certificate, the name it asked for, the channel binding.
+    /// TLS details for the login: its certificate, the name it asked for, the channel binding.
     /// `None` without TLS, and for transports made of HTTP requests.
     pub fn tls_identity(&self) -> Option<TlsIdentity> {
         self.tls.as_ref()?.identity()

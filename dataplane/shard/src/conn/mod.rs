@@ -128,8 +128,8 @@ pub(crate) struct Conn {
     pub away: Option<Box<Away>>,
     /// Set between HELLO and WELCOME in realms with users.
     pub login: Option<Box<LoggingIn>>,
-    /// The port through which it carries or requests a session; otherwise 0.
-    pub port: u64,
+    /// The tunnel through which it carries or requests a session; otherwise 0.
+    pub tunnel: u64,
     /// Set if the client speaks MQTT.
     pub mqtt: Option<Box<MqttConn>>,
 }
@@ -178,7 +178,7 @@ impl Conn {
             gone: false,
             away: None,
             login: None,
-            port: 0,
+            tunnel: 0,
             mqtt: None,
         }
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 const FLUSH_TIME: Duration = Duration::from_secs(3);
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// What to do with a message when its receiver is slow.
+/// Decides the fate of a message whose receiver is slow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
     /// Dropped according to the slow-receiver policy.
@@ -221,7 +221,7 @@ impl Conns {
         if conn.away.is_none() {
             self.by_listener[usize::from(conn.listener)] -= u32::from(!conn.is_hosted());
         } else {
-            self.seated -= 1;
+            self.holders -= 1;
         }
         self.queued_bytes -= conn.held_bytes();
         core.partial_bytes -= conn.partial_bytes as usize;

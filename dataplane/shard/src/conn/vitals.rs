@@ -23,7 +23,7 @@ use router::core::Core;
 use router::core::timers::{Tick, ticks};
 use std::time::Duration;
 
-/// What the kernel knows about the peer of a connection.
+/// The kernel's view of the peer of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Vitals {
     /// Bytes in the kernel that the peer has not acknowledged.

@@ -58,7 +58,7 @@ impl Forwards {
 
 impl<F: Frontends> Exchange<'_, F> {
     /// Returns true if the request may be forwarded; otherwise the connection waits for the decision.
-    /// The session asks by a call without effect, so grants, limits and the authoriser apply as to any other.
+    /// The session asks by a call without effect, so grants, limits and the authorizer apply as to any other.
     pub fn authorize_forward(&mut self, route: &Route) -> Result<bool, Failure> {
         if self.state.permit.as_ref() == Some(&route.spec) {
             return Ok(true);

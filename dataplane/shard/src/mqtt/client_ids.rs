@@ -24,12 +24,12 @@ pub(super) struct Rank {
 
 /// A connection's right to a name. Between shards and nodes: `name │ connected_ms u64 │ lot u32`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Title {
+pub(super) struct ClientIdClaim {
     pub name: Name,
     pub rank: Rank,
 }
 
-pub(super) const TITLE_BYTES: usize = 28;
+pub(super) const CLAIM_BYTES: usize = 28;
 
 /// A rank and a slot without padding.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl ClientIds {
         self.0.get(&name).map(|holder| (holder.slot, holder.rank()))
     }
 
-    pub(super) fn insert(&mut self, Title { name, rank }: Title, slot: u32) {
+    pub(super) fn insert(&mut self, ClientIdClaim { name, rank }: ClientIdClaim, slot: u32) {
         self.0.insert(name, Holder { connected_ms: rank.connected_ms, lot: rank.lot, slot });
     }
 
@@ -59,10 +59,10 @@ impl ClientIds {
         }
     }
 
-    /// The titles in the order of their names.
-    pub(super) fn after(&self, name: Option<Name>) -> impl Iterator<Item = Title> {
+    /// The claims in the order of their names.
+    pub(super) fn after(&self, name: Option<Name>) -> impl Iterator<Item = ClientIdClaim> {
         let later = self.0.range((name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        later.map(|(name, holder)| Title { name: *name, rank: holder.rank() })
+        later.map(|(name, holder)| ClientIdClaim { name: *name, rank: holder.rank() })
     }
 }
 
@@ -83,7 +83,7 @@ impl Name {
     }
 }
 
-impl Title {
+impl ClientIdClaim {
     pub fn pack(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.name.0);
         out.extend_from_slice(&self.rank.connected_ms.to_le_bytes());
@@ -91,7 +91,7 @@ impl Title {
     }
 
     pub fn unpack(packed: &[u8]) -> impl Iterator<Item = Self> {
-        packed.chunks(TITLE_BYTES).filter_map(|bytes| {
+        packed.chunks(CLAIM_BYTES).filter_map(|bytes| {
             let (name, rest) = bytes.split_first_chunk()?;
             let (connected_ms, lot) = rest.split_first_chunk()?;
             let rank = Rank {

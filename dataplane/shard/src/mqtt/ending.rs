@@ -105,10 +105,10 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     // Closing a socket with unread input would discard the last packet.
     clients.wake_input(slot);
     if clients.has_session(slot) {
-        takeover::give_up_title(sessions, slot, round);
-        outranked::begin_last_words(sessions, slot);
+        takeover::give_up_claim(sessions, slot, round);
+        outranked::begin_cutoff(sessions, slot);
         hand_over(sessions, slot);
-        outranked::end_last_words(&mut sessions.router, slot);
+        outranked::end_cutoff(&mut sessions.router, slot);
         outbox::end_flow(&mut sessions.router.cx.clients, &mut sessions.router.cx.core, slot);
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn receive(sessions: &mut Sessions<impl WithMqtt>, slot: u32, mut chu
     }
 }
 
-/// Lets the packets behind the current one wait until [`Sessions::release_mqtt`] was called as often.
+/// Lets the packets behind the current one wait until [`release`] was called as often.
 pub(super) fn hold(cx: &mut Context<Conns>, slot: u32) {
     cx.clients.mqtt(slot).holds += 1;
 }

@@ -27,7 +27,7 @@ mod wills;
 
 use crate::conn::mqtt::Input;
 use crate::mqtt::client_ids::ClientIds;
-use crate::mqtt::outranked::LastWords;
+use crate::mqtt::outranked::Outranked;
 use crate::mqtt::takeover::Takeovers;
 use crate::service::frontends::Frontends;
 
@@ -36,10 +36,10 @@ use crate::service::frontends::Frontends;
 pub(crate) struct Mqtt {
     /// `None` while a PUBLISH is being handled.
     scratch: Option<Box<publish::Scratch>>,
-    lasting: persistent::Lasting,
+    persistent: persistent::Persistent,
     client_ids: ClientIds,
     takeovers: Takeovers,
-    last_words: LastWords,
+    outranked: Outranked,
     /// Lent to a TCP connection for one read; it stays there if the read ends within a packet.
     spare_input: Option<Box<Input>>,
 }

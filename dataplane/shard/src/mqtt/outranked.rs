@@ -5,7 +5,7 @@
 //! outranked ─▶ ask the driver for unread input ─ none ─▶ end, unless its DISCONNECT came first
 //!                    ▲──────── some ────────┘
 //! ```
-//! The round of the new connection waits meanwhile, as for a [head start](super::head_starts).
+//! The round of the new connection waits meanwhile, as for a [will barrier](super::will_barriers).
 //!
 //! Invariants: an outranked connection ends within [`HEARING_TIME_MAX`]; what it retains from then on counts
 //! as published before its successor connected, by the successor's clock. A will that a shard publishes
@@ -24,9 +24,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub(super) struct LastWords {
-    /// By slot: the name of an outranked connection, and when it ends at the latest.
-    outranked: BTreeMap<u32, (Name, Instant)>,
+pub(super) struct Outranked {
+    /// The name of an outranked connection, and when it ends at the latest.
+    by_slot: BTreeMap<u32, (Name, Instant)>,
     /// When to examine them again, in order.
     looks: VecDeque<(Instant, ConnId)>,
 }
@@ -35,9 +35,9 @@ pub(super) struct LastWords {
 pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, successor_ms: u64) {
     let now = sessions.router.cx.core.now;
     sessions.frontends.mqtt().client_ids.remove(name, slot);
-    sessions.frontends.mqtt().last_words.outranked.insert(slot, (name, now + HEARING_TIME_MAX));
+    sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX));
     sessions.router.broker.retained.cutoffs.insert(slot, successor_ms.saturating_sub(1));
-    sessions.frontends.mqtt().takeovers.head_starts.begin(name, now);
+    sessions.frontends.mqtt().takeovers.barriers.begin(name, now);
     look_for_input(sessions, slot);
 }
 
@@ -46,7 +46,7 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let (id, next) = (cx.clients.at(slot).id, cx.core.now + LOOK_INTERVAL);
     cx.core.budget.spend(EXAMINE_NS);
     cx.clients.outputs.push_back(Output::Examine(id));
-    sessions.frontends.mqtt().last_words.looks.push_back((next, id));
+    sessions.frontends.mqtt().outranked.looks.push_back((next, id));
     cx.relay.schedule(next);
 }
 
@@ -54,11 +54,10 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) -> bool {
     let conn = sessions.router.cx.clients.at(slot);
     let is_held = conn.postpone.is_some() || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.holds > 0);
-    let ends =
-        sessions.frontends.mqtt().last_words.outranked.contains_key(&slot) && !vitals.unread && !is_held;
+    let ends = sessions.frontends.mqtt().outranked.by_slot.contains_key(&slot) && !vitals.unread && !is_held;
     if ends {
         takeover::end_taken_over(sessions, slot);
-        takeover::end_head_starts(sessions);
+        takeover::lift_barriers(sessions);
     }
     ends
 }
@@ -66,17 +65,17 @@ pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32
 /// Examines outranked connections again, and ends those whose time is over.
 pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
     let now = sessions.router.cx.core.now;
-    while let Some(&(at, id)) = sessions.frontends.mqtt().last_words.looks.front() {
+    while let Some(&(at, id)) = sessions.frontends.mqtt().outranked.looks.front() {
         if at > now {
             return sessions.router.cx.relay.schedule(at);
         }
-        sessions.frontends.mqtt().last_words.looks.pop_front();
+        sessions.frontends.mqtt().outranked.looks.pop_front();
         match sessions
             .router
             .cx
             .clients
             .get(id)
-            .and(sessions.frontends.mqtt().last_words.outranked.get(&id.slot))
+            .and(sessions.frontends.mqtt().outranked.by_slot.get(&id.slot))
         {
             Some((_, end)) if *end <= now => takeover::end_taken_over(sessions, id.slot),
             Some(_) => look_for_input(sessions, id.slot),
@@ -87,14 +86,14 @@ pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
 
 /// Precedes the will of a connection. That will is older than whatever its client publishes next, even
 /// within the same millisecond.
-pub(super) fn begin_last_words(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let before_ms = sessions.router.cx.core.unix_ms().saturating_sub(1);
     let cutoff = sessions.router.broker.retained.cutoffs.entry(slot).or_insert(before_ms);
     *cutoff = before_ms.min(*cutoff);
-    if let Some((name, _)) = sessions.frontends.mqtt().last_words.outranked.remove(&slot) {
-        // A will that goes through the disk begins the head start anew.
-        sessions.frontends.mqtt().takeovers.head_starts.end(name, sessions.router.cx.core.now);
-        takeover::schedule_head_starts(sessions);
+    if let Some((name, _)) = sessions.frontends.mqtt().outranked.by_slot.remove(&slot) {
+        // A will that goes through the disk begins the will barrier anew.
+        sessions.frontends.mqtt().takeovers.barriers.end(name, sessions.router.cx.core.now);
+        takeover::schedule_barriers(sessions);
     } else {
         // The client may have moved during a stall, and the word of its successor is still unread.
         let cx = &sessions.router.cx;
@@ -104,7 +103,7 @@ pub(super) fn begin_last_words(sessions: &mut Sessions<impl WithMqtt>, slot: u32
     }
 }
 
-pub(super) fn end_last_words(router: &mut Router<Conns>, slot: u32) {
+pub(super) fn end_cutoff(router: &mut Router<Conns>, slot: u32) {
     router.broker.retained.cutoffs.remove(&slot);
     router.broker.retained.backdated = None;
 }

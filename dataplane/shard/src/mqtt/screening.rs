@@ -1,4 +1,4 @@
-//! Applies traces, rate limits, rules and the authoriser of a realm to MQTT's requests.
+//! Applies traces, rate limits, rules and the authorizer of a realm to MQTT's requests.
 
 use crate::conn::mqtt::Stage;
 use crate::mqtt::{WithMqtt, input, publish, subscribe, traffic, wills};
@@ -13,7 +13,7 @@ use model::features::{Feature, FeatureSet};
 use model::security::Permission;
 use router::context::Request;
 
-/// Whether a request is new or has waited at its gate.
+/// Whether a request is new or has waited at its hold queue.
 #[derive(Clone, Copy)]
 pub(super) enum Turn {
     First,
@@ -36,9 +36,9 @@ pub(super) struct Screened<'a> {
 pub(super) enum Passage {
     /// The grants decide.
     ByGrants,
-    /// The authoriser has allowed it. `disclose`: WAMP subscribers learn who has published.
+    /// The authorizer has allowed it. `disclose`: WAMP subscribers learn who has published.
     Approved { disclose: bool },
-    /// It comes again in [`Sessions::mqtt_released`]. Until then the client's packets wait.
+    /// It comes again in [`release_held`]. Until then the client's packets wait.
     Waits,
 }
 
@@ -118,7 +118,7 @@ pub(super) fn check_rules(
     Err(refusal(what, error, &text))
 }
 
-/// Goes on with a request that has waited at its gate: a will, the PUBLISH in `held`, or a filter.
+/// Goes on with a request that has waited at its hold queue: a will, the PUBLISH in `held`, or a filter.
 pub(crate) fn release_held(
     sessions: &mut Sessions<impl WithMqtt>,
     slot: u32,

@@ -1,6 +1,6 @@
 //! SUBSCRIBE and UNSUBSCRIBE, filter by filter.
 //!
-//! A filter may wait for the authoriser or for other shards. The client's later packets wait with it, so they
+//! A filter may wait for the authorizer or for other shards. The client's later packets wait with it, so they
 //! find its subscriptions as it has asked for them. The SUBACK then waits for the other nodes; SUBSCRIBE
 //! packets that arrived together share that wait.
 
@@ -62,13 +62,13 @@ pub(super) fn handle_filters(
 
 fn read_filters(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<Filters, Error> {
     let client = cx.clients.mqtt(slot);
-    let is_lasting = cx.core.lines.of_slot(slot).is_some();
+    let is_persistent = cx.core.lines.of_slot(slot).is_some();
     let ask = |filter: String, options, identifier| {
         let Options { qos, no_local, retain_as_published, retain_handling } = options;
         let no_local =
             no_local || client.is_bridge && Filter::parse(&filter).is_ok_and(|it| it.group.is_none());
         let retain_as_published = retain_as_published || client.is_bridge;
-        let wanted = Wanted { qos, no_local, retain_as_published, is_lasting, identifier };
+        let wanted = Wanted { qos, no_local, retain_as_published, is_persistent, identifier };
         AskedFilter { filter, wanted, retain_handling }
     };
     let (answer, asked) = match Packet::read(frame, client.version)? {
@@ -127,7 +127,7 @@ pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32
         }
         if count >= SLICE_FILTERS && sessions.router.cx.core.budget.is_spent() {
             input::hold(&mut sessions.router.cx, slot);
-            return authorizer::yield_at_gate(sessions, slot);
+            return authorizer::defer(sessions, slot);
         }
         sessions.router.cx.core.budget.spend(FILTER_NS);
         match take_filter(sessions, slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
@@ -165,7 +165,7 @@ fn take_filter(
         sessions.router.broker.unsubscribe(&mut sessions.router.cx, slot, 0, subscription);
         return Ok(Passage::ByGrants);
     }
-    if asked.wanted.is_lasting {
+    if asked.wanted.is_persistent {
         filters::check_room_to_store(sessions, slot, subscription)?;
     }
     let request =
@@ -193,7 +193,7 @@ fn subscribe_filter(
         RetainHandling::Never => false,
     };
     let (realm, options) = (session.realm, Some(asked.wanted));
-    if asked.wanted.is_lasting
+    if asked.wanted.is_persistent
         && std::mem::take(&mut get_retained)
         && let Some(filters) = filters_of(&mut router.cx, slot)
     {
@@ -211,7 +211,7 @@ fn membership<'a>(
     let session = cx.clients.session(slot);
     let realm = cx.routes.realms[session.realm as usize].id;
     let id = member_id(realm, session.id, text);
-    let client = (wanted.is_lasting && wanted.qos != Qos::Zero)
+    let client = (wanted.is_persistent && wanted.qos != Qos::Zero)
         .then(|| client_key(realm, &attach::stored_name(cx, slot)));
     Joining { text, member: Member { id, client, is_busy: false } }
 }

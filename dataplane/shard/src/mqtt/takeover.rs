@@ -1,22 +1,22 @@
 //! Keeps one connection for each client id in the cluster (MQTT 5, 3.1.4).
 //!
-//! A new connection announces its [`Title`] in a *round*. Every shard ends a holder of lower rank, or answers
-//! with the title of a higher one. CONNACK waits for the answers, so the old will is published before it.
-//! A shard first handles the holder's [last packets](super::last_words). If its will goes through the disk,
-//! the shard answers after a [head start](super::head_starts).
+//! A new connection announces its [`ClientIdClaim`] in a *round*. Every shard ends a holder of lower rank, or
+//! answers with the claim of a higher one. CONNACK waits for the answers, so the old will is published before
+//! it. A shard first handles the holder's [last packets](super::outranked). If its will goes through the
+//! disk, the shard answers after a [will barrier](super::will_barriers).
 //! ```text
 //! shard ─▶ other shards ─ rivals ─▶ shard
 //!       ═▶ a shard of each node ─▶ its others ─ rivals ─▶ it ═ rivals ═▶ shard
 //! ```
 //! A newcomer outbids a rival once, so the later client wins even if its node's clock is behind. A node that
-//! was out of reach is told all titles when it is back.
+//! was out of reach is told all claims when it is back.
 //!
-//! Invariants: only a higher rank ends a connection, so one always stays; no shard stores another's titles.
+//! Invariants: only a higher rank ends a connection, so one always stays; no shard stores another's claims.
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
-use crate::mqtt::client_ids::{Name, Rank, TITLE_BYTES, Title};
-use crate::mqtt::will_barriers::HeadStarts;
+use crate::mqtt::client_ids::{CLAIM_BYTES, ClientIdClaim, Name, Rank};
+use crate::mqtt::will_barriers::WillBarriers;
 use crate::mqtt::{Mqtt, WithMqtt, connect, ending, outranked};
 use crate::service::Sessions;
 use base::ids::{ShardId, ShardSet};
@@ -25,7 +25,7 @@ use model::metrics::Counter;
 use model::relay::Frame;
 use router::context::Context;
 use router::core::Core;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use router::core::nodes::NodeSet;
 use router::mesh::Item;
 use router::relay::circuit::Role;
@@ -38,10 +38,10 @@ use std::time::{Duration, Instant};
 pub(super) struct Takeovers {
     /// By token. A connection has at most one; those of other nodes end with the answers of the mesh.
     rounds: BTreeMap<u64, Round>,
-    /// Nodes that are being told all titles, each with the last name that it has got.
+    /// Nodes that are being told all claims, each with the last name that it has got.
     repeats: VecDeque<(u16, Option<Name>)>,
     next_page_at: Option<Instant>,
-    pub head_starts: HeadStarts,
+    pub barriers: WillBarriers,
 }
 
 #[derive(Debug)]
@@ -86,14 +86,14 @@ fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, rival
     let cx = &mut sessions.router.cx;
     let Some(greeting) = &mut cx.clients.mqtt(slot).greeting else { return };
     let connected_ms = cx.core.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
-    let title = Title { name, rank: Rank { connected_ms, lot: cx.core.rng.u32(..) } };
-    sessions.frontends.mqtt().client_ids.insert(title, slot);
+    let claim = ClientIdClaim { name, rank: Rank { connected_ms, lot: cx.core.rng.u32(..) } };
+    sessions.frontends.mqtt().client_ids.insert(claim, slot);
     if greeting.answer.assigned_client_id.is_some() {
         return connect::client_id_claimed(sessions, slot);
     }
-    let (token, mut packed, mut nodes) = (cx.core.token(), Vec::with_capacity(TITLE_BYTES), NodeSet::EMPTY);
+    let (token, mut packed, mut nodes) = (cx.core.token(), Vec::with_capacity(CLAIM_BYTES), NodeSet::EMPTY);
     sessions.frontends.mqtt().takeovers.rounds.remove(&std::mem::replace(&mut greeting.round, token));
-    title.pack(&mut packed);
+    claim.pack(&mut packed);
     for node in cx.core.nodes.connected().iter() {
         match cx.relay.send_client_ids(&mut cx.core, node, token, &packed) {
             Queued::Yes => nodes.insert(node),
@@ -120,7 +120,7 @@ fn begin_round(
     take_answer(sessions, token, &[], |_| {});
 }
 
-pub(crate) fn titles_from_shard(
+pub(crate) fn claims_from_shard(
     sessions: &mut Sessions<impl WithMqtt>,
     from: ShardId,
     token: u64,
@@ -144,55 +144,55 @@ pub(crate) fn titles_from_shard(
     }
 }
 
-/// Whether the round of a new connection waits for a will of this shard. A page of titles never does.
+/// Whether the round of a new connection waits for a will of this shard. A page of claims never does.
 fn await_will(sessions: &mut Sessions<impl WithMqtt>, token: u64, packed: &[u8]) -> bool {
-    packed.len() == TITLE_BYTES
-        && Title::unpack(packed)
-            .any(|title| sessions.frontends.mqtt().takeovers.head_starts.delay(title.name, token))
+    packed.len() == CLAIM_BYTES
+        && ClientIdClaim::unpack(packed)
+            .any(|claim| sessions.frontends.mqtt().takeovers.barriers.delay(claim.name, token))
 }
 
 /// Follows the will that a connection has just published, if it goes to the inbox.
-pub(super) fn give_head_start(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn raise_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let name = name_of(&mut sessions.router.cx, slot);
-    if let Some(sequel) = sessions.router.cx.core.lines.sequel_of_deposit(slot) {
-        *sequel = Sequel::Successor(name.0);
-        sessions.frontends.mqtt().takeovers.head_starts.begin(name, sessions.router.cx.core.now);
-        schedule_head_starts(sessions);
+    if let Some(continuation) = sessions.router.cx.core.lines.continuation_of_deposit(slot) {
+        *continuation = Continuation::Successor(name.0);
+        sessions.frontends.mqtt().takeovers.barriers.begin(name, sessions.router.cx.core.now);
+        schedule_barriers(sessions);
     }
 }
 
 pub(super) fn will_stored(sessions: &mut Sessions<impl WithMqtt>, name: Name) {
-    sessions.frontends.mqtt().takeovers.head_starts.stored(name, sessions.router.cx.core.now);
-    schedule_head_starts(sessions);
+    sessions.frontends.mqtt().takeovers.barriers.stored(name, sessions.router.cx.core.now);
+    schedule_barriers(sessions);
 }
 
 /// Goes on with the rounds whose wills have had their time. The relay's timer drives it.
-pub(crate) fn end_head_starts(sessions: &mut Sessions<impl WithMqtt>) {
+pub(crate) fn lift_barriers(sessions: &mut Sessions<impl WithMqtt>) {
     outranked::check_outranked(sessions);
     while let Some(rounds) =
-        sessions.frontends.mqtt().takeovers.head_starts.take_due(sessions.router.cx.core.now)
+        sessions.frontends.mqtt().takeovers.barriers.take_due(sessions.router.cx.core.now)
     {
         for token in rounds {
             take_answer(sessions, token, &[], |round| round.awaits_will = false);
         }
     }
-    schedule_head_starts(sessions);
+    schedule_barriers(sessions);
 }
 
-pub(super) fn schedule_head_starts(sessions: &mut Sessions<impl WithMqtt>) {
-    if let Some(at) = sessions.frontends.mqtt().takeovers.head_starts.deadline() {
+pub(super) fn schedule_barriers(sessions: &mut Sessions<impl WithMqtt>) {
+    if let Some(at) = sessions.frontends.mqtt().takeovers.barriers.deadline() {
         sessions.router.cx.relay.schedule(at);
     }
 }
 
 #[cold]
-pub(crate) fn titles_from_node(
+pub(crate) fn claims_from_node(
     sessions: &mut Sessions<impl WithMqtt>,
     circuit: &Frames,
     frame: &Frame<'_>,
 ) -> Result<(), BadFrame> {
     let packed = frame.payload.args.unwrap_or_default();
-    if !packed.len().is_multiple_of(TITLE_BYTES) {
+    if !packed.len().is_multiple_of(CLAIM_BYTES) {
         return Err(BadFrame::Extra);
     }
     match circuit.role {
@@ -213,13 +213,13 @@ pub(crate) fn titles_from_node(
     Ok(())
 }
 
-/// Ends the connections that these titles outrank. Returns the titles of those that outrank them.
+/// Ends the connections that these claims outrank. Returns the claims of those that outrank them.
 fn compare(sessions: &mut Sessions<impl WithMqtt>, packed: &[u8]) -> Vec<u8> {
     let mut rivals = Vec::new();
-    for Title { name, rank } in Title::unpack(packed) {
+    for ClientIdClaim { name, rank } in ClientIdClaim::unpack(packed) {
         match sessions.frontends.mqtt().client_ids.get(name) {
             Some((slot, own)) if own < rank => outrank(sessions, slot, name, rank.connected_ms),
-            Some((_, own)) => Title { name, rank: own }.pack(&mut rivals),
+            Some((_, own)) => ClientIdClaim { name, rank: own }.pack(&mut rivals),
             None => {}
         }
     }
@@ -235,7 +235,7 @@ fn take_answer(
 ) {
     match sessions.frontends.mqtt().takeovers.rounds.get_mut(&token) {
         Some(Round { asker: Asker::Node { rivals, .. }, .. }) => rivals.extend_from_slice(packed),
-        _ => Title::unpack(packed).for_each(|rival| meet_rival(sessions, rival)),
+        _ => ClientIdClaim::unpack(packed).for_each(|rival| meet_rival(sessions, rival)),
     }
     let Some(round) = sessions.frontends.mqtt().takeovers.rounds.get_mut(&token) else { return };
     tick_off(round);
@@ -244,7 +244,7 @@ fn take_answer(
     }
 }
 
-fn meet_rival(sessions: &mut Sessions<impl WithMqtt>, Title { name, rank }: Title) {
+fn meet_rival(sessions: &mut Sessions<impl WithMqtt>, ClientIdClaim { name, rank }: ClientIdClaim) {
     let Some((slot, _)) = sessions.frontends.mqtt().client_ids.get(name).filter(|(_, own)| *own < rank)
     else {
         return;
@@ -294,14 +294,14 @@ pub(super) fn end_taken_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) 
     ending::close(sessions, slot, Reason::SESSION_TAKEN_OVER, "another connection has taken this client id");
 }
 
-pub(super) fn give_up_title(sessions: &mut Sessions<impl WithMqtt>, slot: u32, round: u64) {
+pub(super) fn give_up_claim(sessions: &mut Sessions<impl WithMqtt>, slot: u32, round: u64) {
     let name = name_of(&mut sessions.router.cx, slot);
     sessions.frontends.mqtt().client_ids.remove(name, slot);
     sessions.frontends.mqtt().takeovers.rounds.remove(&round);
 }
 
-/// Sends the next page of titles to a node that may have missed some. The relay's timer drives it.
-pub(crate) fn repeat_titles(sessions: &mut Sessions<impl WithMqtt>) {
+/// Sends the next page of claims to a node that may have missed some. The relay's timer drives it.
+pub(crate) fn repeat_claims(sessions: &mut Sessions<impl WithMqtt>) {
     let cx = &mut sessions.router.cx;
     let Mqtt { client_ids, takeovers: Takeovers { repeats, next_page_at, .. }, .. } =
         sessions.frontends.mqtt();
@@ -316,9 +316,9 @@ pub(crate) fn repeat_titles(sessions: &mut Sessions<impl WithMqtt>) {
         && let Some((node, after)) = repeats.pop_front()
     {
         let (mut packed, mut last) = (Vec::new(), None);
-        for title in client_ids.after(after).take(PAGE_TITLES) {
-            title.pack(&mut packed);
-            last = Some(title.name);
+        for claim in client_ids.after(after).take(PAGE_CLAIMS) {
+            claim.pack(&mut packed);
+            last = Some(claim.name);
         }
         match last.map(|_| cx.relay.send_client_ids(&mut cx.core, node, 0, &packed)) {
             Some(Queued::Yes) => repeats.push_back((node, last)),
@@ -334,12 +334,12 @@ pub(crate) fn repeat_titles(sessions: &mut Sessions<impl WithMqtt>) {
 
 fn send(core: &mut Core, to: ShardId, token: u64, is_answer: bool, packed: &[u8]) {
     let batch = core.mesh(to);
-    let titles = batch.put(packed);
-    batch.push(Item::ClientIds { token, is_answer, titles });
+    let claims = batch.put(packed);
+    batch.push(Item::ClientIds { token, is_answer, titles: claims });
 }
 
 /// How long CONNACK waits for a node that may have failed.
 const ROUND_TIME: Duration = Duration::from_millis(500);
-/// Titles that are repeated at once, and the pause after them.
-const PAGE_TITLES: usize = 128;
+/// Claims that are repeated at once, and the pause after them.
+const PAGE_CLAIMS: usize = 128;
 const PAGE_PAUSE: Duration = Duration::from_millis(2);

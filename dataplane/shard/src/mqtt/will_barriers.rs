@@ -1,5 +1,5 @@
-//! What the next connection of a client waits for: the last packets of the old one, and a will on its way
-//! through the disk to lasting sessions, since messages with QoS 0 take a shorter way.
+//! Delays the next connection of a client for the last packets of the old one, and a will on its way
+//! through the disk to persistent sessions, since messages with QoS 0 take a shorter way.
 //!
 //! Invariant: each entry has one end, at most [`STORING_TIME_MAX`] after it last began.
 
@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub(super) struct HeadStarts {
-    by_name: BTreeMap<Name, HeadStart>,
+pub(super) struct WillBarriers {
+    by_name: BTreeMap<Name, WillBarrier>,
     ends: Deadlines<Name>,
 }
 
 #[derive(Debug)]
-struct HeadStart {
+struct WillBarrier {
     end: Instant,
     /// The tokens of the rounds that wait.
     rounds: Vec<u64>,
 }
 
-impl HeadStarts {
+impl WillBarriers {
     pub fn begin(&mut self, name: Name, now: Instant) {
         self.set_end(name, now + STORING_TIME_MAX);
     }
@@ -38,7 +38,7 @@ impl HeadStarts {
     }
 
     fn set_end(&mut self, name: Name, end: Instant) {
-        let start = self.by_name.entry(name).or_insert(HeadStart { end, rounds: Vec::new() });
+        let start = self.by_name.entry(name).or_insert(WillBarrier { end, rounds: Vec::new() });
         self.ends.reschedule(name, Some(std::mem::replace(&mut start.end, end)), Some(end));
     }
 
@@ -52,7 +52,7 @@ impl HeadStarts {
         self.ends.earliest()
     }
 
-    /// Removes a head start that is over. Returns its rounds.
+    /// Removes a will barrier that is over. Returns its rounds.
     pub fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
         Some(self.by_name.remove(&self.ends.pop_due(now)?.0)?.rounds)
     }

@@ -17,7 +17,7 @@ use router::core::text::shorten;
 use router::rights::forbidden;
 use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
-/// Goes on with a CONNECT if its will may be published. `verdict`: the authoriser's, after a wait.
+/// Goes on with a CONNECT if its will may be published. `verdict`: the authorizer's, after a wait.
 pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, verdict: Option<Verdict>) {
     let will = sessions.router.cx.clients.mqtt(slot).will.take();
     let passage = will.as_ref().map(|will| screen_will(sessions, slot, will, verdict));
@@ -75,7 +75,7 @@ pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, wi
     if may_publish_will(sessions, slot, will) {
         let realm = sessions.router.cx.clients.session(slot).realm;
         execute(&mut sessions.router, slot, realm, will);
-        takeover::give_head_start(sessions, slot);
+        takeover::raise_barrier(sessions, slot);
     }
 }
 

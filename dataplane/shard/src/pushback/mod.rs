@@ -437,7 +437,8 @@ impl Pushback {
         }
     }
 
-    /// Whether to go on reading a connection after its input was handled. `stalled`: its seat has a backlog.
+    /// Whether to go on reading a connection after its input was handled. `stalled`: its holder has a
+    /// backlog.
     pub(crate) fn flow(&mut self, cx: &mut Context<Conns>, id: ConnId, stalled: bool) -> Flow {
         if self.is_held(cx, id) {
             return self.pause_held(cx, id);

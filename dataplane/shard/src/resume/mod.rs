@@ -1,60 +1,61 @@
 //! Sessions that outlive their connections ("Session Resumption", a draft of WAMP's advanced profile).
 //!
 //! A session stays in the shard and slot where it began, so routes remain valid and pending calls still reach
-//! it when its client reconnects elsewhere. The new connection then *carries* the session:
+//! it when its client reconnects elsewhere. The new connection then *carries* the session through a
+//! *tunnel* to that slot, the *holder*. Between shards and nodes their messages are `ToSeat` and `ToPort`:
 //!
 //! ```text
-//! client ══ connection, its port ─ ToSeat ▶ (mesh, relay) ▶ the session's slot, its seat
-//!                               ◀ ToPort ─                ◀
+//! client ══ tunnel ─ ToSeat ▶ (mesh, relay) ▶ holder
+//!                  ◀ ToPort ─               ◀
 //! ```
-//! The port sends the client's messages to the seat, and the seat sends frames back. Each direction has a
-//! window; further bytes wait at the sender. A session without any connection is *detached*: its slot is
+//! The tunnel sends the client's messages to the holder, and the holder sends frames back. Each direction has
+//! a window; further bytes wait at the sender. A session without any connection is *detached*: its slot is
 //! parked, its events are kept up to a limit, and it ends when the resumption window expires.
 //!
-//! Invariants: a port has one seat and a seat at most one port; a token is valid for one resumption; if data
-//! is lost between port and seat, the connection ends and the session is detached again.
+//! Invariants: a tunnel has one holder and a holder at most one tunnel; a token is valid for one resumption;
+//! if data is lost between tunnel and holder, the connection ends and the session is detached again.
 
 pub(crate) mod ask;
-pub(crate) mod port;
-pub(crate) mod seat;
+pub(crate) mod holder;
+pub(crate) mod tunnel;
 
 use crate::conn::away::Carrier;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use identity::ConnId;
-pub(crate) use port::Port;
 use router::core::IdMap;
 use std::collections::VecDeque;
 use std::time::Duration;
+pub(crate) use tunnel::Tunnel;
 
-/// Maximum bytes of frames in flight from a seat to its port; a single frame may be longer.
+/// Maximum bytes of frames in flight from a holder to its tunnel; a single frame may be longer.
 const FRAMES_WINDOW: usize = 128 << 10;
-/// Bytes of unhandled messages at which a port stops reading its connection.
+/// Bytes of unhandled messages at which a tunnel stops reading its connection.
 const MESSAGES_WINDOW: usize = 256 << 10;
 /// How long to wait for the answer to a resumption request.
 const ASK_TIME: Duration = Duration::from_secs(2);
 /// How long a session's former connection may take to send its last output.
 const LAST_OUTPUT_TIME: Duration = Duration::from_secs(3);
-/// Maximum number of ports of a shard, including those for connections of other nodes.
-const PORTS_MAX: usize = 1 << 16;
+/// Maximum number of tunnels of a shard, including those for connections of other nodes.
+const TUNNELS_MAX: usize = 1 << 16;
 
-/// The seats and ports of a shard.
+/// The holders and tunnels of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Resumption {
     /// Detached sessions whose window has expired.
     pub expired: VecDeque<ConnId>,
-    /// Seats with delayed acknowledgements.
-    pub unacked_seats: Vec<ConnId>,
+    /// Holders with delayed acknowledgements.
+    pub unacked_holders: Vec<ConnId>,
     /// Slots of carried sessions, by the connection that carries them.
-    seats: HashMap<Carrier, u32, RandomState>,
-    pub ports: IdMap<Port>,
-    /// Ports for connections of other nodes, by circuit and the port's number on that node.
+    holders: HashMap<Carrier, u32, RandomState>,
+    pub tunnels: IdMap<Tunnel>,
+    /// Tunnels for connections of other nodes, by circuit and the tunnel's number on that node.
     guests: HashMap<(u64, u64), u64, RandomState>,
-    /// Ports that have lost their seat or their connection on another node; closed in later turns.
+    /// Tunnels that have lost their holder or their connection on another node; closed in later turns.
     pub lost: VecDeque<u64>,
-    /// Ports that could not be reached or could not reach their seat; closed after the current input.
+    /// Tunnels that could not be reached or could not reach their holder; closed after the current input.
     broken: Vec<u64>,
-    /// The seat of the current connection has too many unhandled messages.
+    /// The holder of the current connection has too many unhandled messages.
     pub stalled: bool,
 }
 
@@ -62,8 +63,8 @@ impl Resumption {
     /// Table sizes for the leak check.
     pub fn remains(&self) -> [(&'static str, usize); 3] {
         [
-            ("seats", self.seats.len()),
-            ("ports", self.ports.len()),
+            ("seats", self.holders.len()),
+            ("ports", self.tunnels.len()),
             ("ports of other nodes", self.guests.len()),
         ]
     }
@@ -72,7 +73,7 @@ impl Resumption {
 #[cfg(test)]
 mod tests {
     use super::ask::Ask;
-    use super::port::Far;
+    use super::tunnel::Far;
     use super::*;
     use crate::config::ShardConfig;
     use crate::feed::FeedDown;
@@ -151,7 +152,7 @@ mod tests {
                 shard.closed(now, CONN);
             }
             for _ in 0..60 {
-                let carrier = Carrier { shard: ShardId(0), port: rng.u64(1..5) };
+                let carrier = Carrier { shard: ShardId(0), tunnel: rng.u64(1..5) };
                 let mut bytes: Vec<u8> = (0..rng.usize(..90)).map(|_| rng.u8(..)).collect();
                 let held =
                     shard.sessions.router.cx.clients.slots[0].as_ref().and_then(|conn| conn.session.as_ref());
@@ -172,29 +173,31 @@ mod tests {
                     };
                     bytes = ask.pack();
                 }
-                let to_seat = ToSeat::from_number(rng.u8(..5)).expect("a kind");
-                let to_port = ToPort::from_number(rng.u8(..5)).expect("a kind");
+                let to_holder = ToSeat::from_number(rng.u8(..5)).expect("a kind");
+                let to_tunnel = ToPort::from_number(rng.u8(..5)).expect("a kind");
                 match rng.u8(..5) {
-                    0 | 1 => shard.resumption.handle_for_seat(&mut shard.sessions, carrier, to_seat, &bytes),
-                    2 => shard.resumption.handle_port_message(
+                    0 | 1 => {
+                        shard.resumption.handle_for_holder(&mut shard.sessions, carrier, to_holder, &bytes)
+                    }
+                    2 => shard.resumption.handle_tunnel_message(
                         &mut shard.sessions,
                         Far::Shard(ShardId(0)),
-                        carrier.port,
-                        to_port,
+                        carrier.tunnel,
+                        to_tunnel,
                         &bytes,
                     ),
-                    3 => shard.resumption.handle_port_message(
+                    3 => shard.resumption.handle_tunnel_message(
                         &mut shard.sessions,
                         Far::Lane(0),
-                        carrier.port,
-                        to_port,
+                        carrier.tunnel,
+                        to_tunnel,
                         &bytes,
                     ),
                     _ => {
-                        _ = shard.resumption.guest_to_seat(
+                        _ = shard.resumption.guest_to_holder(
                             &mut shard.sessions,
-                            (9, 1 << 60, carrier.port),
-                            to_seat,
+                            (9, 1 << 60, carrier.tunnel),
+                            to_holder,
                             &bytes,
                         )
                     }
@@ -203,11 +206,11 @@ mod tests {
                 run(&mut shard, now);
             }
             resumed += shard.metrics_mut().get(Counter::SessionsResumed);
-            shard.resumption.guest_ports_lost(&mut shard.sessions, 1 << 60);
-            (1..5).for_each(|port| {
-                shard.resumption.handle_for_seat(
+            shard.resumption.guest_tunnels_lost(&mut shard.sessions, 1 << 60);
+            (1..5).for_each(|tunnel| {
+                shard.resumption.handle_for_holder(
                     &mut shard.sessions,
-                    Carrier { shard: ShardId(0), port },
+                    Carrier { shard: ShardId(0), tunnel },
                     ToSeat::Gone,
                     &[],
                 )
@@ -257,17 +260,17 @@ mod tests {
             Ask { serializer: Serializer::Cbor, ..right },
             Ask { who: b"somebody else", ..right },
         ] {
-            shard.resumption.handle_for_seat(
+            shard.resumption.handle_for_holder(
                 &mut shard.sessions,
-                Carrier { shard: ShardId(0), port: 1 },
+                Carrier { shard: ShardId(0), tunnel: 1 },
                 ToSeat::Ask,
                 &wrong.pack(),
             );
             assert_eq!(shard.sessions.router.cx.core.metrics.get(Counter::SessionsResumed), 0, "{wrong:?}");
         }
-        shard.resumption.handle_for_seat(
+        shard.resumption.handle_for_holder(
             &mut shard.sessions,
-            Carrier { shard: ShardId(0), port: 1 },
+            Carrier { shard: ShardId(0), tunnel: 1 },
             ToSeat::Ask,
             &right.pack(),
         );
@@ -288,12 +291,12 @@ mod tests {
             shard.resumption.holder_of(&shard.sessions, session, &token).is_some(),
             "a client of this node would be served"
         );
-        assert!(shard.resumption.guest_to_seat(
+        assert!(shard.resumption.guest_to_holder(
             &mut shard.sessions,
             (9, 1 << 60, 1),
             ToSeat::Ask,
             &ask.pack()
         ));
-        assert!(shard.resumption.guests.is_empty() && shard.resumption.ports.is_empty());
+        assert!(shard.resumption.guests.is_empty() && shard.resumption.tunnels.is_empty());
     }
 }

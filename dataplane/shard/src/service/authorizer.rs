@@ -1,16 +1,16 @@
-//! Requests that the realm's authoriser decides.
+//! Requests that the realm's authorizer decides.
 //!
 //! ```text
-//! request ─▶ granted or denied? ─ no ─▶ cached? ─ no ─▶ waits at its gate ─▶ authoriser
+//! request ─▶ granted or denied? ─ no ─▶ cached? ─ no ─▶ waits at its hold queue ─▶ authorizer
 //!                  │                      │                                     │
 //!                  └──▶ the usual checks ◀┴─────────── approval ◀───────────────┘
 //! ```
 //! A session has one question open at a time, and its later requests wait behind it. Its answers to calls do
-//! not, since the authoriser may need them.
+//! not, since the authorizer may need them.
 
 use crate::conn::conns::Conns;
 use crate::service::frontends::Frontends;
-use crate::service::held::{Fate, Gate, Held, Verdict};
+use crate::service::held::{Fate, Held, HoldQueue, Verdict};
 use crate::service::procedures::testaments;
 use crate::service::{Sessions, questions};
 use crate::session::options::policy;
@@ -34,14 +34,14 @@ use router::sessions::SessionTable;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The outcome of an action that is the authoriser's to decide.
+/// The outcome of an action that is the authorizer's to decide.
 pub(crate) enum Ruling {
     Allowed {
         disclose: bool,
     },
     /// With error URI and text.
     Refused(&'static str, String),
-    /// The request must wait at its gate.
+    /// The request must wait at its hold queue.
     Asked,
 }
 
@@ -54,16 +54,16 @@ pub(crate) fn authorize<F: Frontends>(
     fresh: Option<Verdict>,
     handle: impl FnOnce(&mut Sessions<F>, u32, &Request<'_>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
-    let Some((action, is_lasting)) = undecided(&mut sessions.router, slot, request) else {
+    let Some((action, is_kept)) = undecided(&mut sessions.router, slot, request) else {
         return handle(sessions, slot, request);
     };
-    let bytes_max = if is_lasting { HELD_OPTIONS_BYTES_MAX } else { OPTIONS_BYTES_MAX };
+    let bytes_max = if is_kept { HELD_OPTIONS_BYTES_MAX } else { OPTIONS_BYTES_MAX };
     if action.options.len() > bytes_max {
         let text = format!("the authoriser takes options of at most {bytes_max} bytes");
         return sessions.refuse_any(slot, request, wamp::INVALID_ARGUMENT, &text);
     }
     let permission = action.permission;
-    match rule_on(sessions, slot, action, is_lasting, fresh) {
+    match rule_on(sessions, slot, action, is_kept, fresh) {
         Ruling::Allowed { disclose } => pass(sessions, slot, request, permission, disclose, handle),
         Ruling::Refused(uri, text) => sessions.refuse_any(slot, request, uri, &text),
         Ruling::Asked => {
@@ -73,12 +73,12 @@ pub(crate) fn authorize<F: Frontends>(
     }
 }
 
-/// Applies a fresh or cached verdict to an action, or asks for one. `is_lasting`: an approval is kept.
+/// Applies a fresh or cached verdict to an action, or asks for one. `is_kept`: an approval is kept.
 pub(crate) fn rule_on(
     sessions: &mut Sessions<impl Frontends>,
     slot: u32,
     action: Action,
-    is_lasting: bool,
+    is_kept: bool,
     fresh: Option<Verdict>,
 ) -> Ruling {
     let now = sessions.router.cx.core.now;
@@ -86,16 +86,16 @@ pub(crate) fn rule_on(
         let time = Duration::from_millis(
             authorizer_of(&mut sessions.router.cx, slot).map_or(0, |it| it.cache_ms.into()),
         );
-        gate_of(sessions, slot).cache(action.clone(), verdict, now + time);
+        queue_of(sessions, slot).cache(action.clone(), verdict, now + time);
     }
     let (name, counter) = describe(action.permission);
-    let (uri, text) = match fresh.or_else(|| gate_of(sessions, slot).cached(&action, now)) {
+    let (uri, text) = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
         None => {
             ask_authorizer(sessions, slot, &action);
             return Ruling::Asked;
         }
         Some(Verdict::Given { allow: true, disclose, .. }) => {
-            if !is_lasting || approve(sessions, slot, action) {
+            if !is_kept || approve(sessions, slot, action) {
                 return Ruling::Allowed { disclose };
             }
             (wamp::UNAVAILABLE, "this session holds too much that the authoriser has allowed".to_owned())
@@ -108,7 +108,7 @@ pub(crate) fn rule_on(
     Ruling::Refused(uri, text)
 }
 
-/// The action to ask the authoriser about, unless there is none or grants and denials decide.
+/// The action to ask the authorizer about, unless there is none or grants and denials decide.
 pub(crate) fn undecided_action(
     cx: &Context<Conns>,
     slot: u32,
@@ -124,7 +124,7 @@ pub(crate) fn undecided_action(
     is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
 }
 
-/// Handles a request that the authoriser has allowed. `disclose`: its receivers learn who sent it.
+/// Handles a request that the authorizer has allowed. `disclose`: its receivers learn who sent it.
 fn pass<F: Frontends>(
     sessions: &mut Sessions<F>,
     slot: u32,
@@ -163,9 +163,9 @@ fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -
     let bounds = sessions.router.cx.clients.session(slot).rules.bounds;
     let held = [Bound::Subscriptions, Bound::Registrations, Bound::CallsPending];
     let count_max = held.into_iter().map(|bound| bounds.get(bound) as usize).sum::<usize>() + UNUSED_MAX;
-    let gate = gate_of(sessions, slot);
-    if count > UNUSED_MAX && gate.swept_at.is_none_or(|at| at + GRACE_TIME <= now) {
-        gate.swept_at = Some(now);
+    let queue = queue_of(sessions, slot);
+    if count > UNUSED_MAX && queue.swept_at.is_none_or(|at| at + GRACE_TIME <= now) {
+        queue.swept_at = Some(now);
         drop_unused_approvals(sessions, slot);
     }
     let approvals = sessions.router.cx.clients.session(slot).approvals();
@@ -197,8 +197,8 @@ fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
     });
 }
 
-fn gate_of(sessions: &mut Sessions<impl Frontends>, slot: u32) -> &mut Gate {
-    sessions.gates.get_or_make(slot, sessions.router.cx.clients.session(slot).realm)
+fn queue_of(sessions: &mut Sessions<impl Frontends>, slot: u32) -> &mut HoldQueue {
+    sessions.holds.get_or_make(slot, sessions.router.cx.clients.session(slot).realm)
 }
 
 fn authorizer_of(cx: &mut Context<Conns>, slot: u32) -> Option<&Decider> {
@@ -229,109 +229,109 @@ fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &A
     let name = action.permission.name().trim_start_matches("wamp.");
     let args =
         OwnedValue::List(vec![details.into(), action.uri.as_str().into(), name.into(), options.into()]);
-    gate_of(sessions, slot).is_asking = true;
+    queue_of(sessions, slot).is_asking = true;
     questions::ask(sessions, slot, Question { decider, args: args.to_bytes(Serializer::MsgPack) }, None);
 }
 
 pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: u32, decision: &Decision) {
-    let Some(gate) = sessions.gates.get(slot) else { return };
-    gate.is_asking = false;
-    gate.verdict = Some(match decision {
+    let Some(queue) = sessions.holds.get(slot) else { return };
+    queue.is_asking = false;
+    queue.verdict = Some(match decision {
         Decision::Answer(answer) => Verdict::read(answer),
         Decision::Error => Verdict::Failed,
         Decision::Unavailable => Verdict::Absent,
     });
-    sessions.gates.ready.push_back(slot);
+    sessions.holds.ready.push_back(slot);
 }
 
 /// Keeps a message until its turn. A client that is far ahead is read no further.
 pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8], fate: Fate) {
     let held = Held { bytes: bytes.to_vec(), fate };
-    let (size, gate) = (held.size(), gate_of(sessions, slot));
-    gate.held_bytes += size;
-    let (held_bytes, is_first) = (gate.held_bytes, matches!(held.fate, Fate::Asked));
+    let (size, queue) = (held.size(), queue_of(sessions, slot));
+    queue.held_bytes += size;
+    let (held_bytes, is_first) = (queue.held_bytes, matches!(held.fate, Fate::Asked));
     if is_first {
-        gate.held.push_front(held)
+        queue.held.push_front(held)
     } else {
-        gate.held.push_back(held)
+        queue.held.push_back(held)
     }
     let core = &mut sessions.router.cx.core;
     core.partial_bytes += size;
     if held_bytes > core.replies_max() || core.partial_bytes as u64 > core.config.memory_max / 2 {
         core.metrics.count(Counter::LimitReached);
         sessions.abort(slot, wamp::UNAVAILABLE, "too many requests wait for earlier ones");
-    } else if held_bytes > PAUSE_BYTES + gate_of(sessions, slot).held.front().map_or(0, Held::size) {
-        pause_for_gate(sessions, slot, true);
+    } else if held_bytes > PAUSE_BYTES + queue_of(sessions, slot).held.front().map_or(0, Held::size) {
+        set_paused(sessions, slot, true);
     }
 }
 
 /// Has a long request go on in a later turn.
-pub(crate) fn yield_at_gate(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(crate) fn defer(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     hold_back(sessions, slot, &[], Fate::Unchecked);
-    sessions.gates.ready.push_back(slot);
+    sessions.holds.ready.push_back(slot);
 }
 
-fn pause_for_gate(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
+fn set_paused(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
     let cx = &mut sessions.router.cx;
     let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
-    gate_of(sessions, slot).is_paused = on;
+    queue_of(sessions, slot).is_paused = on;
     sessions.pushback.hold_feeder(&mut sessions.router.cx, feeder, on);
 }
 
 /// Goes on with the sessions that wait for no verdict, one step of each in turn.
-pub(crate) fn open_gates(sessions: &mut Sessions<impl Frontends>) {
+pub(crate) fn release_ready(sessions: &mut Sessions<impl Frontends>) {
     while !sessions.router.cx.core.budget.is_spent()
-        && let Some(slot) = sessions.gates.ready.pop_front()
+        && let Some(slot) = sessions.holds.ready.pop_front()
     {
         sessions.router.cx.core.budget.spend(STEP_NS);
-        if !sessions.gates.is_busy(slot) {
+        if !sessions.holds.is_busy(slot) {
             continue;
         }
         sessions.renew_rules(slot);
-        if std::mem::take(&mut gate_of(sessions, slot).is_outdated) {
+        if std::mem::take(&mut queue_of(sessions, slot).is_outdated) {
             begin_reviews(sessions, slot);
         }
-        match gate_of(sessions, slot) {
-            gate if gate.waits() => {}
-            gate if gate.reviews.is_empty() => release(sessions, slot),
+        match queue_of(sessions, slot) {
+            queue if queue.waits() => {}
+            queue if queue.reviews.is_empty() => release(sessions, slot),
             _ => review(sessions, slot),
         }
-        match sessions.gates.get(slot) {
-            Some(gate) if gate.waits() => {}
-            Some(gate) if gate.is_busy() => sessions.gates.ready.push_back(slot),
-            Some(gate) if gate.is_paused => pause_for_gate(sessions, slot, false),
+        match sessions.holds.get(slot) {
+            Some(queue) if queue.waits() => {}
+            Some(queue) if queue.is_busy() => sessions.holds.ready.push_back(slot),
+            Some(queue) if queue.is_paused => set_paused(sessions, slot, false),
             _ => {}
         }
         resume_quick_path(sessions, slot);
     }
 }
 
-/// Forgets all verdicts. The session keeps what it holds until the authoriser has been asked again.
+/// Forgets all verdicts. The session keeps what it holds until the authorizer has been asked again.
 fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     questions::withdraw_question(sessions, slot);
     drop_unused_approvals(sessions, slot);
     let approvals = sessions.router.cx.clients.session(slot).approvals();
     let reviews = approvals.map(|it| it.borrow().actions().collect()).unwrap_or_default();
-    let gate = gate_of(sessions, slot);
-    (gate.reviews, gate.is_asking, gate.verdict) = (reviews, false, None);
-    gate.clear_cache();
-    if std::mem::take(&mut gate.has_losses) {
+    let queue = queue_of(sessions, slot);
+    (queue.reviews, queue.is_asking, queue.verdict) = (reviews, false, None);
+    queue.clear_cache();
+    if std::mem::take(&mut queue.has_losses) {
         sessions.groups_changed(slot);
     }
 }
 
 fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
-    let gate = gate_of(sessions, slot);
-    let Some(action) = gate.reviews.last().cloned() else { return };
-    let lost = match gate.verdict.take() {
+    let queue = queue_of(sessions, slot);
+    let Some(action) = queue.reviews.last().cloned() else { return };
+    let lost = match queue.verdict.take() {
         None => return ask_authorizer(sessions, slot, &action),
-        Some(Verdict::Given { allow, .. }) => gate.reviews.pop().filter(|_| !allow).into_iter().collect(),
-        Some(Verdict::Failed) => gate.reviews.pop().into_iter().collect(),
+        Some(Verdict::Given { allow, .. }) => queue.reviews.pop().filter(|_| !allow).into_iter().collect(),
+        Some(Verdict::Failed) => queue.reviews.pop().into_iter().collect(),
         // Else each of them would stay for one more time-out.
-        Some(Verdict::Absent) => std::mem::take(&mut gate.reviews),
+        Some(Verdict::Absent) => std::mem::take(&mut queue.reviews),
     };
-    gate.has_losses |= !lost.is_empty();
-    let must_recheck = gate.reviews.is_empty() && std::mem::take(&mut gate.has_losses);
+    queue.has_losses |= !lost.is_empty();
+    let must_recheck = queue.reviews.is_empty() && std::mem::take(&mut queue.has_losses);
     if let Some(approvals) = sessions.router.cx.clients.session(slot).approvals() {
         lost.iter().for_each(|action| approvals.borrow_mut().remove(action));
     }
@@ -340,27 +340,27 @@ fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     }
 }
 
-/// Handles the oldest message of a gate.
+/// Handles the oldest message of a hold queue.
 fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
-    let gate = gate_of(sessions, slot);
-    let Some(held) = gate.held.pop_front() else { return };
-    let verdict = gate.verdict.take();
-    gate.held_bytes -= held.size();
+    let queue = queue_of(sessions, slot);
+    let Some(held) = queue.held.pop_front() else { return };
+    let verdict = queue.verdict.take();
+    queue.held_bytes -= held.size();
     let cx = &mut sessions.router.cx;
     cx.core.partial_bytes -= held.size();
     cx.core.budget.spend(held.size());
-    sessions.gates.releasing = Some(slot);
+    sessions.holds.releasing = Some(slot);
     let outcome = F::release(sessions, slot, held, verdict);
-    sessions.gates.releasing = None;
+    sessions.holds.releasing = None;
     sessions.end_request(slot, outcome);
 }
 
 /// Drops the messages of a session that has ended.
-pub(super) fn close_gate(sessions: &mut Sessions<impl Frontends>, slot: u32) {
-    let Some(gate) = sessions.gates.remove(slot) else { return };
+pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    let Some(queue) = sessions.holds.remove(slot) else { return };
     let cx = &mut sessions.router.cx;
-    cx.core.partial_bytes -= gate.held_bytes;
-    if gate.is_paused {
+    cx.core.partial_bytes -= queue.held_bytes;
+    if queue.is_paused {
         let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
         sessions.pushback.hold_feeder(cx, feeder, false);
     }
@@ -374,18 +374,18 @@ pub(crate) fn holds_back(
     bytes: &[u8],
     fate: impl FnOnce() -> Fate,
 ) -> bool {
-    let is_first = !sessions.gates.is_busy(slot);
+    let is_first = !sessions.holds.is_busy(slot);
     if is_first && sessions.router.cx.clients.pipelines.admits(slot, code, request) {
         return false;
     }
-    // The authoriser may need this answer.
+    // The authorizer may need this answer.
     if matches!(code, code::YIELD | code::ERROR) && has_authorizer(&mut sessions.router.cx, slot) {
         return false;
     }
     hold_back(sessions, slot, bytes, fate());
-    if let Some(gate) = sessions.gates.get(slot).filter(|_| is_first) {
-        gate.held.rotate_right(1);
-        gate.next_in_line = Some((code, request));
+    if let Some(queue) = sessions.holds.get(slot).filter(|_| is_first) {
+        queue.held.rotate_right(1);
+        queue.next_in_line = Some((code, request));
     }
     true
 }
@@ -398,12 +398,12 @@ pub(super) fn has_authorizer(cx: &mut Context<Conns>, slot: u32) -> bool {
 fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     let clients = &mut sessions.router.cx.clients;
     if !clients.has_session(slot)
-        || sessions.gates.is_busy(slot)
+        || sessions.holds.is_busy(slot)
         || has_authorizer(&mut sessions.router.cx, slot)
     {
         return;
     }
-    close_gate(sessions, slot);
+    close_queue(sessions, slot);
     let session = sessions.router.cx.clients.session(slot);
     session.apply_rules(session.rules.clone(), session.rules_at);
     sessions.restrict_if_screened(slot);
@@ -413,9 +413,9 @@ fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     let pipelines = &sessions.router.cx.clients.pipelines;
     let is_admitted = |&mut (code, request): &mut _| pipelines.admits(slot, code, request);
-    if sessions.gates.get(slot).is_some_and(|gate| gate.next_in_line.take_if(is_admitted).is_some()) {
-        sessions.gates.ready.push_back(slot);
-        open_gates(sessions);
+    if sessions.holds.get(slot).is_some_and(|queue| queue.next_in_line.take_if(is_admitted).is_some()) {
+        sessions.holds.ready.push_back(slot);
+        release_ready(sessions);
     } else {
         resume_quick_path(sessions, slot);
     }
@@ -423,21 +423,21 @@ pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: u
 
 /// Takes all held messages of a session.
 pub(crate) fn take_held(sessions: &mut Sessions<impl Frontends>, slot: u32) -> VecDeque<Held> {
-    let held = sessions.gates.get(slot).map(|gate| std::mem::take(&mut gate.held)).unwrap_or_default();
-    close_gate(sessions, slot);
+    let held = sessions.holds.get(slot).map(|queue| std::mem::take(&mut queue.held)).unwrap_or_default();
+    close_queue(sessions, slot);
     held
 }
 
 /// Whether a new message of the session must wait behind held ones.
 pub(crate) fn is_holding(sessions: &Sessions<impl Frontends>, slot: u32) -> bool {
-    sessions.gates.is_busy(slot)
+    sessions.holds.is_busy(slot)
 }
 
-pub(crate) fn has_ready_gates(sessions: &Sessions<impl Frontends>) -> bool {
-    sessions.gates.has_ready()
+pub(crate) fn has_ready_queues(sessions: &Sessions<impl Frontends>) -> bool {
+    sessions.holds.has_ready()
 }
 
-/// The action to ask the authoriser about, and whether the request has effects that last.
+/// The action to ask the authorizer about, and whether the request has effects that last.
 fn undecided(router: &mut Router<Conns>, slot: u32, request: &Request<'_>) -> Option<(Action, bool)> {
     let Request { verb, id, ref options, uri, payload } = *request;
     let session = router.cx.clients.session(slot);

@@ -1,8 +1,8 @@
-//! The messages of sessions that wait for the authoriser or for answers to earlier requests, and the
-//! authoriser's cached verdicts.
+//! The messages of sessions that wait for the authorizer or for answers to earlier requests, and the
+//! authorizer's cached verdicts.
 //!
-//! Invariants: messages leave a gate in the order in which they came. A gate that holds any either waits or
-//! is listed as ready.
+//! Invariants: messages leave a hold queue in the order in which they came. A hold queue that holds any
+//! either waits or is listed as ready.
 
 use codec::wamp::OwnedValue;
 use router::rights::approvals::Action;
@@ -10,16 +10,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct Gates {
-    by_slot: BTreeMap<u32, Gate>,
-    /// Slots whose gates have work to do.
+pub(super) struct HoldQueues {
+    by_slot: BTreeMap<u32, HoldQueue>,
+    /// Slots whose hold queues have work to do.
     pub(super) ready: VecDeque<u32>,
     /// The slot whose oldest message is being handled, ahead of the others.
     pub(super) releasing: Option<u32>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Gate {
+pub(super) struct HoldQueue {
     realm: u32,
     pub held: VecDeque<Held>,
     pub held_bytes: usize,
@@ -30,7 +30,7 @@ pub(super) struct Gate {
     pub next_in_line: Option<(u64, u64)>,
     /// The verdict on the last review, or without one on the oldest message.
     pub verdict: Option<Verdict>,
-    /// The authoriser or the session's identity has changed since the last verdict.
+    /// The authorizer or the session's identity has changed since the last verdict.
     pub is_outdated: bool,
     /// A review has taken an approval away, and what the session holds has not been checked since.
     pub has_losses: bool,
@@ -66,7 +66,7 @@ pub(crate) enum Verdict {
         disclose: bool,
         cache: bool,
     },
-    /// The authoriser raised an error, or its answer cannot be read.
+    /// The authorizer raised an error, or its answer cannot be read.
     Failed,
     /// It gave no answer.
     Absent,
@@ -84,34 +84,34 @@ impl Verdict {
     }
 }
 
-impl Gates {
-    pub(super) fn get(&mut self, slot: u32) -> Option<&mut Gate> {
+impl HoldQueues {
+    pub(super) fn get(&mut self, slot: u32) -> Option<&mut HoldQueue> {
         self.by_slot.get_mut(&slot)
     }
 
-    pub(super) fn get_or_make(&mut self, slot: u32, realm: u32) -> &mut Gate {
-        self.by_slot.entry(slot).or_insert_with(|| Gate { realm, ..Gate::default() })
+    pub(super) fn get_or_make(&mut self, slot: u32, realm: u32) -> &mut HoldQueue {
+        self.by_slot.entry(slot).or_insert_with(|| HoldQueue { realm, ..HoldQueue::default() })
     }
 
-    pub(super) fn remove(&mut self, slot: u32) -> Option<Gate> {
+    pub(super) fn remove(&mut self, slot: u32) -> Option<HoldQueue> {
         self.by_slot.remove(&slot)
     }
 
     /// Whether a new message of this session must wait.
     pub fn is_busy(&self, slot: u32) -> bool {
-        self.releasing != Some(slot) && self.by_slot.get(&slot).is_some_and(Gate::is_busy)
+        self.releasing != Some(slot) && self.by_slot.get(&slot).is_some_and(HoldQueue::is_busy)
     }
 
     pub fn outdate(&mut self, slot: u32) {
-        if let Some(gate) = self.get(slot) {
-            gate.is_outdated = true;
+        if let Some(queue) = self.get(slot) {
+            queue.is_outdated = true;
             self.ready.push_back(slot);
         }
     }
 
     pub fn outdate_realm(&mut self, realm: u32) {
-        for (slot, gate) in self.by_slot.iter_mut().filter(|(_, gate)| gate.realm == realm) {
-            gate.is_outdated = true;
+        for (slot, queue) in self.by_slot.iter_mut().filter(|(_, queue)| queue.realm == realm) {
+            queue.is_outdated = true;
             self.ready.push_back(*slot);
         }
     }
@@ -125,7 +125,7 @@ impl Gates {
     }
 }
 
-impl Gate {
+impl HoldQueue {
     pub fn waits(&self) -> bool {
         self.is_asking || self.next_in_line.is_some()
     }

@@ -111,7 +111,7 @@ impl<F: Frontends> Sessions<F> {
             self.router.cx.coordination.session_ended(session.id);
         }
         self.limited.forget(slot);
-        authorizer::close_gate(self, slot);
+        authorizer::close_queue(self, slot);
         let cx = &mut self.router.cx;
         let conn = cx.clients.at(slot);
         // Makes event delivery check for a session, so that this one gets no events about its own end.
@@ -177,7 +177,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Has the front end handle held messages at once. Returns whether that has ended the session.
     pub(crate) fn finish_held(&mut self, slot: u32) -> bool {
-        self.gates.is_busy(slot)
+        self.holds.is_busy(slot)
             && !authorizer::has_authorizer(&mut self.router.cx, slot)
             && F::finish_held(self, slot)
     }

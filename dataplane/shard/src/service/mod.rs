@@ -27,7 +27,7 @@ use crate::conn::conns::Conns;
 use crate::pushback::Pushback;
 use crate::service::endings::EndingProgress;
 use crate::service::frontends::Frontends;
-use crate::service::held::Gates;
+use crate::service::held::HoldQueues;
 use crate::service::joining::Wanted;
 use crate::service::limits::Limited;
 use crate::service::procedures::orders::{self, Orders};
@@ -55,7 +55,7 @@ pub(crate) struct Sessions<F> {
     users: Users,
     limited: Limited,
     questions: Questions,
-    gates: Gates,
+    holds: HoldQueues,
     /// The packed identity of the last caller; kept for its memory.
     caller: Vec<u8>,
     /// The current client has asked to resume a session.
@@ -75,7 +75,7 @@ impl<F: Frontends> Sessions<F> {
             users: Users::default(),
             limited: Limited::default(),
             questions: Questions::default(),
-            gates: Gates::default(),
+            holds: HoldQueues::default(),
             frontends,
             caller: Vec::new(),
             wanted: None,
@@ -109,14 +109,14 @@ impl<F: Frontends> Sessions<F> {
             ("connections with limits", cx.clients.addresses.len()),
             ("credentials of pending logins", cx.clients.credentials.len()),
             ("calls of deciding procedures", self.questions.len()),
-            ("sessions with an authoriser", self.gates.len()),
+            ("sessions with an authoriser", self.holds.len()),
             ("sessions with open requests", cx.clients.pipelines.len()),
             ("clients of lasting sessions", cx.core.lines.clients()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
             ("procedures of realms", of_realms(|realm| realm.procedures.len())),
-            ("slots without a connection of their own", cx.clients.seated),
+            ("slots without a connection of their own", cx.clients.holders),
             ("detached sessions", cx.clients.detached),
             ("bytes queued", cx.clients.queued_bytes),
             ("bytes kept for detached sessions", cx.clients.kept_bytes),

@@ -35,7 +35,7 @@ impl<F: Frontends> Sessions<F> {
         let authorizer = realm.rights.authorizer().cloned();
         realm.rights.set(policy.policy.clone());
         if realm.rights.authorizer() != authorizer.as_ref() {
-            self.gates.outdate_realm(index as u32);
+            self.holds.outdate_realm(index as u32);
         }
         // Each session gets its new rights before its next message.
         realm.rules.renew();

@@ -29,7 +29,7 @@ pub(crate) struct Questions {
 struct Open {
     slot: u32,
     question: Question,
-    /// The login that waits; `None` for a question to the authoriser.
+    /// The login that waits; `None` for a question to the authorizer.
     login: Option<Box<Challenge>>,
     until: Instant,
     /// `until`, or when to call again.
@@ -66,10 +66,10 @@ pub(crate) fn ask(
     login: Option<Box<Challenge>>,
 ) {
     let until = sessions.router.cx.core.now + Duration::from_millis(question.decider.timeout_ms.into());
-    call_decider(sessions, Open { slot, question, login, until, due: until });
+    call_procedure(sessions, Open { slot, question, login, until, due: until });
 }
 
-fn call_decider(sessions: &mut Sessions<impl Frontends>, open: Open) {
+fn call_procedure(sessions: &mut Sessions<impl Frontends>, open: Open) {
     let Question { decider, args } = &open.question;
     let cx = &mut sessions.router.cx;
     let (token, realm) = (cx.core.token(), cx.routes.realm_of(RealmId::of(&decider.realm)));
@@ -77,7 +77,7 @@ fn call_decider(sessions: &mut Sessions<impl Frontends>, open: Open) {
     sessions.questions.insert(token, Open { due: open.until, ..open });
 }
 
-/// Cancels a slot's question to the authoriser, if it has one.
+/// Cancels a slot's question to the authorizer, if it has one.
 pub(super) fn withdraw_question(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     withdraw(sessions, (slot, false));
 }
@@ -129,7 +129,7 @@ pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
             }
             Some(Err(uri)) if open.login.is_none() => give_up_question(sessions, open, &uri, Decision::Error),
             Some(Err(_)) => decide(sessions, open, Decision::Error),
-            None if now < open.until => call_decider(sessions, open),
+            None if now < open.until => call_procedure(sessions, open),
             None => {
                 sessions.router.dealer.cancel_own(&mut sessions.router.cx, token);
                 give_up_question(sessions, open, wamp::TIMEOUT, Decision::Unavailable);

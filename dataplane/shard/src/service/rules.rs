@@ -54,7 +54,7 @@ impl<F: Frontends> Sessions<F> {
     pub(super) fn restrict_if_screened(&mut self, slot: u32) {
         let is_asked = self.router.cx.clients.session(slot).approvals().is_some();
         let is_traced = self.meta.traces.screens(self.router.cx.clients.session(slot).id);
-        let waits = self.gates.is_busy(slot) || self.router.cx.clients.pipelines.has(slot);
+        let waits = self.holds.is_busy(slot) || self.router.cx.clients.pipelines.has(slot);
         if is_asked || is_traced || waits || self.rates(slot) != [0; 3] {
             self.router.cx.clients.session(slot).unrestricted_at = 0;
         }

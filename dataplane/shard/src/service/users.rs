@@ -157,7 +157,7 @@ fn set_identity(sessions: &mut Sessions<impl Frontends>, slot: u32, identity: Rc
     let session = sessions.router.cx.clients.session(slot);
     let [old, new] = [&session.identity, &identity].map(|it| it.user.as_ref().map(|user| &user.groups));
     if old != new {
-        sessions.gates.outdate(slot);
+        sessions.holds.outdate(slot);
     }
     session.identity = identity.clone();
     // The rules of its role are made again before the next message.

@@ -49,7 +49,7 @@ impl Joining {
 /// The session that a client wants to resume, and its token.
 pub(crate) type Former = Option<(u64, ResumeToken)>;
 
-/// What a connection keeps while its client logs in.
+/// The state of a connection while its client logs in.
 #[derive(Debug)]
 pub(crate) struct LoggingIn {
     pub joining: Joining,

@@ -103,7 +103,7 @@ impl Session {
         session
     }
 
-    /// What the session can and may do as a caller and a callee.
+    /// The features and bounds of the session as a caller and a callee.
     pub fn abilities(&self) -> Abilities {
         let (features, strict, rules) = (self.features, self.strict, &self.rules);
         let is_interruptible = features.has(Features::CALLEE_CANCELING);
@@ -142,7 +142,7 @@ impl Session {
         self.rights = rights;
     }
 
-    /// `None` if no authoriser is asked about this session.
+    /// `None` if no authorizer is asked about this session.
     pub fn approvals(&self) -> Option<&RefCell<Approvals>> {
         self.rights.as_ref()?.approvals.as_ref()
     }

@@ -10,7 +10,7 @@ use rustls::{ProtocolVersion, ServerConfig};
 use std::io::{BufRead, IoSlice, Write};
 use std::sync::Arc;
 
-/// What TLS tells of a client. Available after the handshake.
+/// The TLS details of a client. Available after the handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TlsIdentity {
     /// The client's certificate and those of its authorities (DER), the client's own first. Signed by an
@@ -58,7 +58,7 @@ impl ClientTls {
     /// rustls rejects the configuration.
     pub fn new(config: &Arc<ServerConfig>) -> Result<Self, rustls::Error> {
         let mut connection = ServerConnection::new(config.clone())?;
-        // What is written is taken at once, and the queue before it is bounded.
+        // Written bytes are taken at once, and the queue before it is bounded.
         connection.set_buffer_limit(None);
         Ok(Self {
             connection,
@@ -212,7 +212,7 @@ impl ClientTls {
         self.wants_send(false)
     }
 
-    /// What TLS tells of the client. `None` before the end of the handshake.
+    /// The TLS details of the client. `None` before the end of the handshake.
     pub fn identity(&self) -> Option<TlsIdentity> {
         if self.is_greeting {
             return None;

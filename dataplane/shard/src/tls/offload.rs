@@ -17,7 +17,7 @@ pub struct SendKey {
     pub iv: OkmBlock,
 }
 
-/// Who encrypts a connection's output.
+/// Whether the shard or the kernel encrypts a connection's output.
 #[derive(Debug)]
 pub(super) enum Offload {
     /// rustls does.

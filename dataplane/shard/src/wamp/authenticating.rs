@@ -22,7 +22,7 @@ use router::sessions::Claimed;
 const METHODS_MAX: usize = 32;
 /// Longest `authextra` that an authenticator is told.
 const AUTHEXTRA_BYTES_MAX: usize = 4 << 10;
-/// What HELLO says instead of a role that it wants.
+/// Values of `authrole` that ask for no particular role.
 const ALL_ROLES: [&str; 3] = ["", "all", "default"];
 
 /// Asks whether the client may log in.

@@ -2,8 +2,8 @@
 //! and nodes.
 //!
 //! ```text
-//! message ─▶ gate empty, and pipeline empty or of its kind? ─ yes ─▶ handled
-//!                     └─ no ─▶ waits at the gate ─ on an answer ─▲
+//! message ─▶ hold queue empty, and pipeline empty or of its kind? ─ yes ─▶ handled
+//!                     └─ no ─▶ waits at the hold queue ─ on an answer ─▲
 //! ```
 //! A session with open requests is off the quick path, so other sessions pay nothing for this.
 

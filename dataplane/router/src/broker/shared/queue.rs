@@ -9,7 +9,7 @@ use crate::broker::deposits::deposit_of;
 use crate::broker::shared::{NO_SLOT, Offer, Outcome, choice};
 use crate::context::{Clients, Context};
 use crate::core::Core;
-use crate::core::lines::Sequel;
+use crate::core::lines::Continuation;
 use crate::routes::groups::{Entry, GroupId, filter_of};
 use crate::values::Published;
 use base::ids::RealmId;
@@ -68,7 +68,7 @@ impl Broker {
         }
         let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.core, realm, published) };
         let line = cx.core.lines.common();
-        cx.core.lines.request(line, Request::Deposit(deposit), Sequel::Nothing);
+        cx.core.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
     }
 
     /// Counts a new member. Returns whether it is to wait until the inbox acknowledges `token`.
@@ -113,7 +113,7 @@ impl Broker {
             retain_as_published: false,
             identifier: 0,
         };
-        core.lines.request(line, Request::Subscribe(vec![filter]), Sequel::Route(token));
+        core.lines.request(line, Request::Subscribe(vec![filter]), Continuation::Route(token));
         core.lines.channel.is_linked()
     }
 

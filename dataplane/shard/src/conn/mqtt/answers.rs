@@ -7,7 +7,7 @@ use crate::conn::mqtt::outbox;
 use codec::mqtt::{Ack, Error, Kind, Reason};
 use model::inbox::Request;
 use router::core::Core;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ pub(crate) fn answer_owed(
         // The id is free again, and repetitions of the packet share its fate.
         Err(error) if kind == Kind::Pubrec => {
             if busy.unreleased.remove(&id) {
-                core.lines.request_for(slot, Request::Free(id), Sequel::Nothing);
+                core.lines.request_for(slot, Request::Free(id), Continuation::Nothing);
             }
             let same = busy.answers.owed.range_mut(place..).filter(|owed| owed.id == id);
             for owed in same.take_while(|owed| owed.kind == kind) {

@@ -9,7 +9,7 @@ pub struct Calls {
     open: BTreeMap<u64, Reply>,
     last_id: u64,
     bytes: usize,
-    /// How far the latest request has come, for when it has waited for the authoriser.
+    /// How far the latest request has come, for when it has waited for the authorizer.
     pub progress: Progress,
 }
 
@@ -17,7 +17,7 @@ pub struct Calls {
 pub enum Progress {
     #[default]
     NoCall,
-    /// The authoriser decides about the call.
+    /// The authorizer decides about the call.
     Asked,
     Called,
 }

@@ -24,7 +24,7 @@ pub struct Flow {
     /// [`Notice::Room`] is due once there is room.
     pub(super) wants_room: bool,
     /// The inbox stores its open packets.
-    pub(super) is_lasting: bool,
+    pub(super) is_persistent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ pub(crate) struct Filters {
     pub words: String,
     /// The broker answers the current filter in a later turn.
     pub awaits_broker: bool,
-    /// Subscriptions of a lasting session that get their retained messages once they are stored.
+    /// Subscriptions of a persistent session that get their retained messages once they are stored.
     pub replays: Vec<u64>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) enum Notice {
     Room,
     /// The message with this token was received, has expired or was too large.
     Ended { token: u64 },
-    /// A message of a lasting session has come further.
+    /// A message of a persistent session has come further.
     Stored { id: u16, step: Step },
     /// The broker has answered the current filter.
     Filter,
@@ -94,9 +94,9 @@ pub(crate) enum Step {
 }
 
 impl Flow {
-    /// Continues a lasting session with the packet ids that are open in each direction.
+    /// Continues a persistent session with the packet ids that are open in each direction.
     pub fn resume(&mut self, unreleased: Vec<u16>, sent: Vec<u16>) {
-        self.is_lasting = true;
+        self.is_persistent = true;
         if !unreleased.is_empty() || !sent.is_empty() {
             self.busy().unreleased.extend(unreleased);
             self.busy().window.inherited = sent.into();

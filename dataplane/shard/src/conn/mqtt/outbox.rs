@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use crate::conn::delivery::RECEIVER_NS;
 use crate::conn::mqtt::answers;
 use crate::conn::mqtt::flow::{Notice, Step};
-use crate::conn::mqtt::outlet::{Outlet, Parcel, Sending};
+use crate::conn::mqtt::outlet::{Outlet, PreparedRun, Sending};
 use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
 use model::metrics::Counter;
 use router::core::Core;
@@ -36,7 +36,7 @@ fn deliver_as<const RETAINED: bool>(
     run: &Run<'_>,
     receivers: &[Receiver],
 ) {
-    let parcel = Parcel::new(core, run, receivers.len() > 1);
+    let prepared = PreparedRun::new(core, run, receivers.len() > 1);
     let (mut identifiers, mut clients) = (std::mem::take(&mut conns.post.identifiers), 0);
     for matching in receivers.chunk_by(|one, other| one.slot == other.slot) {
         let (mut qos, mut retain) = (Qos::Zero, RETAINED);
@@ -49,15 +49,15 @@ fn deliver_as<const RETAINED: bool>(
             }
         }
         let Receiver { slot, wanted } = matching[0];
-        if run.delivery.is_deposited && wanted.is_lasting && qos != Qos::Zero && !RETAINED {
+        if run.delivery.is_deposited && wanted.is_persistent && qos != Qos::Zero && !RETAINED {
             continue;
         }
         let sending = Sending { qos, retain, identifiers: &identifiers, ..Sending::default() };
         with_outlet(conns, core, slot, |outlet| {
             if RETAINED {
-                outlet.send_retained(&parcel, &sending);
+                outlet.send_retained(&prepared, &sending);
             } else {
-                outlet.send(&parcel, &sending);
+                outlet.send(&prepared, &sending);
             }
             clients += 1;
         });
@@ -103,11 +103,11 @@ pub(crate) fn send_message(
             return outlet.discard(sending, Counter::DroppedExpired);
         }
         outlet.core.metrics.count(Counter::Events);
-        outlet.send(&Parcel::new(outlet.core, &message.as_run(), false), sending);
+        outlet.send(&PreparedRun::new(outlet.core, &message.as_run(), false), sending);
     });
 }
 
-/// Sends PUBREL for a message of a lasting session, which may be of an earlier connection.
+/// Sends PUBREL for a message of a persistent session, which may be of an earlier connection.
 pub(crate) fn resend_release(conns: &mut Conns, core: &mut Core, slot: u32, id: u16) {
     conns.mqtt(slot).flow.busy().window.open_stored(id, Kind::Pubcomp);
     answers::push_ack(conns, core, slot, Ack::new(Kind::Pubrel, id), "");
@@ -154,13 +154,13 @@ pub(crate) fn take_pubacks(conns: &mut Conns, slot: u32, bytes: &[u8]) -> usize 
 
 /// Handles PUBACK, PUBREC or PUBCOMP. Those for unknown ids may be of an earlier session.
 pub(crate) fn take_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack) -> Result<(), Error> {
-    let (Ack { kind, id, reason }, is_lasting) = (ack, conns.mqtt(slot).flow.is_lasting);
+    let (Ack { kind, id, reason }, is_persistent) = (ack, conns.mqtt(slot).flow.is_persistent);
     let window = &mut conns.mqtt(slot).flow.busy().window;
     let goes_on = kind == Kind::Pubrec && !reason.is_error();
     let mut release = Ack::new(Kind::Pubrel, id);
     match window.awaited(id) {
         // A queue sends its own PUBREL, once the first PUBREC is stored.
-        None | Some(Kind::Pubcomp) if goes_on && is_lasting => {
+        None | Some(Kind::Pubcomp) if goes_on && is_persistent => {
             return Ok(());
         }
         None => release.reason = Reason::PACKET_ID_NOT_FOUND,
@@ -169,7 +169,7 @@ pub(crate) fn take_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack) 
             if let Some(token) = window.tokens.remove(&id) {
                 notify(conns, slot, Notice::Ended { token });
             }
-            if is_lasting {
+            if is_persistent {
                 notify(
                     conns,
                     slot,

@@ -20,7 +20,7 @@ use model::config::SlowPolicy;
 use model::inbox::{Body, Delivery, Request};
 use model::metrics::Counter;
 use router::core::Core;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use router::mesh::Feeder;
 use router::values::delivery::{Run, Source};
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ pub(crate) struct Sending<'a> {
     pub qos: Qos,
     pub retain: bool,
     pub identifiers: &'a [u32],
-    /// The packet id that a lasting session has given it, or 0.
+    /// The packet id that a persistent session has given it, or 0.
     pub id: u16,
     pub dup: bool,
     /// Unless 0, [`Notice::Ended`] reports the end of the message.
@@ -57,7 +57,7 @@ pub(crate) struct Post {
 }
 
 /// A run and the facts about it that hold for all receivers.
-pub(super) struct Parcel<'a> {
+pub(super) struct PreparedRun<'a> {
     pub run: &'a Run<'a>,
     /// No packet without identifiers is longer.
     longest: usize,
@@ -67,7 +67,7 @@ pub(super) struct Parcel<'a> {
     is_shared: bool,
 }
 
-impl<'a> Parcel<'a> {
+impl<'a> PreparedRun<'a> {
     #[inline]
     pub fn new(core: &Core, run: &'a Run<'a>, is_shared: bool) -> Self {
         let payload_bytes = run.payloads.iter().fold(0, |most, payload| payload.len().max(most));
@@ -98,14 +98,14 @@ impl Outlet<'_> {
     }
 
     #[inline(always)]
-    pub fn send(&mut self, parcel: &Parcel<'_>, sending: &Sending<'_>) {
-        let mut payloads = parcel.run.payloads;
+    pub fn send(&mut self, prepared: &PreparedRun<'_>, sending: &Sending<'_>) {
+        let mut payloads = prepared.run.payloads;
         while !payloads.is_empty() {
             let room = if self.client.flow.backlog_bytes() == 0 { self.room(sending.qos) } else { 0 };
             if room == 0 {
-                return self.keep(parcel.run, payloads, sending);
+                return self.keep(prepared.run, payloads, sending);
             }
-            payloads = &payloads[self.write(parcel, &payloads[..room.min(payloads.len())], sending)..];
+            payloads = &payloads[self.write(prepared, &payloads[..room.min(payloads.len())], sending)..];
         }
     }
 
@@ -123,14 +123,14 @@ impl Outlet<'_> {
 
     /// Queues the first of these payloads, at least one. Returns how many.
     #[inline(always)]
-    fn write(&mut self, parcel: &Parcel<'_>, payloads: &[&[u8]], sending: &Sending<'_>) -> usize {
-        let (run, version) = (parcel.run, self.client.version);
+    fn write(&mut self, prepared: &PreparedRun<'_>, payloads: &[&[u8]], sending: &Sending<'_>) -> usize {
+        let (run, version) = (prepared.run, self.client.version);
         let Sending { qos, retain, identifiers, id, dup, token } = *sending;
         let (topic, properties) = (run.topic.as_bytes(), run.delivery.properties);
         let head = Publish { topic, qos, retain, dup, id, properties, payload: &[] };
-        let hop = Hop { message_expiry: parcel.expiry_s, topic_alias: None, subscription_ids: identifiers };
+        let hop = Hop { message_expiry: prepared.expiry_s, topic_alias: None, subscription_ids: identifiers };
         let mut packets = Packets { version, head, hop, payloads };
-        if parcel.longest + identifiers.len() * IDENTIFIER_BYTES_MAX > self.packet_max {
+        if prepared.longest + identifiers.len() * IDENTIFIER_BYTES_MAX > self.packet_max {
             packets.payloads = &payloads[..1];
             if (Publish { payload: payloads[0], ..head }).size_with(version, &packets.hop) > self.packet_max {
                 self.discard(sending, Counter::DroppedTooLarge);
@@ -139,10 +139,10 @@ impl Outlet<'_> {
         } else if self.client.alias_max > 0 {
             self.use_alias(run.topic, &mut packets);
         }
-        if qos != Qos::Zero && id == 0 && self.client.flow.is_lasting {
+        if qos != Qos::Zero && id == 0 && self.client.flow.is_persistent {
             packets.payloads = &payloads[..1];
             packets.head.id =
-                self.store(Publish { payload: payloads[0], ..head }, parcel.expiry_s, identifiers);
+                self.store(Publish { payload: payloads[0], ..head }, prepared.expiry_s, identifiers);
         }
         let (count, id) = (packets.payloads.len(), packets.head.id);
         if qos == Qos::Zero {
@@ -160,7 +160,7 @@ impl Outlet<'_> {
         }
         let is_common =
             count == run.payloads.len() && identifiers.is_empty() && packets.hop.topic_alias.is_none();
-        if parcel.is_shared && is_common {
+        if prepared.is_shared && is_common {
             self.post.encodings.queue(&mut self.core.pool, &packets, self.out);
         } else {
             self.out.append(&mut self.core.pool, |out| packets.write(out, |_| ()));
@@ -170,9 +170,9 @@ impl Outlet<'_> {
         count
     }
 
-    /// Chooses the id of a message that a lasting session gets beside its queue, such as a retained one, and
-    /// has the inbox keep the packet for a later connection. The id is random, because the client may still
-    /// hold one that was not kept.
+    /// Chooses the id of a message that a persistent session gets beside its queue, such as a retained one,
+    /// and has the inbox keep the packet for a later connection. The id is random, because the client may
+    /// still hold one that was not kept.
     #[cold]
     fn store(&mut self, publish: Publish<'_>, message_expiry: Option<u32>, identifiers: &[u32]) -> u16 {
         let packet = self.client.flow.busy().window.spare_id(self.core.rng.u16(..));
@@ -182,7 +182,7 @@ impl Outlet<'_> {
             let (qos, retain) = (publish.qos as u8, publish.retain);
             let (identifiers, body) = (identifiers.to_vec(), Body(bytes.into()));
             let sent = Delivery { sequence: 0, packet, qos, is_duplicate: false, retain, identifiers, body };
-            self.core.lines.request_for(self.id.slot, Request::Sent(sent), Sequel::Nothing);
+            self.core.lines.request_for(self.id.slot, Request::Sent(sent), Continuation::Nothing);
         }
         packet
     }
@@ -280,7 +280,7 @@ impl Outlet<'_> {
                 self.discard(&sending, Counter::DroppedExpired);
             } else if self.room(sending.qos) > 0 {
                 let run = message.as_run();
-                self.write(&Parcel::new(self.core, &run, false), run.payloads, &sending);
+                self.write(&PreparedRun::new(self.core, &run, false), run.payloads, &sending);
                 backlog.moved = self.core.tick;
             } else {
                 break;

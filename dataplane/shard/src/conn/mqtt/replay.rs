@@ -6,7 +6,7 @@
 
 use crate::conn::mqtt::backlog::Backlog;
 use crate::conn::mqtt::flow::Busy;
-use crate::conn::mqtt::outlet::{Outlet, Parcel, Sending};
+use crate::conn::mqtt::outlet::{Outlet, PreparedRun, Sending};
 
 #[derive(Debug, Default)]
 pub(super) struct Replay {
@@ -49,15 +49,15 @@ impl Outlet<'_> {
     }
 
     #[inline(never)]
-    pub(super) fn send_retained(&mut self, parcel: &Parcel<'_>, sending: &Sending<'_>) {
+    pub(super) fn send_retained(&mut self, prepared: &PreparedRun<'_>, sending: &Sending<'_>) {
         let waiting = self.client.flow.busy.as_ref().and_then(|busy| busy.open_replay_bytes());
         if waiting.is_none_or(|bytes| bytes > self.replay_bytes_max()) {
             self.close_replay();
-            return self.send(parcel, sending);
+            return self.send(prepared, sending);
         }
         let mut replay = self.client.flow.busy().replay.take().unwrap_or_default();
-        for payload in parcel.run.payloads {
-            replay.queue.push(&mut self.core.pool, parcel.run, payload, sending);
+        for payload in prepared.run.payloads {
+            replay.queue.push(&mut self.core.pool, prepared.run, payload, sending);
         }
         self.client.flow.busy().put_replay(replay);
         self.refill();

@@ -1,8 +1,8 @@
 //! The messages that a client has been sent and has not acknowledged.
 //!
 //! Ids from [`LIVE_IDS`] up are given in turn, so a message needs one byte here. Lower ids belong to the
-//! queue of a lasting session, which keeps them across connections. It keeps its higher ones too, so all its
-//! messages are among the stored.
+//! queue of a persistent session, which keeps them across connections. It keeps its higher ones too, so all
+//! its messages are among the stored.
 
 use codec::mqtt::{Kind, Qos};
 use std::collections::{BTreeMap, VecDeque};
@@ -56,7 +56,7 @@ impl Window {
         id
     }
 
-    /// The first free id from `start` on, for a lasting session's message that comes from no queue.
+    /// The first free id from `start` on, for a persistent session's message that comes from no queue.
     pub fn spare_id(&self, start: u16) -> u16 {
         let is_free = |id: &u16| !self.stored.contains_key(id) && self.inherited.binary_search(id).is_err();
         (0..LIVE_IDS.into()).map(|step| id_after(start, step)).find(is_free).unwrap_or(LIVE_IDS)

@@ -58,7 +58,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
     sessions
         .frontends
         .mqtt()
-        .lasting
+        .persistent
         .restoring
         .insert(slot, Restoring { is_present, filters, early: Vec::new() });
     subscribe::restore_filters(sessions, slot, wanted);
@@ -67,7 +67,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
 /// Leaves the session of an ending connection to the inbox, with its will if that has a delay. Other
 /// wills are published here, so they precede whatever the client's next connection publishes.
 pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    sessions.frontends.mqtt().lasting.restoring.remove(&slot);
+    sessions.frontends.mqtt().persistent.restoring.remove(&slot);
     let Some(line) = sessions.router.cx.core.lines.of_slot(slot) else { return };
     let mqtt = sessions.router.cx.clients.mqtt(slot);
     let expiry_s = mqtt.session_expiry_s;

@@ -8,7 +8,7 @@ use codec::mqtt::{self, Error, Qos, Reason};
 use codec::topics::Space;
 use model::inbox::{Filter, Request};
 use model::metrics::Counter;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use router::values::delivery::Wanted;
 
 /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
@@ -21,7 +21,7 @@ pub(crate) fn check_room_to_store(
     let filters_max = sessions.router.cx.clients.config.mqtt.session_filters_max as usize;
     if broker.subscriptions_held(slot) < filters_max
         || broker.is_subscribed(slot, subscription)
-        || sessions.frontends.mqtt().lasting.restoring.contains_key(&slot)
+        || sessions.frontends.mqtt().persistent.restoring.contains_key(&slot)
     {
         return Ok(());
     }
@@ -30,15 +30,15 @@ pub(crate) fn check_room_to_store(
     Err(Error::new(Reason::QUOTA_EXCEEDED, words))
 }
 
-/// Goes on when all filters of a lasting session's packet, or all restored ones, have their outcomes.
+/// Goes on when all filters of a persistent session's packet, or all restored ones, have their outcomes.
 pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let cx = &mut sessions.router.cx;
     let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
     let Some(filters) = cx.clients.mqtt(slot).flow.filters.as_deref() else { return };
     let outcomes = filters.asked.iter().zip(&filters.reasons);
     let granted = outcomes.map(|(asked, reason)| stored(space, asked).filter(|_| !reason.is_error()));
-    if let Some(restoring) = sessions.frontends.mqtt().lasting.restoring.remove(&slot) {
-        // A limit or a failed authoriser may pass, so it must not cost the session its messages.
+    if let Some(restoring) = sessions.frontends.mqtt().persistent.restoring.remove(&slot) {
+        // A limit or a failed authorizer may pass, so it must not cost the session its messages.
         if filters.reasons.iter().any(|it| matches!(*it, Reason::QUOTA_EXCEEDED | Reason::UNSPECIFIED_ERROR))
         {
             let words = format!("a subscription of the session cannot be restored: {}", filters.words);
@@ -51,7 +51,7 @@ pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
         true => Request::Unsubscribe(granted.flatten().map(|filter| filter.text).collect()),
         false => Request::Subscribe(granted.flatten().collect()),
     };
-    cx.core.lines.request_for(slot, request, Sequel::Filters);
+    cx.core.lines.request_for(slot, request, Continuation::Filters);
     input::hold(&mut sessions.router.cx, slot);
 }
 
@@ -87,10 +87,10 @@ fn filters_restored(
     }
     let lines = &mut sessions.router.cx.core.lines;
     if !refused.is_empty() {
-        lines.request_for(slot, Request::Unsubscribe(refused), Sequel::Nothing);
+        lines.request_for(slot, Request::Unsubscribe(refused), Continuation::Nothing);
     }
     if !changed.is_empty() {
-        lines.request_for(slot, Request::Subscribe(changed), Sequel::Nothing);
+        lines.request_for(slot, Request::Subscribe(changed), Continuation::Nothing);
     }
     connect::accept(sessions, slot, restoring.is_present);
     subscribe::answer_filters(&mut sessions.router.cx, slot);
@@ -103,7 +103,7 @@ pub(super) fn wanted_of(filter: &Filter) -> Wanted {
         qos: Qos::new(qos).unwrap_or_default(),
         no_local,
         retain_as_published,
-        is_lasting: true,
+        is_persistent: true,
         identifier,
     }
 }

@@ -20,11 +20,11 @@ use crate::service::Sessions;
 use codec::mqtt::Reason;
 use model::inbox::{Down, Filter, Reason as Cause, Up};
 use router::core::inbox::Change;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(super) struct Lasting {
+pub(super) struct Persistent {
     /// By slot.
     restoring: BTreeMap<u32, Restoring>,
     /// Kept for its memory.
@@ -103,38 +103,40 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
 
 /// Takes the steps that waited for the requests up to `number`.
 fn line_answered(sessions: &mut Sessions<impl WithMqtt>, line: u64, number: u64, refusal: Option<&str>) {
-    while let Some(sequel) = sessions.router.cx.core.lines.next_answered(line, number) {
-        take_sequel(sessions, sessions.router.cx.core.lines.slot(line), sequel, refusal);
+    while let Some(continuation) = sessions.router.cx.core.lines.next_answered(line, number) {
+        take_continuation(sessions, sessions.router.cx.core.lines.slot(line), continuation, refusal);
     }
 }
 
-fn take_sequel(
+fn take_continuation(
     sessions: &mut Sessions<impl WithMqtt>,
     slot: Option<u32>,
-    sequel: Sequel,
+    continuation: Continuation,
     refusal: Option<&str>,
 ) {
     let cx = &mut sessions.router.cx;
-    match (sequel, slot) {
-        (Sequel::Publication(id), _) => sessions.router.broker.report_deposited(cx, id, refusal),
-        (Sequel::Wills { ticket, count }, _) => {
+    match (continuation, slot) {
+        (Continuation::Publication(id), _) => sessions.router.broker.report_deposited(cx, id, refusal),
+        (Continuation::Wills { ticket, count }, _) => {
             stored_wills::report_wills(&mut sessions.router.cx, ticket, count)
         }
-        (Sequel::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.core.me),
-        (Sequel::Successor(name), _) => takeover::will_stored(sessions, Name(name)),
-        (Sequel::Nothing, _) | (_, None) => {}
-        (Sequel::Owed(request), Some(slot)) => {
+        (Continuation::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.core.me),
+        (Continuation::Successor(name), _) => takeover::will_stored(sessions, Name(name)),
+        (Continuation::Nothing, _) | (_, None) => {}
+        (Continuation::Owed(request), Some(slot)) => {
             answers::answer_owed(&mut cx.clients, &mut cx.core, slot, request, Ok(()))
         }
-        (Sequel::Release(id), Some(slot)) => outbox::resend_release(&mut cx.clients, &mut cx.core, slot, id),
-        (Sequel::Filters, Some(slot)) => filters::filters_stored(sessions, slot, refusal.is_none()),
+        (Continuation::Release(id), Some(slot)) => {
+            outbox::resend_release(&mut cx.clients, &mut cx.core, slot, id)
+        }
+        (Continuation::Filters, Some(slot)) => filters::filters_stored(sessions, slot, refusal.is_none()),
     }
 }
 
 /// Ends the client of a line. It gets no answers to its open packets, so it repeats them when it is back.
 fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) {
     let lines = &mut sessions.router.cx.core.lines;
-    let (slot, sequels) = (lines.slot(line), lines.remove(line));
+    let (slot, continuations) = (lines.slot(line), lines.remove(line));
     if let Some(slot) = slot {
         let mqtt = sessions.router.cx.clients.mqtt(slot);
         let reason = match cause {
@@ -149,10 +151,12 @@ fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) 
         mqtt.will = None;
         ending::close(sessions, slot, reason, &cause.to_string());
     }
-    for sequel in sequels {
-        match sequel {
-            Sequel::Wills { ticket, .. } => stored_wills::report_wills(&mut sessions.router.cx, ticket, 0),
-            _ => take_sequel(sessions, None, sequel, Some(&cause.to_string())),
+    for continuation in continuations {
+        match continuation {
+            Continuation::Wills { ticket, .. } => {
+                stored_wills::report_wills(&mut sessions.router.cx, ticket, 0)
+            }
+            _ => take_continuation(sessions, None, continuation, Some(&cause.to_string())),
         }
     }
 }

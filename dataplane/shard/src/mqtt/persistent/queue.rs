@@ -12,7 +12,7 @@ use model::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
 use model::security::{Coverage, Permission};
 use router::broker::deposits::INBOX;
 use router::context::Context;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 use router::values::Published;
 use router::values::delivery::{self, Message};
 use router::values::extra::Extra;
@@ -21,7 +21,7 @@ use router::values::extra::Extra;
 pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, sequence: u64, down: Down) {
     let cx = &mut sessions.router.cx;
     let Some(slot) = cx.core.lines.delivered(line, sequence) else { return };
-    if let Some(restoring) = sessions.frontends.mqtt().lasting.restoring.get_mut(&slot) {
+    if let Some(restoring) = sessions.frontends.mqtt().persistent.restoring.get_mut(&slot) {
         return restoring.early.push(down);
     }
     match down {
@@ -35,7 +35,7 @@ pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, seq
             None => sessions.router.cx.core.lines.request(
                 line,
                 Request::Skipped(delivery.packet),
-                Sequel::Nothing,
+                Continuation::Nothing,
             ),
         },
         _ => {}
@@ -45,7 +45,7 @@ pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, seq
 /// `None`: the client may not get the message, or it has no form in MQTT.
 fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: u32, queued: &Delivery) -> Option<()> {
     let (cx, name, mut converted) =
-        (&mut sessions.router.cx, &mut sessions.frontends.mqtt().lasting.topic, Vec::new());
+        (&mut sessions.router.cx, &mut sessions.frontends.mqtt().persistent.topic, Vec::new());
     let session = cx.clients.session(slot);
     let (realm, who) = (session.realm, &session.identity);
     let space = cx.routes.realms[realm as usize].rules.space();
@@ -73,18 +73,18 @@ pub(crate) fn store_release(cx: &mut Context<Conns>, slot: u32, line: u64, id: u
     cx.core.lines.request(
         line,
         Request::Free(id),
-        Sequel::Owed(answers::owe(&mut cx.clients, slot, Kind::Pubcomp, id)),
+        Continuation::Owed(answers::owe(&mut cx.clients, slot, Kind::Pubcomp, id)),
     );
     publish::bound_answers(cx, slot);
 }
 
 pub(crate) fn store_step(sessions: &mut Sessions<impl WithMqtt>, slot: u32, id: u16, step: Step) {
-    let (request, sequel) = match step {
-        Step::Received => (Request::Received(id), Sequel::Release(id)),
-        Step::Done => (Request::Acknowledged(id), Sequel::Nothing),
+    let (request, continuation) = match step {
+        Step::Received => (Request::Received(id), Continuation::Release(id)),
+        Step::Done => (Request::Acknowledged(id), Continuation::Nothing),
     };
     let core = &mut sessions.router.cx.core;
-    core.lines.request_for(slot, request, sequel);
+    core.lines.request_for(slot, request, continuation);
     // The inbox sets the pace of its own messages, but not of the others.
     if id > PACKET_ID_MAX && core.lines.is_full() {
         ending::close(

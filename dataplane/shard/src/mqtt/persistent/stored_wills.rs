@@ -10,7 +10,7 @@ use codec::mqtt::{Frame, PACKET_BYTES_MAX, Packet, Publish, Version};
 use model::inbox::{self, Body, Handed, Up};
 use router::Router;
 use router::context::Context;
-use router::core::lines::Sequel;
+use router::core::lines::Continuation;
 
 /// Publishes wills that are due. The inbox offers them again if this shard cannot, or dies first.
 pub(super) fn publish_wills(router: &mut Router<Conns>, ticket: u64, realm: RealmId, wills: &[(u8, Body)]) {
@@ -23,7 +23,7 @@ pub(super) fn publish_wills(router: &mut Router<Conns>, ticket: u64, realm: Real
         .iter()
         .filter_map(|(_, body)| read(body))
         .for_each(|will| wills::publish_unowned(router, realm, &will));
-    if !router.cx.core.lines.follow_common(Sequel::Wills { ticket, count: wills.len() }) {
+    if !router.cx.core.lines.follow_common(Continuation::Wills { ticket, count: wills.len() }) {
         report_wills(&mut router.cx, ticket, wills.len());
     }
 }

@@ -196,7 +196,7 @@ fn a_method_that_is_offered_again_and_again_is_looked_for_once() {
     assert_eq!(hello.methods, [Method::Ticket, Method::WampCra]);
 }
 
-/// What is asked when a client says HELLO with these details in a realm with users.
+/// The login request made when a client says HELLO with these details in a realm with users.
 fn asked_login(details: &str) -> Option<Step> {
     let mut world = World::new();
     world.shard.feed(world.now, policy(true));

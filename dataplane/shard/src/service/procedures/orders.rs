@@ -30,7 +30,7 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
-    /// When to call [`Sessions::end_late_orders`] next. All wait equally long.
+    /// When to call [`end_late_orders`] next. All wait equally long.
     pub fn deadline(&self) -> Option<Instant> {
         self.open.first_key_value().map(|(_, (_, until))| *until)
     }

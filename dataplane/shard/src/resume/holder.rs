@@ -1,4 +1,4 @@
-//! Seats: slots of sessions that are detached or carried by another connection.
+//! Holders: slots of sessions that are detached or carried by another connection.
 
 use crate::conn::Phase;
 use crate::conn::away::{Carrier, TAKEN_OVER_CODE};
@@ -18,7 +18,7 @@ use router::core::timers::{TICK, Tick, ticks};
 use router::mesh::{Feeder, ToPort, ToSeat};
 use std::time::Duration;
 
-/// Timer interval of carried sessions. Nothing is due here: the shard of the port watches the connection.
+/// Timer interval of carried sessions. Nothing is due here: the shard of the tunnel watches the connection.
 const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Resumption {
@@ -93,8 +93,8 @@ impl Resumption {
         !is_off && !is_full && !cx.core.draining
     }
 
-    /// Handles a message from a port that carries or requests a session of this shard.
-    pub(crate) fn handle_for_seat(
+    /// Handles a message from a tunnel that carries or requests a session of this shard.
+    pub(crate) fn handle_for_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
@@ -102,16 +102,16 @@ impl Resumption {
         bytes: &[u8],
     ) {
         if op == ToSeat::Ask {
-            let slot = Ask::unpack(bytes).and_then(|ask| Some((self.seat_of(sessions, &ask)?, ask)));
+            let slot = Ask::unpack(bytes).and_then(|ask| Some((self.resumable_slot(sessions, &ask)?, ask)));
             return match slot {
-                Some((slot, ask)) => self.take_seat(sessions, slot, carrier, &ask),
-                None => self.send_to_port(sessions, carrier, ToPort::Refused, &[]),
+                Some((slot, ask)) => self.take_holder(sessions, slot, carrier, &ask),
+                None => self.send_to_tunnel(sessions, carrier, ToPort::Refused, &[]),
             };
         }
-        let Some(slot) = self.seats.get(&carrier).copied() else { return };
+        let Some(slot) = self.holders.get(&carrier).copied() else { return };
         match op {
             ToSeat::Ask => {}
-            ToSeat::Message => self.seat_message(sessions, slot, carrier, bytes),
+            ToSeat::Message => self.holder_message(sessions, slot, carrier, bytes),
             ToSeat::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
                 refused::refuse_too_large(
@@ -128,7 +128,7 @@ impl Resumption {
                 sessions.router.cx.clients.mark_dirty(slot);
             }
             ToSeat::Gone => {
-                self.seats.remove(&carrier);
+                self.holders.remove(&carrier);
                 if !self.detach(sessions, slot, Outbound::default()) {
                     if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
                         away.carrier = None;
@@ -149,7 +149,7 @@ impl Resumption {
     }
 
     /// The slot of the requested session if the client may resume it.
-    fn seat_of(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<u32> {
+    fn resumable_slot(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<u32> {
         let cx = &mut sessions.router.cx;
         let slot = *cx.clients.ids.get(&ask.session)?;
         let conn = cx.clients.slots.get(slot as usize)?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
@@ -165,7 +165,7 @@ impl Resumption {
     }
 
     /// Gives the session to the connection of `carrier`, and takes it from any other.
-    fn take_seat(
+    fn take_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         slot: u32,
@@ -198,10 +198,10 @@ impl Resumption {
         session.may_skip_ids = true;
         sessions.set_abilities(slot);
         sessions.router.cx.clients.at(slot).keeps_events = false;
-        self.seats.insert(carrier, slot);
+        self.holders.insert(carrier, slot);
         if let Some(before) = before {
-            self.seats.remove(&before);
-            self.send_to_port(sessions, before, ToPort::End, &TAKEN_OVER_CODE.to_le_bytes());
+            self.holders.remove(&before);
+            self.send_to_tunnel(sessions, before, ToPort::End, &TAKEN_OVER_CODE.to_le_bytes());
         }
         let cx = &mut sessions.router.cx;
         cx.core.metrics.count(Counter::SessionsResumed);
@@ -215,11 +215,11 @@ impl Resumption {
         cx.clients.mark_dirty(slot);
         cx.clients.set_deadline(&cx.core, slot, CARRIED_INTERVAL);
         // The queued events follow.
-        self.send_to_port(sessions, carrier, ToPort::Accepted, &[]);
+        self.send_to_tunnel(sessions, carrier, ToPort::Accepted, &[]);
         coordination::interrupt_streams(&mut sessions.router, slot);
     }
 
-    fn seat_message(
+    fn holder_message(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         slot: u32,
@@ -228,47 +228,47 @@ impl Resumption {
     ) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.at(slot);
-        let seat = conn.id;
+        let holder = conn.id;
         if let Some(away) = &mut conn.away {
             away.token_before = None;
         }
         if cx.core.feeder == Feeder::Nobody {
-            cx.core.feeder = cx.core.feeder_of(seat);
+            cx.core.feeder = cx.core.feeder_of(holder);
         }
         messages::handle_message(sessions, slot, bytes);
         let cx = &mut sessions.router.cx;
-        let is_short = cx.is_short_of_memory() || sessions.pushback.is_held(cx, seat);
-        let Some(away) = cx.clients.get(seat).and_then(|conn| conn.away.as_mut()) else { return };
+        let is_short = cx.is_short_of_memory() || sessions.pushback.is_held(cx, holder);
+        let Some(away) = cx.clients.get(holder).and_then(|conn| conn.away.as_mut()) else { return };
         if away.carrier != Some(carrier) {
             return;
         }
         if !is_short {
             let handled = (bytes.len() as u32).to_le_bytes();
-            return self.send_to_port(sessions, carrier, ToPort::Handled, &handled);
+            return self.send_to_tunnel(sessions, carrier, ToPort::Handled, &handled);
         }
         if away.unacked == 0 {
-            self.unacked_seats.push(seat);
+            self.unacked_holders.push(holder);
         }
         away.unacked += bytes.len();
     }
 
     /// Sends the acknowledgements that were delayed because memory was short.
     pub(crate) fn send_delayed_acks(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        for id in std::mem::take(&mut self.unacked_seats) {
+        for id in std::mem::take(&mut self.unacked_holders) {
             if sessions.pushback.is_held(&mut sessions.router.cx, id) {
-                self.unacked_seats.push(id);
+                self.unacked_holders.push(id);
                 continue;
             }
             let conn = sessions.router.cx.clients.get(id);
             let Some(away) = conn.and_then(|conn| conn.away.as_mut()) else { continue };
             let handled = (std::mem::take(&mut away.unacked) as u32).to_le_bytes();
             if let Some(carrier) = away.carrier {
-                self.send_to_port(sessions, carrier, ToPort::Handled, &handled);
+                self.send_to_tunnel(sessions, carrier, ToPort::Handled, &handled);
             }
         }
     }
 
-    /// Sends queued frames of a carried session to its port, up to the window.
+    /// Sends queued frames of a carried session to its tunnel, up to the window.
     #[cold]
     pub(crate) fn carry_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
@@ -288,19 +288,19 @@ impl Resumption {
         let frames = conn.out.take_front(&mut cx.core.pool, framing, FRAMES_WINDOW);
         cx.clients.queued_bytes -= frames.len();
         sessions.pushback.relieve(cx, slot);
-        self.send_to_port(sessions, carrier, ToPort::Frames, &frames);
+        self.send_to_tunnel(sessions, carrier, ToPort::Frames, &frames);
     }
 
-    /// Tells the port that carries a session that the session's slot is about to be freed.
-    pub(crate) fn leave_seat(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    /// Tells the tunnel that carries a session that the session's slot is about to be freed.
+    pub(crate) fn leave_holder(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
         let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { return };
         let Some(away) = &mut conn.away else { return };
         let (carrier, code) = (away.carrier.take(), away.close_code);
         cx.clients.queued_bytes -= away.last.clear(&mut cx.core.pool);
         if let Some(carrier) = carrier {
-            self.seats.remove(&carrier);
-            self.send_to_port(sessions, carrier, ToPort::End, &code.to_le_bytes());
+            self.holders.remove(&carrier);
+            self.send_to_tunnel(sessions, carrier, ToPort::End, &code.to_le_bytes());
         }
     }
 
@@ -322,7 +322,7 @@ impl Resumption {
     }
 
     /// Handles the timer of a session that is detached or carried.
-    pub(crate) fn check_seat(&mut self, sessions: &mut Sessions<impl Frontends>, id: ConnId) {
+    pub(crate) fn check_holder(&mut self, sessions: &mut Sessions<impl Frontends>, id: ConnId) {
         let cx = &mut sessions.router.cx;
         cx.clients.park(&mut cx.core, id.slot);
         let tick = cx.core.tick;

@@ -1,9 +1,9 @@
-//! Ports: connections that request a session and then carry it.
+//! Tunnels: connections that request a session and then carry it.
 
 use crate::conn::Phase;
 use crate::conn::away::Carrier;
 use crate::resume::ask::Ask;
-use crate::resume::{ASK_TIME, MESSAGES_WINDOW, PORTS_MAX, Resumption};
+use crate::resume::{ASK_TIME, MESSAGES_WINDOW, Resumption, TUNNELS_MAX};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::joining::Wanted;
@@ -15,23 +15,23 @@ use model::metrics::Counter;
 use model::resume::ResumeToken;
 use router::mesh::{Item, ToPort, ToSeat};
 
-/// Estimated cost of closing a port.
+/// Estimated cost of closing a tunnel.
 const GIVE_UP_NS: usize = 2_000;
 /// Close code 1012, "service restart": the client may reconnect immediately.
 const RESTART_CODE: u16 = 1_012;
 
-/// The connection of a port.
+/// The connection of a tunnel.
 #[derive(Clone, Copy, Debug)]
 enum Near {
     /// A connection of this shard that requests a session; it gets a new one if that is refused.
     Asking { slot: u32 },
     /// A connection of this shard that carries a session.
     Conn { slot: u32 },
-    /// A connection of another node, with its port number there.
+    /// A connection of another node, with its tunnel number there.
     Guest { slot: u32, circuit: u64, id: u64 },
 }
 
-/// The location of the seat.
+/// The location of the holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Far {
     Shard(ShardId),
@@ -39,16 +39,16 @@ pub(crate) enum Far {
     Lane(usize),
 }
 
-/// The state of a port.
+/// The state of a tunnel.
 #[derive(Debug)]
-pub(crate) struct Port {
+pub(crate) struct Tunnel {
     near: Near,
     far: Far,
     /// The new session that the client gets if its request is refused.
     joining: Option<Box<Joining>>,
-    /// Bytes of messages that the seat has not acknowledged.
+    /// Bytes of messages that the holder has not acknowledged.
     unhandled: usize,
-    /// The seat waits for an acknowledgement of its frames.
+    /// The holder waits for an acknowledgement of its frames.
     frames_unacked: bool,
 }
 
@@ -66,22 +66,22 @@ impl Resumption {
         let Wanted { slot, ref joining, session, token } = *wanted;
         let Some(far) = self.holder_of(sessions, session, &token) else { return false };
         let cx = &mut sessions.router.cx;
-        if self.ports.len() >= PORTS_MAX {
+        if self.tunnels.len() >= TUNNELS_MAX {
             cx.core.metrics.count(Counter::LimitReached);
             return false;
         }
         let number = cx.core.token();
         let conn = cx.clients.at(slot);
-        (conn.phase, conn.port) = (Phase::Resuming, number);
+        (conn.phase, conn.tunnel) = (Phase::Resuming, number);
         let (peer_message_max, serializer) = (conn.peer_message_max, conn.serializer);
         let (framing, origin) = (conn.framing, conn.origin);
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
-        self.ports.insert(number, Port { near, far, joining: new, unhandled: 0, frames_unacked: false });
+        self.tunnels.insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
         cx.clients.set_deadline(&cx.core, slot, ASK_TIME);
         let realm = cx.routes.realms[joining.realm as usize].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
         let ask = Ask { session, token, realm, peer_message_max, serializer, framing, origin, who };
-        self.send_to_seat(sessions, number, ToSeat::Ask, &ask.pack());
+        self.send_to_holder(sessions, number, ToSeat::Ask, &ask.pack());
         true
     }
 
@@ -102,19 +102,19 @@ impl Resumption {
         Some(Far::Lane(cx.relay.lane_of(node, session as u32)))
     }
 
-    /// Sends a message to the seat of a port.
-    fn send_to_seat(
+    /// Sends a message to the holder of a tunnel.
+    fn send_to_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         number: u64,
         op: ToSeat,
         bytes: &[u8],
     ) {
-        let Some(port) = self.ports.get(&number) else { return };
-        self.send_to_seat_at(sessions, port.far, number, op, bytes);
+        let Some(tunnel) = self.tunnels.get(&number) else { return };
+        self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
     }
 
-    fn send_to_seat_at(
+    fn send_to_holder_at(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         far: Far,
@@ -124,7 +124,7 @@ impl Resumption {
     ) {
         match far {
             Far::Shard(shard) if shard == sessions.router.cx.core.me => {
-                self.handle_for_seat(sessions, Carrier { shard, port: number }, op, bytes);
+                self.handle_for_holder(sessions, Carrier { shard, tunnel: number }, op, bytes);
             }
             Far::Shard(shard) => {
                 let batch = sessions.router.cx.core.mesh(shard);
@@ -140,8 +140,8 @@ impl Resumption {
         }
     }
 
-    /// Sends a message to the port that carries a session of this shard.
-    pub(crate) fn send_to_port(
+    /// Sends a message to the tunnel that carries a session of this shard.
+    pub(crate) fn send_to_tunnel(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
@@ -149,15 +149,21 @@ impl Resumption {
         bytes: &[u8],
     ) {
         if carrier.shard == sessions.router.cx.core.me {
-            return self.handle_port_message(sessions, Far::Shard(carrier.shard), carrier.port, op, bytes);
+            return self.handle_tunnel_message(
+                sessions,
+                Far::Shard(carrier.shard),
+                carrier.tunnel,
+                op,
+                bytes,
+            );
         }
         let batch = sessions.router.cx.core.mesh(carrier.shard);
         let bytes = batch.put(bytes);
-        batch.push(Item::ToPort { port: carrier.port, op, bytes });
+        batch.push(Item::ToPort { port: carrier.tunnel, op, bytes });
     }
 
-    /// Handles a message from a seat to a port of this shard.
-    pub(crate) fn handle_port_message(
+    /// Handles a message from a holder to a tunnel of this shard.
+    pub(crate) fn handle_tunnel_message(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         from: Far,
@@ -165,41 +171,41 @@ impl Resumption {
         op: ToPort,
         bytes: &[u8],
     ) {
-        let Some(port) = self.ports.get_mut(&number).filter(|port| port.far == from) else {
+        let Some(tunnel) = self.tunnels.get_mut(&number).filter(|tunnel| tunnel.far == from) else {
             // The connection has ended. A session just resumed for it must be detached again.
             if op == ToPort::Accepted {
-                self.send_to_seat_at(sessions, from, number, ToSeat::Gone, &[]);
+                self.send_to_holder_at(sessions, from, number, ToSeat::Gone, &[]);
             }
             return;
         };
-        match (port.near, op) {
+        match (tunnel.near, op) {
             (Near::Guest { slot, circuit, id }, _) => {
                 let cx = &mut sessions.router.cx;
                 let reached = cx.relay.send_to_port(&mut cx.core, (slot, circuit, id), op, bytes);
                 if matches!(op, ToPort::Refused | ToPort::End) {
-                    self.remove_port(number);
+                    self.remove_tunnel(number);
                 } else if !reached {
                     self.broken.push(number);
                 }
             }
             (Near::Asking { slot }, ToPort::Accepted) => {
-                (port.near, port.joining) = (Near::Conn { slot }, None);
+                (tunnel.near, tunnel.joining) = (Near::Conn { slot }, None);
                 let cx = &mut sessions.router.cx;
                 cx.clients.logged_in(&cx.core, slot, Phase::Carrying);
             }
-            (Near::Asking { .. }, _) => self.close_port(sessions, number),
+            (Near::Asking { .. }, _) => self.close_tunnel(sessions, number),
             (Near::Conn { slot }, ToPort::Frames) => self.receive_frames(sessions, slot, number, bytes),
             (Near::Conn { .. }, ToPort::Handled) => {
                 let handled = bytes.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
-                port.unhandled = port.unhandled.saturating_sub(handled as usize);
+                tunnel.unhandled = tunnel.unhandled.saturating_sub(handled as usize);
             }
             (Near::Conn { slot }, ToPort::End) => {
                 let code = bytes.first_chunk::<2>().map_or(1_000, |bytes| u16::from_le_bytes(*bytes));
-                self.remove_port(number);
-                sessions.router.cx.clients.at(slot).port = 0;
+                self.remove_tunnel(number);
+                sessions.router.cx.clients.at(slot).tunnel = 0;
                 sessions.hang_up(slot, code);
             }
-            (Near::Conn { .. }, ToPort::Accepted | ToPort::Refused) => self.close_port(sessions, number),
+            (Near::Conn { .. }, ToPort::Accepted | ToPort::Refused) => self.close_tunnel(sessions, number),
         }
     }
 
@@ -227,46 +233,46 @@ impl Resumption {
                 });
             }
         }
-        if let Some(port) = self.ports.get_mut(&number) {
-            port.frames_unacked = true;
+        if let Some(tunnel) = self.tunnels.get_mut(&number) {
+            tunnel.frames_unacked = true;
         }
         if !frames.is_empty() {
-            // The frames are malformed: seats send complete frames only.
+            // The frames are malformed: holders send complete frames only.
             return self.broken.push(number);
         }
         cx.clients.mark_dirty(slot);
-        self.port_drained(sessions, slot);
+        self.tunnel_drained(sessions, slot);
     }
 
-    /// Asks the seat for more frames once everything has been sent to the client.
-    pub(crate) fn port_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    /// Asks the holder for more frames once everything has been sent to the client.
+    pub(crate) fn tunnel_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let conn = sessions.router.cx.clients.at(slot);
-        let (number, is_idle) = (conn.port, !conn.sending && conn.out.is_empty());
-        let port = self.ports.get_mut(&number).filter(|_| is_idle);
-        if port.is_some_and(|port| std::mem::take(&mut port.frames_unacked)) {
-            self.send_to_seat(sessions, number, ToSeat::Taken, &[]);
+        let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
+        let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
+        if tunnel.is_some_and(|tunnel| std::mem::take(&mut tunnel.frames_unacked)) {
+            self.send_to_holder(sessions, number, ToSeat::Taken, &[]);
         }
     }
 
     /// Whether the connection in a slot carries a session of this node.
     pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
-        let number = sessions.router.cx.clients.at(slot).port;
-        self.ports.get(&number).is_some_and(|port| matches!(port.far, Far::Shard(_)))
+        let number = sessions.router.cx.clients.at(slot).tunnel;
+        self.tunnels.get(&number).is_some_and(|tunnel| matches!(tunnel.far, Far::Shard(_)))
     }
 
-    /// Forwards a message from the client to the seat.
+    /// Forwards a message from the client to the holder.
     #[cold]
     pub(crate) fn carry_message(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
-        let number = sessions.router.cx.clients.at(slot).port;
-        let Some(port) = self.ports.get_mut(&number) else { return };
-        port.unhandled += bytes.len();
-        if port.unhandled > MESSAGES_WINDOW {
+        let number = sessions.router.cx.clients.at(slot).tunnel;
+        let Some(tunnel) = self.tunnels.get_mut(&number) else { return };
+        tunnel.unhandled += bytes.len();
+        if tunnel.unhandled > MESSAGES_WINDOW {
             self.stalled = true;
         }
-        self.send_to_seat(sessions, number, ToSeat::Message, bytes);
+        self.send_to_holder(sessions, number, ToSeat::Message, bytes);
     }
 
-    /// Reports a message that exceeds the length limit to the seat.
+    /// Reports a message that exceeds the length limit to the holder.
     #[cold]
     pub(crate) fn carry_too_large(
         &mut self,
@@ -279,17 +285,17 @@ impl Resumption {
             let error = FrameError::MessageTooLarge { bytes_max: message_max };
             return self.carry_broken(sessions, slot, &error);
         }
-        let number = sessions.router.cx.clients.at(slot).port;
+        let number = sessions.router.cx.clients.at(slot).tunnel;
         let bytes = [&(message_max as u32).to_le_bytes(), beginning].concat();
-        self.send_to_seat(sessions, number, ToSeat::TooLarge, &bytes);
+        self.send_to_holder(sessions, number, ToSeat::TooLarge, &bytes);
     }
 
-    /// Whether the seat has too many unhandled messages.
+    /// Whether the holder has too many unhandled messages.
     pub(crate) fn is_stalled(&self, number: u64) -> bool {
-        self.ports.get(&number).is_some_and(|port| port.unhandled > MESSAGES_WINDOW)
+        self.tunnels.get(&number).is_some_and(|tunnel| tunnel.unhandled > MESSAGES_WINDOW)
     }
 
-    /// Reports an invalid frame to the seat, which aborts the session.
+    /// Reports an invalid frame to the holder, which aborts the session.
     pub(crate) fn carry_broken(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
@@ -297,51 +303,51 @@ impl Resumption {
         error: &FrameError,
     ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
-        let number = sessions.router.cx.clients.at(slot).port;
-        self.send_to_seat(sessions, number, ToSeat::Broken, &bytes);
+        let number = sessions.router.cx.clients.at(slot).tunnel;
+        self.send_to_holder(sessions, number, ToSeat::Broken, &bytes);
     }
 
-    /// Removes the port, if any, of a connection that is about to end.
-    pub(crate) fn leave_port(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let number = std::mem::take(&mut sessions.router.cx.clients.at(slot).port);
+    /// Removes the tunnel, if any, of a connection that is about to end.
+    pub(crate) fn leave_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+        let number = std::mem::take(&mut sessions.router.cx.clients.at(slot).tunnel);
         if number != 0
-            && let Some(port) = self.remove_port(number)
+            && let Some(tunnel) = self.remove_tunnel(number)
         {
-            self.send_to_seat_at(sessions, port.far, number, ToSeat::Gone, &[]);
+            self.send_to_holder_at(sessions, tunnel.far, number, ToSeat::Gone, &[]);
         }
     }
 
     /// Applies changes of users to those whose sessions are being looked for.
     pub(crate) fn follow_users(&mut self, sessions: &Sessions<impl Frontends>, changes: &UserChanges) {
         let realm = sessions.router.cx.routes.find(changes.realm);
-        for joining in self.ports.values_mut().filter_map(|port| port.joining.as_mut()) {
+        for joining in self.tunnels.values_mut().filter_map(|tunnel| tunnel.joining.as_mut()) {
             if Some(joining.realm) == realm {
                 joining.follow(changes);
             }
         }
     }
 
-    fn remove_port(&mut self, number: u64) -> Option<Port> {
-        let port = self.ports.remove(&number)?;
-        if let Near::Guest { circuit, id, .. } = port.near {
+    fn remove_tunnel(&mut self, number: u64) -> Option<Tunnel> {
+        let tunnel = self.tunnels.remove(&number)?;
+        if let Near::Guest { circuit, id, .. } = tunnel.near {
             self.guests.remove(&(circuit, id));
         }
-        Some(port)
+        Some(tunnel)
     }
 
-    /// Closes a port whose seat refuses it or cannot be reached. A client that requested a session gets a new
-    /// one; a client that had one may request it again.
-    pub(crate) fn close_port(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64) {
-        let Some(port) = self.remove_port(number) else { return };
-        match port.near {
+    /// Closes a tunnel whose holder refuses it or cannot be reached. A client that requested a session gets a
+    /// new one; a client that had one may request it again.
+    pub(crate) fn close_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64) {
+        let Some(tunnel) = self.remove_tunnel(number) else { return };
+        match tunnel.near {
             Near::Asking { slot } => {
-                sessions.router.cx.clients.at(slot).port = 0;
+                sessions.router.cx.clients.at(slot).tunnel = 0;
                 sessions.router.cx.core.metrics.count(Counter::ResumptionsRefused);
-                let joining = port.joining.expect("a port that asks knows the new session");
+                let joining = tunnel.joining.expect("a port that asks knows the new session");
                 sessions.welcome_new_session(slot, *joining);
             }
             Near::Conn { slot } => {
-                sessions.router.cx.clients.at(slot).port = 0;
+                sessions.router.cx.clients.at(slot).tunnel = 0;
                 sessions.hang_up(slot, RESTART_CODE);
             }
             Near::Guest { slot, circuit, id } => {
@@ -349,43 +355,43 @@ impl Resumption {
                 cx.relay.send_to_port(&mut cx.core, (slot, circuit, id), ToPort::End, &code);
             }
         }
-        self.send_to_seat_at(sessions, port.far, number, ToSeat::Gone, &[]);
+        self.send_to_holder_at(sessions, tunnel.far, number, ToSeat::Gone, &[]);
     }
 
-    /// Closes ports with an unreachable end.
-    pub(crate) fn drop_broken_ports(&mut self, sessions: &mut Sessions<impl Frontends>) {
+    /// Closes tunnels with an unreachable end.
+    pub(crate) fn drop_broken_tunnels(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while let Some(number) = self.broken.pop() {
-            self.close_port(sessions, number);
+            self.close_tunnel(sessions, number);
         }
     }
 
-    /// Closes the ports whose seats were reached by a broken lane. Until its turn a port fails to reach its
-    /// seat, or reaches one that does not know it.
-    pub(crate) fn ports_lost(&mut self, sessions: &mut Sessions<impl Frontends>, at: usize) {
-        let lost = |(number, port): (&u64, &Port)| (port.far == Far::Lane(at)).then_some(*number);
-        self.lost.extend(self.ports.iter().filter_map(lost));
-        self.give_up_ports(sessions);
+    /// Closes the tunnels whose holders were reached by a broken lane. Until its turn a tunnel fails to reach
+    /// its holder, or reaches one that does not know it.
+    pub(crate) fn tunnels_lost(&mut self, sessions: &mut Sessions<impl Frontends>, at: usize) {
+        let lost = |(number, tunnel): (&u64, &Tunnel)| (tunnel.far == Far::Lane(at)).then_some(*number);
+        self.lost.extend(self.tunnels.iter().filter_map(lost));
+        self.give_up_tunnels(sessions);
     }
 
-    /// Closes the ports of another node's connections after their circuit has broken.
-    pub(crate) fn guest_ports_lost(&mut self, sessions: &mut Sessions<impl Frontends>, gone: u64) {
+    /// Closes the tunnels of another node's connections after their circuit has broken.
+    pub(crate) fn guest_tunnels_lost(&mut self, sessions: &mut Sessions<impl Frontends>, gone: u64) {
         let of_circuit = |((circuit, _), number): (&(u64, u64), &u64)| (*circuit == gone).then_some(*number);
         self.lost.extend(self.guests.iter().filter_map(of_circuit));
-        self.give_up_ports(sessions);
+        self.give_up_tunnels(sessions);
     }
 
-    /// Closes ports that have lost one end, within the turn's budget.
-    pub(crate) fn give_up_ports(&mut self, sessions: &mut Sessions<impl Frontends>) {
+    /// Closes tunnels that have lost one end, within the turn's budget.
+    pub(crate) fn give_up_tunnels(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while !sessions.router.cx.core.budget.is_spent()
             && let Some(number) = self.lost.pop_front()
         {
             sessions.router.cx.core.budget.spend(GIVE_UP_NS);
-            self.close_port(sessions, number);
+            self.close_tunnel(sessions, number);
         }
     }
 
-    /// Forwards a message from another node's connection to a seat. Returns false if it is malformed.
-    pub(crate) fn guest_to_seat(
+    /// Forwards a message from another node's connection to a holder. Returns false if it is malformed.
+    pub(crate) fn guest_to_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (u32, u64, u64),
@@ -397,11 +403,11 @@ impl Resumption {
         }
         let Some(number) = self.guests.get(&(circuit, id)).copied() else { return true };
         if op == ToSeat::Gone {
-            if let Some(port) = self.remove_port(number) {
-                self.send_to_seat_at(sessions, port.far, number, op, bytes);
+            if let Some(tunnel) = self.remove_tunnel(number) {
+                self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
             }
         } else {
-            self.send_to_seat(sessions, number, op, bytes);
+            self.send_to_holder(sessions, number, op, bytes);
         }
         true
     }
@@ -414,7 +420,7 @@ impl Resumption {
     ) -> bool {
         let Some(ask) = Ask::unpack(bytes) else { return false };
         let is_known = self.guests.contains_key(&(circuit, id));
-        let is_full = self.ports.len() >= PORTS_MAX;
+        let is_full = self.tunnels.len() >= TUNNELS_MAX;
         // Requests of other nodes are not forwarded to a third one.
         let far =
             self.holder_of(sessions, ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
@@ -425,24 +431,24 @@ impl Resumption {
         };
         let number = sessions.router.cx.core.token();
         let near = Near::Guest { slot, circuit, id };
-        self.ports.insert(number, Port { near, far, joining: None, unhandled: 0, frames_unacked: false });
+        self.tunnels.insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
         self.guests.insert((circuit, id), number);
-        self.send_to_seat(sessions, number, ToSeat::Ask, bytes);
+        self.send_to_holder(sessions, number, ToSeat::Ask, bytes);
         true
     }
 
-    /// Ends a connection's session or its port, and closes the connection after its queue has been sent.
+    /// Ends a connection's session or its tunnel, and closes the connection after its queue has been sent.
     pub(crate) fn hang_up(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, close_code: u16) {
-        self.leave_port(sessions, slot);
+        self.leave_tunnel(sessions, slot);
         sessions.hang_up(slot, close_code);
     }
 
     /// Removes a connection immediately and closes its socket.
     pub(crate) fn forget(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        self.leave_port(sessions, slot);
+        self.leave_tunnel(sessions, slot);
         sessions.finish_held(slot);
         sessions.end_session(slot);
-        self.leave_seat(sessions, slot);
+        self.leave_holder(sessions, slot);
         sessions.forget(slot);
     }
 }
