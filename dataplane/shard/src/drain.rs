@@ -73,7 +73,7 @@ fn end(
     until: Tick,
 ) {
     let left = TICK * until.saturating_sub(sessions.router.cx.core.tick).max(1);
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     match phase {
         // Its host ends it after the current request.
         _ if conn.is_hosted() => {}
@@ -85,9 +85,9 @@ fn end(
         }
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
-            if sessions.router.cx.clients.session(slot).strict {
+            if sessions.session(slot).strict {
                 sessions.leave(slot, wamp::SYSTEM_SHUTDOWN, "the node is shutting down");
-                if sessions.router.cx.clients.at(slot).transport_kind().is_some() {
+                if sessions.conn(slot).transport_kind().is_some() {
                     sessions.hang_up(slot, GOING_AWAY);
                 }
             } else {

@@ -91,7 +91,7 @@ impl Upkeep {
             left -= 1;
         }
         let end = sessions.router.cx.routes.realms.len().min(taking.checked + left);
-        sessions.router.cx.core.budget.spend((steps - left + end - taking.checked) * REALM_NS);
+        sessions.spend((steps - left + end - taking.checked) * REALM_NS);
         for index in taking.checked..end {
             let realm = &sessions.router.cx.routes.realms[index];
             if realm.settings.is_some() && snapshot.realm(realm.id).is_none() {

@@ -99,7 +99,7 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     pub fn conn(&mut self) -> &mut Conn {
-        self.sessions.router.cx.clients.at(self.slot)
+        self.sessions.conn(self.slot)
     }
 
     /// Handles received bytes. Returns those from a request for a WAMP transport on.

@@ -65,7 +65,7 @@ impl Endpoints {
         let share = config.limits.logins_pending_max.div_ceil(config.shards as u32) as usize;
         let parked_max =
             if bytes <= LOGIN_PLACE_BYTES { share.max(PARKED_LONG_MAX) } else { PARKED_LONG_MAX };
-        if self.parked.len() >= parked_max || self.checks_for(sessions.router.cx.clients.at(token.slot).id) {
+        if self.parked.len() >= parked_max || self.checks_for(sessions.conn(token.slot).id) {
             return Some(unavailable());
         }
         let refusal =
@@ -157,7 +157,7 @@ impl Gateway {
             // Without an owner the control plane refuses the grant, as it does for one who may have none.
             _ => (Counter::LoginsFailed, (keyword == CLIENT).then(invalid_client)),
         };
-        sessions.router.cx.core.metrics.count(counter);
+        sessions.count(counter);
         match refusal {
             Some(refusal) => self.answer(sessions, &parked, refusal),
             None => self.endpoints.advance(sessions, parked),

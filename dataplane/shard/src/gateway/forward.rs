@@ -82,11 +82,11 @@ impl<F: Frontends> Exchange<'_, F> {
 impl Gateway {
     /// Passes the bridge's answers to their clients, as far as the turn's budget allows.
     pub fn take_forwarded(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while !sessions.router.cx.core.budget.is_spent()
+        while !sessions.is_budget_spent()
             && let Some(answer) = sessions.router.dealer.own.bridge_answers.pop_front()
         {
             let body = answer.value.get("body").and_then(OwnedValue::as_bin).unwrap_or_default();
-            sessions.router.cx.core.budget.spend(REQUEST_NS + body.len());
+            sessions.spend(REQUEST_NS + body.len());
             if let Some(token) = self.forwards.open.remove(&answer.token) {
                 self.finish(sessions, token, outcome(answer));
             }

@@ -107,7 +107,7 @@ impl Transports {
 
     #[cold]
     pub(crate) fn http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, mut bytes: &[u8]) {
-        let id = sessions.router.cx.clients.at(slot).id;
+        let id = sessions.conn(slot).id;
         while sessions.router.cx.clients.is_read(id) {
             if !self.connection(slot).is_reading() {
                 return self.hold(sessions, slot, bytes);
@@ -412,7 +412,7 @@ impl Transports {
         connection.step = Step::Answered;
         if connection.manner.keep_alive {
             let wait = settings(sessions).map_or(Duration::ZERO, |http| http.keep_alive);
-            sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, wait);
+            sessions.set_deadline(slot, wait);
         } else {
             sessions.router.cx.clients.close(&mut sessions.router.cx.core, slot, 1000);
         }
@@ -466,7 +466,7 @@ impl Transports {
         let connection = self.connection(slot);
         match connection.step {
             Step::Stream if sending && tick - last_heard >= patience => {
-                sessions.router.cx.core.metrics.count(Counter::PingTimeouts);
+                sessions.count(Counter::PingTimeouts);
                 sessions.forget(slot);
             }
             Step::Stream => {
@@ -475,13 +475,13 @@ impl Transports {
                 if !sending {
                     sessions.router.cx.clients.push_bytes(&mut sessions.router.cx.core, slot, &out);
                 }
-                sessions.router.cx.clients.at(slot).deadline = tick + interval;
+                sessions.conn(slot).deadline = tick + interval;
                 sessions.router.cx.clients.schedule(slot, tick + interval);
             }
             Step::Head | Step::Body(..) if !connection.reader.is_idle() => {
                 connection.manner = Manner::CLOSING;
-                sessions.router.cx.core.metrics.count(Counter::LoginTimeouts);
-                sessions.router.cx.clients.at(slot).scheduled = Tick::MAX;
+                sessions.count(Counter::LoginTimeouts);
+                sessions.conn(slot).scheduled = Tick::MAX;
                 self.refuse_with(sessions, slot, Problem::Slow, false);
             }
             _ => sessions.forget(slot),

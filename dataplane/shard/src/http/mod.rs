@@ -121,7 +121,7 @@ impl Transports {
     /// Handles the timer of an HTTP connection or transport.
     #[cold]
     pub(crate) fn check_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        match sessions.router.cx.clients.at(slot).http {
+        match sessions.conn(slot).http {
             Some(Http::Requests { .. }) => self.check_connection(sessions, slot),
             Some(Http::Transport { .. }) => self.check_transport(sessions, slot),
             _ => {}

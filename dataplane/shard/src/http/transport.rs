@@ -202,7 +202,7 @@ impl Transports {
 
     /// Handles the message or batch in a request body. Stops when the session no longer accepts input.
     fn take_messages(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, body: &[u8]) {
-        let conn = sessions.router.cx.clients.at(slot);
+        let conn = sessions.conn(slot);
         let (id, serializer) = (conn.id, conn.serializer);
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.framing.is_batched() {
@@ -243,7 +243,7 @@ impl Transports {
                 return self.respond(sessions, from, TransportAnswer::Refused(Problem::Busy), &[]);
             }
             (transport.waiting, transport.poll_until) = (Some(from), Some(until));
-            if until < sessions.router.cx.clients.at(slot).scheduled {
+            if until < sessions.conn(slot).scheduled {
                 sessions.router.cx.clients.schedule(slot, until);
             }
         } else {
@@ -331,12 +331,12 @@ impl Transports {
             if let Some(to) = transport.waiting.take() {
                 self.respond(sessions, to, TransportAnswer::Empty, &[]);
             }
-            sessions.router.cx.clients.at(slot).last_heard = tick;
+            sessions.conn(slot).last_heard = tick;
         }
-        if sessions.router.cx.clients.at(slot).deadline <= tick && !self.handle_deadline(sessions, slot) {
+        if sessions.conn(slot).deadline <= tick && !self.handle_deadline(sessions, slot) {
             return;
         }
-        let conn = sessions.router.cx.clients.at(slot);
+        let conn = sessions.conn(slot);
         let deadline = conn.deadline;
         let until = self.open.get(slot).and_then(|transport| transport.poll_until);
         sessions.router.cx.clients.schedule(slot, until.map_or(deadline, |until| until.min(deadline)));

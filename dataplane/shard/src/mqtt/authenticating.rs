@@ -3,7 +3,7 @@
 
 use crate::conn::mqtt::{AuthMethod, Stage};
 use crate::conn::table::transport_details;
-use crate::mqtt::{WithMqtt, connect, ending, input};
+use crate::mqtt::{WithMqtt, client_of, connect, ending, input};
 use crate::service::joining::check_anonymous;
 use crate::service::logins::{LATER_CODE, admits_anonymous, client};
 use crate::service::users::{self, revoking};
@@ -71,7 +71,7 @@ fn realm_and_user<'n>(
     slot: u32,
     user_name: &'n str,
 ) -> (String, &'n str) {
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let server_name = conn.tls_identity().and_then(|tls| tls.server_name);
     let fixed = &sessions.router.cx.clients.listener(slot).mqtt_realm;
     let may_be =
@@ -134,7 +134,7 @@ pub(super) fn handle_auth(
     slot: u32,
     Notice { reason, properties }: Notice,
 ) -> Result<(), Error> {
-    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let mqtt = client_of(sessions, slot);
     let method = mqtt.auth_method.filter(|own| properties.auth_method.as_deref() == Some(own.name()));
     let method = method.ok_or_else(|| Error::protocol("AUTH must name the method that CONNECT had"))?;
     match (reason, mqtt.greeting.as_mut().map(|greeting| greeting.challenge.take())) {
@@ -150,7 +150,7 @@ pub(super) fn handle_auth(
                 Offer::Scram(first) => realm_and_user(sessions, slot, &first.user).1.to_owned(),
                 _ => String::new(),
             };
-            let session = sessions.router.cx.clients.session(slot);
+            let session = sessions.session(slot);
             let session = (session.realm, session.id);
             check_offer(sessions, slot, session, &user, offer)?;
         }
@@ -221,7 +221,7 @@ fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) 
 }
 
 pub(super) fn refuse_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, refusal: Refusal, words: &str) {
-    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let mqtt = client_of(sessions, slot);
     // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
     if refusal == Refusal::Busy && mqtt.stage == Stage::Login {
         sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &words);

@@ -3,7 +3,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Greeting, Stage};
 use crate::mqtt::persistent::attach;
-use crate::mqtt::{WithMqtt, authenticating, ending, input, keep_alive, wills};
+use crate::mqtt::{WithMqtt, authenticating, client_of, ending, input, keep_alive, wills};
 use crate::service::Sessions;
 use crate::session::joining::Joining;
 use codec::mqtt::{Connack, Connect, Error, Frame, Header, Packet, Properties, Reason, Version};
@@ -24,7 +24,7 @@ pub(super) fn handle_connect(
     slot: u32,
     frame: Frame<'_>,
 ) -> Result<(), Error> {
-    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let mqtt = client_of(sessions, slot);
     // A client of an unknown version is answered in the form that most can read.
     (mqtt.stage, mqtt.version) = (Stage::Login, Version::V311);
     mqtt.version = Connect::version(frame)?;
@@ -53,11 +53,11 @@ pub(super) fn refuse_long_connect(
     let body = &beginning[header_bytes..];
     match Connect::version(Frame { first, body }) {
         Ok(version) => {
-            let mqtt = sessions.router.cx.clients.mqtt(slot);
+            let mqtt = client_of(sessions, slot);
             (mqtt.stage, mqtt.version) = (Stage::Login, version);
         }
         Err(_) if body.len() < VERSION_BYTES_MAX => {
-            sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, VERSION_TIME);
+            sessions.set_deadline(slot, VERSION_TIME);
             return false;
         }
         Err(_) => {}
@@ -125,7 +125,7 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &
     cx.clients.mqtt(slot).stage = Stage::Claim;
     sessions.open_session(slot, joining, joining.identity());
     // The will takes up no places of pending logins any more.
-    let id = sessions.router.cx.clients.at(slot).id;
+    let id = sessions.conn(slot).id;
     sessions.router.cx.clients.hold_partial(&mut sessions.router.cx.core, id, 0);
     sessions.meta.joined(&mut sessions.router, slot);
     wills::admit_will(sessions, slot, None);
@@ -134,10 +134,10 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &
 /// Goes on when no other connection has the client id. Limits on sessions apply only now, so that a
 /// client's own dead connection does not keep it out.
 pub(super) fn client_id_claimed(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let (realm, identity) = (session.realm, session.identity.clone());
     if sessions.admit_session(slot, realm, &identity) {
-        sessions.router.cx.clients.mqtt(slot).stage = Stage::Attach;
+        client_of(sessions, slot).stage = Stage::Attach;
         attach::attach_session(sessions, slot);
     }
 }

@@ -3,7 +3,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Stage, log, outbox};
 use crate::mqtt::persistent::attach;
-use crate::mqtt::{WithMqtt, authenticating, connect, outranked, takeover, wills};
+use crate::mqtt::{WithMqtt, authenticating, client_of, connect, outranked, takeover, wills};
 use crate::service::Sessions;
 use crate::service::frontends::End;
 use crate::service::joining::SHUTTING_DOWN;
@@ -30,7 +30,7 @@ pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 
 /// `cause` is for the operator.
 pub(super) fn end_with(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice, cause: &str) {
-    if sessions.router.cx.clients.mqtt(slot).stage != Stage::Ended {
+    if client_of(sessions, slot).stage != Stage::Ended {
         queue_farewell(sessions, slot, notice, cause);
         sessions.hang_up(slot, 1000);
     }
@@ -74,7 +74,7 @@ pub(super) fn handle_disconnect(
     notice: &Notice,
 ) -> Result<(), Error> {
     let expiry_max_s = connect::session_expiry_max_s(&sessions.router.cx);
-    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let mqtt = client_of(sessions, slot);
     match notice.properties.session_expiry {
         Some(1..) if mqtt.session_expiry_s == 0 && expiry_max_s > 0 => {
             return Err(Error::protocol("DISCONNECT may set a session expiry only if CONNECT had one"));
@@ -140,7 +140,7 @@ fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let sent = outbox::sent_tokens(&mut sessions.router.cx.clients, slot);
     sessions.router.broker.hand_on(&mut sessions.router.cx, slot, &sent);
     attach::detach_session(sessions, slot);
-    if let Some(will) = sessions.router.cx.clients.mqtt(slot).will.take() {
+    if let Some(will) = client_of(sessions, slot).will.take() {
         wills::publish_will(sessions, slot, &will);
     }
 }

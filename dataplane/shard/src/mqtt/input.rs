@@ -5,7 +5,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{CONNECT, Input, Stage};
-use crate::mqtt::{WithMqtt, authenticating, connect, ending, traffic};
+use crate::mqtt::{WithMqtt, authenticating, client_of, connect, ending, traffic};
 use crate::service::Sessions;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::mqtt::{Error, Frame, Header, Kind, Packet, Reason};
@@ -150,7 +150,7 @@ fn take_packets(sessions: &mut Sessions<impl WithMqtt>, slot: u32, bytes: &[u8])
     while let Some(&first) = rest.first()
         && let Some(bytes_max) = packet_max(&mut sessions.router.cx, slot)
     {
-        let stage = sessions.router.cx.clients.mqtt(slot).stage;
+        let stage = client_of(sessions, slot).stage;
         let read = match stage == Stage::Connect && first != CONNECT {
             true => Err(Error::protocol("it does not begin with the CONNECT of MQTT")),
             false => Frame::read(rest, bytes_max),
@@ -210,7 +210,7 @@ fn rare_packet(
 /// Ends the connection of a client that has broken the protocol.
 #[cold]
 pub(super) fn bad_packet(sessions: &mut Sessions<impl WithMqtt>, slot: u32, error: &Error) {
-    sessions.router.cx.core.metrics.count(Counter::ProtocolViolations);
+    sessions.count(Counter::ProtocolViolations);
     ending::close(sessions, slot, error.reason, &error.words);
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
 /// Ends a connection whose time is over, unless the kernel has input of it.
 fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) {
     if vitals.unread {
-        sessions.router.cx.clients.at(slot).last_heard = sessions.router.cx.core.tick;
+        sessions.conn(slot).last_heard = sessions.router.cx.core.tick;
     } else if silence_left(&mut sessions.router.cx, slot) == Some(0) {
         let cx = &mut sessions.router.cx;
         cx.core.metrics.count(Counter::PingTimeouts);

@@ -25,10 +25,11 @@ pub(crate) mod traffic;
 mod will_barriers;
 mod wills;
 
-use crate::conn::mqtt::Input;
+use crate::conn::mqtt::{Input, MqttConn};
 use crate::mqtt::client_ids::ClientIds;
 use crate::mqtt::outranked::Outranked;
 use crate::mqtt::takeover::Takeovers;
+use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 
 /// The state that the MQTT sessions of a shard share.
@@ -54,4 +55,10 @@ impl Mqtt {
     pub fn connections(&self) -> usize {
         self.client_ids.len()
     }
+}
+
+/// The state of the client in a slot.
+#[inline]
+fn client_of<F>(sessions: &mut Sessions<F>, slot: u32) -> &mut MqttConn {
+    sessions.router.cx.clients.mqtt(slot)
 }

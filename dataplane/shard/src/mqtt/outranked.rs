@@ -33,7 +33,7 @@ pub(super) struct Outranked {
 
 /// Ends an accepted connection once its input is handled. Its successor connected at `successor_ms`.
 pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, successor_ms: u64) {
-    let now = sessions.router.cx.core.now;
+    let now = sessions.now();
     sessions.frontends.mqtt().client_ids.remove(name, slot);
     sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX));
     sessions.router.broker.retained.cutoffs.insert(slot, successor_ms.saturating_sub(1));
@@ -52,7 +52,7 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 
 /// Ends an outranked connection that has no input left. Returns whether it has.
 pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) -> bool {
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let is_held = conn.postpone.is_some() || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.holds > 0);
     let ends = sessions.frontends.mqtt().outranked.by_slot.contains_key(&slot) && !vitals.unread && !is_held;
     if ends {
@@ -64,7 +64,7 @@ pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32
 
 /// Examines outranked connections again, and ends those whose time is over.
 pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
-    let now = sessions.router.cx.core.now;
+    let now = sessions.now();
     while let Some(&(at, id)) = sessions.frontends.mqtt().outranked.looks.front() {
         if at > now {
             return sessions.router.cx.relay.schedule(at);

@@ -121,7 +121,7 @@ pub(super) fn route_message(
 ) -> Result<usize, Error> {
     received.check()?;
     let Message { topic, ref delivery, payload } = received.message;
-    let realm = sessions.router.cx.clients.session(slot).realm;
+    let realm = sessions.session(slot).realm;
     let uri = uri_of(&sessions.router.cx, realm, topic, uri)?;
     let (mut passage, mut rest) = (Passage::ByGrants, rest);
     if sessions.needs_check(slot) {
@@ -205,7 +205,7 @@ fn find_route(
 ) -> Result<u32, Error> {
     let is_guarded = passage == Passage::ByGrants && sessions.is_guarded(slot);
     if is_guarded && !sessions.may_use(slot, RouteKind::Topic, uri) {
-        sessions.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        sessions.count(Counter::ForbiddenPublishes);
         return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("publish to", uri)));
     }
     let cx = &mut sessions.router.cx;

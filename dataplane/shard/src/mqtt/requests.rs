@@ -15,7 +15,7 @@ use crate::conn::mqtt::outbox;
 use crate::conn::mqtt::window::first_ack;
 use crate::mqtt::reading::Received;
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, publish};
+use crate::mqtt::{WithMqtt, client_of, publish};
 use crate::service::Sessions;
 use base::ids::Match;
 use base::uri::order_name;
@@ -45,7 +45,7 @@ pub(super) fn route_request(
     buffer: &mut String,
 ) -> Result<(), Error> {
     received.check()?;
-    let realm = sessions.router.cx.clients.session(slot).realm;
+    let realm = sessions.session(slot).realm;
     let uri = publish::uri_of(&sessions.router.cx, realm, received.message.topic, buffer)?;
     let mut progress = match turn {
         Turn::First if has_callee(&mut sessions.router.cx, realm, uri) => Progress::Asked,
@@ -73,7 +73,7 @@ pub(super) fn route_request(
     match publish::route_message(sessions, slot, received, &[], turn, buffer) {
         Err(error) if progress == Progress::NoCall => return Err(error),
         Err(_) if qos != Qos::Zero => {
-            let unreleased = &mut sessions.router.cx.clients.mqtt(slot).flow.busy().unreleased;
+            let unreleased = &mut client_of(sessions, slot).flow.busy().unreleased;
             unreleased.extend((qos == Qos::Two).then_some(received.id));
             publish::acknowledge(&mut sessions.router.cx, slot, first_ack(qos), received.id, Ok(()));
         }
@@ -115,7 +115,7 @@ fn try_call(
     let flags = match passage {
         Passage::Waits => return Ok(Progress::Asked),
         Passage::ByGrants if !is_granted(&mut sessions.router.cx, slot, Permission::Call, uri) => {
-            sessions.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+            sessions.count(Counter::ForbiddenCalls);
             return Err(Error::new(Reason::NOT_AUTHORIZED, forbidden("call", uri)));
         }
         Passage::Approved { disclose: true } => Terms::DISCLOSE,

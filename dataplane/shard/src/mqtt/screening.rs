@@ -1,7 +1,7 @@
 //! Applies traces, rate limits, rules and the authorizer of a realm to MQTT's requests.
 
 use crate::conn::mqtt::Stage;
-use crate::mqtt::{WithMqtt, input, publish, subscribe, traffic, wills};
+use crate::mqtt::{WithMqtt, client_of, input, publish, subscribe, traffic, wills};
 use crate::service::Sessions;
 use crate::service::authorizer::{self, Ruling};
 use crate::service::held::{Fate, Verdict};
@@ -109,7 +109,7 @@ pub(super) fn check_rules(
         Match::Exact => FeatureSet::EMPTY,
         Match::Prefix | Match::Wildcard => FeatureSet::of(Feature::PatternBasedSubscription),
     };
-    let rules = &sessions.router.cx.clients.session(slot).rules;
+    let rules = &sessions.session(slot).rules;
     let refused = rules.refusal(features, uri, Payload { args: Some(payload), kwargs: None });
     let Some((error, text)) = refused.or_else(|| rules.api_refusal(uri, RouteKind::Topic)) else {
         return Ok(());
@@ -126,7 +126,7 @@ pub(crate) fn release_held(
     verdict: Option<Verdict>,
 ) {
     input::release(&mut sessions.router.cx, slot);
-    if sessions.router.cx.clients.mqtt(slot).stage == Stage::Claim {
+    if client_of(sessions, slot).stage == Stage::Claim {
         return wills::admit_will(sessions, slot, verdict);
     }
     let Some((&first, body)) = held.split_first() else {

@@ -9,7 +9,7 @@ use crate::conn::mqtt::flow::{AskedFilter, Filters};
 use crate::conn::mqtt::outbox;
 use crate::mqtt::persistent::{attach, filters};
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, input, traffic};
+use crate::mqtt::{WithMqtt, client_of, input, traffic};
 use crate::service::{Sessions, authorizer};
 use base::ids::{Match, RouteKind, route_id};
 use codec::mqtt::{
@@ -51,7 +51,7 @@ pub(super) fn handle_filters(
         && let Ok(Filters { answer: Some((_, id)), asked, .. }) =
             read_filters(&mut sessions.router.cx, slot, next)
     {
-        sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+        sessions.count(Counter::MessagesReceived);
         filters.later.push((id, filters.asked.len()));
         filters.asked.extend(asked);
         *rest = &rest[length..];
@@ -106,7 +106,7 @@ pub(super) fn restore_filters(
 }
 
 fn begin_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32, filters: Filters) {
-    sessions.router.cx.clients.mqtt(slot).flow.filters = Some(Box::new(filters));
+    client_of(sessions, slot).flow.filters = Some(Box::new(filters));
     continue_filters(sessions, slot, Turn::First);
 }
 
@@ -125,11 +125,11 @@ pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32
             turn = Turn::Again(None);
             sessions.renew_rules(slot);
         }
-        if count >= SLICE_FILTERS && sessions.router.cx.core.budget.is_spent() {
+        if count >= SLICE_FILTERS && sessions.is_budget_spent() {
             input::hold(&mut sessions.router.cx, slot);
             return authorizer::defer(sessions, slot);
         }
-        sessions.router.cx.core.budget.spend(FILTER_NS);
+        sessions.spend(FILTER_NS);
         match take_filter(sessions, slot, &asked, unsubscribes, std::mem::replace(&mut turn, Turn::First)) {
             Ok(Passage::Waits) => return,
             Ok(_) => {}

@@ -17,7 +17,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
 use crate::mqtt::client_ids::{CLAIM_BYTES, ClientIdClaim, Name, Rank};
 use crate::mqtt::will_barriers::WillBarriers;
-use crate::mqtt::{Mqtt, WithMqtt, connect, ending, outranked};
+use crate::mqtt::{Mqtt, WithMqtt, client_of, connect, ending, outranked};
 use crate::service::Sessions;
 use base::ids::{ShardId, ShardSet};
 use codec::mqtt::Reason;
@@ -273,16 +273,14 @@ fn end_round(sessions: &mut Sessions<impl WithMqtt>, token: u64) {
 
 /// Stops waiting for answers, if a connection whose timer has expired does.
 pub(super) fn end_late_round(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    if let Some(token) =
-        sessions.router.cx.clients.mqtt(slot).greeting.as_ref().map(|greeting| greeting.round)
-    {
+    if let Some(token) = client_of(sessions, slot).greeting.as_ref().map(|greeting| greeting.round) {
         end_round(sessions, token);
     }
 }
 
 /// Ends the holder of a name, whose successor connected at `successor_ms`.
 fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, successor_ms: u64) {
-    if sessions.router.cx.clients.mqtt(slot).stage == Stage::Connected {
+    if client_of(sessions, slot).stage == Stage::Connected {
         outranked::hear_out(sessions, slot, name, successor_ms);
     } else {
         end_taken_over(sessions, slot);
@@ -290,7 +288,7 @@ fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, succes
 }
 
 pub(super) fn end_taken_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    sessions.router.cx.core.metrics.count(Counter::MqttTakeovers);
+    sessions.count(Counter::MqttTakeovers);
     ending::close(sessions, slot, Reason::SESSION_TAKEN_OVER, "another connection has taken this client id");
 }
 

@@ -22,7 +22,7 @@ pub(super) fn handle_traffic(
     frame: Frame<'_>,
     length: usize,
 ) -> usize {
-    sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+    sessions.count(Counter::MessagesReceived);
     let mut rest = &bytes[length..];
     let outcome = match frame.kind() {
         Kind::Publish => publish::handle_message(sessions, slot, frame, &mut rest, Turn::First),

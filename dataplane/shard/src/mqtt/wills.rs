@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::will::Will;
 use crate::mqtt::reading::expires_ms;
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, ending, publish, takeover};
+use crate::mqtt::{WithMqtt, client_of, ending, publish, takeover};
 use crate::service::Sessions;
 use crate::service::held::Verdict;
 use base::ids::Match;
@@ -19,9 +19,9 @@ use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
 /// Goes on with a CONNECT if its will may be published. `verdict`: the authorizer's, after a wait.
 pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, verdict: Option<Verdict>) {
-    let will = sessions.router.cx.clients.mqtt(slot).will.take();
+    let will = client_of(sessions, slot).will.take();
     let passage = will.as_ref().map(|will| screen_will(sessions, slot, will, verdict));
-    sessions.router.cx.clients.mqtt(slot).will = will;
+    client_of(sessions, slot).will = will;
     match passage {
         Some(Err(Error { reason, words })) => {
             ending::close(sessions, slot, reason, &format!("the will is refused: {words}"))
@@ -37,7 +37,7 @@ fn screen_will(
     will: &Will,
     verdict: Option<Verdict>,
 ) -> Result<Passage, Error> {
-    let (realm, mut uri) = (sessions.router.cx.clients.session(slot).realm, String::new());
+    let (realm, mut uri) = (sessions.session(slot).realm, String::new());
     let uri = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri)?;
     let cx = &mut sessions.router.cx;
     check_content(will, cx.clients.listener(slot).message_max as usize)?;
@@ -59,11 +59,11 @@ fn screen_will(
 /// Whether rules and permissions allow the will of a session now.
 pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) -> bool {
     sessions.renew_rules(slot);
-    let (realm, mut uri) = (sessions.router.cx.clients.session(slot).realm, String::new());
+    let (realm, mut uri) = (sessions.session(slot).realm, String::new());
     let Ok(uri) = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri) else { return false };
-    let rights = &sessions.router.cx.clients.session(slot).rights;
+    let rights = &sessions.session(slot).rights;
     if rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, uri)) {
-        sessions.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        sessions.count(Counter::ForbiddenPublishes);
         return false;
     }
     screening::check_rules(sessions, slot, Request::Publish, (Match::Exact, uri), will.retain, &will.payload)
@@ -73,7 +73,7 @@ pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32
 /// Publishes a will in the name of its session, if it may.
 pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) {
     if may_publish_will(sessions, slot, will) {
-        let realm = sessions.router.cx.clients.session(slot).realm;
+        let realm = sessions.session(slot).realm;
         execute(&mut sessions.router, slot, realm, will);
         takeover::raise_barrier(sessions, slot);
     }

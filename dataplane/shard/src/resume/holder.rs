@@ -24,7 +24,7 @@ const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
 impl Resumption {
     /// Handles a broken connection: detaches its session if it can be resumed, otherwise ends it.
     pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let has_left = sessions.router.cx.clients.at(slot).away.is_some();
+        let has_left = sessions.conn(slot).away.is_some();
         if has_left || self.detach(sessions, slot, Outbound::default()) {
             sessions.router.cx.clients.park(&mut sessions.router.cx.core, slot);
         } else {
@@ -78,7 +78,7 @@ impl Resumption {
     }
 
     fn may_wait(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
-        let conn = sessions.router.cx.clients.at(slot);
+        let conn = sessions.conn(slot);
         let session = conn.session.as_ref().filter(|_| conn.phase == Phase::Open);
         if !session.is_some_and(|session| session.token.is_some() && !session.is_detached) {
             return false;
@@ -122,7 +122,7 @@ impl Resumption {
                 );
             }
             ToSeat::Taken => {
-                if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                if let Some(away) = &mut sessions.conn(slot).away {
                     away.in_flight = false;
                 }
                 sessions.router.cx.clients.mark_dirty(slot);
@@ -130,7 +130,7 @@ impl Resumption {
             ToSeat::Gone => {
                 self.holders.remove(&carrier);
                 if !self.detach(sessions, slot, Outbound::default()) {
-                    if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                    if let Some(away) = &mut sessions.conn(slot).away {
                         away.carrier = None;
                     }
                     self.forget(sessions, slot);
@@ -138,10 +138,10 @@ impl Resumption {
             }
             ToSeat::Broken => {
                 let Some((code, text)) = bytes.split_first_chunk::<2>() else { return };
-                if sessions.router.cx.clients.at(slot).phase == Phase::Open {
+                if sessions.conn(slot).phase == Phase::Open {
                     sessions.violation(slot, &String::from_utf8_lossy(text));
                 }
-                if let Some(away) = &mut sessions.router.cx.clients.at(slot).away {
+                if let Some(away) = &mut sessions.conn(slot).away {
                     away.close_code = u16::from_le_bytes(*code);
                 }
             }
@@ -197,7 +197,7 @@ impl Resumption {
         session.is_detached = false;
         session.may_skip_ids = true;
         sessions.set_abilities(slot);
-        sessions.router.cx.clients.at(slot).keeps_events = false;
+        sessions.conn(slot).keeps_events = false;
         self.holders.insert(carrier, slot);
         if let Some(before) = before {
             self.holders.remove(&before);
@@ -306,7 +306,7 @@ impl Resumption {
 
     /// Handles a WebSocket close frame without GOODBYE.
     pub(crate) fn handle_close(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, code: u16) {
-        let conn = sessions.router.cx.clients.at(slot);
+        let conn = sessions.conn(slot);
         let (framing, serializer) = (conn.framing, conn.serializer);
         if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {
             let mut last = Outbound::default();
@@ -341,12 +341,12 @@ impl Resumption {
 
     /// Ends detached sessions whose window has expired.
     pub(crate) fn end_expired(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while !sessions.router.cx.core.budget.is_spent() {
+        while !sessions.is_budget_spent() {
             let Some(id) = self.expired.pop_front() else { return };
             let tick = sessions.router.cx.core.tick;
             let Some(conn) = sessions.router.cx.clients.get(id) else { continue };
             if conn.is_detached() && conn.away.as_ref().is_some_and(|away| away.until <= tick) {
-                sessions.router.cx.core.metrics.count(Counter::SessionsExpired);
+                sessions.count(Counter::SessionsExpired);
                 self.forget(sessions, id.slot);
             }
         }

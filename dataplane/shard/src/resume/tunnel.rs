@@ -56,7 +56,7 @@ impl Resumption {
     /// Requests the session that a client wants to resume. If none can be found, the client gets a new one.
     pub(crate) fn request_session(&mut self, sessions: &mut Sessions<impl Frontends>, wanted: &Wanted) {
         if !self.ask_for_session(sessions, wanted) {
-            sessions.router.cx.core.metrics.count(Counter::ResumptionsRefused);
+            sessions.count(Counter::ResumptionsRefused);
             sessions.welcome_new_session(wanted.slot, wanted.joining.clone());
         }
     }
@@ -202,7 +202,7 @@ impl Resumption {
             (Near::Conn { slot }, ToPort::End) => {
                 let code = bytes.first_chunk::<2>().map_or(1_000, |bytes| u16::from_le_bytes(*bytes));
                 self.remove_tunnel(number);
-                sessions.router.cx.clients.at(slot).tunnel = 0;
+                sessions.conn(slot).tunnel = 0;
                 sessions.hang_up(slot, code);
             }
             (Near::Conn { .. }, ToPort::Accepted | ToPort::Refused) => self.close_tunnel(sessions, number),
@@ -246,7 +246,7 @@ impl Resumption {
 
     /// Asks the holder for more frames once everything has been sent to the client.
     pub(crate) fn tunnel_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let conn = sessions.router.cx.clients.at(slot);
+        let conn = sessions.conn(slot);
         let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
         let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
         if tunnel.is_some_and(|tunnel| std::mem::take(&mut tunnel.frames_unacked)) {
@@ -256,14 +256,14 @@ impl Resumption {
 
     /// Whether the connection in a slot carries a session of this node.
     pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
-        let number = sessions.router.cx.clients.at(slot).tunnel;
+        let number = sessions.conn(slot).tunnel;
         self.tunnels.get(&number).is_some_and(|tunnel| matches!(tunnel.far, Far::Shard(_)))
     }
 
     /// Forwards a message from the client to the holder.
     #[cold]
     pub(crate) fn carry_message(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
-        let number = sessions.router.cx.clients.at(slot).tunnel;
+        let number = sessions.conn(slot).tunnel;
         let Some(tunnel) = self.tunnels.get_mut(&number) else { return };
         tunnel.unhandled += bytes.len();
         if tunnel.unhandled > MESSAGES_WINDOW {
@@ -285,7 +285,7 @@ impl Resumption {
             let error = FrameError::MessageTooLarge { bytes_max: message_max };
             return self.carry_broken(sessions, slot, &error);
         }
-        let number = sessions.router.cx.clients.at(slot).tunnel;
+        let number = sessions.conn(slot).tunnel;
         let bytes = [&(message_max as u32).to_le_bytes(), beginning].concat();
         self.send_to_holder(sessions, number, ToSeat::TooLarge, &bytes);
     }
@@ -303,13 +303,13 @@ impl Resumption {
         error: &FrameError,
     ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
-        let number = sessions.router.cx.clients.at(slot).tunnel;
+        let number = sessions.conn(slot).tunnel;
         self.send_to_holder(sessions, number, ToSeat::Broken, &bytes);
     }
 
     /// Removes the tunnel, if any, of a connection that is about to end.
     pub(crate) fn leave_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let number = std::mem::take(&mut sessions.router.cx.clients.at(slot).tunnel);
+        let number = std::mem::take(&mut sessions.conn(slot).tunnel);
         if number != 0
             && let Some(tunnel) = self.remove_tunnel(number)
         {
@@ -341,13 +341,13 @@ impl Resumption {
         let Some(tunnel) = self.remove_tunnel(number) else { return };
         match tunnel.near {
             Near::Asking { slot } => {
-                sessions.router.cx.clients.at(slot).tunnel = 0;
-                sessions.router.cx.core.metrics.count(Counter::ResumptionsRefused);
+                sessions.conn(slot).tunnel = 0;
+                sessions.count(Counter::ResumptionsRefused);
                 let joining = tunnel.joining.expect("a port that asks knows the new session");
                 sessions.welcome_new_session(slot, *joining);
             }
             Near::Conn { slot } => {
-                sessions.router.cx.clients.at(slot).tunnel = 0;
+                sessions.conn(slot).tunnel = 0;
                 sessions.hang_up(slot, RESTART_CODE);
             }
             Near::Guest { slot, circuit, id } => {
@@ -382,10 +382,10 @@ impl Resumption {
 
     /// Closes tunnels that have lost one end, within the turn's budget.
     pub(crate) fn give_up_tunnels(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while !sessions.router.cx.core.budget.is_spent()
+        while !sessions.is_budget_spent()
             && let Some(number) = self.lost.pop_front()
         {
-            sessions.router.cx.core.budget.spend(GIVE_UP_NS);
+            sessions.spend(GIVE_UP_NS);
             self.close_tunnel(sessions, number);
         }
     }

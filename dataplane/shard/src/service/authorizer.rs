@@ -81,7 +81,7 @@ pub(crate) fn rule_on(
     is_kept: bool,
     fresh: Option<Verdict>,
 ) -> Ruling {
-    let now = sessions.router.cx.core.now;
+    let now = sessions.now();
     if let Some(verdict @ Verdict::Given { cache: true, .. }) = fresh {
         let time = Duration::from_millis(
             authorizer_of(&mut sessions.router.cx, slot).map_or(0, |it| it.cache_ms.into()),
@@ -104,7 +104,7 @@ pub(crate) fn rule_on(
         Some(Verdict::Absent) => (wamp::AUTHORIZATION_FAILED, "the authoriser gave no answer".to_owned()),
         Some(Verdict::Failed) => (wamp::AUTHORIZATION_FAILED, "the authoriser has failed".to_owned()),
     };
-    sessions.router.cx.core.metrics.count(counter);
+    sessions.count(counter);
     Ruling::Refused(uri, text)
 }
 
@@ -138,7 +138,7 @@ fn pass<F: Frontends>(
         (Verb::Publish, _) => Permission::DisclosePublisher,
         (Verb::Call, Permission::Call) => Permission::DiscloseCaller,
         (Verb::Call, _) if disclose => {
-            let count = sessions.router.cx.clients.session(slot).testaments.len();
+            let count = sessions.session(slot).testaments.len();
             return handle(sessions, slot, &request)
                 .map(|()| testaments::disclose_testament(&mut sessions.router.cx, slot, count));
         }
@@ -147,7 +147,7 @@ fn pass<F: Frontends>(
     if disclose {
         request.options = request.options.with_flag("disclose_me", &mut bytes);
     }
-    let rights = sessions.router.cx.clients.session(slot).rights.clone();
+    let rights = sessions.session(slot).rights.clone();
     let set_passing =
         |passing| rights.iter().flat_map(|it| &it.approvals).for_each(|it| it.borrow_mut().passing = passing);
     set_passing(PermissionSet::of([permission, disclosure]));
@@ -158,9 +158,9 @@ fn pass<F: Frontends>(
 
 /// Records an approval for later checks. Returns false if the session has too many.
 fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -> bool {
-    let count = sessions.router.cx.clients.session(slot).approvals().map_or(0, |it| it.borrow().len());
-    let now = sessions.router.cx.core.now;
-    let bounds = sessions.router.cx.clients.session(slot).rules.bounds;
+    let count = sessions.session(slot).approvals().map_or(0, |it| it.borrow().len());
+    let now = sessions.now();
+    let bounds = sessions.session(slot).rules.bounds;
     let held = [Bound::Subscriptions, Bound::Registrations, Bound::CallsPending];
     let count_max = held.into_iter().map(|bound| bounds.get(bound) as usize).sum::<usize>() + UNUSED_MAX;
     let queue = queue_of(sessions, slot);
@@ -168,7 +168,7 @@ fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -
         queue.swept_at = Some(now);
         drop_unused_approvals(sessions, slot);
     }
-    let approvals = sessions.router.cx.clients.session(slot).approvals();
+    let approvals = sessions.session(slot).approvals();
     approvals
         .filter(|it| it.borrow().len() < count_max)
         .map(|it| it.borrow_mut().insert(action, now))
@@ -280,10 +280,10 @@ fn set_paused(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
 
 /// Goes on with the sessions that wait for no verdict, one step of each in turn.
 pub(crate) fn release_ready(sessions: &mut Sessions<impl Frontends>) {
-    while !sessions.router.cx.core.budget.is_spent()
+    while !sessions.is_budget_spent()
         && let Some(slot) = sessions.holds.ready.pop_front()
     {
-        sessions.router.cx.core.budget.spend(STEP_NS);
+        sessions.spend(STEP_NS);
         if !sessions.holds.is_busy(slot) {
             continue;
         }
@@ -310,7 +310,7 @@ pub(crate) fn release_ready(sessions: &mut Sessions<impl Frontends>) {
 fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     questions::withdraw_question(sessions, slot);
     drop_unused_approvals(sessions, slot);
-    let approvals = sessions.router.cx.clients.session(slot).approvals();
+    let approvals = sessions.session(slot).approvals();
     let reviews = approvals.map(|it| it.borrow().actions().collect()).unwrap_or_default();
     let queue = queue_of(sessions, slot);
     (queue.reviews, queue.is_asking, queue.verdict) = (reviews, false, None);
@@ -332,7 +332,7 @@ fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     };
     queue.has_losses |= !lost.is_empty();
     let must_recheck = queue.reviews.is_empty() && std::mem::take(&mut queue.has_losses);
-    if let Some(approvals) = sessions.router.cx.clients.session(slot).approvals() {
+    if let Some(approvals) = sessions.session(slot).approvals() {
         lost.iter().for_each(|action| approvals.borrow_mut().remove(action));
     }
     if must_recheck {
@@ -404,7 +404,7 @@ fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
         return;
     }
     close_queue(sessions, slot);
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     session.apply_rules(session.rules.clone(), session.rules_at);
     sessions.restrict_if_screened(slot);
 }

@@ -37,7 +37,7 @@ pub(crate) struct EndingProgress {
 /// result if all are done; otherwise the asker gets it later.
 fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Option<Part> {
     if ending.asker.is_some() && sessions.endings.len() >= ENDINGS_MAX {
-        sessions.router.cx.core.metrics.count(Counter::LimitReached);
+        sessions.count(Counter::LimitReached);
         return Some(Part { partial: true, ..Part::default() });
     }
     if let SessionFilter::Session(id) = ending.whom {
@@ -57,7 +57,7 @@ fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Opti
 
 /// Continues the endings in progress.
 pub(crate) fn end_more_sessions(sessions: &mut Sessions<impl Frontends>) {
-    while !sessions.router.cx.core.budget.is_spent()
+    while !sessions.is_budget_spent()
         && let Some(mut progress) = sessions.endings.pop_front()
     {
         if !continue_ending(sessions, &mut progress) {
@@ -73,14 +73,14 @@ pub(crate) fn end_more_sessions(sessions: &mut Sessions<impl Frontends>) {
 
 /// Returns true when all matching sessions have ended.
 fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut EndingProgress) -> bool {
-    while !sessions.router.cx.core.budget.is_spent() {
+    while !sessions.is_budget_spent() {
         let mut later = sessions.router.cx.clients.ids.range(progress.after.saturating_add(1)..);
         let Some((&id, &slot)) = later.next() else {
             progress.part.bound(progress.ending.limit);
             return true;
         };
         progress.after = id;
-        sessions.router.cx.core.budget.spend(LOOK_NS);
+        sessions.spend(LOOK_NS);
         if is_target(sessions, slot, progress) {
             progress.part.count += 1;
             // One id more than requested shows that there are more.
@@ -115,20 +115,20 @@ fn is_target<F: Frontends>(
 
 fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, ending: &Ending) {
     if ending.whom == SessionFilter::Refused {
-        sessions.router.cx.core.budget.spend(RECHECK_NS);
+        sessions.spend(RECHECK_NS);
         return revoking::recheck_login(sessions, slot);
     }
     if ending.silent {
-        let session = sessions.router.cx.clients.session(slot);
+        let session = sessions.session(slot);
         session.silent = true;
         session.testaments = Vec::new();
-        F::discard_will(sessions.router.cx.clients.at(slot), false);
+        F::discard_will(sessions.conn(slot), false);
     }
     if let Some(counter) = ending.counter {
-        sessions.router.cx.core.metrics.count(counter);
+        sessions.count(counter);
     }
     sessions.leave(slot, &ending.reason, &ending.message);
-    sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, GOODBYE_TIME);
+    sessions.set_deadline(slot, GOODBYE_TIME);
 }
 
 #[cold]

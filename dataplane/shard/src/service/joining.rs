@@ -81,7 +81,7 @@ impl<F: Frontends> Sessions<F> {
                 self.wanted = Some(Wanted { slot, joining, session, token });
             }
             Some(_) => {
-                self.router.cx.core.metrics.count(Counter::ResumptionsRefused);
+                self.count(Counter::ResumptionsRefused);
                 self.welcome(slot, joining);
             }
         }
@@ -89,13 +89,12 @@ impl<F: Frontends> Sessions<F> {
 
     /// Whether sessions on this connection can be resumed. HTTP transports already outlive connections.
     fn can_resume(&mut self, slot: u32) -> bool {
-        !self.router.cx.clients.config.resume.window.is_zero()
-            && self.router.cx.clients.at(slot).transport_kind().is_none()
+        !self.router.cx.clients.config.resume.window.is_zero() && self.conn(slot).transport_kind().is_none()
     }
 
     /// Opens a new session because the requested one cannot be resumed.
     pub(crate) fn welcome_new_session(&mut self, slot: u32, joining: Joining) {
-        self.router.cx.clients.at(slot).phase = Phase::Login;
+        self.conn(slot).phase = Phase::Login;
         if self.router.cx.core.draining {
             self.abort(slot, wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
         } else if self.router.cx.routes.realms[joining.realm as usize].settings.is_none() {

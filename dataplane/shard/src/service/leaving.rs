@@ -43,22 +43,22 @@ impl<F: Frontends> Sessions<F> {
 
     /// Disconnects a client that reads too slowly.
     pub(crate) fn end_slow(&mut self, slot: u32) {
-        let conn = self.router.cx.clients.at(slot);
+        let conn = self.conn(slot);
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
         }
         let text =
             format!("receiver too slow: {} bytes were queued", conn.out.bytes() + conn.backlog_bytes());
-        self.router.cx.core.metrics.count(Counter::KilledSlow);
+        self.count(Counter::KilledSlow);
         F::end(self, slot, End::Slow(&text));
     }
 
     /// Handles a framing error: aborts the session, then closes the connection with the transport's code.
     pub(crate) fn bad_frame(&mut self, slot: u32, error: &FrameError) {
         self.finish_held(slot);
-        if matches!(self.router.cx.clients.at(slot).phase, Phase::Open | Phase::Login) {
-            self.router.cx.core.metrics.count(Counter::ProtocolViolations);
-            self.router.cx.clients.at(slot).note_violation();
+        if matches!(self.conn(slot).phase, Phase::Open | Phase::Login) {
+            self.count(Counter::ProtocolViolations);
+            self.conn(slot).note_violation();
             let text = error.to_string();
             F::end(self, slot, End::Abort { reason: wamp::PROTOCOL_VIOLATION, message: &text, cause: &text });
         }
@@ -67,13 +67,13 @@ impl<F: Frontends> Sessions<F> {
 
     /// Aborts the session with `wamp.error.protocol_violation`.
     pub(crate) fn violation(&mut self, slot: u32, text: &str) {
-        self.router.cx.core.metrics.count(Counter::ProtocolViolations);
-        self.router.cx.clients.at(slot).note_violation();
+        self.count(Counter::ProtocolViolations);
+        self.conn(slot).note_violation();
         self.abort(slot, wamp::PROTOCOL_VIOLATION, text);
     }
 
     pub(super) fn report_violation(&mut self, slot: u32, Violation { text, is_tolerated }: Violation) {
-        if !is_tolerated || self.router.cx.clients.session(slot).strict {
+        if !is_tolerated || self.session(slot).strict {
             self.violation(slot, &text);
         }
     }
@@ -133,8 +133,8 @@ impl<F: Frontends> Sessions<F> {
         self.router.dealer.leave(cx, slot, session.silent);
         self.router.broker.leave(cx, slot, session.silent);
         F::ended(self, Owner { shard: self.router.cx.core.me, slot, session: session.id });
-        self.router.cx.clients.at(slot).dropped = u32::from(self.is_leaving(slot));
-        self.router.cx.core.budget.spend(END_SESSION_NS);
+        self.conn(slot).dropped = u32::from(self.is_leaving(slot));
+        self.spend(END_SESSION_NS);
     }
 
     /// Whether the last session in a slot still holds subscriptions or registrations.

@@ -80,8 +80,8 @@ impl<F: Frontends> Sessions<F> {
             all.into_iter().find(|(place, max, ..)| place.as_ref().is_some_and(|it| it.exceeds(*max)));
         let Some((_, max, counter, subject)) = exceeded else { return true };
         self.limited.forget(slot);
-        self.router.cx.core.metrics.count(counter);
-        self.router.cx.clients.at(slot).note_limited();
+        self.count(counter);
+        self.conn(slot).note_limited();
         self.abort(
             slot,
             wamp::UNAVAILABLE,
@@ -91,10 +91,10 @@ impl<F: Frontends> Sessions<F> {
     }
 
     pub(crate) fn count_more_sessions(&mut self) {
-        while !self.router.cx.core.budget.is_spent()
+        while !self.is_budget_spent()
             && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots.len())
         {
-            self.router.cx.core.budget.spend(COUNT_NS);
+            self.spend(COUNT_NS);
             if self.router.cx.clients.has_session(slot) {
                 self.renew_rules(slot);
             }
@@ -135,7 +135,7 @@ impl<F: Frontends> Sessions<F> {
         }
         let (counter, text) = TOO_MANY[at];
         core.metrics.count(counter);
-        self.router.cx.clients.at(slot).note_limited();
+        self.conn(slot).note_limited();
         Some(text)
     }
 

@@ -55,7 +55,7 @@ impl<F: Frontends> Sessions<F> {
     fn admit_user(&mut self, slot: u32, login: LoggingIn, admitted: Admitted) {
         let LoggingIn { mut joining, former, .. } = login;
         let Admitted { user, authextra } = admitted;
-        self.router.cx.core.metrics.count(Counter::LoginsAccepted);
+        self.count(Counter::LoginsAccepted);
         joining.user = user.map(|user| Rc::new(Identity::of_user(user)));
         joining.authextra = authextra;
         // The node drains, or the realm was removed or closed, since HELLO.
@@ -87,9 +87,9 @@ impl<F: Frontends> Sessions<F> {
             Refusal::Undecided => (Counter::LoginsBusy, "", "the authenticator gave no answer"),
             Refusal::Busy => (Counter::LoginsBusy, "", "too many logins wait"),
         };
-        self.router.cx.core.metrics.count(counter);
+        self.count(counter);
         if refusal == Refusal::Limited {
-            self.router.cx.clients.at(slot).note_limited();
+            self.conn(slot).note_limited();
         }
         F::end(self, slot, End::LoginRefused { refusal, reason, message: text });
     }

@@ -23,6 +23,7 @@ mod rotation;
 mod rules;
 pub(crate) mod users;
 
+use crate::conn::Conn;
 use crate::conn::conns::Conns;
 use crate::pushback::Pushback;
 use crate::service::endings::EndingProgress;
@@ -34,12 +35,14 @@ use crate::service::procedures::orders::{self, Orders};
 use crate::service::questions::Questions;
 use crate::service::rotation::KeyRotations;
 use crate::service::users::Users;
+use crate::session::Session;
+use model::metrics::Counter;
 use model::security::order::Reply;
 use router::Router;
 use router::meta::Meta;
 use router::routes::realm::Realm;
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The sessions of a shard. `F` is the state of the front ends, which only they can read.
 #[derive(Debug)]
@@ -80,6 +83,43 @@ impl<F: Frontends> Sessions<F> {
             caller: Vec::new(),
             wanted: None,
         }
+    }
+
+    /// The connection in an occupied slot.
+    #[inline]
+    pub(crate) fn conn(&mut self, slot: u32) -> &mut Conn {
+        self.router.cx.clients.at(slot)
+    }
+
+    #[inline]
+    pub(crate) fn session(&mut self, slot: u32) -> &mut Session {
+        self.router.cx.clients.session(slot)
+    }
+
+    #[inline]
+    pub(crate) fn now(&self) -> Instant {
+        self.router.cx.core.now
+    }
+
+    #[inline]
+    pub(crate) fn count(&mut self, counter: Counter) {
+        self.router.cx.core.metrics.count(counter);
+    }
+
+    /// Charges estimated nanoseconds to this turn's budget.
+    #[inline]
+    pub(crate) fn spend(&mut self, ns: usize) {
+        self.router.cx.core.budget.spend(ns);
+    }
+
+    #[inline]
+    pub(crate) fn is_budget_spent(&self) -> bool {
+        self.router.cx.core.budget.is_spent()
+    }
+
+    /// Sets when to check a connection next.
+    pub(crate) fn set_deadline(&mut self, slot: u32, after: Duration) {
+        self.router.cx.clients.set_deadline(&self.router.cx.core, slot, after);
     }
 
     /// Completes the current input: publishes meta events, begins endings, frees slots.

@@ -46,7 +46,7 @@ impl<F: Frontends> Sessions<F> {
     /// Whether the session in a slot has to be checked at all.
     #[inline]
     pub(crate) fn is_guarded(&mut self, slot: u32) -> bool {
-        self.router.cx.clients.session(slot).rights.is_some()
+        self.session(slot).rights.is_some()
     }
 
     /// Whether a session may publish to a topic or call a procedure. For the last one that it used, this is a
@@ -123,7 +123,7 @@ impl<F: Frontends> Sessions<F> {
 
     #[cold]
     fn refuse_publish(&mut self, slot: u32, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
-        self.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+        self.count(Counter::ForbiddenPublishes);
         if is_set(options, "acknowledge") {
             self.router.cx.clients.error(&mut self.router.cx.core, slot, code::PUBLISH, request, uri, text);
         }
@@ -173,7 +173,7 @@ impl<F: Frontends> Sessions<F> {
         text: &str,
     ) -> Result<bool, Violation> {
         if self.router.dealer.state_of(slot, request) != CallState::Unfinished {
-            self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+            self.count(Counter::ForbiddenCalls);
         }
         self.refuse_call(slot, (request, is_set(options, "progress")), uri, text)?;
         Ok(false)
@@ -181,7 +181,7 @@ impl<F: Frontends> Sessions<F> {
 
     #[cold]
     fn may_disclose(&mut self, slot: u32, permission: Permission, uri: &str) -> bool {
-        let rights = &self.router.cx.clients.session(slot).rights;
+        let rights = &self.session(slot).rights;
         rights.as_ref().is_none_or(|rights| rights.allows(permission, uri))
     }
 
@@ -195,7 +195,7 @@ impl<F: Frontends> Sessions<F> {
         procedure: &str,
         given: &Arguments,
     ) -> Result<(), Refused> {
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         let Some(rights) = &session.rights else { return Ok(()) };
         let is_about_itself = procedure == "wamp.session.get"
             && given.at(0).and_then(OwnedValue::as_whole) == Some(session.id)
@@ -203,7 +203,7 @@ impl<F: Frontends> Sessions<F> {
         if is_about_itself || rights.allows(Permission::Call, procedure) {
             return Ok(());
         }
-        self.router.cx.core.metrics.count(Counter::ForbiddenCalls);
+        self.count(Counter::ForbiddenCalls);
         refuse(wamp::NOT_AUTHORIZED, forbidden("call", procedure))
     }
 

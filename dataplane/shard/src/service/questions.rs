@@ -65,7 +65,7 @@ pub(crate) fn ask(
     question: Question,
     login: Option<Box<Challenge>>,
 ) {
-    let until = sessions.router.cx.core.now + Duration::from_millis(question.decider.timeout_ms.into());
+    let until = sessions.now() + Duration::from_millis(question.decider.timeout_ms.into());
     call_procedure(sessions, Open { slot, question, login, until, due: until });
 }
 
@@ -96,14 +96,14 @@ fn withdraw(sessions: &mut Sessions<impl Frontends>, key: (u32, bool)) {
 
 pub(crate) fn has_decisions(sessions: &Sessions<impl Frontends>) -> bool {
     sessions.router.dealer.own.has_answers()
-        || sessions.questions.deadline().is_some_and(|at| at <= sessions.router.cx.core.now)
+        || sessions.questions.deadline().is_some_and(|at| at <= sessions.now())
 }
 
 /// Handles answers and expired timers.
 pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
-    while !sessions.router.cx.core.budget.is_spent() && has_decisions(sessions) {
-        sessions.router.cx.core.budget.spend(DECISION_NS);
-        let now = sessions.router.cx.core.now;
+    while !sessions.is_budget_spent() && has_decisions(sessions) {
+        sessions.spend(DECISION_NS);
+        let now = sessions.now();
         let (token, answer) =
             match (sessions.router.dealer.own.take_answer(), sessions.questions.timers.peek_due(now)) {
                 (Some((token, answer)), _) => (token, Some(answer)),
@@ -139,7 +139,7 @@ pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
 }
 
 fn give_up_question(sessions: &mut Sessions<impl Frontends>, open: Open, error: &str, decision: Decision) {
-    if sessions.questions.log_limiter.admit(sessions.router.cx.core.now, 0).is_some() {
+    if sessions.questions.log_limiter.admit(sessions.now(), 0).is_some() {
         let decider = &open.question.decider;
         let [realm, procedure, error] = [&decider.realm, &decider.procedure, error].map(shown);
         tracing::warn!(%realm, %procedure, %error, "a deciding procedure has failed");
@@ -148,7 +148,7 @@ fn give_up_question(sessions: &mut Sessions<impl Frontends>, open: Open, error: 
 }
 
 fn decide(sessions: &mut Sessions<impl Frontends>, Open { slot, login, .. }: Open, decision: Decision) {
-    sessions.router.cx.core.metrics.count(match decision {
+    sessions.count(match decision {
         Decision::Answer(_) => Counter::DecisionsAnswered,
         Decision::Error => Counter::DecisionsFailed,
         Decision::Unavailable => Counter::DecisionsMissing,

@@ -95,7 +95,7 @@ impl<F: Frontends> Sessions<F> {
         if is_guarded && !self.permits_publish(slot, request, options, topic) {
             return Ok(());
         }
-        let mut asked = PublishOptions::read(options, self.router.cx.clients.session(slot).strict)?;
+        let mut asked = PublishOptions::read(options, self.session(slot).strict)?;
         let mut extra = Vec::new();
         if !asked.is_plain {
             match self.pack_extra(slot, request, &mut asked, options)? {
@@ -130,7 +130,7 @@ impl<F: Frontends> Sessions<F> {
         asked: &mut PublishOptions,
         options: &Dict<'_>,
     ) -> Result<Option<Vec<u8>>, Violation> {
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         let strict = session.strict;
         let may_pass_through = !strict || session.features.has(Features::PASSTHRU);
         let packed = extra::pack(options, &session.identity.disclosed(session.id), strict);
@@ -138,7 +138,7 @@ impl<F: Frontends> Sessions<F> {
             Ok(packed) => packed,
             Err(Refused::BadOption(bad)) => return Err(bad.into()),
             Err(Refused::TooLong) => {
-                self.router.cx.core.metrics.count(Counter::LimitReached);
+                self.count(Counter::LimitReached);
                 if asked.acknowledge {
                     let text = format!("the lists of receivers may have {AUDIENCE_ENTRIES_MAX} entries");
                     let cx = &mut self.router.cx;
@@ -184,7 +184,7 @@ impl<F: Frontends> Sessions<F> {
         if !self.continues(slot, request) {
             self.in_sequence(slot, "CALL", request)?;
         }
-        let from = self.router.cx.clients.at(slot).serializer;
+        let from = self.conn(slot).serializer;
         let (mut terms, key, ppt) = self.read_call_options(slot, options)?;
         let cx = &mut self.router.cx;
         let owner = cx.clients.owner(cx.core.me, slot);
@@ -224,7 +224,7 @@ impl<F: Frontends> Sessions<F> {
         if options.is_empty() {
             return Ok((Terms::default(), 0, Vec::new()));
         }
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         let (strict, features) = (session.strict, session.features);
         let mut terms = call_terms(options, strict)?;
         if terms.timeout_ms > 0 {
@@ -241,7 +241,7 @@ impl<F: Frontends> Sessions<F> {
         if strict && !ppt.is_empty() && !features.has(Features::PASSTHRU) {
             return Err(unannounced("CALL", "payload_passthru_mode"));
         }
-        if ppt.is_empty() && self.router.cx.clients.at(slot).is_hosted() {
+        if ppt.is_empty() && self.conn(slot).is_hosted() {
             return Ok((terms, key, idempotency_key(options)));
         }
         Ok((terms, key, ppt))
@@ -250,7 +250,7 @@ impl<F: Frontends> Sessions<F> {
     /// Whether a CALL continues a call in progress, in which case it repeats that call's id.
     #[inline]
     fn continues(&mut self, slot: u32, request: u64) -> bool {
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         session.strict
             && matches!(
                 self.router.dealer.state_of(slot, request),
@@ -261,7 +261,7 @@ impl<F: Frontends> Sessions<F> {
     /// Checks that request ids in a strict realm are 1, 2, 3 ... 2^53, 1 (WAMP, basic profile, "IDs").
     #[inline]
     pub(crate) fn in_sequence(&mut self, slot: u32, message: &str, request: u64) -> Result<(), Violation> {
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         if !session.strict {
             return Ok(());
         }

@@ -27,7 +27,7 @@ impl<F: Frontends> Sessions<F> {
     /// Whether PUBLISH, CALL, YIELD and ERROR of a session must be checked.
     #[inline]
     pub(crate) fn needs_check(&mut self, slot: u32) -> bool {
-        let Session { realm, unrestricted_at, .. } = *self.router.cx.clients.session(slot);
+        let Session { realm, unrestricted_at, .. } = *self.session(slot);
         unrestricted_at != self.router.cx.routes.realms[realm as usize].rules.version
     }
 
@@ -62,7 +62,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Tells broker and dealer what the session in a slot can and may do now.
     pub(crate) fn set_abilities(&mut self, slot: u32) {
-        let session = self.router.cx.clients.session(slot);
+        let session = self.session(slot);
         let (abilities, subscriptions) =
             (session.abilities(), session.rules.bounds.get(Bound::Subscriptions));
         self.router.dealer.set_abilities(slot, abilities);
@@ -110,7 +110,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     pub(crate) fn count_refusal(&mut self, uri: &str) {
-        self.router.cx.core.metrics.count(match uri {
+        self.count(match uri {
             wamp::PAYLOAD_SIZE_EXCEEDED | wamp::INVALID_URI => Counter::LimitReached,
             _ => Counter::FeaturesRefused,
         });
@@ -121,7 +121,7 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn allows(&mut self, slot: u32, request: &Request<'_>) -> Result<bool, Violation> {
         self.renew_rules(slot);
         let Request { verb, id, ref options, uri, payload } = *request;
-        let rules = &self.router.cx.clients.session(slot).rules;
+        let rules = &self.session(slot).rules;
         let refusal = match verb {
             Verb::Publish => rules.refusal(publish_features(options), uri, payload),
             Verb::Call => rules.refusal(call_features(options), uri, payload),

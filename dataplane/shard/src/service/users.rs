@@ -104,7 +104,7 @@ pub(crate) fn has_users_to_follow(sessions: &Sessions<impl Frontends>) -> bool {
 }
 
 pub(crate) fn follow_more_users(sessions: &mut Sessions<impl Frontends>) {
-    while !sessions.router.cx.core.budget.is_spent()
+    while !sessions.is_budget_spent()
         && let Some(mut following) = sessions.users.changes.pop_front()
     {
         if !follow(sessions, &mut following) {
@@ -118,10 +118,10 @@ fn follow(sessions: &mut Sessions<impl Frontends>, following: &mut Following) ->
     let changes = following.changes.clone();
     let Some(realm) = sessions.router.cx.routes.find(changes.realm) else { return true };
     while let Some((authid, record)) = changes.users.get(following.user) {
-        if sessions.router.cx.core.budget.is_spent() {
+        if sessions.is_budget_spent() {
             return false;
         }
-        sessions.router.cx.core.budget.spend(LOOK_NS);
+        sessions.spend(LOOK_NS);
         let key = user_key(&sessions.router.cx, realm, authid);
         let mut later = sessions.router.cx.clients.users.range((key, following.after + 1)..=(key, u64::MAX));
         let Some(&(_, id)) = later.next() else {
@@ -130,7 +130,7 @@ fn follow(sessions: &mut Sessions<impl Frontends>, following: &mut Following) ->
         };
         following.after = id;
         let Some(&slot) = sessions.router.cx.clients.ids.get(&id) else { continue };
-        let session = sessions.router.cx.clients.session(slot);
+        let session = sessions.session(slot);
         if session.realm == realm && folded(&session.identity.authid) == *authid {
             follow_record(sessions, slot, authid, record.as_deref());
         }
@@ -140,7 +140,7 @@ fn follow(sessions: &mut Sessions<impl Frontends>, following: &mut Following) ->
 
 /// The session's authid is `name`, or a subject of an issuer that differs from it in case.
 fn follow_record(sessions: &mut Sessions<impl Frontends>, slot: u32, name: &str, record: Option<&User>) {
-    let identity = sessions.router.cx.clients.session(slot).identity.clone();
+    let identity = sessions.session(slot).identity.clone();
     if let Err(cause) = identity.check_record(name, record) {
         revoking::revoke(sessions, slot, cause);
     }
@@ -199,7 +199,7 @@ pub(super) fn renew_login(
 
 /// Gives a session the time and the groups of its new token, and answers its call.
 pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: u32, outcome: Outcome) {
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let id = session.id;
     let renewed = match outcome {
         Outcome::Renewed { session: other, .. } if other != id => return,
@@ -221,7 +221,7 @@ pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: u32, o
 
 /// Gives a session the time and the groups of a later login of its user.
 pub(crate) fn renew_user(sessions: &mut Sessions<impl Frontends>, slot: u32, user: AdmittedUser) {
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let id = session.id;
     let before = session.identity.user.as_ref().and_then(|user| user.expires_ms);
     sessions.users.expiries.reschedule(id, before, user.expires_ms);
@@ -236,11 +236,11 @@ pub(super) fn next_expiry(sessions: &Sessions<impl Frontends>) -> Option<Instant
 }
 
 pub(crate) fn has_expired_logins(sessions: &Sessions<impl Frontends>) -> bool {
-    next_expiry(sessions).is_some_and(|at| at <= sessions.router.cx.core.now)
+    next_expiry(sessions).is_some_and(|at| at <= sessions.now())
 }
 
 pub(crate) fn end_expired_logins(sessions: &mut Sessions<impl Frontends>) {
-    while !sessions.router.cx.core.budget.is_spent() && has_expired_logins(sessions) {
+    while !sessions.is_budget_spent() && has_expired_logins(sessions) {
         let Some((id, ())) = sessions.users.expiries.pop_due(u64::MAX) else { return };
         if let Some(&slot) = sessions.router.cx.clients.ids.get(&id) {
             end_login(sessions, slot, End::Expired("the ticket, token or password has expired"));
@@ -249,7 +249,7 @@ pub(crate) fn end_expired_logins(sessions: &mut Sessions<impl Frontends>) {
 }
 
 fn end_login<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, end: End<'_>) {
-    sessions.router.cx.core.metrics.count(Counter::KilledUser);
+    sessions.count(Counter::KilledUser);
     F::end(sessions, slot, end);
 }
 

@@ -111,7 +111,7 @@ pub(super) fn authenticate(
     signature: &str,
     extra: &Dict<'_>,
 ) {
-    let login = sessions.router.cx.clients.at(slot).login.as_mut();
+    let login = sessions.conn(slot).login.as_mut();
     let Some(challenge) = login.and_then(|login| login.challenge.take()) else {
         return sessions.violation(slot, "AUTHENTICATE without a CHALLENGE");
     };

@@ -32,7 +32,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'
         End::LoginRefused { reason, message, .. } => sessions.abort(slot, reason, message),
         End::Expired(message) | End::Revoked(message) => {
             say_goodbye(sessions, slot, wamp::KILLED, message);
-            sessions.router.cx.clients.set_deadline(&sessions.router.cx.core, slot, GOODBYE_TIME);
+            sessions.set_deadline(slot, GOODBYE_TIME);
         }
         End::Slow(message) => {
             sessions.end_session(slot);
@@ -48,7 +48,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'
 fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: u32, reason: &str, message: &str) {
     sessions.end_session(slot);
     push_goodbye(&mut sessions.router.cx, slot, reason, message);
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     conn.phase = Phase::Leaving;
     if conn.has_no_client() {
         // No client is connected that could answer.

@@ -98,7 +98,7 @@ pub(crate) fn push_welcome(
 
 /// Allows another session on the connection after GOODBYE (WAMP, basic profile, "Session Closing").
 pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: u32) {
-    if sessions.router.cx.clients.at(slot).away.is_some() {
+    if sessions.conn(slot).away.is_some() {
         return sessions.hang_up(slot, 1000);
     }
     let cx = &mut sessions.router.cx;

@@ -23,7 +23,7 @@ pub(crate) fn handle_messages(
     slot: u32,
     messages: &[&[u8]],
 ) -> usize {
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let (phase, serializer) = (conn.phase, conn.serializer);
     if phase == Phase::Open
         && !sessions.needs_check(slot)
@@ -47,7 +47,7 @@ fn other_message(
         Ok(message) => message,
         Err(error) => return refused::undecodable(sessions, slot, bytes, error),
     };
-    sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+    sessions.count(Counter::MessagesReceived);
     match phase {
         Phase::Open => {
             let outcome = match sessions.needs_check(slot) {
@@ -68,7 +68,7 @@ fn other_message(
 }
 
 fn login_message(sessions: &mut Sessions<impl Frontends>, slot: u32, message: &Message<'_>) {
-    let is_logging_in = sessions.router.cx.clients.at(slot).login.is_some();
+    let is_logging_in = sessions.conn(slot).login.is_some();
     match message {
         Message::Hello { realm, details } if !is_logging_in => {
             login::handle_hello(sessions, slot, realm, details)
@@ -112,7 +112,7 @@ pub(crate) fn release_held(
     Held { bytes, fate }: Held,
     verdict: Option<Verdict>,
 ) -> Result<(), Violation> {
-    match (fate, decode(sessions.router.cx.clients.at(slot).serializer, &bytes)) {
+    match (fate, decode(sessions.conn(slot).serializer, &bytes)) {
         (Fate::Refused(uri, text), _) => match refused::refuse_message(sessions, slot, &bytes, uri, &text) {
             Ok(false) => Err(Violation::new(text)),
             refused => refused.map(drop),
@@ -221,7 +221,7 @@ impl<F: Frontends> Traffic for Unrestricted<'_, F> {
     #[inline]
     fn publish(self, request: u64, options: &Dict<'_>, topic: &str, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;
-        sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+        sessions.count(Counter::MessagesReceived);
         let outcome = sessions.handle_publish(slot, request, options, topic, payload);
         sessions.end_request(slot, outcome);
     }
@@ -229,7 +229,7 @@ impl<F: Frontends> Traffic for Unrestricted<'_, F> {
     #[inline]
     fn call(self, request: u64, options: &Dict<'_>, procedure: &str, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;
-        sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+        sessions.count(Counter::MessagesReceived);
         let outcome = sessions.handle_call(slot, request, options, procedure, payload);
         sessions.end_request(slot, outcome);
     }
@@ -237,7 +237,7 @@ impl<F: Frontends> Traffic for Unrestricted<'_, F> {
     #[inline]
     fn answer(self, request: u64, options: &Dict<'_>, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;
-        sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+        sessions.count(Counter::MessagesReceived);
         let outcome = requests::handle_yield(&mut sessions.router, slot, request, options, payload);
         sessions.end_request(slot, outcome);
     }

@@ -22,7 +22,7 @@ pub(super) fn undecodable(
     bytes: &[u8],
     mut error: WireError,
 ) {
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let (phase, serializer) = (conn.phase, conn.serializer);
     if error.is_mendable() {
         let mended = transcode::mended(serializer, bytes);
@@ -31,7 +31,7 @@ pub(super) fn undecodable(
             Err(left) => error = left,
         }
     }
-    sessions.router.cx.core.metrics.count(Counter::MessagesReceived);
+    sessions.count(Counter::MessagesReceived);
     let is_refusable =
         phase == Phase::Open && (error.is_mendable() || matches!(error, WireError::TooDeep { .. }));
     let text = error.to_string();
@@ -71,7 +71,7 @@ pub(super) fn refuse_message(
     uri: &'static str,
     text: &str,
 ) -> Result<bool, Violation> {
-    let serializer = sessions.router.cx.clients.at(slot).serializer;
+    let serializer = sessions.conn(slot).serializer;
     let Some(Head { code, request, options }) = Head::read(serializer, beginning) else {
         return Ok(false);
     };
@@ -92,7 +92,7 @@ pub(super) fn refuse_message(
         _ => Some(true),
     };
     let Some(is_answered) = is_answered else { return Ok(false) };
-    sessions.router.cx.core.metrics.count(Counter::LimitReached);
+    sessions.count(Counter::LimitReached);
     match code {
         code::CALL => sessions.refuse_call(slot, (request, more), uri, text)?,
         code::YIELD | code::ERROR => {

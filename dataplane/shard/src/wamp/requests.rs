@@ -28,7 +28,7 @@ pub(super) fn subscribe(
     options: &Dict<'_>,
     uri: &str,
 ) -> Result<(), Violation> {
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let (realm, strict) = (session.realm, session.strict);
     let policy = options::policy(options, "SUBSCRIBE", strict)?;
     if !sessions.permits_holding(slot, request, RouteKind::Topic, (policy, uri)) {
@@ -54,7 +54,7 @@ pub(super) fn register(
     options: &Dict<'_>,
     uri: &str,
 ) -> Result<(), Violation> {
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let (realm, strict) = (session.realm, session.strict);
     let policy = options::policy(options, "REGISTER", strict)?;
     let of_name = sessions.router.dealer.names.unalias(slot, uri);
@@ -62,7 +62,7 @@ pub(super) fn register(
     if !sessions.permits_holding(slot, request, RouteKind::Procedure, (policy, uri)) {
         return Ok(());
     }
-    let is_bridge = sessions.router.cx.clients.session(slot).identity.is_bridge();
+    let is_bridge = sessions.session(slot).identity.is_bridge();
     let wanted = Register { realm, policy, uri, options: register_options(options, strict)?, is_bridge };
     sessions.router.dealer.register(&mut sessions.router.cx, slot, request, &wanted);
     Ok(())
@@ -180,7 +180,7 @@ pub(super) fn allows_answer(
     else {
         return Ok(true);
     };
-    let rules = &sessions.router.cx.clients.session(slot).rules;
+    let rules = &sessions.session(slot).rules;
     let Some((uri, text)) = rules.refusal(answer_features(options), "", *payload) else { return Ok(true) };
     sessions.count_refusal(uri);
     refuse_answer(&mut sessions.router, slot, message.name(), *request, uri, &text)?;

@@ -33,7 +33,7 @@ pub(super) fn pipelined<F: Frontends>(
     sessions.router.cx.clients.pipelines.push(slot, code, request);
     handle(sessions)?;
     if sessions.router.cx.clients.pipelines.has(slot) {
-        sessions.router.cx.clients.session(slot).unrestricted_at = 0;
+        sessions.session(slot).unrestricted_at = 0;
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ pub(crate) fn drop_pipeline(router: &mut Router<Conns>, owner: Owner) {
 /// publish and close without reading. Returns whether that has ended the session.
 pub(crate) fn finish_held(sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
     let held = authorizer::take_held(sessions, slot);
-    let serializer = sessions.router.cx.clients.at(slot).serializer;
+    let serializer = sessions.conn(slot).serializer;
     for Held { bytes, fate } in held {
         let outcome = match (fate, decode(serializer, &bytes)) {
             (Fate::Unchecked, Ok(message)) if begins(message.code()).is_none() => {
@@ -120,7 +120,7 @@ pub(crate) fn finish_held(sessions: &mut Sessions<impl Frontends>, slot: u32) ->
                 })
             }
             _ => {
-                sessions.router.cx.clients.session(slot).may_skip_ids = true;
+                sessions.session(slot).may_skip_ids = true;
                 Ok(())
             }
         };

@@ -3,7 +3,7 @@
 use crate::conn::conns::Conns;
 use crate::mqtt::persistent::filters::wanted_of;
 use crate::mqtt::persistent::{Restoring, stored_wills};
-use crate::mqtt::{WithMqtt, connect, ending, subscribe, wills};
+use crate::mqtt::{WithMqtt, client_of, connect, ending, subscribe, wills};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use model::inbox::{Open, Opened, client_key};
@@ -69,7 +69,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
 pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     sessions.frontends.mqtt().persistent.restoring.remove(&slot);
     let Some(line) = sessions.router.cx.core.lines.of_slot(slot) else { return };
-    let mqtt = sessions.router.cx.clients.mqtt(slot);
+    let mqtt = client_of(sessions, slot);
     let expiry_s = mqtt.session_expiry_s;
     let with_will = match mqtt.will.take() {
         Some(will) if will.delay_s.min(expiry_s) > 0 => wills::may_publish_will(sessions, slot, &will),

@@ -15,7 +15,7 @@ mod stored_wills;
 use crate::conn::mqtt::{Stage, answers, outbox};
 use crate::feed::InboxNews;
 use crate::mqtt::client_ids::Name;
-use crate::mqtt::{WithMqtt, ending, takeover};
+use crate::mqtt::{WithMqtt, client_of, ending, takeover};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use model::inbox::{Down, Filter, Reason as Cause, Up};
@@ -138,7 +138,7 @@ fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) 
     let lines = &mut sessions.router.cx.core.lines;
     let (slot, continuations) = (lines.slot(line), lines.remove(line));
     if let Some(slot) = slot {
-        let mqtt = sessions.router.cx.clients.mqtt(slot);
+        let mqtt = client_of(sessions, slot);
         let reason = match cause {
             Cause::TakenOver => Reason::SESSION_TAKEN_OVER,
             Cause::Removed => Reason::ADMINISTRATIVE_ACTION,

@@ -92,7 +92,7 @@ impl World {
     fn belongs(&mut self, slot: u32, group: &str) {
         let user = UserLogin { groups: Arc::new([group.to_owned()]), ..UserLogin::default() };
         let identity = Identity { authid: "joe".into(), authrole: "user".into(), user: Some(user.into()) };
-        self.shard.sessions.router.cx.clients.session(slot).identity = Rc::new(identity);
+        self.shard.sessions.session(slot).identity = Rc::new(identity);
         self.shard.sessions.groups_changed(slot);
     }
 

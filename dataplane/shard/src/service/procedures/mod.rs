@@ -45,20 +45,18 @@ fn serve(
     if let Some(name) = order_name(procedure) {
         return orders::place_order(sessions, slot, name, calling);
     }
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     if let Some(refused) = session.rules.api_refusal(procedure, RouteKind::Procedure) {
-        sessions.router.cx.core.metrics.count(Counter::FeaturesRefused);
+        sessions.count(Counter::FeaturesRefused);
         return Err(refused);
     }
     let given = Arguments::read(calling.from, *calling.payload)?;
     sessions.permit_router_call(slot, procedure, &given)?;
-    if procedure.starts_with(apispec::Route::FORWARD_PREFIX)
-        && sessions.router.cx.clients.at(slot).is_hosted()
-    {
+    if procedure.starts_with(apispec::Route::FORWARD_PREFIX) && sessions.conn(slot).is_hosted() {
         Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());
         return Ok(None);
     }
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let (me, realm) = (session.id, session.realm);
     let query = match procedure {
         "wamp.session.add_testament" | "wamp.session.flush_testaments" => {
@@ -66,7 +64,7 @@ fn serve(
                 testaments::add_testament(sessions, slot, &given)?;
             } else {
                 let scope = scope(&given)?;
-                let testaments = &mut sessions.router.cx.clients.session(slot).testaments;
+                let testaments = &mut sessions.session(slot).testaments;
                 testaments.retain(|(kept, _)| *kept != scope);
             }
             Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());

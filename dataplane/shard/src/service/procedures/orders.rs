@@ -49,7 +49,7 @@ pub(super) fn place_order(
 ) -> Result<Option<Route>, Refused> {
     let of_session = sessions.orders.open.values().filter(|(caller, _)| caller.owner == calling.caller.owner);
     if sessions.orders.len() >= ORDERS_MAX || of_session.count() >= ORDERS_OF_SESSION_MAX {
-        sessions.router.cx.core.metrics.count(Counter::LimitReached);
+        sessions.count(Counter::LimitReached);
         return refuse(wamp::UNAVAILABLE, "too many calls to the control plane are under way");
     }
     let bytes_max = if name.starts_with("http_gateway.api.") { SPEC_BYTES_MAX } else { ARGUMENTS_BYTES_MAX };
@@ -106,7 +106,7 @@ pub(crate) fn order_answered(sessions: &mut Sessions<impl Frontends>, number: u6
 }
 
 pub(crate) fn end_late_orders(sessions: &mut Sessions<impl Frontends>) {
-    while sessions.orders.deadline().is_some_and(|until| until <= sessions.router.cx.core.now)
+    while sessions.orders.deadline().is_some_and(|until| until <= sessions.now())
         && let Some((number, _)) = sessions.orders.open.first_key_value()
     {
         let text = "the control plane has not answered in time; it may or may not have done this";

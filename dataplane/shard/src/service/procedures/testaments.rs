@@ -75,10 +75,10 @@ pub(super) fn add_testament(
     publish.extend(kwargs.cloned());
     let publish = OwnedValue::List(publish).to_bytes(cx.clients.at(slot).serializer);
     check_testament(sessions, slot, &publish)?;
-    let testaments = &mut sessions.router.cx.clients.session(slot).testaments;
+    let testaments = &mut sessions.session(slot).testaments;
     let bytes = testaments.iter().map(|(_, publish)| publish.len()).sum::<usize>() + publish.len();
     if testaments.len() >= TESTAMENTS_MAX || bytes > TESTAMENTS_BYTES_MAX {
-        sessions.router.cx.core.metrics.count(Counter::LimitReached);
+        sessions.count(Counter::LimitReached);
         let text = format!("a session may have {TESTAMENTS_MAX} testaments of {TESTAMENTS_BYTES_MAX} bytes");
         return refuse(wamp::UNAVAILABLE, text);
     }
@@ -107,12 +107,12 @@ fn check_testament(
     slot: u32,
     publish: &[u8],
 ) -> Result<(), Refused> {
-    let serializer = sessions.router.cx.clients.at(slot).serializer;
-    let session = sessions.router.cx.clients.session(slot);
+    let serializer = sessions.conn(slot).serializer;
+    let session = sessions.session(slot);
     match decode(serializer, publish) {
         Ok(Message::Publish { options, topic, payload, .. }) => {
             if session.rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, &topic)) {
-                sessions.router.cx.core.metrics.count(Counter::ForbiddenPublishes);
+                sessions.count(Counter::ForbiddenPublishes);
                 return refuse(wamp::NOT_AUTHORIZED, forbidden("publish to", &topic));
             }
             if let Some(refused) = session.rules.refusal(publish_features(&options), &topic, payload) {
@@ -146,17 +146,17 @@ fn check_testament(
 #[cold]
 pub(crate) fn publish_testaments(sessions: &mut Sessions<impl Frontends>, slot: u32, is_ending: bool) {
     sessions.renew_rules(slot);
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let (serializer, scopes) = (conn.serializer, if is_ending { SCOPES.len() } else { 1 });
-    let session = sessions.router.cx.clients.session(slot);
+    let session = sessions.session(slot);
     let testaments = std::mem::take(&mut session.testaments).into_iter();
     let (mut due, later): (Vec<_>, _) = testaments.partition(|(scope, _)| *scope < scopes);
     session.testaments = later;
     due.sort_by_key(|(scope, _)| *scope);
     for (_, publish) in due {
-        sessions.router.cx.core.budget.spend(TESTAMENT_NS + publish.len());
+        sessions.spend(TESTAMENT_NS + publish.len());
         // A refused publication may end the session.
-        if sessions.router.cx.clients.at(slot).session.is_none() {
+        if sessions.conn(slot).session.is_none() {
             return;
         }
         if let Ok(Message::Publish { request, options, topic, payload }) = decode(serializer, &publish)

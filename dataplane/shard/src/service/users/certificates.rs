@@ -64,7 +64,7 @@ pub(crate) fn renew(sessions: &mut Sessions<impl Frontends>, renewal: &Renewal) 
 /// Ends sessions whose certificate is refused, as far as this turn's budget allows. Returns a connection
 /// without a session of its own that the caller must close.
 pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> Option<u32> {
-    while sessions.users.certificates.is_checking() && !sessions.router.cx.core.budget.is_spent() {
+    while sessions.users.certificates.is_checking() && !sessions.is_budget_spent() {
         let (cx, check) = (&mut sessions.router.cx, &mut sessions.users.certificates);
         let slot = check.next_slot;
         check.next_slot += 1;

@@ -35,7 +35,7 @@ pub(crate) fn recheck_logins(sessions: &mut Sessions<impl Frontends>, realm: u32
 
 /// Ends a session if its realm would refuse its login.
 pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: u32) {
-    let conn = sessions.router.cx.clients.at(slot);
+    let conn = sessions.conn(slot);
     let Some(session) = &conn.session else { return };
     let (realm, identity, origin) = (session.realm, session.identity.clone(), conn.origin);
     if let Err(cause) = check_login(sessions, realm, Some(&identity), origin) {
@@ -45,7 +45,7 @@ pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: u32) 
 
 /// Whether the user or the realm has changed for the worse while a login was under way.
 pub(crate) fn is_barred(sessions: &mut Sessions<impl Frontends>, slot: u32, joining: &Joining) -> bool {
-    let origin = sessions.router.cx.clients.at(slot).origin;
+    let origin = sessions.conn(slot).origin;
     joining.is_barred || check_login(sessions, joining.realm, joining.user.as_deref(), origin).is_err()
 }
 
