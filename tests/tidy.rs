@@ -137,7 +137,7 @@ fn circles(mut imports: Imports) -> Imports {
     }
 }
 
-/// The parts of a shard. Each may use those before it, so none can be changed by a later one.
+/// The parts of a shard. Each may use only those before it, so they form no circle.
 #[rustfmt::skip]
 const SHARD_PARTS: &[&str] = &[
     "tls", "secrets", "usage", "config", "output", "feed", "session", "conn", "pushback", "service", "wamp",
@@ -151,6 +151,7 @@ const COMPOSITION: &[&str] = &[
     "dataplane/shard/src/machine.rs",
 ];
 const SHARD_FIELDS_MAX: usize = 15;
+const METHODS_MAX: usize = 100;
 
 #[test]
 fn parts_of_a_shard_use_only_those_before_them() {
@@ -194,6 +195,28 @@ fn front_ends_do_not_name_each_other() {
         }
         words
     });
+}
+
+#[test]
+fn no_type_of_a_shard_has_too_many_methods() {
+    let mut methods = BTreeMap::<String, usize>::new();
+    for source in sources().iter().filter(|source| source.is_in("dataplane/shard/src")) {
+        let mut owner = None;
+        for (_, line) in &source.code {
+            if line.starts_with("impl") && !line.contains(" for ") {
+                let name = line.split_once("> ").filter(|_| line.starts_with("impl<"));
+                let name = name.map_or(&line["impl ".len()..], |(_, name)| name);
+                owner = name.split(['<', ' ']).next();
+            } else if line.starts_with('}') {
+                owner = None;
+            } else if let Some(owner) = owner.filter(|_| names(line, "fn ")) {
+                *methods.entry(owner.to_owned()).or_default() += 1;
+            }
+        }
+    }
+    assert!(methods.contains_key("Sessions") && methods.contains_key("Conns"), "{methods:?}");
+    methods.retain(|_, count| *count > METHODS_MAX);
+    assert!(methods.is_empty(), "more than {METHODS_MAX} methods: {methods:?}");
 }
 
 #[test]
