@@ -5,9 +5,9 @@
 //! the feed.
 //!
 //! ```text
-//! receive ▶ conn (framing) ▶ login | session ▶ broker | dealer ▶ outbound ▶ poll, take_send
-//!                                               │      ▲
-//!                                        mesh_out      mesh_in (other shards)
+//! receive ▶ conn (framing) ▶ wamp|mqtt|gateway ▶ service ▶ broker | dealer ▶ outbound ▶ poll, take_send
+//!                                                           │      ▲
+//!                                                    mesh_out      mesh_in (other shards)
 //! ```
 //! Invariants: a slot with a session is in phase `Open`; a subscriber's place in its topic and the topic in
 //! its session's table agree; what a peer sends changes only its own connection's phase.
@@ -73,7 +73,7 @@ pub use router::relay::tls::{TlsConfig, TlsError};
 use std::io;
 use std::time::{Duration, Instant};
 
-/// One core's state: the parts, and what goes to which of them.
+/// One core's state: its parts, and the dispatch between them.
 #[derive(Debug)]
 pub struct Shard {
     sessions: Sessions<Protocols>,

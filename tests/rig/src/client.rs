@@ -8,7 +8,7 @@ use codec::wamp::message::code;
 use codec::wamp::{Message, OwnedValue, Payload, Serializer, decode};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one payload says: who made it, for which URI, its number there.
+/// The content of a payload: its sender, its URI and its number there.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Mark {
     pub sender: u64,

@@ -58,7 +58,7 @@ pub struct Link {
     coming: VecDeque<Vec<u8>>,
     /// All the shard sent.
     pub got: Vec<u8>,
-    /// What the driver finds when it examines the connection; none: that nobody is there.
+    /// The driver's findings when it examines the connection; `None`: the peer is gone.
     pub vitals: Option<Vitals>,
     /// How often it did.
     pub examined: usize,
@@ -388,7 +388,7 @@ impl Rig {
         }
     }
 
-    /// What a topic retains is stored and reaches all nodes, the one where it was put too.
+    /// A retained event is stored and reaches all nodes, the one where it was put too.
     fn spread_retained(&mut self, from: usize) {
         let topics = std::mem::take(&mut self.nodes[from].retained);
         if !topics.is_empty() {
@@ -397,7 +397,7 @@ impl Rig {
         }
     }
 
-    /// What becomes of retained events from now on, on every node.
+    /// The fate of retained events from now on, on every node.
     pub fn set_store(&mut self, store: Store) {
         self.nodes.iter_mut().for_each(|node| node.store = store);
     }
@@ -496,7 +496,7 @@ impl Rig {
         self.places.len()
     }
 
-    /// What the time of day is, on all nodes.
+    /// Sets the time of day on all nodes.
     pub fn set_clocks(&mut self, unix: Duration) {
         for shard in self.nodes.iter_mut().flat_map(|node| &mut node.shards) {
             shard.set_clock(self.now, unix);
@@ -550,7 +550,7 @@ pub fn realm(name: &str) -> Realm {
     Realm { strict: name == "strict", rules: open().pack(), ..Realm::new(name, Anonymous::Anybody) }
 }
 
-/// What the first snapshot is made from, in a version. It stands for no claim.
+/// The source of the first snapshot, in a version. It stands for no claim.
 pub fn source(version: u64) -> Source {
     let realms = vec![realm("realm1"), realm("strict")];
     let epoch = node::epoch(SEED, 0);

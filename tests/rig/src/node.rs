@@ -21,7 +21,7 @@ use std::time::Instant;
 /// The time of day at which clients log in, in milliseconds since 1970. The shards live in 1970.
 pub const LOGINS_MS: u64 = 1_000;
 
-/// What is zero when no client is there.
+/// Gauges that are zero when no client is there.
 const EMPTY: [Gauge; 12] = [
     Gauge::Connections,
     Gauge::Sessions,
@@ -47,13 +47,13 @@ pub struct Node {
     pub address: SocketAddr,
     pub alive: bool,
     pub shards: Vec<Shard>,
-    /// Who may log in; `None`: nobody is answered.
+    /// The users that may log in; `None`: nobody is answered.
     pub auth: Option<Auth>,
     mesh: Mesh,
     claims: Vec<Claimed>,
     /// How many shards want a route.
     wanted: BTreeMap<Key, usize>,
-    /// What each shard will be fed, in order.
+    /// The pending feed of each shard, in order.
     feeds: Vec<VecDeque<FeedDown>>,
     /// Number of the last change of other nodes' routes.
     last_seq: u64,
@@ -63,7 +63,7 @@ pub struct Node {
     pub drained: Vec<bool>,
     /// The data planes each shard last said it reaches.
     pub reached: Vec<Vec<(NodeId, BootEpoch)>>,
-    /// What topics retain, to be told to all nodes.
+    /// Retained events, to be told to all nodes.
     pub retained: Vec<RetainedTopic>,
     pub store: Store,
     /// Slots to be used again, by shard.
@@ -72,7 +72,7 @@ pub struct Node {
     generation: u32,
 }
 
-/// What becomes of retained events.
+/// The fate of retained events.
 #[derive(Clone, Copy, Debug)]
 #[allow(dead_code, reason = "only one of the simulations has a store that fails")]
 pub enum Store {
@@ -82,11 +82,11 @@ pub enum Store {
     Hangs,
 }
 
-/// What one shard claims.
+/// The claims of one shard.
 #[derive(Default)]
 struct Claimed {
     routes: BTreeSet<Key>,
-    /// What it has listed so far of its whole set.
+    /// The part listed so far of its whole set.
     listing: Option<BTreeSet<Key>>,
 }
 
@@ -298,7 +298,7 @@ impl Node {
         self.mesh.is_quiet(&self.shards) && self.feeds.iter().all(VecDeque::is_empty)
     }
 
-    /// What each shard has counted. A node that lives is quiet.
+    /// The metrics of each shard. A node that lives is quiet.
     pub fn metrics(&mut self, now: Instant) -> Vec<Metrics> {
         let alive = self.alive;
         let report = |shard: &mut Shard| {

@@ -43,7 +43,7 @@ pub struct Call {
     pub target: usize,
 }
 
-/// What there is between nodes.
+/// The network between nodes.
 #[derive(Default)]
 pub struct Wires {
     pub wires: Vec<Wire>,

@@ -12,7 +12,7 @@ pub(crate) struct MessageBound {
     /// Longest message, in bytes.
     pub message_max: usize,
     /// Longer messages are skipped and answered with an error instead of closing the connection.
-    pub skips: bool,
+    skips: bool,
 }
 
 impl MessageBound {

@@ -52,7 +52,7 @@ pub(crate) struct Conns {
     pub logins: u32,
     pub login_places: u32,
     /// Number of open connections of each listener.
-    pub by_listener: Vec<u32>,
+    pub(super) by_listener: Vec<u32>,
     pub addresses: Addresses,
     /// Cookies and tokens of the HTTP requests with which pending logins came, by slot.
     pub credentials: BTreeMap<u32, Box<Credentials>>,
@@ -72,12 +72,12 @@ pub(crate) struct Conns {
     pub scratch: Scratch,
     pub post: Post,
     /// Receivers that get the events of a burst one by one; kept for its memory.
-    pub stragglers: Vec<u32>,
+    pub(super) stragglers: Vec<u32>,
     /// Silent connections under observation, by slot.
-    pub watches: BTreeMap<u32, Watch>,
-    pub refusals: Refusals,
+    pub(super) watches: BTreeMap<u32, Watch>,
+    pub(super) refusals: Refusals,
     pub pipelines: Pipelines,
-    pub long_batches: BTreeMap<u32, LongBatch>,
+    pub(super) long_batches: BTreeMap<u32, LongBatch>,
     /// Connections with postponed input, in order of arrival; each once, because it is not read meanwhile.
     pub waiting: VecDeque<ConnId>,
     /// The current input was postponed.

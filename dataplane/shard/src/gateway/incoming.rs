@@ -13,19 +13,19 @@ use std::rc::Rc;
 
 pub(crate) struct Incoming<'a> {
     pub head: &'a Request<'a>,
-    pub route: &'a Route,
+    pub(super) route: &'a Route,
     /// The normalized path.
     pub path: &'a str,
     pub body: &'a [u8],
-    pub peer: Origin,
-    pub is_tls: bool,
+    pub(super) peer: Origin,
+    pub(super) is_tls: bool,
     /// A browser sent it for a page of another origin that the listener does not name.
-    pub is_foreign: bool,
+    pub(super) is_foreign: bool,
     pub id: u64,
     /// The decoded body, if an expression reads it.
     pub content: Option<OwnedValue>,
     /// The decoded query, if an expression of the operation reads it.
-    pub query: Option<OwnedValue>,
+    pub(super) query: Option<OwnedValue>,
     /// `None` if the route needs no session.
     pub member: Option<Rc<Member>>,
 }

@@ -37,7 +37,7 @@ pub(crate) struct Gateway {
     connections: Slots<Connection>,
     session_slots: SlotPool,
     pub endpoints: Endpoints,
-    pub forwards: Forwards,
+    forwards: Forwards,
 }
 
 impl Gateway {

@@ -36,8 +36,8 @@ pub(crate) enum Outcome {
 /// An error as clients get it: a status, and JSON with a code for programs and a message for people.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    pub status: u16,
-    pub code: Cow<'static, str>,
+    pub(super) status: u16,
+    pub(super) code: Cow<'static, str>,
     pub message: Cow<'static, str>,
 }
 

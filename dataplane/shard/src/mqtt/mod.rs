@@ -1,7 +1,7 @@
-//! The MQTT sessions of a shard, from CONNECT to the end of their connections.
+//! The MQTT front end, from CONNECT to the end of a connection.
 //!
 //! A client has an ordinary connection and an ordinary session, so logins, rights, limits and the meta API
-//! exist once for both protocols.
+//! exist once, in the session service.
 //! ```text
 //! input ▶ connect ▶ authenticating ▶ takeover ▶ CONNACK ▶ publications, subscriptions ▶ ending
 //! ```

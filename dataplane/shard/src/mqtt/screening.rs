@@ -13,7 +13,7 @@ use model::features::{Feature, FeatureSet};
 use model::security::Permission;
 use router::context::Request;
 
-/// Whether a request is new or has waited at its hold queue.
+/// Whether a request is new or has waited in its hold queue.
 #[derive(Clone, Copy)]
 pub(super) enum Turn {
     First,
@@ -118,7 +118,7 @@ pub(super) fn check_rules(
     Err(refusal(what, error, &text))
 }
 
-/// Goes on with a request that has waited at its hold queue: a will, the PUBLISH in `held`, or a filter.
+/// Goes on with a request that has waited in its hold queue: a will, the PUBLISH in `held`, or a filter.
 pub(crate) fn release_held(
     sessions: &mut Sessions<impl WithMqtt>,
     slot: u32,

@@ -1,5 +1,5 @@
-//! Delays the next connection of a client for the last packets of the old one, and a will on its way
-//! through the disk to persistent sessions, since messages with QoS 0 take a shorter way.
+//! Will barriers: the next connection of a client waits for the last packets of the old one, and for a will
+//! on its way through the disk to persistent sessions, since messages with QoS 0 take a shorter way.
 //!
 //! Invariant: each entry has one end, at most [`STORING_TIME_MAX`] after it last began.
 

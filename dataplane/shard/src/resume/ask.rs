@@ -30,7 +30,7 @@ pub(crate) struct Ask<'a> {
     pub serializer: Serializer,
     pub framing: Framing,
     pub origin: Origin,
-    pub who: &'a [u8],
+    pub(super) who: &'a [u8],
 }
 
 impl<'a> Ask<'a> {

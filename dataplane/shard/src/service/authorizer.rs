@@ -1,9 +1,9 @@
 //! Requests that the realm's authorizer decides.
 //!
 //! ```text
-//! request ─▶ granted or denied? ─ no ─▶ cached? ─ no ─▶ waits at its hold queue ─▶ authorizer
-//!                  │                      │                                     │
-//!                  └──▶ the usual checks ◀┴─────────── approval ◀───────────────┘
+//! request ─▶ granted or denied? ─ no ─▶ cached? ─ no ─▶ waits in its queue ─▶ authorizer
+//!                  │                      │                                      │
+//!                  └──▶ the usual checks ◀┴─────────── approval ◀────────────────┘
 //! ```
 //! A session has one question open at a time, and its later requests wait behind it. Its answers to calls do
 //! not, since the authorizer may need them.
@@ -41,7 +41,7 @@ pub(crate) enum Ruling {
     },
     /// With error URI and text.
     Refused(&'static str, String),
-    /// The request must wait at its hold queue.
+    /// The request must wait in its hold queue.
     Asked,
 }
 

@@ -2,8 +2,8 @@
 //! and nodes.
 //!
 //! ```text
-//! message ─▶ hold queue empty, and pipeline empty or of its kind? ─ yes ─▶ handled
-//!                     └─ no ─▶ waits at the hold queue ─ on an answer ─▲
+//! message ─▶ nothing held, and pipeline empty or of its kind? ─ yes ─▶ handled
+//!                     └─ no ─▶ is held back ─ on an answer ─▲
 //! ```
 //! A session with open requests is off the quick path, so other sessions pay nothing for this.
 

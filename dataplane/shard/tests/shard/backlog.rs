@@ -1,4 +1,4 @@
-//! What waits for other nodes is part of a shard's memory: a node that does not keep up takes no more than
+//! Data queued for other nodes is part of a shard's memory: a node that does not keep up takes no more than
 //! its part of it, and nothing from the others.
 
 use super::{HELLO, connect, frames, messages};

@@ -238,7 +238,7 @@ fn a_callee_that_wants_it_is_told_of_the_time() {
     });
 }
 
-/// What it announces does not count: a registration asks for it.
+/// The announced features do not count: a registration asks for it.
 #[test]
 fn a_callee_that_did_not_ask_is_not_told_of_the_time() {
     let roles = ABLE.replace("\"call_canceling\":true", "\"call_timeout\":true");
@@ -544,7 +544,7 @@ fn a_callee_that_loses_its_registration_to_another_node_is_told() {
             pair.rig.feed(&FeedDown::Revoke { realm, policy: Match::Exact, uri: PROCEDURE.into() });
             let text = r#"[67,0,{"registration":REG,"reason":"wamp.error.unregistered","message":"another node holds the registration"}]"#;
             pair.callee_hears(if told { std::slice::from_ref(&text) } else { &[] });
-            // What it was asked before it still answers.
+            // It still answers earlier invocations.
             pair.callee(&["[70,1,{}]"]);
             pair.caller_hears(&["[50,1,{}]"]);
             pair.caller(&[r#"[48,2,{},"com.example.p"]"#]);

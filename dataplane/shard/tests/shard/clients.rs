@@ -109,7 +109,7 @@ impl World {
         self.hears(who).into_iter().filter_map(of).collect()
     }
 
-    /// What a call is answered: its arguments, or the URI of the error.
+    /// The answer to a call: its arguments, or the URI of the error.
     pub fn call(&mut self, who: usize, procedure: &str, args: Value, kwargs: Value) -> Value {
         self.asks(who, json!([48, null, {}, procedure, args, kwargs]));
         let mut got = self.hears(who);

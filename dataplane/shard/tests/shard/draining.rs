@@ -68,7 +68,7 @@ fn sessions_end_slice_by_slice_and_are_served_until_then() {
         let left = got.iter().filter(|message| message[0] == 36).filter_map(|message| message[4][0].as_u64());
         let left: BTreeSet<u64> = left.collect();
         assert!(told.is_subset(&left), "each is told of");
-        // Who waits for its turn is served as ever.
+        // A session that waits for its turn is served as usual.
         world.asks(watcher, json!([48, null, {}, "com.example.late"]));
         let invocation = world.hears(callee).remove(0);
         world.says(callee, &json!([70, invocation[1], {}, ["yes"]]));
@@ -257,7 +257,7 @@ fn with_calls(place: &super::places::Place, realm: &str, count: usize) -> (World
     (world, caller, callee)
 }
 
-/// What one is told in this turn, and in some that follow.
+/// The messages that a client gets in this turn, and in some that follow.
 fn told(world: &mut World, who: usize) -> (usize, Vec<Value>) {
     let mut got = world.hears(who);
     let at_once = got.len();

@@ -53,7 +53,7 @@ impl Hall {
         Self { rig, uri, caller, callees, registration, requests: vec![0; 4], realm }
     }
 
-    /// What a callee gets for a REGISTER with these options.
+    /// The answer to a REGISTER with these options.
     pub fn register(&mut self, callee: usize, options: &str) -> Value {
         let request = self.next(callee);
         self.callee(callee, &format!("[64,{request},{options},\"{}\"]", self.uri));
@@ -101,7 +101,7 @@ impl Hall {
         request
     }
 
-    /// Who got an INVOCATION, and the message.
+    /// The callee that got an INVOCATION, and the message.
     pub fn invoked(&mut self) -> Option<(usize, Value)> {
         let mut all = Vec::new();
         for callee in 0..self.callees.len() {

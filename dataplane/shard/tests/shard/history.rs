@@ -95,7 +95,7 @@ impl World {
         self.publish_from(self.publisher, self.requests, options, topic, payload)
     }
 
-    /// What a session is answered: RESULT or ERROR.
+    /// The answer to a session: RESULT or ERROR.
     fn ask_from(&mut self, at: usize, request: u64, subscription: u64, kwargs: &Value) -> Value {
         let call = json!([48, request, {}, "wamp.subscription.get_events", [subscription], kwargs]);
         self.rig.receive(at, &frames(&[&call.to_string()]));
@@ -291,7 +291,7 @@ fn a_node_that_is_cut_off_while_it_is_asked_is_left_out() {
         let call = json!([48, 1, {}, "wamp.subscription.get_events", [id], {"from_publication": all[1]}]);
         world.rig.receive(world.asker, &frames(&[&call.to_string()]));
         world.rig.cut();
-        // What was asked by the connection before is not waited for; what is asked then has its own time.
+        // Queries of the earlier connection are not awaited; a new one has its own time-out.
         (0..3).for_each(|_| world.pass(500));
         let got = messages(&mut world.rig, world.asker);
         let answer: Value = serde_json::from_str(got.first().expect("an answer")).expect("JSON");
@@ -481,7 +481,7 @@ fn a_filter_that_takes_little_is_answered_over_several_turns() {
                 Vec::<String>::new(),
                 "it takes more than a turn"
             );
-            // What is published meanwhile comes later than what was asked for.
+            // Events published meanwhile follow the requested ones.
             world.publish("{}", "com.log.a", "[]");
             if request == 1 {
                 world.publish("{}", "com.log.needle", "[3]");

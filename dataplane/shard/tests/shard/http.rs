@@ -195,7 +195,7 @@ fn a_session_of_events_is_served_from_everywhere() {
         let ends: Vec<usize> =
             (1..=3).filter_map(|n| got.find(&format!(",[{n},\ndata: \ndata: \"x\"]]\n\n"))).collect();
         assert!(ends.len() == 3 && ends.is_sorted(), "{got}");
-        // What the client says last ends the stream, once the session has said so.
+        // The client's last message ends the stream, once the session has said so.
         assert_eq!(events.send(&mut rig, r#"[6,{},"wamp.close.close_realm"]"#), 202);
         assert!(next(&mut rig).contains("data: [6,{},\"wamp.close.goodbye_and_out\"]"));
         rig.pass(Duration::from_secs(3));

@@ -1,4 +1,4 @@
-//! What compressed messages unfold to, whoever sends them, is bounded in a turn (RFC 7692).
+//! The inflated size of all clients' compressed messages is bounded in a turn (RFC 7692).
 
 use codec::transport::deflate::{Deflater, write_client_frame};
 use codec::transport::upgrade;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const WEBSOCKET: usize = 1;
 const HELLO: &str = r#"[1,"realm1",{"roles":{"publisher":{}}}]"#;
-/// What one message unfolds to; it comes as some hundred bytes.
+/// The inflated size of one message; it comes as some hundred bytes.
 const BYTES: usize = 200_000;
 
 struct Client {
@@ -72,7 +72,7 @@ fn a_turn_unfolds_its_share_and_the_rest_waits_in_order() {
     rig.turn_lasts = false;
     assert_eq!((first.published(&mut rig), second.published(&mut rig)), (2, 0));
     assert!(rig.links[first.link].paused && rig.links[second.link].paused);
-    // What comes now waits where it is.
+    // Further input waits where it is.
     first.send(&mut rig, &publications(1));
     let mut turns = 0;
     let mut before = 2;

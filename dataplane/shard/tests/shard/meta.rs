@@ -100,7 +100,7 @@ fn a_killed_session_is_told_why() {
         world.says(two, &json!([6, {}, "wamp.close.goodbye_and_out"]));
         assert_eq!(world.ask(one, kill, json!([world.ids[three]])), json!([]));
         assert_eq!(world.hears(three), [json!([6, {}, "wamp.close.killed"])]);
-        // Who does not answer is closed.
+        // A client that does not answer is closed.
         world.rig.pass(Duration::from_secs(3));
         world.rig.pass(Duration::from_secs(3));
         world.rig.run();
@@ -492,7 +492,7 @@ fn a_session_with_many_subscriptions_leaves_slice_by_slice() {
         world.subscribe_many(two, "many", 1_000);
         world.says(two, &json!([6, {}, "wamp.close.close_realm"]));
         assert!(world.events(one).len() < 1_000, "a slice of them");
-        // What has left gets nothing more, though it is not yet out of all tables.
+        // A session that has left gets nothing more, though it is not yet out of all tables.
         world.hears(two);
         for n in 1..=1_000 {
             world.asks(one, json!([16, null, {}, format!("many.t{n}")]));
@@ -530,12 +530,12 @@ fn sessions_that_are_killed_together_end_slice_by_slice() {
             let one = world.join(false);
             let others: Vec<usize> = (0..MANY).map(|_| world.join(true)).collect();
             world.asks(one, json!([48, null, {}, format!("wamp.session.{procedure}"), args]));
-            // What one turn ends is told of before the answer.
+            // Sessions that one turn ends are reported before the answer.
             let left = |world: &mut World| others.iter().filter(|who| world.hears(**who).is_empty()).count();
             let after_one = left(&mut world);
             assert!(after_one > 0 && after_one < MANY, "{after_one} wait for turns to come");
             assert!(world.hears(one).is_empty());
-            // Who joins meanwhile is not meant.
+            // Sessions that join later are unaffected.
             let late = world.join(true);
             world.hears(one);
             let turns = slices(&mut world, |world| {

@@ -4,7 +4,7 @@ use super::clients::World;
 use super::places::{Place, everywhere};
 use serde_json::{Value, json};
 
-/// What a listener hears when two sessions come to one topic or procedure and leave it, each as soon as the
+/// The meta events when two sessions come to one topic or procedure and leave it, each as soon as the
 /// other one is answered.
 fn lives(place: &Place, realm: &str, listens_apart: bool, kind: &str) -> Vec<(String, char)> {
     let [add, remove] = if kind == "registration" { [64, 66] } else { [32, 34] };
@@ -49,7 +49,7 @@ fn of_changes_that_follow_each_other_everybody_hears_in_order() {
                 (remove, 'b'),
                 (delete, 'b'),
             ];
-            // What happens on two nodes between the first and the last holder takes two ways.
+            // On two nodes, events between the first and the last holder take two paths.
             let may_cross = place.nodes.len() > 1;
             if may_cross {
                 expected[1..5].sort();

@@ -1,4 +1,4 @@
-//! What the control plane says of other nodes, seen by this node's sessions.
+//! The control plane's news of other nodes, seen by this node's sessions.
 //!
 //! Whether a shard knows a route of another node is asked with REGISTER: it is refused while a node that
 //! lives has it.
@@ -81,7 +81,7 @@ impl Pair {
         messages(&mut self.rig, self.sessions[shard])
     }
 
-    /// What the session of a shard gets for a request, whose id is put for `#`.
+    /// The answers that the session of a shard gets for a request, whose id is put for `#`.
     fn ask(&mut self, shard: usize, request: &str) -> String {
         self.request += 1;
         let request = request.replace('#', &self.request.to_string());

@@ -65,7 +65,7 @@ impl Peer {
     }
 }
 
-/// What follows the ids of an EVENT or an INVOCATION.
+/// The elements after the ids of an EVENT or an INVOCATION.
 fn tail(message: &str) -> &str {
     message.splitn(4, ',').nth(3).expect("two ids")
 }
@@ -220,7 +220,7 @@ fn payloads_of_a_codec_pass_with_their_attributes() {
         world.caller_hears(&expected);
         let error = format!(r#"[8,68,INV,{CODEC},"com.example.e",{OPAQUE}]"#);
         world.answers("{}", "[]", &error, &format!(r#"{CODEC},"com.example.e",{OPAQUE}]"#));
-        // Who subscribes later gets what was retained.
+        // A later subscriber gets the retained event.
         assert_eq!(
             world.event(&CODEC.replacen('{', r#"{"retain":true,"#, 1), OPAQUE),
             std::slice::from_ref(&expected)
@@ -306,7 +306,7 @@ fn a_message_over_the_limit_fails_its_request() {
         rig.receive(caller, &frames(&[r#"[48,4,{},"com.example.p"]"#]));
         rig.run();
         assert_eq!(messages(&mut rig, callee).len(), 2, "it is there, and called again");
-        // What begins like no request ends the session.
+        // A message that is no request ends the session.
         rig.receive(caller, &frames(&[&" ".repeat(20_000)]));
         rig.run();
         assert!(messages(&mut rig, caller)[0].contains("wamp.error.protocol_violation"));

@@ -48,7 +48,7 @@ fn policy_of(grants: &[Grant]) -> Policy {
     Policy::new(Arc::new(RealmSecurity { grants: grants.to_vec(), ..RealmSecurity::default() }))
 }
 
-/// What clients of these tests may do.
+/// The permissions of the clients in these tests.
 fn access_of(grants: &[Grant]) -> Access {
     policy_of(grants).access("", &BTreeSet::from(["anonymous".to_owned()]))
 }
@@ -122,7 +122,7 @@ impl World {
         self.rig.run();
     }
 
-    /// What a client got since it was last asked, without meta events.
+    /// The messages of a client since it was last asked, without meta events.
     fn hears(&mut self, client: usize) -> Vec<Value> {
         let heard = messages(&mut self.rig, self.links[client]);
         let heard = heard.iter().map(|text| serde_json::from_str::<Value>(text).expect("JSON"));
@@ -317,7 +317,7 @@ fn a_call_that_is_no_longer_allowed_gets_no_more_progressive_results() {
     });
 }
 
-/// What is dropped or ends the session is no proof that the caller may call.
+/// A call that is dropped or ends the session is no proof that the caller may call.
 #[test]
 fn the_rest_of_an_ended_call_opens_no_way_to_a_forbidden_procedure() {
     everywhere(|place, realm| {
@@ -504,7 +504,7 @@ impl World {
         route_id(RealmId::of(&self.realm), RouteKind::Topic, policy, uri)
     }
 
-    /// What a subscriber of all patterns gets of all topics, as far as it is allowed.
+    /// The permitted events of all topics for a subscriber of all patterns.
     fn expected(&self, access: &Access, must_publish: bool) -> BTreeSet<(u64, String)> {
         let mut all = BTreeSet::new();
         for (policy, uri) in PATTERNS {
@@ -572,7 +572,7 @@ fn whatever_the_way_nothing_denied_arrives_and_nothing_allowed_is_lost() {
                     found.iter().map(|event| (id, event["args"][0].as_str().expect("a topic").to_owned())),
                 );
             }
-            // What was published before is there even if its publisher could not publish it now.
+            // An earlier event is there even if its publisher could not publish it now.
             let expected = world.expected(&access, false);
             assert_eq!(retained, expected, "{grants:?}");
             assert_eq!(stored, expected, "{grants:?}");

@@ -193,7 +193,7 @@ impl World {
     }
 }
 
-/// Who WELCOME says the client is.
+/// The client's identity in WELCOME.
 fn client(link: usize, welcome: &Value) -> Client {
     assert_eq!(welcome[0], 2, "{welcome}");
     let details = &welcome[2];
@@ -313,7 +313,7 @@ fn a_token_is_good_once_and_for_its_session_only() {
         };
         world.drop(&stays);
         world.back(&mut stays, true);
-        // What it says shows that it has the next one.
+        // Its message shows that it has the next one.
         world.subscribe(&mut stays, TOPIC);
         world.drop(&stays);
         let wrong = "AAAAAAAAAAAAAAAAAAAAAA==";
@@ -496,7 +496,7 @@ fn a_second_connection_takes_the_session_over_from_one_that_is_half_dead() {
         let first = stays.link;
         world.rig.links[first].stuck = true;
         world.publish(&mut other, 0..1);
-        // What was handed to the old connection is gone with it, what waited behind it is not.
+        // Output handed to the old connection is lost with it; queued output is not.
         world.publish(&mut other, 1..4);
         assert_eq!(numbers(&world.back(&mut stays, true)), [1, 2, 3]);
         assert!(!world.rig.links[first].open);

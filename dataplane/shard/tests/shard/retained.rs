@@ -222,7 +222,7 @@ fn events_published_meanwhile_follow_the_retained_one_and_none_comes_twice() {
                 };
                 let numbers: Vec<u64> = events.iter().map(|event| number(event)).collect();
                 if place.is_apart() {
-                    // What is retained may be here sooner than older events from the other node; none comes
+                    // A retained event may arrive sooner than older events from the other node; none comes
                     // twice.
                     let all: std::collections::BTreeSet<_> = numbers.iter().collect();
                     assert!(all.len() == numbers.len() && all.contains(&8), "{numbers:?}");
@@ -294,7 +294,7 @@ fn who_publishes_is_told_when_an_event_is_not_stored() {
             world.publish(ASKED, topic, &format!("[\"{}\"]", "x".repeat(40_000)));
             told(&mut world, "limits.retained_event_max");
         }
-        // Who has gone is told nothing.
+        // A session that has left is told nothing.
         world.publish(ASKED, TOPICS[0], "[1]");
         world.rig.close(world.publisher);
         world.rig.set_store(Store::Works);

@@ -39,7 +39,7 @@ impl Two {
         heard.iter().map(|text| serde_json::from_str(text).expect("JSON")).collect()
     }
 
-    /// What a peer hears for one message: one answer.
+    /// The single answer of the router to a message.
     fn asks(&mut self, peer: usize, message: &str) -> Value {
         self.says(peer, &[message]);
         let heard = self.hears(peer);
@@ -76,7 +76,7 @@ const VIOLATIONS: [(&str, bool); 34] = [
     (r#"[8,48,1,{},"com.example.e"]"#, false),
     (r#"[8,1,1,{},"com.example.e"]"#, false),
     (r#"[8,0,1,{},"com.example.e"]"#, false),
-    // What only routers say.
+    // Messages that only routers send.
     ("[33,4,1]", false),
     ("[35,4]", false),
     ("[17,4,1]", false),

@@ -29,7 +29,7 @@ fn a_list_of_many_subscriptions_is_whole_and_takes_several_turns() {
         world.hears(two);
         world.asks(one, json!([48, null, {}, "wamp.subscription.list", []]));
         assert!(world.hears(one).is_empty(), "more than a turn looks at");
-        // Who goes meanwhile does not disturb the others.
+        // A session that leaves meanwhile does not disturb the others.
         world.last_request[two] = MANY;
         let id = |n: u64| route_id(RealmId::of(realm), RouteKind::Topic, Match::Exact, &format!("many.t{n}"));
         world.asks(two, json!([34, null, id(1)]));

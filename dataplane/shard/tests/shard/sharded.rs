@@ -74,7 +74,7 @@ impl World {
         got
     }
 
-    /// Who gets the events of each of some resource keys.
+    /// The receivers of the events of each of some resource keys.
     fn by_key(&mut self) -> Vec<BTreeSet<usize>> {
         (0..KEYS).map(|n| self.publish(&format!(r#"{{"rkey":"sn{n}"}}"#))).collect()
     }

@@ -199,7 +199,7 @@ fn one_slow_caller_does_not_stop_the_others_of_its_callee() {
         answer(&mut world, callee);
         assert_eq!(results(&mut world, other).len(), 1, "it is served a moment later");
         assert!(world.rig.links[world.links[caller]].open, "and the slow one has time");
-        // Who takes nothing at all is closed in the end.
+        // A client that reads nothing is closed in the end.
         let link = world.links[caller];
         let closed = closed_after(&mut world.rig, link, 100, |_, _| {}).expect("it is closed");
         assert!((10..=30).contains(&closed), "after {closed} s");

@@ -1,4 +1,4 @@
-//! What realms and roles switch off, and the bounds of their sessions: each history with the peers on one
+//! Features that realms and roles switch off, and session bounds: each history with the peers on one
 //! shard, on two, and on two nodes. Sections are those of the specification's advanced profile.
 
 mod chaos;
@@ -144,7 +144,7 @@ fn uses() -> Vec<(Feature, Value, &'static str)> {
     ]
 }
 
-/// What no request asks for: it is what the router does with a receiver, or with a session. Their tests
+/// Features that no request asks for, since the router applies them by itself. Their tests
 /// follow; that of resumption is with the others of it.
 const OF_RECEIVERS: [Feature; 7] = [
     Feature::CallCanceling,
@@ -519,7 +519,7 @@ fn a_payload_is_as_long_as_it_may_be_and_no_longer() {
             assert!(world.hears(two).is_empty());
             world.asks(one, publish(&fits));
             assert_eq!((&world.hears(one)[0][0], world.hears(two).len()), (&json!(17), 1));
-            // What a callee says is bounded as well: its call ends with an error, and nothing is left open.
+            // A callee's answer is bounded as well: its call ends with an error, and nothing is left open.
             for answer in [json!([70, null, {}, long]), json!([8, 68, null, {}, "com.example.e", long])] {
                 world.asks(one, call(&fits));
                 let invocation = world.hears(two)[0][1].clone();

@@ -44,7 +44,7 @@ struct Seat {
     sending: Option<SendBuf>,
 }
 
-/// What a run exercised.
+/// Counts of the cases that a run exercised.
 #[derive(Default, Debug)]
 pub struct Tally {
     pub events: u64,

@@ -1,4 +1,4 @@
-//! What sessions that wait, and those that are carried, may hold.
+//! Memory bounds of detached and carried sessions.
 
 use super::super::places::{PLACES, everywhere};
 use super::{AFTER, Client, PROCEDURE, TOPIC, World, numbers};

@@ -39,7 +39,7 @@ struct Peer {
     write_shut: bool,
 }
 
-/// What a run exercised.
+/// Counts of the cases that a run exercised.
 #[derive(Default, Debug)]
 pub struct Tally {
     pub events: u64,
