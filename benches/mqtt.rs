@@ -99,7 +99,7 @@ fn compare(line: &str, runs: &[(&Variant, &Server)], options: &Options, cpus: Cp
     let mut figures = vec![(Vec::new(), Vec::new()); runs.len()];
     for round in 0..options.rounds {
         for (index, (variant, server)) in runs.iter().enumerate().cycle().skip(round).take(runs.len()) {
-            // The control plane stores the queues of lasting sessions, and shares the generator's CPU.
+            // The control plane stores the queues of persistent sessions, and shares the generator's CPU.
             let spin = if variant.options.contains("--lasting") { "" } else { "--spin" };
             let report =
                 load(server, &format!("pubsub {line} {spin} {}", variant.options), cpus, options.seconds)?;

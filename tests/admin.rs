@@ -346,7 +346,7 @@ fn an_administrator_manages_every_realm_by_wamp() {
 fn a_cluster_has_one_administration() {
     let cluster = Cluster::start(2, "");
     let nodes = &cluster.nodes;
-    // What one node is told holds on the other.
+    // A change on one node takes effect on the other.
     let token = run(&nodes[0], &["token", "add", "ci"]);
     eventually("the token is known", || {
         (request(&nodes[1], token.trim(), "GET", "/tokens", &Value::Null).0 == 200).then_some(())

@@ -5,7 +5,7 @@ use testkit::{Client, Node, Wire};
 
 use codec::wamp::Serializer;
 
-/// What applications send: every kind of value, at the edges.
+/// A payload with boundary values of every type.
 fn payload() -> (Value, Value) {
     let args = json!([
         0, -1, 255, 65_536, 9_007_199_254_740_993_u64, u64::MAX, i64::MIN, 1.5, -0.25, 1e300, true, false, null, "",
@@ -266,7 +266,7 @@ fn a_strict_realm_wants_request_ids_in_sequence() {
     client.request(json!([32, 0, {"match": 5}, "com.example.b"]));
     assert_eq!(client.aborted().0, "wamp.error.protocol_violation");
 
-    // What is asked for must have been announced.
+    // A feature must be announced before it is used.
     for message in [
         json!([48, 1, {"progress": true}, "com.example.p"]),
         json!([48, 1, {"ppt_scheme": "x_own"}, "com.example.p"]),

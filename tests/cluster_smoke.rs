@@ -194,8 +194,8 @@ fn a_retained_event_is_on_all_nodes_and_survives_both_processes() {
     // A data plane that is new is told everything by its control plane.
     nodes[1].kill_data();
     topics.iter().for_each(|(topic, payload)| retained(&nodes[1], topic, payload));
-    // What is published while a control plane is away is stored when it is back, and what others retain comes
-    // then.
+    // Events published while a control plane is down are stored when it returns, and it then receives the
+    // other nodes' retained events.
     nodes[1].kill_control();
     publisher.ask(json!([16, 0, retain, topics[0].0, ["while one was away"]]));
     nodes[1].start_control();
@@ -242,7 +242,7 @@ fn a_history_is_told_by_all_nodes_in_one_order_and_by_a_data_plane_that_is_new()
         let own: Vec<_> = published.iter().skip(node).step_by(2).collect();
         assert_eq!(first.iter().filter(|id| own.contains(id)).collect::<Vec<_>>(), own);
     }
-    // What it has lost the other one tells.
+    // The other node restores the lost history.
     nodes[1].kill_data();
     assert_eq!(history(&nodes[1], 10), first);
     let last = publishers[0].publish_acknowledged("com.example.log", &json!(["after"]));

@@ -108,7 +108,7 @@ fn a_configuration_is_read_as_editors_save_it() {
     for bytes in [text.as_bytes(), &utf16] {
         assert_eq!(check(bytes), (Some(0), String::new()));
     }
-    // What cannot be read for certain is refused with its line and what to do.
+    // An ambiguous encoding is rejected with the line number and advice.
     for (bytes, message) in [
         (&b"\n# \xe9\n"[..], "2: encoding: found the byte 0xE9, which is not UTF-8"),
         (
@@ -160,10 +160,10 @@ fn a_check_finds_what_a_start_on_this_machine_would_find() {
     // Another process may have ended when the node starts.
     let (status, output) = check(&format!("[admin]\naddress = \"{taken}\""), &[]);
     assert!(status == Some(0) && output.contains("is taken by another process"), "{output}");
-    // What a file says is wrong everywhere.
+    // Invalid file contents are an error even with `--elsewhere`.
     let (status, output) = check(&cluster(bad_keys.to_str().expect("text")), &["--elsewhere"]);
     assert!(status == Some(78) && output.contains("bad.keys is not valid: line 1: found no key"), "{output}");
-    // What is switched off by another key.
+    // A key that another key disables.
     let (status, output) = check("[cluster]\nseeds = [\"127.0.0.1:1\"]", &[]);
     assert!(status == Some(0) && output.contains("a.toml:3: cluster.seeds: not used without "), "{output}");
     assert!(!data_dir.exists(), "a check makes nothing");
@@ -219,7 +219,7 @@ fn a_log_of_json_has_one_object_a_line() {
             assert!(event[key].is_string(), "{key}: {event}");
         }
     }
-    // Of both processes, with fields of their own, to the last word.
+    // Both processes log events with their own fields, up to the last message.
     assert!(
         events.iter().any(|event| event["message"] == "data plane starts" && event["pid"].is_u64()),
         "{text}"

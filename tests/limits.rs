@@ -75,7 +75,7 @@ fn so_many_logins_may_be_under_way() {
     Client::connect(&node, Wire::PLAIN).hello("realm1");
 }
 
-/// One more connection is closed at once, with at most RawSocket's word for it.
+/// One more connection is closed at once, with at most RawSocket's error code for it.
 fn refused(node: &Node) {
     let mut stream = TcpStream::connect(node.address(Wire::PLAIN)).expect("the kernel accepts it");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
@@ -142,7 +142,7 @@ fn a_slow_receiver_loses_the_oldest_events_and_nobody_else_any() {
     let mut slow = flood(&node, COUNT, 20_000);
     let grown = node.data_resident().saturating_sub(before);
     assert!(grown < 24 << 20, "{grown} bytes more while 32 MB were published");
-    // What is left comes in order and ends with the last one.
+    // The remaining events arrive in order and end with the last one.
     let mut last = None;
     let mut received = 0;
     while last != Some(COUNT - 1) {

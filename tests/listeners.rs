@@ -1,4 +1,4 @@
-//! What listeners can be told: both transports on one port, PROXY headers, IPv6, Unix-domain sockets.
+//! Listener options: both transports on one port, PROXY headers, IPv6, Unix-domain sockets.
 
 use codec::transport::Framing;
 use codec::wamp::Serializer;
@@ -22,7 +22,7 @@ fn node(listener: &str) -> (Node, SocketAddr) {
 fn answer(address: SocketAddr, header: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("connected");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    // In two parts, so the header is cut.
+    // Sent in two parts, to split the header.
     let bytes = [header, &[0x7f, 0xf1, 0, 0]].concat();
     let (first, second) = bytes.split_at(bytes.len() / 2);
     for part in [first, second] {

@@ -49,7 +49,7 @@ fn sighup_puts_realms_limits_and_the_log_in_force_for_sessions_that_live() {
     send(node.control_pid(), libc::SIGHUP);
     await_log(&node, "the control plane has read its configuration again");
     await_log(&node, "the data plane has read its configuration again");
-    // What needs a restart is named, with its key.
+    // The log names each key whose change needs a restart.
     await_log(&node, "io.mesh_entries (256 in use, 99 configured)");
     eventually("a realm that is new can be joined", || {
         let mut client = Client::connect(&node, Wire::PLAIN);

@@ -106,7 +106,7 @@ fn a_client_comes_back_on_another_node() {
         token = next;
         let mut missed = numbers(&mut client, 10);
         while missed[0] == "first" {
-            // What was asked for again before the first one was seen.
+            // Drops the event that was requested again before the first one was seen.
             missed.remove(0);
             missed.push(client.event()[4][0].clone());
         }

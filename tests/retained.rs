@@ -1,4 +1,4 @@
-//! What topics retain is there after kills and orderly stops of real nodes.
+//! Retained events survive kills and orderly stops of real nodes.
 
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,8 +7,8 @@ use testkit::{Client, Node, Wire};
 /// The last number of each topic.
 type Numbers = BTreeMap<String, u64>;
 
-/// What a subscriber that comes at once is given, until it has each of `topics`. There may be others, which
-/// were stored and not acknowledged.
+/// Subscribes at once and collects retained events until it has each of `topics`. There may be others, which
+/// were stored but not acknowledged.
 fn retained(node: &Node, topics: impl IntoIterator<Item = String>) -> Numbers {
     let mut client = Client::join(node, Wire::PLAIN);
     let answer = client.ask(json!([32, 0, {"match": "prefix", "get_retained": true}, "com.retained"]));

@@ -17,7 +17,7 @@ fn join(node: &Node, realm: &str) -> Option<(Client, Value)> {
     (welcome[0] == 2).then(|| (client, welcome[2]["roles"]["dealer"]["features"].clone()))
 }
 
-/// What [`RULES`] and [`OF_ROLE`] say holds for a session. `own`: what it registers.
+/// Checks that [`RULES`] and [`OF_ROLE`] apply to a session, which registers the procedure `own`.
 fn is_ruled(client: &mut Client, features: &Value, own: &str) {
     assert_eq!((&features["shared_registration"], &features["call_timeout"]), (&Value::Null, &json!(true)));
     let shared = json!([64, 0, {"invoke": "roundrobin"}, "com.example.p"]);

@@ -1,5 +1,4 @@
-//! What WebSocket adds to messages on a real node: batches of them (WAMP, advanced profile, "Message
-//! Batching").
+//! Batched WebSocket messages on a real node (WAMP, advanced profile, "Message Batching").
 
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::transport::{
@@ -20,7 +19,7 @@ struct Raw {
     unread: Vec<u8>,
 }
 
-/// What came in one frame.
+/// The contents of one frame.
 #[derive(PartialEq, Debug)]
 enum Got {
     Message(Vec<u8>),
@@ -215,7 +214,7 @@ mod compression {
     use codec::transport::deflate::{Deflater, Inflater, write_client_frame};
     use testkit::Setup;
 
-    /// A client that offers compression in its own words.
+    /// A client that writes its own compression offer.
     struct Compressed {
         stream: TcpStream,
         framer: Framer,

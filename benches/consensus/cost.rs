@@ -1,4 +1,4 @@
-//! The cost of the core to a cluster that makes no calls to it.
+//! The cost of the Raft group to a cluster that makes no calls to it.
 
 use crate::Size;
 use crate::nodes::{acquire, leader, with_core, without_core};

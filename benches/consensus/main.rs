@@ -1,11 +1,11 @@
-//! Measures the consensus core on real nodes, on loopback and with default timing.
+//! Measures the Raft group on real nodes, on loopback and with default timing.
 //!
 //! `cargo bench --bench consensus` runs these parts:
 //! - `failover`: from `kill -9` of the leader to the next acknowledged write;
 //! - `locks`: locked sections a second, on many locks and on one;
 //! - `names`: from the request to register a name until every node finds it;
-//! - `idle`: CPU time at rest, with the core off and on, with more nodes and with many holders;
-//! - `routing`: the loads of `relay_limit` on the leader, against a cluster without a core.
+//! - `idle`: CPU time at rest, with consensus off and on, with more nodes and with many holders;
+//! - `routing`: the loads of `relay_limit` on the leader, against a cluster without consensus.
 //!
 //! Options: `-- --only PART`, `-- --trials N`, `-- --rounds N`, `-- --seconds S`. `SIGNALBOX_BIN` names
 //! another executable. The logs are flushed to the disk of `TMPDIR`. Without `--bench` each part runs once,

@@ -1,11 +1,11 @@
-//! Clusters with and without a core, and calls to their services.
+//! Clusters with and without a Raft group, and calls to their services.
 
 use benchkit::servers::{Cpus, signalbox};
 use serde_json::{Value, json};
 use testkit::cluster::{Cluster, get};
 use testkit::{Client, Node, eventually};
 
-/// Three voters. Further nodes are outside the core.
+/// Three voters. Further nodes are outside the Raft group.
 pub fn with_core(count: usize) -> Cluster {
     let cluster = start(count, |index| match index {
         0..VOTERS => "[consensus]\nbootstrap_expect = 3\nbootstrap_window = \"200ms\"\n",

@@ -1,4 +1,4 @@
-//! Measures the throughput of an overloaded core, and the latency of calls on it.
+//! Measures the throughput of an overloaded shard, and the latency of calls on it.
 //!
 //! The peak is the best goodput of publishers that keep to a window. In the flood they write whatever their
 //! sockets take. TCP holds them back, so the bench prints both what they can write without a router and what

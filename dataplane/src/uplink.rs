@@ -76,7 +76,7 @@ pub enum Output {
     Exit { clean: bool },
 }
 
-/// What changes for logins, in the order of the frames.
+/// An update for the login service, in the order of the frames.
 #[derive(Debug)]
 pub enum LoginChange {
     Security(SecurityChange),

@@ -1,4 +1,5 @@
-//! Frames that are written and cut at arbitrary positions are received unchanged, in both framings and roles.
+//! Frames that are written and split at arbitrary positions are received unchanged, in both framings and
+//! roles.
 #![no_main]
 
 mod receive;

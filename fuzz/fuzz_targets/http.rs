@@ -1,4 +1,4 @@
-//! Arbitrary bytes as HTTP requests, cut at arbitrary positions.
+//! Arbitrary bytes as HTTP requests, split at arbitrary positions.
 
 #![no_main]
 

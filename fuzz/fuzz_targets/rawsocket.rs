@@ -1,4 +1,5 @@
-//! Arbitrary bytes of a RawSocket peer: a handshake, then frames. The result must not depend on the cuts.
+//! Arbitrary bytes of a RawSocket peer: a handshake, then frames. The result must not depend on how the input
+//! is split.
 #![no_main]
 
 mod receive;

@@ -1,4 +1,4 @@
-//! Arbitrary bytes of a WebSocket peer: the result must not depend on the cuts.
+//! Arbitrary bytes of a WebSocket peer: the result must not depend on how the input is split.
 #![no_main]
 
 mod receive;

@@ -20,7 +20,7 @@ use codec::wamp::message::code;
 use codec::wamp::{Message, OwnedValue, Serializer, WireError, decode};
 use std::net::SocketAddr;
 
-/// What a session requests before it counts as ready.
+/// The request that a session makes before it counts as ready.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Setup {
     Nothing,

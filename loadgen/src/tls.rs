@@ -11,7 +11,7 @@ use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What connections are encrypted with.
+/// The TLS settings of connections.
 #[derive(Clone, Debug)]
 pub struct TlsTarget {
     config: Arc<ClientConfig>,

@@ -1,4 +1,4 @@
-//! What a scenario does with established sessions. It does no IO.
+//! The traffic that a scenario runs on established sessions. No IO.
 //!
 //! The driver calls [`Workload::message`] for every message and [`Workload::turn`] after each batch of them.
 //! Both may queue messages, but only `turn` starts new ones, and only while [`Turn::sending`].

@@ -154,7 +154,7 @@ impl Cluster {
         Some(states)
     }
 
-    /// What all nodes must agree on once nothing is under way: digests of objects and of claims.
+    /// The digests of objects and claims, which must be equal on all nodes at rest.
     pub fn digests(&self, node: usize) -> Option<Value> {
         let page = self.nodes[node].page("/cluster")?;
         let digests = [&page["objects"]["digest"], &page["claims"]["digest"]];

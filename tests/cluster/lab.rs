@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
-/// What the command line asks for. Flags of the standard test harness are accepted and mean nothing here.
+/// Command-line options. Flags of the standard test harness are accepted and ignored.
 pub struct Options {
     pub list: bool,
     filters: Vec<String>,
@@ -36,7 +36,7 @@ impl Options {
     }
 }
 
-/// What a scenario works in.
+/// The environment of one scenario.
 pub struct Lab {
     pub name: &'static str,
     /// Number of the scenario's cluster: its subnet.
@@ -250,7 +250,7 @@ fn is_set(variable: &str) -> bool {
 
 fn say(text: impl Display) {
     let mut out = std::io::stdout().lock();
-    // Whoever reads this may have gone away; the exit status tells the same.
+    // The reader may have closed the pipe; the exit status also reports the result.
     let _ = writeln!(out, "{text}");
     let _ = out.flush();
 }

@@ -24,7 +24,7 @@ struct Shared {
     report: Mutex<Report>,
 }
 
-/// What happened to the messages of a [`Load`].
+/// The outcome of the messages of a [`Load`].
 #[derive(Default, Debug)]
 pub struct Report {
     pub results: u64,
@@ -41,7 +41,7 @@ pub struct Report {
     pub published: BTreeSet<(String, u64)>,
     /// PUBLISHED came for these.
     pub acknowledged: BTreeSet<(String, u64)>,
-    /// What each subscription got, in its order.
+    /// The events of each subscription, in order of arrival.
     received: Vec<Vec<(String, u64)>>,
     pub writes: Writes,
 }
@@ -95,8 +95,8 @@ impl Load {
 }
 
 impl Report {
-    /// What must hold whatever fails: every call answered, none executed twice, no event invented, doubled or
-    /// out of order.
+    /// Checks the guarantees that hold under any fault: every call answered, none executed twice, no event
+    /// invented, doubled or out of order.
     pub fn check(&self) {
         assert!(self.unanswered.is_empty(), "calls without an answer: {:?}", self.unanswered);
         let twice: Vec<_> = self.executed.iter().filter(|(_, times)| **times > 1).collect();
@@ -182,7 +182,7 @@ impl Shared {
 /// A session, if the node takes one.
 pub fn join(address: SocketAddr, realm: &str) -> Option<Client> {
     let mut client = Client::connect_to(address, Wire::PLAIN).ok()?;
-    // Who does not announce it is not told that a registration was lost.
+    // Only callees that announce this feature are told of a lost registration.
     let callee = json!({"features": {"registration_revocation": true}});
     let roles = json!({"publisher": {}, "subscriber": {}, "caller": {}, "callee": callee});
     client.send(&json!([1, realm, {"roles": roles}]));
@@ -209,7 +209,7 @@ pub fn procedure(node: usize) -> String {
 /// Answers the calls of its procedure, on one session after the other.
 fn answer_calls(shared: &Shared, node: usize, address: SocketAddr) {
     while let Some(mut client) = shared.session(address) {
-        // What the last session registered may still be there for a moment.
+        // The previous session's registration may linger for a moment.
         let registered = ask(&mut client, json!([64, 0, {}, procedure(node)]), JOIN_MAX);
         if registered.is_none_or(|answer| answer[0] != 65) {
             sleep(PAUSE);

@@ -104,7 +104,7 @@ impl Net {
         }
     }
 
-    /// Takes all cuts and losses back.
+    /// Ends all network splits and packet loss.
     pub fn heal(&self) {
         self.all().iter().for_each(|port| port.run(|| nft("flush chain ip faults in")));
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub struct Scenario {
     pub name: &'static str,
     pub run: fn(&Lab),
-    /// What it takes on a quiet machine, seconds; the longest begin first.
+    /// The duration on an idle machine; the longest scenarios start first.
     pub seconds: u32,
     /// It needs Autobahn for Python.
     pub python: bool,

@@ -1,4 +1,4 @@
-//! The `crdt` store on nodes without a consensus core.
+//! The `crdt` store on nodes without a Raft group.
 
 use crate::coordination::fixture::kill;
 use serde_json::{Value, json};

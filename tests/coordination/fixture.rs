@@ -1,4 +1,4 @@
-//! Real nodes on loopback that have formed a consensus core.
+//! Real nodes on loopback that have formed a Raft group.
 
 use serde_json::Value;
 use testkit::cluster::{Cluster, get};
@@ -41,7 +41,7 @@ pub fn leader(nodes: &[Node]) -> usize {
     })
 }
 
-/// Waits until the core has a leader and `count` voters, all among these running nodes.
+/// Waits until the Raft group has a leader and `count` voters, all among these running nodes.
 pub fn await_voters(nodes: &[Node], count: usize) {
     eventually("the core has its voters", || {
         let votes = |status: &Value| status["role"] == "leader" || status["role"] == "voter";

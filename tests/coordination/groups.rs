@@ -1,4 +1,4 @@
-//! Groups on nodes without a consensus core.
+//! Groups on nodes without a Raft group.
 
 use crate::coordination::fixture::kill;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The consensus core as operators meet it: forming, restarts, lost nodes and bad disks.
+//! The Raft group as operators meet it: forming, restarts, lost nodes and bad disks.
 
 use crate::coordination::fixture::{await_voters, kill, leader, single, status, three, three_with};
 use model::config::Config;

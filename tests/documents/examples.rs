@@ -4,7 +4,7 @@ use super::{autobahn, blocks, has, read, skip, succeeds};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// What a page expects of its reader, beside the examples themselves.
+/// The prerequisites of a page's examples.
 #[derive(Default)]
 struct Page {
     path: &'static str,

@@ -1,6 +1,6 @@
-//! What docs/ and deploy/ tell readers to paste works, and what they name exists.
+//! The examples in docs/ and deploy/ work, and the things that they name exist.
 //!
-//! What the machine lacks a tool for is skipped: a line on standard error that begins with `skipped` says so.
+//! A check whose tool is missing is skipped, with a line on standard error that begins with `skipped`.
 
 mod examples;
 
@@ -263,7 +263,7 @@ fn systemd_accepts_the_unit_files() {
     assert_eq!(units.len(), 3);
     let output = Command::new("systemd-analyze").arg("verify").args(&units).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    // What it says of other units is not about ours. The manual comes with the package.
+    // Ignores complaints about other units, and about the manual page, which comes with the package.
     let is_ours = |line: &&str| line.contains("signalbox-") && !line.contains("Command 'man");
     let complaints: Vec<_> = text.lines().filter(is_ours).collect();
     assert!(complaints.is_empty(), "{complaints:#?}");

@@ -5,7 +5,7 @@ use crate::hostile::site::Protocol::{self, Admin, Http, Mqtt, MqttWebSocket, Raw
 use crate::hostile::site::{Failures, Site};
 use testkit::eventually;
 
-/// What it is, the input, and a part of the answer. The node must then close the connection.
+/// A description, the input, and a part of the answer. The node must then close the connection.
 pub type Row = (&'static str, Vec<u8>, &'static [u8]);
 
 pub const UPGRADE: &str = "GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n\

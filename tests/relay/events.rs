@@ -34,7 +34,7 @@ fn what_is_told_and_who_is_admitted_holds_on_other_nodes() {
         let [first, second] = &mut subscribers;
         for (subscriber, numbers) in [(first, &[1, 5][..]), (second, &[2, 3, 5])] {
             for number in numbers {
-                // What found the way to the others came here too.
+                // Skips the probe events that waited for the routes to the other nodes.
                 let is_ours = |event: &Value| event[4][0].is_number();
                 let event = std::iter::repeat_with(|| subscriber.event()).find(is_ours).expect("one comes");
                 assert_eq!(event[4], json!([number]));

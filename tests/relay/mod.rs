@@ -356,7 +356,7 @@ fn calls_and_events_cross_in_tls() {
     for number in 0..200 {
         assert_eq!(callee.event()[4], json!([number]), "in order");
     }
-    // What crosses is not in the clear: whoever speaks without TLS is not even answered.
+    // The relay is encrypted: a peer without TLS gets no answer.
     let mut stream = TcpStream::connect(there.relay).expect("connected");
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
     let mut first = Vec::new();

@@ -1,4 +1,5 @@
-//! What release 0.1.0 stored opens whole. `fill.sh` made the archive, with one of every kind of thing.
+//! Data stored by release 0.1.0 opens without loss. `fill.sh` made the archive, with one of every kind of
+//! thing.
 //!
 //! Sessions and their messages expire, so the node runs with its clock set back to when the archive was made.
 

@@ -89,7 +89,7 @@ pub fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// What is between `magic` and the checksum that [`sealed`] appends.
+/// Returns the bytes between `magic` and the checksum that [`sealed`] appends.
 pub fn unsealed(bytes: &[u8], magic: [u8; 4]) -> Result<Reader<'_>, RecordError> {
     let (body, sum) = bytes.split_last_chunk().ok_or(RecordError::Checksum)?;
     if checksum(body) != *sum {

@@ -161,7 +161,6 @@ pub struct SnapshotVersion(pub u64);
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
 pub struct BootEpoch(pub u64);
 
-/// What a route is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
 #[repr(u8)]

@@ -15,7 +15,7 @@ pub struct TextError {
     pub found: String,
 }
 
-/// What every file that is read as text may be.
+/// The accepted encoding, as error messages state it.
 pub const TEXT_ALLOWED: &str = "text in UTF-8 (save the file as UTF-8)";
 
 /// The text without its byte order mark.

@@ -1,5 +1,4 @@
-//! What compressors and decompressors hold of the heap, counted by the allocator: the bounds that memory is
-//! reserved by.
+//! Measures the heap use of compressors and decompressors against the bounds by which memory is reserved.
 
 use codec::transport::deflate::{DEFLATER_BYTES_MAX, Deflater, INFLATER_BYTES_MAX, Inflater};
 use codec::transport::{Framing, write_message};

@@ -96,7 +96,7 @@ pub enum Request {
     Call {
         number: u64,
         realm: String,
-        /// None for callers without a lasting one.
+        /// `None` for callers without a long-lived session.
         session: Option<u64>,
         procedure: String,
         args: String,
@@ -106,7 +106,7 @@ pub enum Request {
     Cancel { number: u64 },
     /// A session that has called has ended.
     Ended { realm: String, session: u64 },
-    /// Asks for a sign of life: a result if the node has reached the consensus core, else an error.
+    /// A liveness check: succeeds if the node has reached the Raft group.
     Ping { number: u64 },
 }
 

@@ -1,4 +1,4 @@
-//! Messages between a shard and the inbox of its control plane, which keeps lasting MQTT sessions.
+//! Messages between a shard and the inbox of its control plane, which keeps persistent MQTT sessions.
 //!
 //! Both directions keep their order. A shard numbers the requests of each connection and keeps them until
 //! they are done. On a new uplink it says [`Up::Hello`] and repeats them; the inbox carries out each one
@@ -40,7 +40,7 @@ pub struct Resumed {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Open {
     pub realm: RealmId,
-    /// Empty: no session, only an outbox for publishers that have no lasting session, of any realm.
+    /// Empty: no session, only an outbox for publishers that have no persistent session, of any realm.
     pub client: String,
     /// Another user's session is replaced, never resumed.
     pub user: String,
@@ -108,7 +108,7 @@ pub struct Deposit {
     pub qos: u8,
     pub retain: bool,
     pub expires_ms: Option<u64>,
-    /// The id of a lasting session's QoS 2 PUBLISH, stored with the message as by [`Request::Hold`].
+    /// The id of a persistent session's QoS 2 PUBLISH, stored with the message as by [`Request::Hold`].
     pub packet: Option<u16>,
     pub body: Body,
 }
@@ -117,15 +117,15 @@ pub struct Deposit {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Share {
     pub group: String,
-    /// The [`client_key`] of the chosen lasting member. None: the message waits in the group's queue.
+    /// The [`client_key`] of the chosen persistent member. None: the message waits in the group's queue.
     pub member: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Handed {
-    /// The shard has published the will, or sent the message to a member without a lasting session.
+    /// The shard has published the will, or sent the message to a member without a persistent session.
     Sent,
-    /// The inbox is to queue the message for the lasting member with this [`client_key`].
+    /// The inbox is to queue the message for the persistent member with this [`client_key`].
     Member(u64),
 }
 
@@ -177,9 +177,9 @@ pub enum Down {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Interest {
-    /// The client with this [`client_key`] has a lasting session on some node.
+    /// The client with this [`client_key`] has a persistent session on some node.
     Client(u64),
-    /// Some lasting session has this filter with QoS 1 or 2.
+    /// Some persistent session has this filter with QoS 1 or 2.
     Filter { realm: RealmId, policy: Match, pattern: String, group: Option<String> },
 }
 

@@ -20,7 +20,7 @@ pub enum Scope {
 pub struct Grant {
     pub name: String,
     pub scope: Scope,
-    /// The log index of the registration, in the scopes of the consensus core.
+    /// The log index of the registration, in the scopes of the Raft group.
     pub token: Option<u64>,
     pub priority: u64,
     /// Another session holds this local name in a stronger scope, so it gets no calls.

@@ -23,7 +23,7 @@ use snow::types::{Cipher, Dh, Hash, Random};
 use snow::{Builder, HandshakeState, TransportState};
 use std::fmt;
 
-/// What a connection is for; both ends must agree.
+/// The purpose of a connection; both ends must agree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Purpose {
@@ -33,7 +33,7 @@ pub enum Purpose {
     Relay = 2,
 }
 
-/// What both ends must agree on.
+/// Handshake parameters that must match at both ends.
 #[derive(Clone, Debug)]
 pub struct Terms {
     pub keys: ClusterKeys,
@@ -496,7 +496,7 @@ mod tests {
         Terms { keys, env: env.into(), purpose: Purpose::Relay }
     }
 
-    /// Runs a whole handshake, the streams cut into pieces of `piece` bytes.
+    /// Runs a whole handshake, the streams split into pieces of `piece` bytes.
     fn handshake(a: Terms, b: Terms, piece: usize) -> Result<(Transport, Transport), NoiseError> {
         let (mut to_b, mut to_a) = (Vec::new(), Vec::new());
         let mut initiator = Handshake::initiator(a, [1; 32], b"from a", &mut to_b);

@@ -1,4 +1,4 @@
-//! What the executable gives a plane to run with, and what a plane gives back at its end.
+//! The inputs that the executable passes to a plane, and the result that the plane returns on exit.
 //!
 //! Closures, because the planes neither read the configuration's file nor keep the log, and nothing here does
 //! IO.
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// See [`Process::check`].
 pub type Check = dyn Fn(&Config, &[SocketAddr], Starter) -> Result<(), String> + Send + Sync;
 
-/// Who will start the new process.
+/// The party that starts the new process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Starter {
     /// This process, with the rights it has.
@@ -26,8 +26,8 @@ pub enum Starter {
 pub struct Process {
     /// The configuration as its file and the command line have it now. The error names file, line and key.
     pub read: Arc<dyn Fn() -> Result<Config, String> + Send + Sync>,
-    /// What would keep a node with this configuration from starting on this machine. The addresses are in use
-    /// by the node itself.
+    /// Finds problems that would keep a node with this configuration from starting on this machine. The
+    /// running node itself still holds the addresses.
     pub check: Arc<Check>,
     /// Applies `[log]`.
     pub log: Arc<dyn Fn(&Log) + Send + Sync>,

@@ -1,5 +1,5 @@
-//! What a realm is: [`RealmConfig`]. The configuration file, the admin endpoint and the command line make it,
-//! the store keeps it, and [`Realm`] is its form in frames and snapshots, for the data plane.
+//! [`RealmConfig`] describes a realm. The configuration file, the admin endpoint and the command line create
+//! it, the store keeps it, and [`Realm`] is its form in frames and snapshots, for the data plane.
 
 use crate::history::History;
 use crate::rules::{Anonymous, Rules};

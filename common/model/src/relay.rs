@@ -28,7 +28,7 @@ pub const MQTT_VERSION: u16 = 3;
 /// The first that has [`Kind::Route`] and its companions.
 pub const ROUTES_VERSION: u16 = 4;
 
-/// What a frame is. Unknown numbers are errors, so a new one needs a new version.
+/// The frame type. Unknown numbers are errors, so a new one needs a new version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Portable, CheckBytes)]
 #[bytecheck(crate = rkyv::bytecheck)]
 #[repr(u8)]
@@ -142,7 +142,7 @@ pub struct Frame<'a> {
     pub id: u64,
     /// Topic, procedure or error; empty for the other kinds.
     pub uri: &'a str,
-    /// What belongs to the content beside its payload, in a form that only the two ends know.
+    /// Metadata of the payload, opaque to all but the two ends.
     pub extra: &'a [u8],
     /// A result that others follow.
     pub progress: bool,
@@ -230,7 +230,7 @@ pub struct Publish<'a> {
     pub subscription: u64,
     pub publication: u64,
     pub wants_ack: bool,
-    /// Who may get it, and what the event tells beside its payload: at most [`EXTRA_BYTES_MAX`] bytes.
+    /// The allowed receivers and the event's details: at most [`EXTRA_BYTES_MAX`] bytes.
     pub extra: &'a [u8],
     /// The event has details, so the receiving node encodes it.
     pub has_details: bool,
@@ -367,8 +367,8 @@ const _: () =
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize && URI_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(ID_MAX < u64::MAX / 2);
 
-/// What the ends of a relay connection tell each other inside the handshake. A data plane is identified by
-/// its epoch, which is random and never reused; the control plane knows whose it is.
+/// The handshake payload of a relay connection. A data plane is identified by its epoch, which is random and
+/// never reused; the control plane maps epochs to nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hello {
     /// Oldest and newest version the sender speaks; in an answer both are the one that is used.

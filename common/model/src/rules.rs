@@ -1,4 +1,4 @@
-//! What a realm, and each authrole in it, has switched off, and the bounds of its sessions.
+//! Disabled features and session limits, for a realm and for each authrole in it.
 //!
 //! A role adds to what its realm switches off and narrows its bounds; the realm narrows those of the node.
 //! Nothing widens.
@@ -29,7 +29,7 @@ const MQTT_ROLE: &str = "#mqtt ";
 const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
 const HEAD_BYTES: usize = RULE_BYTES + 1;
 
-/// Who may join a realm without credentials.
+/// The clients that may join a realm without credentials.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, Debug))]
 #[repr(u8)]
@@ -125,7 +125,7 @@ pub struct Rules {
     mqtt: Space,
 }
 
-/// What holds for one session.
+/// The effective rules of one session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InForce {
     pub off: FeatureSet,
@@ -183,8 +183,8 @@ impl Rules {
         &self.roles
     }
 
-    /// What holds for sessions of a role. In a realm that lets anybody in, who has no credentials may not
-    /// change other sessions unless the rules of the role say what is off.
+    /// The effective rules of a role. In a realm open to anybody, anonymous sessions cannot modify other
+    /// sessions unless their role has its own list of disabled features.
     pub fn of_role(&self, role: &str, anonymous: Anonymous, node: &Bounds) -> InForce {
         let rules =
             self.roles.binary_search_by(|known| (*known.name).cmp(role)).ok().map(|at| &self.roles[at]);

@@ -60,7 +60,7 @@ impl Invoke {
     }
 }
 
-/// What a node announces of its callees that share a registration, or of a single callee that replaces
+/// A node's announcement of its callees that share a registration, or of a single callee that replaces
 /// others.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Archive, Serialize, Deserialize,

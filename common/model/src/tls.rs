@@ -26,7 +26,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Longest PEM file. Callers read one byte more, so that a longer file is refused instead of cut.
+/// Longest PEM file. Callers read one byte more, so that a longer file is refused instead of truncated.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A file that cannot be used for TLS, with the configuration's key that names it.
@@ -39,7 +39,7 @@ pub struct TlsFileError {
     pub fault: TlsFault,
 }
 
-/// What is wrong with a file.
+/// The reason why a TLS file is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFault {
     #[error("it cannot be read: {0}")]

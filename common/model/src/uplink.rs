@@ -1,4 +1,4 @@
-//! What crosses the link between the planes: claims and measurements up, snapshots and deltas down.
+//! Messages between the planes: claims and measurements go up, snapshots and deltas go down.
 //!
 //! The link is a Unix `SOCK_SEQPACKET` socket; one packet is one frame, an archived [`Up`] or [`Down`], at
 //! most [`base::limits::LINK_FRAME_BYTES_MAX`] long. The control plane listens, the data plane connects and
@@ -160,7 +160,7 @@ pub enum Up {
         bytes: Vec<u8>,
         more: bool,
     },
-    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from a shard to the lasting MQTT sessions.
+    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from a shard to the persistent MQTT sessions.
     Inbox {
         shard: ShardId,
         packet: Vec<u8>,
@@ -176,8 +176,7 @@ pub enum Up {
     },
 }
 
-/// What a topic retains. The events are packed by a shard and read by shards only; no bytes: it retains
-/// nothing.
+/// The retained events of a topic; empty if there are none. Only shards pack and read them.
 #[derive(Clone, PartialEq, Eq, Debug, Archive, Serialize, Deserialize)]
 pub struct RetainedTopic {
     pub realm: RealmId,
@@ -260,8 +259,7 @@ pub enum Down {
     Watch {
         peers: Vec<Peer>,
     },
-    /// Protocol 5. The outcome of what the shard asked to store under these numbers: it would survive a power
-    /// cut, or was not stored, and why.
+    /// Protocol 5. The outcome of the shard's writes with these numbers: durable, or failed with a reason.
     Stored {
         shard: ShardId,
         numbers: Vec<u64>,
@@ -299,7 +297,7 @@ pub enum Down {
         bytes: Vec<u8>,
         more: bool,
     },
-    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from the lasting MQTT sessions to a shard.
+    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from the persistent MQTT sessions to a shard.
     Inbox {
         shard: ShardId,
         packet: Vec<u8>,
@@ -436,8 +434,7 @@ pub const STORED_FRAME_MAX: usize = 1_024;
 /// Changes of routes in one frame.
 pub const ROUTES_FRAME_MAX: usize = 256;
 
-/// What a frame of claims or changes needs besides them: the root of the archive and the padding before
-/// parts.
+/// The overhead of a frame of claims or changes: the root of the archive and the padding before parts.
 const HEAD_BYTES_MAX: usize = if size_of::<ArchivedUp>() > size_of::<ArchivedDown>() {
     size_of::<ArchivedUp>()
 } else {

@@ -157,7 +157,7 @@ impl Coordinator {
         self.settle(now);
     }
 
-    /// What `node` speaks, whose link is about to come up. Without a call it is what this node speaks.
+    /// Records the protocol version of `node` before its link comes up. The default is this node's version.
     pub fn peer_speaks(&mut self, node: NodeId, protocol: u16) {
         self.store(Purpose::Members, StoreTask::Speaks { peer: node, protocol });
     }
@@ -401,14 +401,14 @@ impl Coordinator {
         self.outputs.pop_front()
     }
 
-    // What is known.
+    // Makes joining wait for the data plane.
 
     /// Readiness waits until the data plane has reported which nodes it reaches.
     pub fn await_data_plane(&mut self) {
         self.joining.await_data_plane();
     }
 
-    /// What the node still waits for before it may serve.
+    /// The condition that still keeps the node from serving.
     pub fn waiting(&self) -> Option<Waiting> {
         self.joining.waiting()
     }

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use store::replica::exchange::{Exchange, ExchangeError, Next, STEP_TIMEOUT, Tally};
 use store::replica::message::{Body, Message};
 
-/// What the coordinator must do.
+/// An action for the coordinator to perform.
 #[derive(Debug)]
 pub enum Action {
     /// Ask the store to begin; then [`Exchanges::started`].

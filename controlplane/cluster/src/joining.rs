@@ -23,13 +23,13 @@ pub struct Joining {
     received_at: Option<Instant>,
     /// How long to wait for the data plane's connections; none: they are known or not needed.
     data_plane_until: Option<Instant>,
-    /// What it waits for, and until when at the latest; none: it has joined.
+    /// The awaited condition and its deadline; `None` once the node has joined.
     waiting: Option<(Waiting, Instant)>,
     /// Members whose state could not be taken over.
     without: Vec<NodeId>,
 }
 
-/// What a joining node waits for.
+/// A condition that a joining node waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Waiting {
     #[error("joining: waiting for the data plane to tell which nodes it reaches")]
@@ -153,7 +153,7 @@ impl Joining {
         now.saturating_duration_since(self.began)
     }
 
-    /// What the node waits for; none: it has joined.
+    /// The awaited condition; `None` once the node has joined.
     pub fn waiting(&self) -> Option<Waiting> {
         Some(self.waiting?.0)
     }
@@ -164,7 +164,7 @@ impl Joining {
 }
 
 impl Progress {
-    /// What is still missing of it, and until when to wait.
+    /// The first unmet condition and its deadline.
     fn waits(&self) -> Option<(Waiting, Instant)> {
         let Some(linked) = self.linked_since else {
             return Some((Waiting::Link(self.node), self.lives_since + LINK_WAIT_MAX));

@@ -28,7 +28,7 @@ pub struct Link {
     pub clock_ms: Option<i64>,
 }
 
-/// What happened to a node.
+/// A change of a node's membership state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
     /// It is alive: new, back, or restarted.

@@ -1,4 +1,4 @@
-//! What the coordinator asks its driver to do.
+//! The coordinator's commands to its driver.
 
 use crate::clocks::Clocks;
 use crate::exchanges::Abort;
@@ -78,7 +78,7 @@ pub enum Notice {
     },
     /// The data plane did not come back in time; its claims have ended.
     ClaimsEnded,
-    /// A node is reachable again after being cut off.
+    /// A node is reachable again after a network split.
     Reunited {
         node: NodeId,
         apart: Duration,

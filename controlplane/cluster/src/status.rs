@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
-    /// What the node waits for before it serves, and for how long it has.
+    /// The condition that keeps the node from serving, and how long it has waited.
     pub waiting: Option<(Waiting, Duration)>,
     /// Members without whose state it serves.
     pub without: Vec<NodeId>,

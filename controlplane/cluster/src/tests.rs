@@ -1,4 +1,4 @@
-//! Whole machines with stores in memory, connected in one thread, from a seed.
+//! Seeded single-threaded simulation of connected machines with in-memory stores.
 
 mod reachability;
 
@@ -610,7 +610,7 @@ fn who_comes_up_is_given_all_it_lacks_whatever_the_rate() {
         world.link(0, 2);
         world.run(secs(5));
         assert!(world.are_equal(), "seed {seed}: who joins does not wait");
-        // A cut, in which either side gets something of its own.
+        // A network split, during which each side gets its own change.
         world.unlink(0, 1);
         world.unlink(0, 2);
         (0..2).for_each(|node| world.hide(node, 2_500));

@@ -1,8 +1,8 @@
-//! Forms the first core.
+//! Forms the first Raft group.
 //!
 //! The founding node with the lowest id opens an attempt once every node in sight has reported and none knows
-//! a core. It needs the stored pledge of every other founding node, and only it can release a pledge. So two
-//! groups that share a node never both succeed.
+//! a Raft group. It needs the stored pledge of every other founding node, and only it can release a pledge.
+//! So two groups that share a node never both succeed.
 
 use crate::context::Context;
 use crate::reconciler::{Candidate, choose};
@@ -17,7 +17,7 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Makes and releases pledges. Returns the first roster when this node is to found the core.
+    /// Makes and releases pledges. Returns the first roster when this node is to found the Raft group.
     pub fn advance(&mut self, context: &mut Context) -> Option<Roster> {
         let founders = founders(context).unwrap_or_default();
         if founders != self.founders {
@@ -65,7 +65,7 @@ impl Bootstrap {
     }
 }
 
-/// Tells operators why no core has formed.
+/// Tells operators why no Raft group has formed.
 pub fn obstacle(context: &Context) -> Option<String> {
     match context.disk.header().pledge {
         Some(Pledge { founder, .. }) if founder != context.node => {
@@ -75,7 +75,7 @@ pub fn obstacle(context: &Context) -> Option<String> {
     }
 }
 
-/// The nodes that would form the core, by id.
+/// The nodes that would form the Raft group, by id.
 fn founders(context: &Context) -> Result<Vec<Candidate>, String> {
     let expected = context.settings.bootstrap_expect;
     if expected == 0 || !context.settings.eligible {
@@ -107,5 +107,5 @@ fn founders(context: &Context) -> Result<Vec<Candidate>, String> {
     Ok(founders)
 }
 
-/// The index of the empty state that a new core starts from.
+/// The index of the empty state that a new Raft group starts from.
 pub const FIRST_INDEX: u64 = 1;

@@ -1,4 +1,4 @@
-//! The surroundings that all parts of the core work in: time, chance, disk and the other nodes.
+//! The context shared by all parts of the crate: time, randomness, disk and the other nodes.
 
 use crate::disk::Disk;
 use crate::peers::Peers;
@@ -48,7 +48,7 @@ impl Context {
         }
     }
 
-    /// The reports of the linked nodes that hold a replica of our core.
+    /// The reports of the linked nodes that hold a replica of our Raft group.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, &Report)> {
         self.peers
             .reports()

@@ -1,4 +1,4 @@
-//! The layout of the core's table, and the batching of writes to it. Every record has a checksum.
+//! The layout of the Raft group's table, and the batching of writes to it. Every record has a checksum.
 //!
 //! `0: header │ 1..: pieces of the snapshot │ ENTRIES + index: the entries after it`
 
@@ -101,7 +101,7 @@ impl Disk {
         &mut self.header
     }
 
-    /// Gives up seat and log. The records stay until [`Self::clear`].
+    /// Discards the replica id and the log. The records stay until [`Self::clear`].
     pub fn reseat(&mut self, seat: SeatId) {
         self.header =
             Header { seat, core: self.header.core, writes: self.header.writes, ..Header::default() };

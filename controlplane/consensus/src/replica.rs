@@ -1,4 +1,4 @@
-//! One seat in the core: drives the engine, stores its log, and applies what it commits.
+//! One member of the Raft group: drives the engine, stores its log, and applies committed entries.
 
 use crate::applied::Applied;
 use crate::context::Context;
@@ -38,7 +38,7 @@ struct Held {
     messages: Vec<Message>,
 }
 
-/// The replica cannot be trusted, and the node must give up its seat.
+/// The replica cannot be trusted, and the node must discard it.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum Defect {
     #[error("this node's copy of the log is damaged")]
@@ -111,7 +111,7 @@ impl Replica {
         let Message { kind, term, commit, .. } = message;
         let before = self.position();
         match kind {
-            // A heartbeat names no index beyond those that this seat has acknowledged.
+            // A heartbeat names no index beyond those that this replica has acknowledged.
             Kind::Heartbeat if term >= before.hard.term && commit > before.last_index => {
                 return Err(Defect::Outdated);
             }
@@ -273,7 +273,7 @@ impl Replica {
     }
 
     fn send(&self, context: &mut Context, message: Message) {
-        // A member that lags behind answers seats which its roster lacks.
+        // A lagging member also answers replicas that are not in its roster yet.
         let reported = || context.peers.reports().find(|(_, report)| report.standing.seat == message.to);
         let seated = self.applied.roster.seat(message.to).map(|seat| seat.node);
         let Some(node) = seated.or_else(|| Some(reported()?.0)) else { return };

@@ -1,4 +1,4 @@
-//! Open requests: this node's own, and those it serves for nodes outside the core.
+//! Open requests: this node's own, and those it serves for nodes outside the Raft group.
 //!
 //! A request is sent again until it is answered or its time is up. The ledger makes that safe.
 

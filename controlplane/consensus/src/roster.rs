@@ -1,4 +1,4 @@
-//! The members of the core.
+//! The members of the Raft group.
 
 use base::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct Roster {
     /// The log entry that made it.
     pub index: u64,
     pub seats: Vec<Seat>,
-    /// Seats and lives of the nodes that an operator removed, oldest first.
+    /// Replica ids and incarnations of the nodes that an operator removed, oldest first.
     pub barred: Vec<u64>,
 }
 

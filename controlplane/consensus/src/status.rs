@@ -1,4 +1,4 @@
-//! The core as operators and metrics see it from one node.
+//! The Raft group as operators and metrics see it from one node.
 
 use base::ids::NodeId;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct Status {
     pub role: Role,
     pub is_candidate: bool,
-    /// The id of the core, once it has formed.
+    /// The id of the Raft group, once it has formed.
     pub core: Option<String>,
     pub leader: Option<NodeId>,
     pub term: u64,

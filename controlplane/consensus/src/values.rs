@@ -1,4 +1,4 @@
-//! Inputs, outputs and settings of the core.
+//! Inputs, outputs and settings of the Raft group.
 
 use base::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub trait StateMachine {
     fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Vec<u8>;
     fn query(&self, query: &[u8]) -> Vec<u8>;
     fn snapshot(&self) -> Vec<u8>;
-    /// Replaces the state. A node that leaves the core restores the snapshot of its empty machine.
+    /// Replaces the state. A node that leaves the Raft group restores the snapshot of its empty machine.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BadSnapshot>;
     /// A recovery goes on from this state at a later index; commands in between may be lost. Only the founder
     /// gets this call, and the others its snapshot.
@@ -25,7 +25,7 @@ pub struct BadSnapshot;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Eligible nodes needed to form a core. With 0 the node only joins one.
+    /// Eligible nodes needed to form a Raft group. With 0 the node only joins one.
     pub bootstrap_expect: usize,
     pub eligible: bool,
     /// Lower numbers are chosen first.
@@ -76,7 +76,7 @@ pub enum Read {
 pub enum Operation {
     /// Hands leadership to this voter, or to the one with the longest log.
     Transfer(Option<NodeId>),
-    /// Takes a member out of the core. A running node stays out until it restarts.
+    /// Takes a member out of the Raft group. A running node stays out until it restarts.
     Remove(NodeId),
     /// Makes this node the only voter after the majority was lost for good.
     Recover { wall_ms: u64 },
@@ -101,7 +101,7 @@ pub enum Failure {
     Refused(String),
 }
 
-/// The core's table in the store.
+/// The Raft group's table in the store.
 pub type Stored = BTreeMap<u64, Vec<u8>>;
 
 /// One flushed transaction: first the removals, then the puts. Only one is under way at a time.

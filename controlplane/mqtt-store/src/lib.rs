@@ -1,4 +1,4 @@
-//! Lasting MQTT sessions, stored and forwarded, as a machine without IO.
+//! Persistent MQTT sessions, stored and forwarded, as a machine without IO.
 //!
 //! All state lives in mailboxes. A mailbox has one owner node, at most one copy, and an entry in the
 //! directory that every node keeps. It holds the queue of a session, and the messages that the session has

@@ -1,7 +1,7 @@
 //! The other nodes: their links, how long they have been absent, and the majorities among them.
 //!
 //! The voters are this node, the members, and all nodes that the directory names. So a node that starts while
-//! it is cut off does not take itself for the whole cluster.
+//! it is isolated does not take itself for the whole cluster.
 
 use crate::record::BodyId;
 use crate::wire::Wire;

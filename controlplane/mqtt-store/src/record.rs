@@ -64,7 +64,7 @@ pub struct Entry {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Kind {
     Session,
-    /// Takes the deposits of a shard's publishers that have no lasting session.
+    /// Takes the deposits of a shard's publishers that have no persistent session.
     Outbox,
     Group,
 }

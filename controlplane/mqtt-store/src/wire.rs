@@ -1,6 +1,6 @@
 //! Notes between the inboxes of two nodes.
 //!
-//! Notes travel in parcels, which are versioned like records and carry each body once. A parcel is cut into
+//! Notes travel in bundles, which are versioned like records and carry each body once. A bundle is split into
 //! frames; the first byte of a frame says whether more follow.
 
 use crate::directory::Sums;
@@ -135,7 +135,7 @@ pub struct Wire {
     arriving: Vec<u8>,
 }
 
-/// A parcel is too long, malformed or of an unknown version.
+/// A bundle is too long, malformed or of an unknown version.
 pub struct Unreadable;
 
 impl Wire {
@@ -170,7 +170,7 @@ impl Wire {
         (!parcel.notes.is_empty()).then_some(parcel)
     }
 
-    /// Returns the parcel that `frame` completes. One parcel may hold a mailbox of `mailbox_bytes_max`.
+    /// Returns the bundle that `frame` completes. One bundle may hold a mailbox of `mailbox_bytes_max`.
     pub fn receive(&mut self, frame: &[u8], mailbox_bytes_max: u64) -> Result<Option<Parcel>, Unreadable> {
         let mut bytes = std::mem::take(&mut self.arriving);
         let (more, part) = frame.split_first().ok_or(Unreadable)?;
@@ -187,7 +187,7 @@ impl Wire {
 }
 
 const FRAME_BYTES_MAX: usize = 256 << 10;
-/// A parcel takes no further note once it has this many rows, and no further body once it has this many
+/// A bundle takes no further note once it has this many rows, and no further body once it has this many
 /// bytes.
 const PARCEL_ROWS: usize = 4_096;
 const PARCEL_BYTES: usize = 1 << 20;

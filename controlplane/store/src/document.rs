@@ -11,7 +11,8 @@
 //! ```
 //! Of two values that were written without knowledge of each other the later one is used. A removal is
 //! stronger: it also wins over a later value whose writer had not seen it. So what is taken from a user on
-//! one side of a cut stays taken. To decide this, each field remembers the latest removals that it has seen.
+//! one side of a network split stays taken. To decide this, each field remembers the latest removals that it
+//! has seen.
 //!
 //! A patch with 4 added to its version is *initial*: it has what a node sets up by itself, perhaps before it
 //! knows its cluster. Initial values yield to all others, and of two initial values the earlier one is used.
@@ -189,7 +190,7 @@ impl Patch {
         Self { is_new: true, ..Self::default() }
     }
 
-    /// What leads from `before` to `after`. None: the document is new.
+    /// The patch from `before` to `after`. `before` is `None` for a new document.
     pub fn between(before: Option<&Fields>, after: Fields) -> Self {
         let Some(before) = before else { return Self { fields: after, ..Self::new() } };
         let mut fields: Fields = before.keys().map(|name| (name.clone(), None)).collect();
@@ -402,7 +403,7 @@ mod tests {
         assert_eq!(document.0.keys().collect::<Vec<_>>(), ["b"]);
     }
 
-    /// What three nodes make of one document, each by itself.
+    /// Three nodes' independent edits of one document.
     fn documents() -> impl Strategy<Value = [Document; 3]> {
         let change = (0..3usize, 0..2usize, proptest::option::of(0u8..2));
         proptest::collection::vec(change, 0..24).prop_map(|changes| {

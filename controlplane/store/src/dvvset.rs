@@ -314,7 +314,7 @@ mod tests {
             Self { seen: self.seen.union(&other.seen).copied().collect(), values }
         }
 
-        /// What `set` stands for.
+        /// The reference model of `set`.
         fn of(set: &Set) -> Self {
             let mut model = Self::default();
             for entry in set.entries() {

@@ -224,7 +224,7 @@ impl Settings {
     }
 }
 
-/// What does not change keeps its stamp.
+/// An unchanged field keeps its stamp.
 fn field<T: PartialEq>(new: (Hlc, T), old: (Hlc, T)) -> (Hlc, T) {
     if new.1 == old.1 { old } else { new }
 }

@@ -27,7 +27,7 @@ pub struct Object {
     pub clock: DvvSet<Value>,
 }
 
-/// What a merge has done.
+/// The outcome of a merge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Merged {
     /// Nothing new.

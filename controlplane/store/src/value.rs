@@ -116,7 +116,7 @@ impl Rule {
         }
     }
 
-    /// What to use of the values of an object: its bytes, or none for a deletion.
+    /// Resolves the concurrent values of an object to its bytes, or to `None` for a deletion.
     pub fn settle<'a>(self, values: impl Iterator<Item = &'a Value> + Clone) -> Option<Vec<u8>> {
         if self == Self::Revoke && values.clone().any(|value| value.bytes.is_none()) {
             return None;

@@ -38,7 +38,7 @@ pub(super) struct Attempts {
     user_cost_us: u64,
 }
 
-/// Who attempts to log in, as hashes.
+/// Hashes of the address and user of a login attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
     address: Option<u64>,

@@ -71,7 +71,7 @@ pub struct Auth {
     principals: Principals,
     log_limiter: RefCell<LogLimiter<1>>,
     entropy: Entropy,
-    /// What made-up credentials follow from.
+    /// The secret from which fake credentials are derived.
     secret: [u8; 32],
 }
 
@@ -83,7 +83,7 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
-/// What follows from a request.
+/// The outcome of a request.
 #[derive(Debug)]
 pub enum Reaction {
     Answer(ShardId, Answer),
@@ -221,7 +221,7 @@ impl Auth {
         let user = hello.authid.as_ref().and_then(|authid| self.directory.user(security, authid));
         let seat = Seat { directory: &self.directory, security, secret: &self.secret, now, random };
         let methods = hello.methods.iter().copied();
-        // Who is not known looks like a user with a password and nothing else.
+        // An unknown user looks like a user who has only a password.
         let usual = self.directory.usual(security);
         let has_key = made_up(&self.secret, &hello, usual, Method::WampScram).cra_key().is_some();
         let is_rare = |method: &Method| match method {
@@ -281,7 +281,7 @@ impl Auth {
         user.and_then(|user| user.password).unwrap_or_else(|| made_up(&self.secret, hello, usual, *method))
     }
 
-    /// What to hash for an answer, if anything.
+    /// The hashing needed to verify a proof, if any.
     fn costly(&self, challenge: &Challenge, proof: &Proof) -> Option<Costly> {
         if proof.signature.len() > PASSWORD_BYTES_MAX {
             return None;
@@ -336,7 +336,7 @@ impl Auth {
     }
 }
 
-/// What decides how a login begins.
+/// The inputs for starting a login.
 struct Seat<'a> {
     directory: &'a Directory,
     security: &'a RealmSecurity,

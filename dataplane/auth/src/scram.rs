@@ -29,7 +29,7 @@ impl Dialect {
     }
 }
 
-/// What client and server have said, as both sign it.
+/// The exchanged values that both client and server sign.
 #[derive(Clone, Debug)]
 pub(super) struct Exchange {
     dialect: Dialect,
@@ -158,7 +158,7 @@ fn verify(keys: &ScramKeys, message: &str, proof: &str) -> Option<[u8; 32]> {
 pub(super) mod tests {
     use super::*;
 
-    /// What a client that knows the salted password answers, and the signature that it expects.
+    /// Computes a client's proof from the salted password, and the server signature that the client expects.
     pub fn prove(salted: &[u8], message: &str) -> (String, String) {
         let sign = |key: &[u8], text: &[u8]| {
             let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text);

@@ -1,4 +1,4 @@
-//! What shards and logins tell each other.
+//! Messages between shards and the login service.
 
 use base::ids::{RealmId, ShardId};
 use codec::transport::Credentials;
@@ -82,7 +82,7 @@ pub struct Hello {
     pub authid: Option<String>,
     /// The only group that the session wants to act for.
     pub authrole: Option<String>,
-    /// What the client offers, in its order; nothing: what needs no challenge.
+    /// The client's methods in its order of preference. Empty: the methods that need no challenge.
     pub methods: Vec<Method>,
     pub pubkey: Option<[u8; 32]>,
     pub nonce: Option<String>,
@@ -141,7 +141,7 @@ impl Challenge {
     }
 }
 
-/// What the answer to a challenge must match.
+/// The expected response to a challenge.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
     /// The answer is a password, ticket or token.
@@ -203,7 +203,7 @@ pub enum Decision {
     Unavailable,
 }
 
-/// Who has logged in.
+/// The result of a successful login.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Admitted {
     /// `None`: an anonymous session.

@@ -67,7 +67,7 @@ pub struct Identity {
     pub user: Option<Box<UserLogin>>,
 }
 
-/// What only the session of a user has. It is kept apart because most idle sessions are anonymous.
+/// The state that only a user's session has. It is separate because most idle sessions are anonymous.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct UserLogin {
     pub authmethod: &'static str,
@@ -184,7 +184,7 @@ impl Identity {
         changed
     }
 
-    /// What the session may do. It changes with the policy, so ask again when its version changes.
+    /// The session's permissions. Call again when the policy's version changes.
     pub fn access(&self, policy: &Policy) -> Access {
         let groups = self.all_groups(policy);
         match &self.user {

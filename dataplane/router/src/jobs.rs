@@ -10,7 +10,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Budget {
     left: u32,
-    /// What steps that could not be interrupted have taken beyond it.
+    /// The time by which uninterruptible steps overran the budget.
     excess: u32,
 }
 

@@ -237,7 +237,7 @@ pub enum Item {
         realm: RealmId,
         topic: Span,
         publication: u64,
-        /// Who may receive the event, and its details, packed (`shard::publication`).
+        /// The event's allowed receivers and details, packed.
         extra: Span,
         payload: PayloadSpan,
         /// The event as another node encoded it, for subscribers of exactly this topic.
@@ -258,7 +258,7 @@ pub enum Item {
         extra: Span,
         payload: PayloadSpan,
     },
-    /// The event is stored and would survive a power cut, unless `refusal` is the reason why not.
+    /// The event is stored durably, unless `refusal` gives a reason.
     Stored { publication: u64, refusal: Option<Span> },
     /// Asks for the retained events of a new subscription. The answer is `Retained` for each, then
     /// `RetainedEnd`. With `page`, it asks for one page after that topic, which `PageEnd` ends.
@@ -329,7 +329,8 @@ pub enum Item {
     Hold { feeder: Feeder, on: bool },
 }
 
-/// What one shard sends another in one turn. A cleared batch keeps up to [`KEEP_BYTES_MAX`] of its memory.
+/// The messages from one shard to another in one turn. A cleared batch keeps up to [`KEEP_BYTES_MAX`] of its
+/// memory.
 #[derive(Debug, Default)]
 pub struct Batch {
     items: Vec<Item>,

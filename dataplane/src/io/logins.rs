@@ -40,7 +40,7 @@ const HASHING_MEMORY_KIB: u64 = 1 << 20;
 /// Nice value of the hashing threads. On a shared CPU each gets a tenth of a shard's share.
 const HASHING_NICE: i32 = 10;
 
-/// What the thread needs to start.
+/// Start parameters of the login thread.
 pub struct LoginsPlan {
     pub limits: Logins,
     /// See [`Auth::new`].

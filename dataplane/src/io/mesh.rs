@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering, fence};
 
 const WORDS: usize = SHARDS_MAX / 64;
 
-/// What other shards write about a shard, on its own cache lines.
+/// Flags of a shard that other shards write, on their own cache lines.
 #[repr(align(128))]
 struct Flags {
     /// Shards whose queue to this one may hold batches.

@@ -32,7 +32,7 @@ pub const FEED_UP_MAX: usize = 4_096;
 /// Maximum number of relay connections waiting to be accepted.
 const RELAY_BACKLOG: u32 = 1_024;
 
-/// What the shards need to start.
+/// Start parameters of the shards.
 #[derive(Clone)]
 pub struct Plan {
     pub config: Config,
@@ -201,7 +201,7 @@ pub fn spawn_machines<M: Machine + 'static>(
         .unwrap_or(SpawnError::Ended { cpu: plan.cores[0], reason: "it did not start".into() }))
 }
 
-/// What the thread of one shard needs to start.
+/// Start parameters of one shard's thread.
 struct ThreadSetup<B> {
     plan: Arc<Plan>,
     shard: ShardId,

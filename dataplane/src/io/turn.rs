@@ -246,7 +246,7 @@ impl<M: Machine> Turn<M> {
         let mut completions = std::mem::take(&mut self.completions);
         self.ring.reap(&mut completions, TURN_INPUTS_MAX);
         let mut count = completions.len();
-        // What a client sent may depend on events from another shard, so that shard's batches go first.
+        // A client's input may depend on events from another shard, so batches from shards go first.
         count += self.take_mesh()?;
         for completion in &completions {
             if completion.token.op() == Op::Timer {

@@ -1,4 +1,4 @@
-//! What the control plane wants confirmed by all shards.
+//! Collects the confirmations that the control plane requests from all shards.
 
 use base::ids::ShardId;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Carries the packets of lasting MQTT sessions between shards and control plane.
+//! Carries the packets of persistent MQTT sessions between shards and control plane.
 //!
 //! The control plane speaks first, so one of an earlier release is sent nothing. Shards mark their packets
 //! with the number of the connection, and those of an earlier one are dropped.

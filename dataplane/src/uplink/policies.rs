@@ -25,7 +25,7 @@ struct Realm {
     is_named: bool,
     /// Also kept while security is off.
     policy: Policy,
-    /// What the shards have.
+    /// The policy last sent to the shards.
     sent: Arc<RealmPolicy>,
 }
 

@@ -83,7 +83,7 @@ impl MqttSession {
         }
     }
 
-    /// Sends DISCONNECT, which ends a lasting session too. The broker then closes the connection.
+    /// Sends DISCONNECT, which ends a persistent session too. The broker then closes the connection.
     pub fn leave(&mut self, out: &mut Vec<u8>) {
         let properties = expiry(self.state.plan.is_lasting.then_some(0));
         self.state.send(&Packet::Disconnect(Notice { reason: Reason::SUCCESS, properties }), out);

@@ -1,4 +1,4 @@
-//! MQTT packets in a byte stream, which may itself be cut into WebSocket messages.
+//! MQTT packets in a byte stream, which may itself be split into WebSocket messages.
 
 use crate::client::{ClientError, take};
 use base::limits::MESSAGE_BYTES_MAX;

@@ -22,7 +22,7 @@ pub fn render(results: &Results) -> String {
     )
 }
 
-/// What a reader must know before trusting the figures of a load.
+/// Caveats about the figures of a load.
 pub fn warnings(load: &Load) -> Vec<String> {
     let mut warnings = Vec::new();
     for (index, round) in (1..).zip(&load.rounds).filter(|(_, round)| round["ok"] != true) {

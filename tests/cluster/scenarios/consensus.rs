@@ -1,4 +1,4 @@
-//! The consensus core under faults. [`Actors`] work on every node throughout, and their history must be
+//! The Raft group under faults. [`Actors`] work on every node throughout, and their history must be
 //! linearizable: no acknowledged write is lost, and no two holders have valid tokens.
 
 use super::HEAL_MAX;
@@ -148,7 +148,7 @@ fn must(client: &mut Client, procedure: &'static str, kwargs: Value) -> Value {
     decided(client, procedure, kwargs).expect(procedure)
 }
 
-/// Repeats a call until the core answers it.
+/// Repeats a call until the Raft group answers it.
 fn decided(client: &mut Client, procedure: &'static str, kwargs: Value) -> Result<Value, String> {
     eventually_within(HEAL_MAX, &format!("{procedure} {kwargs} is served"), || {
         match call(client, (procedure, kwargs.clone())).expect("the session lives") {

@@ -56,7 +56,7 @@ fn cut_for_a_while(lab: &Lab, cut: impl FnOnce(&Cluster)) {
     let load = Load::start(&cluster);
     load.await_results(FLOW, HEAL_MAX);
     cut(&cluster);
-    // Long enough for suspicion, and for calls over the cut to come to their end.
+    // Long enough for suspicion, and for calls across the network split to finish.
     sleep(CUT);
     // The third reaches both and is reached.
     await_service(&cluster, &[0, 2], "realm1", HEAL_MAX);

@@ -18,7 +18,7 @@ pub fn wiped(lab: &Lab) {
     lab.say(format_args!("ready {:.1} s after its start with an empty disk", took.as_secs_f64()));
     load.await_results(FLOW, HEAL_MAX);
     let mut report = load.finish();
-    // What it writes now is new to the others.
+    // The others must treat its writes from now on as new.
     for number in 0..REALMS {
         let name = format!("{}.wiped{number}", record::PREFIX);
         assert!(report.writes.add(&cluster.net.namespace(1), &name), "{name} was refused");

@@ -1,4 +1,4 @@
-//! Lasting MQTT sessions while the cluster is cut.
+//! Persistent MQTT sessions during a network split.
 
 use super::cuts::cut_off;
 use super::{DETECTION_MAX, HEAL_MAX};
@@ -8,8 +8,8 @@ use codec::mqtt::{Qos, Reason, Version};
 use testkit::eventually_within;
 use testkit::mqtt::{Client, lasting};
 
-/// The node with the session and its connection is cut off. The majority goes on with the copy, the minority
-/// refuses lasting sessions, and after the healing only the newer connection is left.
+/// The node with the session and its connection is isolated. The majority goes on with the copy, the minority
+/// refuses persistent sessions, and after the healing only the newer connection is left.
 pub fn cut(lab: &Lab) {
     let mut cluster = lab.cluster_prepared(3);
     for node in 0..3 {

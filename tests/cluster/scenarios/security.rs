@@ -1,4 +1,4 @@
-//! Permissions and users change while the cluster is cut.
+//! Permissions and users change during a network split.
 
 use super::cuts::cut_off;
 use super::{DETECTION_MAX, EQUAL_MAX, HEAL_MAX};
@@ -8,8 +8,8 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 use testkit::{Client, eventually_within};
 
-/// The node that is cut off revokes a grant and disables a user, whom the others change later. After the
-/// healing both hold on all nodes, for live sessions and for new ones.
+/// The isolated node revokes a grant and disables a user, whom the others change later. After the healing
+/// both hold on all nodes, for live sessions and for new ones.
 pub fn revoked(lab: &Lab) {
     let cluster = lab.cluster(3);
     let command = |node, line: &str| cluster.must(node, &line.split(' ').collect::<Vec<_>>());

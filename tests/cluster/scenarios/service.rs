@@ -1,4 +1,4 @@
-//! What a cluster without faults does, and how nodes come and go on purpose.
+//! A cluster without faults, and planned joins and departures of nodes.
 
 use super::{EQUAL_MAX, FLOW, HEAL_MAX, check_whole};
 use crate::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Numbered messages between lasting clients that lose their connections and come back to any node.
+//! Numbered messages between persistent clients that lose their connections and come back to any node.
 //!
 //! A client keeps across connections only what MQTT asks it to keep: its open packets. Subscribers check each
 //! message as it comes: none is missing or out of order, and none with QoS 2 comes twice.

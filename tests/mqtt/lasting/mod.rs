@@ -26,7 +26,7 @@ fn attach(node: &Node, connect: &Connect) -> (Client, bool) {
     (client, connack.session_present)
 }
 
-/// A new lasting session with one subscription of QoS 2.
+/// A new persistent session with one subscription of QoS 2.
 #[track_caller]
 fn begin(node: &Node, id: &str, filter: &str) -> Client {
     let (mut client, is_present) = attach(node, &lasting(Version::V5, id));
@@ -62,7 +62,7 @@ fn expect(client: &mut Client, payloads: &[&str]) {
     }
 }
 
-/// Waits until the node has stored all that a lasting client has sent.
+/// Waits until the node has stored all that a persistent client has sent.
 fn settle(client: &mut Client) {
     assert_eq!(client.subscribe("settled", Qos::Zero), Reason::SUCCESS);
 }

@@ -1,4 +1,4 @@
-//! Wills of lasting sessions, and wills for them.
+//! Wills of persistent sessions, and wills for them.
 
 use super::{attach, begin, expect, publish, restart, resume, text};
 use crate::mqtt::fixture::{cluster, node};

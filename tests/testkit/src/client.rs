@@ -31,7 +31,7 @@ impl Wire {
         Self { framing: Framing::WebSocket, serializer }
     }
 
-    /// What a WebSocket client offers.
+    /// The subprotocol that a WebSocket client offers.
     fn subprotocol(self) -> Subprotocol {
         Subprotocol { serializer: self.serializer, batched: self.framing.is_batched() }
     }
@@ -51,7 +51,7 @@ impl Wire {
 /// How a connection ended.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Ended {
-    /// What came before the end and was not taken.
+    /// Unread messages that arrived before the end.
     pub messages: Vec<Value>,
     /// The code of the WebSocket close frame, if there was one.
     pub close: Option<u16>,

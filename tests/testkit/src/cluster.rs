@@ -12,7 +12,7 @@ const KEY: &str = "6b1f0c6c0f3d0a8f2b7f6a5e4d3c2b1a00112233445566778899aabbccdde
 
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    /// What each node is started with; nodes to come are the next ones.
+    /// The setup of each node, followed by those of nodes yet to start.
     setups: Vec<Setup>,
     /// Holds the key file.
     _folder: TempDir,

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-/// What a node is started with; the defaults suit most tests.
+/// Start options of a node; the defaults suit most tests.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// CPUs of the shards; by default the first two this process may use.

@@ -42,7 +42,7 @@ struct Shared {
     stop: AtomicBool,
 }
 
-/// What the control plane knows of one node.
+/// The control plane's state for one node.
 struct State {
     id: NodeId,
     handles: Vec<ShardHandle>,

@@ -6,7 +6,7 @@ use super::problem::Problem;
 use super::target::Method;
 use std::io::Write as _;
 
-/// What the answer takes over from its request.
+/// The properties of a request that affect its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Manner {
     pub keep_alive: bool,

@@ -23,7 +23,7 @@ impl Length {
     }
 }
 
-/// What a body claims to be.
+/// The declared content type of a body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Content {
     /// No type, or a general one.

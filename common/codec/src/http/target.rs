@@ -1,4 +1,4 @@
-//! What the first line of a request asks for.
+//! Parses the request line.
 
 use super::id::TransportId;
 use crate::transport::request::{SCHEMES, authority_at, path_of};
@@ -39,7 +39,7 @@ impl Kind {
     const ALL: [Self; 2] = [Self::LongPoll, Self::Events];
 }
 
-/// What a path asks for.
+/// The operation that a path selects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     Open,

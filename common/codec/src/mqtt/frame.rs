@@ -1,4 +1,4 @@
-//! The fixed header (2.1), which cuts a stream into packets.
+//! The fixed header (2.1), which splits a stream into packets.
 
 use super::field::{Reader, put_varint, varint};
 use super::kind::{Kind, Version};

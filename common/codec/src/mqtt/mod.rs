@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariants: no input panics; a length is checked against the input before memory is taken; an error has
-//! the reason code of MQTT 5 and words for the client's author. Sections cited are those of MQTT 5.
+//! the reason code of MQTT 5 and an explanation for the client's author. Sections cited are those of MQTT 5.
 
 mod ack;
 mod answer;

@@ -148,7 +148,7 @@ properties! {
 }
 
 impl Properties {
-    /// A reason string alone, if there are words. Characters that a client may refuse (1.5.4) are replaced.
+    /// Only a reason string, unless it is empty. Characters that a client may refuse (1.5.4) are replaced.
     pub fn words(words: &str) -> Self {
         let is_noncharacter = |c: char| matches!(c, '\u{FDD0}'..='\u{FDEF}') || c as u32 & 0xFFFE == 0xFFFE;
         let safe = |c: char| if c.is_control() || is_noncharacter(c) { ' ' } else { c };

@@ -11,7 +11,7 @@ use super::frame::{FrameError, FrameKind, Framing};
 use super::websocket;
 use crate::wamp::Serializer;
 
-/// What ends a JSON message in a batch: RS, and the dialect's CAN.
+/// Terminators of a JSON message in a batch: RS, and the dialect's CAN.
 pub(super) const RECORD_SEPARATOR: u8 = 0x1e;
 pub(super) const CANCEL: u8 = 0x18;
 
@@ -253,7 +253,7 @@ mod tests {
         assert_eq!(out, b"\x81\x04[1]\x18");
     }
 
-    /// What a client receives: each WebSocket message's messages, and control frames as they are.
+    /// Decodes `stream` as a client: the batch in each WebSocket message, and control frames unchanged.
     fn received(framing: Framing, serializer: Serializer, stream: &[u8]) -> Vec<Vec<Vec<u8>>> {
         let mut stream = stream.to_vec();
         let mut chunk = &mut stream[..];

@@ -31,7 +31,7 @@ impl Framing {
     }
 }
 
-/// What a framer found.
+/// The result of reading from a framer.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Frame<'a> {
     /// One whole WAMP message, or a batch of them.
@@ -82,7 +82,7 @@ impl FrameError {
     }
 }
 
-/// What a frame carries when we write one.
+/// The type of an outgoing frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FrameKind {
     Message,

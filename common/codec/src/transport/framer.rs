@@ -2,7 +2,7 @@
 //!
 //! Invariants: the heap memory is at most twice the payload bytes that arrived and are still needed; an
 //! announced length is compared with the limit before anything is kept; of a plain message over the limit
-//! only the beginning is ever kept; no step depends on where the stream was cut into chunks.
+//! only the beginning is ever kept; no step depends on where the stream was split into chunks.
 //!
 //! ```text
 //! Idle ─▶ whole frame in the chunk: borrowed from it ─▶ Idle

@@ -45,7 +45,7 @@ fn other(role: Role, input: &[u8]) -> WebSocket<Memory> {
     WebSocket::from_raw_socket(memory, role, None)
 }
 
-/// What the other implementation reads from `input`, and whether it refused to go on.
+/// Returns the messages that the other implementation reads from `input`, and whether it failed.
 fn others_messages(role: Role, input: &[u8]) -> (Vec<Message>, bool) {
     let mut socket = other(role, input);
     let mut messages = Vec::new();

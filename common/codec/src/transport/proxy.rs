@@ -11,7 +11,7 @@
 use base::limits::PROXY_BYTES_MAX;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Whose connection it is.
+/// The origin of a proxied connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     /// A client at this address.

@@ -9,7 +9,7 @@ use super::frame::{FrameError, FrameKind};
 use crate::wamp::Serializer;
 use base::limits::{MESSAGE_BYTES_MAX, RAW_PING_BYTES_MAX};
 
-/// What a peer says in its four handshake octets.
+/// The contents of a peer's four handshake octets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handshake {
     pub serializer: Serializer,

@@ -3,7 +3,7 @@
 use super::frame::Framing;
 use crate::wamp::Serializer;
 
-/// What a WebSocket connection speaks.
+/// The negotiated WebSocket subprotocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Subprotocol {
     pub serializer: Serializer,

@@ -1,4 +1,4 @@
-//! The framer against what was sent, however the stream is cut.
+//! The framer returns the frames that were sent, however the stream is split.
 
 use proptest::prelude::*;
 
@@ -346,7 +346,7 @@ fn the_longest_rawsocket_message_passes() {
     assert_eq!(framer.buffered_bytes(), 0);
 }
 
-/// What one side sends: the frame, and for a WebSocket client where to cut the message into fragments.
+/// Generates a frame and, for a WebSocket client, the positions at which to fragment it.
 fn sent() -> impl Strategy<Value = (FrameKind, Vec<u8>, Vec<usize>)> {
     let kind =
         prop_oneof![6 => Just(FrameKind::Message), 1 => Just(FrameKind::Ping), 1 => Just(FrameKind::Pong)];

@@ -15,7 +15,7 @@ use super::subprotocol::{Subprotocol, SubprotocolName};
 use crate::mqtt::upgrade::{MQTT_SUBPROTOCOLS, offers_mqtt};
 use base::limits::{UPGRADE_BYTES_MAX, UPGRADE_HEADERS_MAX};
 
-/// What a listener answers with an upgrade.
+/// The upgrade requests that a listener accepts.
 #[derive(Clone, Copy, Debug)]
 pub struct Accepts<'p> {
     /// The path of the request.
@@ -114,7 +114,7 @@ impl UpgradeError {
 /// The path that MQTT clients ask for by default.
 pub const MQTT_PATH: &str = "/mqtt";
 
-/// What a key is joined with before it is hashed (RFC 6455, 1.3).
+/// Appended to the client's key before hashing (RFC 6455, 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Bytes of a nonce that a key encodes.

@@ -6,7 +6,7 @@
 use super::frame::{FrameError, FrameKind, Role};
 use base::limits::CONTROL_FRAME_BYTES_MAX;
 
-/// What a frame is (RFC 6455, 5.2 and 11.8).
+/// The frame type (RFC 6455, 5.2 and 11.8).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(super) enum Opcode {
@@ -279,8 +279,8 @@ const fn is_close_code(code: u16) -> bool {
     matches!(code, 1000..=1003 | 1007..=1014 | 3000..=4999)
 }
 
-/// How many leading bytes of `text` are whole valid characters; fewer than all only when the last one is cut
-/// off.
+/// How many leading bytes of `text` are whole valid characters; fewer than all only when the last one is
+/// truncated.
 pub(super) fn check_utf8(text: &[u8]) -> Result<usize, FrameError> {
     match simdutf8::compat::from_utf8(text) {
         Ok(_) => Ok(text.len()),

@@ -219,7 +219,7 @@ impl Parts<'_> {
         if let Some(dict) = self.dict {
             F::separate(out, false, 1);
             match dict {
-                // What most messages have, so all its bytes are constants.
+                // Fast path: most messages have an empty dictionary, whose bytes are constant.
                 [] => F::dict(out, &[] as Fields<'_>, put::<F>),
                 dict => F::dict(out, dict, put::<F>),
             }

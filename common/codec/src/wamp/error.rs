@@ -1,4 +1,4 @@
-//! What is wrong with a message.
+//! Errors for invalid messages.
 
 /// Why bytes are not a WAMP message. The text is fit for ABORT `wamp.error.protocol_violation`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -21,8 +21,8 @@ pub struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// Reads the beginning of a message, which may be cut anywhere. None: it is no request, or too little of
-    /// one.
+    /// Reads the beginning of a message, which may be truncated anywhere. Returns `None` if it is not a
+    /// request or is too short.
     #[cold]
     pub fn read(serializer: Serializer, beginning: &'a [u8]) -> Option<Self> {
         match serializer {

@@ -189,7 +189,7 @@ fn unescape_one(bytes: &[u8]) -> (char, usize) {
 
 const REPLACEMENT: u32 = char::REPLACEMENT_CHARACTER as u32;
 
-/// What Python's `json` and others write for numbers that JSON does not have, after their sign.
+/// Non-finite numbers as Python's `json` and others write them, without the sign. JSON has no such numbers.
 pub(super) const NOT_FINITE: [&[u8]; 2] = [b"NaN", b"Infinity"];
 
 /// `text` with null in place of these numbers, as JavaScript writes them. The rest stays as it is.

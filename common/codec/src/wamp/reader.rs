@@ -1,4 +1,4 @@
-//! What the three formats have in common: a cursor that reads a message's head, and a walk over one whole
+//! The interface shared by the three formats: a cursor over a message's head, and a walk over one whole
 //! value.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! Turning an encoded value of one serializer into another's, without recursion and without building a tree.
 //!
-//! What changes on the way, because the target has no form for it:
+//! These values change, because the target format cannot represent them:
 //!
 //! | from | to | |
 //! | --- | --- | --- |

@@ -17,7 +17,7 @@ pub(super) trait Format {
     fn str(out: &mut Vec<u8>, value: &str);
     /// The header of a dictionary or list of `count` entries or elements.
     fn begin(out: &mut Vec<u8>, dict: bool, count: usize);
-    /// What stands before an element, key or value that has `items` of them before it in its container.
+    /// Writes the separator before an element, key or value that follows `items` others in its container.
     #[inline(always)]
     fn separate(_out: &mut Vec<u8>, _dict: bool, _items: usize) {}
     #[inline(always)]

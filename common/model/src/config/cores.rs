@@ -51,7 +51,7 @@ impl FromStr for Cores {
     }
 }
 
-/// What [`Cores::from_str`] reads: `auto` or the shortest list of ranges.
+/// Writes `auto` or the shortest list of ranges, which [`Cores::from_str`] parses.
 impl fmt::Display for Cores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::List(cpus) = self else {

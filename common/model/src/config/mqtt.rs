@@ -7,7 +7,7 @@ use super::table::table;
 use base::choice;
 use std::time::Duration;
 
-/// What happens to a message for a persistent session whose queue is full.
+/// The policy for a new message when a persistent session's queue is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhenFull {
     DropOldest,

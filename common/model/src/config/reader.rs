@@ -213,7 +213,7 @@ fn line_of(text: &str, at: usize) -> usize {
     1 + text.as_bytes()[..at.min(text.len())].iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// `text` without line breaks and control characters, cut to a length fit for an error text.
+/// `text` without line breaks and control characters, truncated to a length fit for an error text.
 pub(super) fn one_line(text: &str) -> String {
     let shown = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     let mut short: String = shown.take(FOUND_CHARS_MAX).collect();

@@ -12,7 +12,7 @@ use base::choice;
 use base::limits::{MESSAGE_BYTES_MAX, UPGRADE_BYTES_MAX, URI_BYTES_MAX};
 use std::time::Duration;
 
-/// What happens to events for a receiver whose queue is full.
+/// The policy for events when a receiver's queue is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SlowPolicy {
     /// The oldest queued events are dropped.

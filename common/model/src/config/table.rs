@@ -41,7 +41,7 @@ macro_rules! table {
                 text: &[$($about),+],
             };
 
-            /// What the section says, and else `default`.
+            /// Reads the section; missing keys are taken from `default`.
             pub(super) fn read(section: &$crate::config::reader::Section<'_>, default: Self) -> Self {
                 Self { $($field: section.read(table!(@ $field $($key)?), default.$field),)+ }
             }

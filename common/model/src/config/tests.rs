@@ -1,4 +1,4 @@
-//! Whole files: what is read, and how mistakes are told.
+//! Tests of whole files: parsed values and error messages.
 
 use super::*;
 use crate::history::History;
@@ -17,7 +17,7 @@ fn keys() -> Vec<(&'static Table, &'static Key)> {
     TABLES.iter().flat_map(|table| table.keys().map(|key| (*table, key))).collect()
 }
 
-/// What begins a table.
+/// The header line of a table.
 fn open(section: &str) -> String {
     match section {
         "" => String::new(),

@@ -38,7 +38,7 @@ pub enum Secret {
         /// The same of the password as SCRAM prepares it, where that is another text.
         prepared: Option<[u8; 32]>,
     },
-    /// What SCRAM needs to check a client. It serves `password` and SCRAM, and who steals it cannot log in.
+    /// The keys that verify a client, for both `password` and SCRAM. Stolen keys are not enough to log in.
     Scram(ScramKeys),
 }
 
@@ -165,8 +165,8 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Kdf {
-    /// What a password costs at least and at most: a stored one must not be cheap to guess, and none may
-    /// keep a thread busy for seconds.
+    /// Checks the bounds of the hashing cost: a stored password must not be cheap to guess, and none may keep
+    /// a thread busy for seconds.
     ///
     /// # Errors
     /// The parameters are not allowed.

@@ -58,7 +58,7 @@ pub struct User {
     pub aliases: Vec<String>,
     pub is_disabled: bool,
     pub groups: Vec<String>,
-    /// What the user sees of itself in WELCOME, as JSON; empty for nothing.
+    /// The user's metadata for WELCOME, as JSON; empty if there is none.
     pub meta: String,
     pub password: Option<Credential>,
     /// Ed25519 keys for `cryptosign`.
@@ -99,7 +99,7 @@ pub struct Source {
     pub method: Method,
 }
 
-/// What these roles may do, or may not do.
+/// Grants or denies permissions to roles.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Grant {
     pub roles: Roles,

@@ -28,7 +28,7 @@ pub struct Policy {
     index: Arc<Index>,
 }
 
-/// What one user may do. It is equal for all users with the same [`Access::roles`].
+/// The permissions of one user. They are equal for all users with the same [`Access::roles`].
 #[derive(Clone, Default, Debug)]
 pub struct Access {
     index: Arc<Index>,
@@ -107,8 +107,8 @@ impl Policy {
         all
     }
 
-    /// What a user with this name and these groups, see [`Policy::all_groups`], may do. A user who is called
-    /// like a group has none of its grants: names may come from another issuer's tokens.
+    /// The permissions of a user with this name and these groups (see [`Policy::all_groups`]). A user with
+    /// the same name as a group gets none of its grants, because names may come from another issuer's tokens.
     pub fn access(&self, user: &str, groups: &BTreeSet<String>) -> Access {
         self.access_within(user, groups, &BTreeSet::new())
     }
@@ -212,7 +212,8 @@ impl Access {
         }
     }
 
-    /// What the user's roles are granted and denied among those of a resource, unless a newer layer says it.
+    /// The permissions granted and denied to the user's roles on a resource, except those that a newer layer
+    /// overrides.
     #[inline]
     fn own(&self, Entry { resource, held }: &Entry, newer: &[Arc<Layer>]) -> (PermissionSet, PermissionSet) {
         let (mut granted, mut denied) = (0, 0);

@@ -5,7 +5,8 @@ use super::permission::PermissionSet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a role is granted and denied on a resource. A rule without permissions takes back an earlier one.
+/// The permissions granted and denied to a role on a resource. A rule without permissions revokes an earlier
+/// one.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rule {
     /// None: everybody.

@@ -31,7 +31,7 @@ pub(super) fn check(bytes: &[u8]) -> Result<&ArchivedTables, SnapshotError> {
     Ok(tables)
 }
 
-/// What follows the header.
+/// Validates the header and returns the bytes after it.
 fn header(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
     let invalid = |what: &str| Err(SnapshotError::Invalid(what.into()));
     if !bytes.as_ptr().addr().is_multiple_of(ALIGN) {

@@ -22,7 +22,7 @@ pub(super) const LAYOUT: u32 = 4;
 
 pub(super) const HEADER_BYTES: usize = 16;
 
-/// What the bytes of a snapshot are aligned to.
+/// The required alignment of a snapshot's bytes.
 pub(super) const ALIGN: usize = 16;
 
 #[derive(Archive, Serialize)]
@@ -111,7 +111,7 @@ pub(super) struct RouteRow {
     pub unused: [u8; 4],
 }
 
-/// What one node says of its callees that share a procedure.
+/// One node's announcement of its callees that share a procedure.
 #[derive(Archive, Serialize)]
 pub(super) struct ShareRow {
     pub first: u64,
@@ -182,7 +182,7 @@ impl ArchivedTables {
         &self.text[at as usize..at as usize + usize::from(bytes)]
     }
 
-    /// What `check` has found to be rules.
+    /// The realm's encoded rules, which `check` has validated.
     pub(super) fn rules_of(&self, realm: &ArchivedRealmRow) -> &[u8] {
         let at = realm.rules_at.to_native() as usize;
         &self.rules[at..at + usize::from(realm.rules_bytes.to_native())]
@@ -240,7 +240,7 @@ fn policy(archived: Archived<Match>) -> Match {
 }
 
 impl ArchivedGroup {
-    /// What the groups are sorted by.
+    /// The sort key of the groups.
     #[inline]
     pub(super) fn key(&self) -> (u64, RouteKind) {
         (self.realm.to_native(), native_kind(self.kind))
@@ -255,7 +255,7 @@ fn native_kind(kind: Archived<RouteKind>) -> RouteKind {
     }
 }
 
-/// What is hashed before the URI of a route. Its size is a multiple of the hash's word.
+/// The prefix that is hashed before a route's URI. Its size is a multiple of the hash's word.
 #[inline]
 pub(super) fn hash_head(realm: RealmId, kind: RouteKind, policy: Match) -> [u8; 16] {
     let mut head = [0; 16];

@@ -40,8 +40,8 @@ impl<B: Deref<Target = [u8]>> Snapshot<B> {
         Some(tables.uri(row))
     }
 
-    /// What other nodes, by index of [`Snapshot::nodes`], announce of their callees that share exactly this
-    /// procedure. A node with a single callee is left out.
+    /// The shares that other nodes announce for exactly this procedure, by index of [`Snapshot::nodes`]. A
+    /// node with a single callee is left out.
     pub fn shares(&self, realm: RealmId, policy: Match, uri: &str) -> impl Iterator<Item = (u16, Share)> {
         let tables = self.tables();
         let hash = tables.hash(realm, RouteKind::Procedure, policy, uri);

@@ -1,4 +1,4 @@
-//! What snapshots and the changes between them are made of.
+//! The inputs from which snapshots and deltas are built.
 
 use crate::realm::Realm;
 use crate::share::Share;
@@ -17,7 +17,7 @@ pub struct Route {
     pub nodes: Vec<NodeId>,
 }
 
-/// What another node announces of its callees that share a procedure.
+/// Another node's announcement of its callees that share a procedure.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct NodeShare {
     pub realm: RealmId,
@@ -27,8 +27,8 @@ pub struct NodeShare {
     pub share: Share,
 }
 
-/// What a snapshot is built from. `build` sorts, so the order of `realms` and `routes` does not matter; two
-/// entries of one key are an error of the caller (asserted).
+/// The input of a snapshot. `build` sorts, so the order of `realms` and `routes` does not matter; two entries
+/// of one key are an error of the caller (asserted).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Source {
     pub version: SnapshotVersion,

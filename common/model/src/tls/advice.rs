@@ -1,4 +1,4 @@
-//! Explains errors of TLS in words, with the `openssl` command that mends them.
+//! Explains TLS errors, with the `openssl` command that fixes them.
 
 use rustls::{CertRevocationListError, CertificateError, Error, OtherError};
 

@@ -1,4 +1,4 @@
-//! Whole sets of nodes in one thread from a seed: loss, delay, links that come and go.
+//! Seeded single-threaded simulation of several nodes, with loss, delay and link failures.
 //!
 //! A failing seed is in the message of the failure. `BROADCAST_SEEDS=1000` runs more of them.
 

@@ -180,7 +180,7 @@ impl Api {
     }
 }
 
-/// What of an EndpointSliceList is of interest.
+/// The fields of an EndpointSliceList that discovery uses.
 #[derive(Deserialize)]
 struct SliceList {
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! What all kinds of look-up share.
+//! Types shared by all kinds of look-up.
 
 use crate::discovery::error::DiscoveryError;
 use crate::swim::SEEDS_MAX;

@@ -1,4 +1,4 @@
-//! What frames between control planes are for.
+//! The channels that share a link between control planes.
 
 /// The purpose of a frame. Frames of one channel arrive in order; [`Channel::Swim`] overtakes the others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -14,9 +14,9 @@ pub enum Channel {
     Swim = 4,
     /// Announcements of the horizon before which tombstones are collected.
     Horizon = 5,
-    /// The consensus core, names, locks and stores. Since protocol 3.
+    /// The Raft group, names, locks and stores. Since protocol 3.
     Coordination = 6,
-    /// Lasting MQTT sessions and their messages. Since protocol 4.
+    /// Persistent MQTT sessions and their messages. Since protocol 4.
     Inbox = 7,
 }
 

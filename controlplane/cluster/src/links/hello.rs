@@ -1,4 +1,4 @@
-//! What two control planes exchange inside the handshake. Pure.
+//! The handshake payload of a link between control planes. No IO.
 //!
 //! `protocol u16 u16 │ node [16] │ epoch u64 │ store epoch u64 │ attempt u64 │ version u8 [..] │ (what later
 //! versions add)`

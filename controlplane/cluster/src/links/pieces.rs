@@ -183,7 +183,7 @@ const PIECE_BYTES_MIN: usize = 1 << 10;
 const URGENT_BYTES_MAX: usize = 64 << 10;
 /// Most bytes queued to one peer, the overhead of each frame included.
 pub const QUEUE_BYTES_MAX: usize = 4 * FRAME_BYTES_MAX;
-/// What a queued frame counts beside its bytes.
+/// The overhead charged for each queued frame.
 pub const QUEUE_OVERHEAD: usize = 64;
 const _: () = assert!(QUEUE_BYTES_MAX >= FRAME_BYTES_MAX + QUEUE_OVERHEAD);
 

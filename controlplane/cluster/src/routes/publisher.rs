@@ -352,7 +352,7 @@ pub const SETTLE_MAX: Duration = Duration::from_secs(10);
 pub const BUILD_SHARE: u32 = 20;
 /// The same while changes can only be delivered by a full snapshot.
 pub const BUILD_SHARE_BEHIND: u32 = 3;
-/// What building a full snapshot may take for each change that it folds in after a quiet moment.
+/// The time that building a full snapshot may take per change that it folds in after a quiet moment.
 pub const FOLD_TIME_MAX: Duration = Duration::from_millis(1);
 /// A publication not answered for this long counts as refused.
 pub const TAKE_MAX: Duration = Duration::from_secs(10);
@@ -362,7 +362,7 @@ pub const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff { first: RETRY_MIN, max: RETRY_MAX };
 /// Beyond this size a change of realms travels as a full snapshot.
 pub const DELTA_BYTES_MAX: usize = 48 * 1_024;
-/// What a realm takes in a delta beside its texts, rounded up.
+/// The size of a realm in a delta without its strings, rounded up.
 const REALM_BYTES: usize = 64;
 /// Versions from here on are taken for damage and do not move ours.
 const VERSION_SANE_MAX: u64 = 1 << 62;
@@ -557,8 +557,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens: versions grow, one is under way at a time, deltas follow what is in use, and a
-        /// receiver that keeps taking ends with every realm change.
+        /// For any sequence of events, versions grow, one is under way at a time, deltas follow what is in
+        /// use, and a receiver that keeps taking ends with every realm change.
         #[test]
         fn versions_grow_and_no_change_is_lost(
             events in proptest::collection::vec((0u8..7, 0u64..3_000), 1..200),

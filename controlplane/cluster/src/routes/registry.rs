@@ -34,7 +34,7 @@ pub struct Registry {
     counts: Counts,
 }
 
-/// What happened so far, over all epochs.
+/// Totals over all epochs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
     pub claims: u64,

@@ -54,7 +54,7 @@ enum Stream {
     Withheld,
 }
 
-/// What a snapshot is built from: the routes of other nodes at one moment.
+/// The input of a snapshot: the routes of other nodes at one moment.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Shared {
     pub routes: Table<Slots>,
@@ -329,8 +329,8 @@ mod tests {
     type Wanted = BTreeMap<String, BTreeSet<NodeId>>;
 
     proptest! {
-        /// Whatever happens, a snapshot has exactly what is wanted, and a shard that follows the frames knows
-        /// the same.
+        /// For any sequence of operations, a snapshot has exactly the claimed routes, and so does a shard
+        /// that applies the frames.
         #[test]
         fn snapshots_and_frames_tell_the_same(
             ops in proptest::collection::vec((0u8..10, 1u8..5, 0u8..6), 0..200),

@@ -12,7 +12,7 @@
 use base::ids::{Match, RealmId, RouteKind};
 use std::sync::Arc;
 
-/// What routes are sorted by: the order of a snapshot.
+/// The sort key of routes, in snapshot order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Key<'a> {
     pub realm: RealmId,

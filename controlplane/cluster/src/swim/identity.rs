@@ -35,7 +35,7 @@ pub struct Identity {
     pub about: Arc<About>,
 }
 
-/// What a node advertises about itself; fixed for one epoch.
+/// The metadata that a node advertises; fixed for one epoch.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct About {
     pub store_epoch: u64,
@@ -331,7 +331,7 @@ pub fn is_reachable(address: SocketAddr) -> bool {
 pub const TEXT_BYTES_MAX: usize = 64;
 /// Longest full identity, with room for what later versions add.
 const IDENTITY_BYTES_MAX: usize = 512;
-/// What our own heads and members need at most.
+/// The maximum size of the heads and members that this version writes.
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
 /// The protocol versions this build speaks, least and greatest. Each new kind of object raises it.

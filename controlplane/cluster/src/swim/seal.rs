@@ -87,7 +87,7 @@ fn env_tag(env: &str) -> [u8; 8] {
     std::array::from_fn(|index| hash[index])
 }
 
-/// What sealing adds to a packet.
+/// The overhead of a sealed packet.
 pub const SEAL_BYTES: usize = HEAD_BYTES + NONCE_BYTES + 16;
 /// Packets of another version are dropped.
 pub const PACKET_VERSION: u8 = 1;

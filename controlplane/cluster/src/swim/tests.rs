@@ -1,4 +1,4 @@
-//! Whole clusters in one thread, from one seed: loss, delay, pauses, crashes, cuts.
+//! Seeded single-threaded simulation of clusters, with loss, delay, pauses, crashes and network splits.
 
 mod leaving;
 
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// What a process does when its time has come: it may see its timers or its packets first.
+    /// Wakes a process, which may handle either its timers or its packets first.
     fn wake(&mut self, index: usize) {
         let timers_first = self.rng.bool();
         let Some(host) = &mut self.hosts[index] else { return };
@@ -356,7 +356,7 @@ fn a_cut_heals_on_both_sides() {
             assert_eq!(world.view(0)[&node(hosts - 1)], State::Down, "seed {seed}");
             world.sides.fill(0);
             world.run(Duration::from_secs(8));
-            // What is under suspicion because of lost packets has time to object.
+            // Nodes suspected because of lost packets get time to refute the suspicion.
             world.loss = 0.0;
             world.run(Duration::from_secs(2));
             world.demand_all(State::Alive);

@@ -15,7 +15,7 @@ pub trait Engine: Send {
     fn handle(&mut self, input: Input<'_>);
     /// Appends to a leader's log. False when it takes nothing now.
     fn append(&mut self, data: Vec<Blob>, is_roster: bool) -> bool;
-    /// Puts a committed roster in force. False when it changes more than one seat.
+    /// Puts a committed roster in force. False when it changes more than one member.
     fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool;
     fn poll(&mut self) -> Option<Work>;
     fn position(&self) -> Position;

@@ -1,4 +1,4 @@
-//! [`Consensus`], the composition that runs on every node, inside the core or outside.
+//! [`Consensus`], the composition that runs on every node, inside the Raft group or outside.
 
 mod operations;
 mod routing;

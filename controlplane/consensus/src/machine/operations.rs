@@ -83,7 +83,7 @@ impl<M: StateMachine> Consensus<M> {
         }
     }
 
-    /// Founds a successor of the core. Its id outranks the old one, whose members then start over.
+    /// Founds a successor of the Raft group. Its id outranks the old one, whose members then start over.
     ///
     /// The lost majority may have given out indexes that this node never saw. So the new log starts at a
     /// number taken from the clock, which runs faster than any log grows.

@@ -1,4 +1,4 @@
-//! The way of a request: from a client to its contact in the core, and from a member to the leader.
+//! The path of a request: from a client to its contact in the Raft group, and from a member to the leader.
 
 use crate::context::Context;
 use crate::machine::Consensus;

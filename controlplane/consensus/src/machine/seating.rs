@@ -1,4 +1,4 @@
-//! Takes and gives up this node's seat, by what the other nodes report, and reports to them.
+//! Creates and discards this node's replica according to the other nodes' reports, and reports to them.
 
 use crate::bootstrap::{Bootstrap, FIRST_INDEX};
 use crate::context::Context;
@@ -15,11 +15,12 @@ use std::time::Instant;
 pub struct Seating {
     writes_at_start: u64,
     announced: Standing,
-    /// Hellos wait for this write: seat, pledge and a new core are stored before anybody hears of them.
+    /// Hellos wait for this write: the replica id, the pledge and a new group id are stored before they are
+    /// announced.
     barrier: u64,
     /// When the members last got a report, and the flushed write and applied index at that time.
     reported: Option<(Instant, (u64, u64))>,
-    /// The reason for giving up the last seat, until there is a new replica.
+    /// The reason for discarding the last replica, until there is a new one.
     pub defect: Option<Defect>,
     /// The last check at which another replica differed, and its node.
     pub mismatch: Option<(u64, NodeId)>,
@@ -84,7 +85,7 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub(super) fn try_bootstrap(&mut self) {
-        // A damaged table shows that there was a core.
+        // A damaged table shows that there was a Raft group.
         if self.context.core().is_some() || self.seating.defect.is_some() {
             return;
         }
@@ -106,7 +107,7 @@ impl<M: StateMachine> Consensus<M> {
         }
     }
 
-    /// Takes a seat with the state that the machine is in.
+    /// Creates a replica from the current state of the machine.
     pub(super) fn start_from(&mut self, snapshot: Snapshot) {
         self.context.disk.clear();
         self.context.disk.put_snapshot(&snapshot);
@@ -114,7 +115,7 @@ impl<M: StateMachine> Consensus<M> {
         self.replica = Some(Replica::new(&mut self.context, snapshot, vec![]));
     }
 
-    /// Joins a core: the first that this node hears of, or one that a recovery put in the place of its own.
+    /// Joins a Raft group: the first that this node hears of, or one that replaced its own in a recovery.
     fn adopt(&mut self, core: CoreId) {
         if self.context.core().is_some() {
             self.leave();
@@ -128,7 +129,7 @@ impl<M: StateMachine> Consensus<M> {
         self.bootstrap = Bootstrap::default();
     }
 
-    /// Becomes a client, because the core goes on without this seat.
+    /// Becomes a client, because the Raft group no longer includes this replica.
     pub(super) fn leave(&mut self) {
         self.context.disk.clear();
         self.give_up_seat();

@@ -1,4 +1,4 @@
-//! The core as this node knows it: from its own replica, or else from its contact's report.
+//! The Raft group as this node knows it: from its own replica, or else from its contact's report.
 
 use crate::applied::Applied;
 use crate::bootstrap::obstacle;
@@ -42,7 +42,7 @@ impl<M: StateMachine> Consensus<M> {
         }
     }
 
-    /// False outside the core, where the machine is empty.
+    /// False outside the Raft group, where the machine is empty.
     pub fn has_replica(&self) -> bool {
         self.state().is_some()
     }

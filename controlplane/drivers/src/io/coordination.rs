@@ -92,7 +92,7 @@ struct Task {
     linked: BTreeSet<NodeId>,
     disk: Disk<consensus::Write>,
     deliveries: mpsc::Sender<Output>,
-    /// Operators that wait for an answer; the core bounds their number and time.
+    /// Operators that wait for an answer; the Raft group bounds their number and time.
     operations: BTreeMap<u64, oneshot::Sender<Reply>>,
     operation_next: u64,
     standing: watch::Sender<Standing>,

@@ -173,7 +173,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Closes the full uplink of a data plane that hangs. Waiting for it would stop this node's part in the core.
+/// Closes the full uplink of a hung data plane. Waiting for it would stall this node's Raft replica.
 fn give_up(driver: &mut Driver, uplink: UplinkId) {
     let (now, reason) = (Instant::now(), "the data plane hangs and takes no answers".to_owned());
     if let Some(intake) = &mut driver.intake {

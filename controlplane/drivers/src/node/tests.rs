@@ -257,7 +257,7 @@ fn changes_and_lost_registrations_wait_for_room_in_the_link() {
     drain(&mut node, now);
     node.set_uplink_room(ROOM_KEPT);
     node.remote_routes(now, vec![wants(2, "x", true)]);
-    // After a cut there may be more of them than the uplink takes at once.
+    // After a network split there may be more of them than the uplink takes at once.
     let lost = || (0..ROOM_KEPT + 100).map(|number| number.to_string());
     lost().for_each(|uri| node.revoke(RealmId(1), Match::Exact, uri));
     assert_eq!(drain(&mut node, now), []);

@@ -30,7 +30,7 @@ use model::inbox::{Down, Up, client_key};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use tracing::warn;
 
-/// The lasting sessions of one node. Times are milliseconds since 1970 and never go back.
+/// The persistent sessions of one node. Times are milliseconds since 1970 and never go back.
 ///
 /// After any inputs the driver calls [`Self::poll_write`], then the other polls, then [`Self::deadline`].
 #[derive(Default)]

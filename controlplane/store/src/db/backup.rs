@@ -20,7 +20,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     /// The node that it was made on.

@@ -249,7 +249,7 @@ mod tests {
         }
     }
 
-    /// Whatever passes can be read to its end without harm to the process.
+    /// A file that passes the check can be read to its end without crashing the process.
     #[test]
     fn a_file_with_pages_that_were_lost_or_changed_is_found_or_can_be_read() {
         let dir = tempfile::tempdir().unwrap();

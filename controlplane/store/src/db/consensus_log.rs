@@ -1,6 +1,6 @@
-//! The disk of the consensus core: numbered rows in a [`TableFile`].
+//! The disk of the Raft group: numbered rows in a [`TableFile`].
 //!
-//! The rows hold log, vote and snapshot, each with a checksum that the core checks.
+//! The rows hold log, vote and snapshot, each with a checksum that the Raft group checks.
 
 use crate::db::engine::EngineError;
 use crate::db::error::OpenError;
@@ -32,7 +32,7 @@ pub fn commit(
     })
 }
 
-/// The rows of a backup; none if it is older than the consensus core.
+/// The rows of a backup; none if it is older than the Raft group.
 pub fn read_backup(backup: &Path) -> Result<Rows, EngineError> {
     table_file::read_backup(backup, NAMES).map(Some).map(rows_of)
 }
@@ -41,7 +41,7 @@ pub fn records_of(rows: Rows) -> Records {
     rows.into_iter().map(|(number, bytes)| (number.to_be_bytes().to_vec(), bytes)).collect()
 }
 
-/// Damage gives one row that fails its checksum, so that the core does not take the node for a new one.
+/// Damage gives one row that fails its checksum, so that the Raft group does not take the node for a new one.
 fn rows_of(records: Option<Records>) -> Rows {
     let row = |(key, bytes): (Vec<u8>, _)| Some((u64::from_be_bytes(key.try_into().ok()?), bytes));
     let rows = records.and_then(|records| records.into_iter().map(row).collect());

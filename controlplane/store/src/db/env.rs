@@ -1,6 +1,6 @@
 //! The LMDB engine.
 //!
-//! Default sync flags: a commit is two flushes, and what is acknowledged survives a power cut. Never
+//! Default sync flags: a commit is two flushes, and what is acknowledged survives a power failure. Never
 //! WRITE_MAP (a full disk would kill the process), never NO_SYNC. The environment belongs to the store thread
 //! alone; a frozen disk blocks that thread and nobody else.
 

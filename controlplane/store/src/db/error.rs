@@ -95,7 +95,7 @@ pub fn advice(error: &std::io::Error) -> &'static str {
 pub const ORDERS_MAX: usize = 4_096;
 const ADVICE_LATER: &str =
     "Run that version, or begin anew with `signalbox store reset` and the --config of this node.";
-/// What to do about a store that cannot be used.
+/// Advice for the operator of an unusable store.
 pub const ADVICE_DAMAGED: &str = "`signalbox store reset`, with the --config of this node, sets the \
     store aside: after it a node of a cluster gets everything \
     anew from the others, and a node by itself begins with nothing or with a backup (see \

@@ -1,4 +1,4 @@
-//! The disk of lasting MQTT sessions: records in a [`TableFile`]. Each value ends with a checksum of the
+//! The disk of persistent MQTT sessions: records in a [`TableFile`]. Each value ends with a checksum of the
 //! record.
 
 use crate::db::engine::EngineError;

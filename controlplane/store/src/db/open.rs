@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 use tracing::error;
 
-/// What a store held when it was opened.
+/// The contents of a store when it was opened.
 #[derive(Default, Debug)]
 pub struct Loaded {
     pub objects: Vec<Object>,

@@ -1,4 +1,4 @@
-//! What a store is opened with.
+//! Settings for opening a store.
 
 use model::config::Config;
 use std::time::Duration;

@@ -124,7 +124,7 @@ impl Worker {
         Ok((worker, Loaded { objects: scan.objects, corrupt: scan.corrupt, versions_reserved }))
     }
 
-    /// Who writes now.
+    /// The current identity for writes.
     pub fn actor(&self) -> Actor {
         self.identity.actor
     }

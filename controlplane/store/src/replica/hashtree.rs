@@ -27,7 +27,7 @@ pub struct Digest {
     pub newer: [Sum; EARLIER_VERSIONS],
 }
 
-/// What a record adds to a digest.
+/// A record's contribution to a digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashed {
     pub sum: Sum,

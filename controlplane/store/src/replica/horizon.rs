@@ -93,7 +93,7 @@ pub struct Stale {
     pub horizon_ms: u64,
 }
 
-/// What nodes announce to each other.
+/// The stamps that nodes announce to each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Announcement {
     pub marks: Stamps,

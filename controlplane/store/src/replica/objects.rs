@@ -18,7 +18,7 @@ pub type Found<'a> = &'a mut dyn FnMut(&Place, Sum, &[u8]) -> ControlFlow<()>;
 pub trait Objects {
     fn tree(&self) -> &HashTree;
 
-    /// What is compared of a digest: the other node may not know every kind of object.
+    /// The part of a digest that is compared: the other node may not know every kind of object.
     fn compared(&self, digest: Digest) -> Sum {
         digest.sum
     }

@@ -1,4 +1,4 @@
-//! What must hold at each moment, and once the faults are gone.
+//! Invariants that hold at each step, and those that hold once the faults end.
 
 use crate::cluster::data::{Routes, Rules};
 use crate::cluster::site::{Process, Site};
@@ -65,7 +65,7 @@ impl World {
             if site.data.rules != wanted {
                 return Err(format!("data plane {at} has {:?} instead of {wanted:?}", site.data.rules));
             }
-            // What only a lost disk knew is lost.
+            // Data that existed only on a lost disk is gone.
             if self.disks_lost == 0 && self.tally.given_up == 0 {
                 self.removals.check(&site.disk)?;
             }
@@ -148,7 +148,7 @@ fn process_of(site: &Site) -> Option<&Process> {
     site.process.as_ref()
 }
 
-/// What membership says: of the node itself, then of the others.
+/// The membership view: the node itself, then the others.
 fn view(process: &Process) -> Vec<String> {
     let own = process.swim.identity();
     let line = |identity: &Identity, state: &str| {

@@ -9,14 +9,14 @@ use model::share::{Invoke, Share};
 use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, Up};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What nodes want; of a procedure that callees share, how.
+/// The routes that nodes claim, with the share of each shared procedure.
 pub type Routes = BTreeMap<(NodeId, RouteKey), Option<Share>>;
-/// What the shards of one node want.
+/// The routes that the shards of one node claim.
 pub type Claims = BTreeMap<RouteKey, Option<Share>>;
 
 pub struct Data {
     pub epoch: BootEpoch,
-    /// Whose it is, by the control plane that it was linked to last.
+    /// The node of the control plane that it was last linked to.
     pub node: Option<NodeId>,
     pub alive: bool,
     pub link: Option<UplinkId>,
@@ -27,16 +27,16 @@ pub struct Data {
     /// The data planes it is connected to, and whether the control plane knows.
     reached: Vec<(NodeId, BootEpoch)>,
     reach_told: bool,
-    /// What other nodes want, as told.
+    /// The routes of other nodes, as received.
     table: Routes,
     /// Changes that the snapshot in use does not have.
     overlay: VecDeque<(u64, Remote)>,
     /// Number of the next change; none: any, because the control plane is another one.
     next_seq: Option<u64>,
     version: SnapshotVersion,
-    /// What topics retain; true: it was put here and has not come back.
+    /// Retained events by topic. True: it was published here and has not come back yet.
     pub retained: BTreeMap<String, (Vec<u8>, bool)>,
-    /// Who may do what, as told, and what replaces it once it is complete.
+    /// The permission rules as received, and their replacement until it is complete.
     pub rules: Rules,
     begun: Option<Rules>,
     security_part: Vec<u8>,
@@ -316,7 +316,7 @@ impl Data {
             .collect();
         let folded = input.head.nodes_folded;
         self.overlay.retain(|(seq, _)| *seq > folded);
-        // What was withheld is in the snapshot.
+        // The snapshot includes the withheld changes.
         self.next_seq = self.next_seq.map(|next| next.max(folded + 1));
         for at in 0..self.overlay.len() {
             let change = self.overlay[at].1.clone();

@@ -1,4 +1,4 @@
-//! What is done to the sites: by operators, by clients of their data planes, and by bad luck.
+//! Random events at the sites: operators' actions, clients' actions and faults.
 
 use crate::cluster::data::Data;
 use crate::cluster::oracle;
@@ -51,7 +51,7 @@ impl World {
             }
             _ => self.leave(at)?,
         }
-        // Whoever is down comes back some time.
+        // Nodes that are down restart eventually.
         if self.rng.u8(0..4) == 0 {
             let down = (0..self.sites.len()).find(|at| self.sites[*at].process.is_none());
             down.map_or(Ok(()), |at| self.start_site(at))?;
@@ -184,7 +184,7 @@ impl World {
         self.up(at, frame)
     }
 
-    /// What the site's data plane claims is known to be claimed by its node.
+    /// Records the claims of the site's data plane for its node.
     fn note_claims(&mut self, at: usize) {
         let site = &self.sites[at];
         if let Some(process) = &site.process {
@@ -297,8 +297,8 @@ impl World {
         (site.backup, site.disk_lost) = (site.disk.copy(), true);
         let disks: Vec<&Memory> = self.sites.iter().map(|site| &site.disk).collect();
         self.tally.lost_with_disks += self.oracle.disk_lost(at, &disks);
-        // What only that disk held, its data plane goes on giving out until the topic retains another event:
-        // a known limit.
+        // Known limit: a data plane keeps serving an event that only the lost disk held, until the topic
+        // retains another.
         let held: Vec<_> = disks.iter().map(|disk| oracle::retained(disk)).collect();
         let is_held =
             |topic: &String, bytes: &Vec<u8>| held.iter().any(|held| held.get(topic) == Some(bytes));
@@ -352,7 +352,7 @@ impl World {
     }
 }
 
-/// More actors than siblings fit would end in cut values.
+/// More actors than siblings fit would end in dropped values.
 const DISKS_LOST_MAX: usize = 2;
 /// How far clocks are off.
 const CLOCK_MS_MAX: i64 = 20_000;

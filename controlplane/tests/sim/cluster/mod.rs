@@ -1,7 +1,7 @@
-//! Whole clusters in one thread, from one seed: 3 to 30 control planes with membership, links, stores in
+//! Seeded single-threaded simulation of clusters: 3 to 30 control planes with membership, links, stores in
 //! memory and data planes by script; loss, delay, duplication and reordering of datagrams, connections that
-//! stall and break, cuts (clean, one-way, partial), crashes, pauses, wiped and restored disks, full disks,
-//! clocks that jump, nodes that leave. Safety is checked at each step; then all faults are lifted, and
+//! stall and break, network splits (clean, one-way, partial), crashes, pauses, wiped and restored disks, full
+//! disks, clocks that jump, nodes that leave. Safety is checked at each step; then all faults are lifted, and
 //! everything must become equal and stay so.
 //!
 //! A failing seed is printed and replays exactly: `CLUSTER_SIM_SEEDS=7..8 cargo test -p controlplane --test

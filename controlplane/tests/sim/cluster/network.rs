@@ -1,5 +1,5 @@
-//! What lies between the sites: datagrams that are lost, late, doubled and out of order; connections that
-//! keep order, stand still and break.
+//! The simulated network: datagrams are lost, delayed, duplicated and reordered; connections keep order but
+//! stall and break.
 
 use base::ids::NodeId;
 use bytes::Bytes;
@@ -31,7 +31,7 @@ pub struct Network {
     pub links: BTreeMap<(usize, usize), Link>,
     /// Nothing passes from the first to the second.
     pub cuts: BTreeSet<(usize, usize)>,
-    /// The cuts are of the control planes alone.
+    /// Network splits affect only the control planes.
     pub relays_pass: bool,
     /// Parts of 1.
     pub loss: f64,

@@ -1,4 +1,4 @@
-//! What was written, and what must be left of it.
+//! Records the writes and checks which of them must survive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use store::db::memory::Memory;
@@ -14,7 +14,7 @@ pub struct Write {
     pub key: usize,
     pub actor: Actor,
     pub counter: u64,
-    /// What it had seen, and so overwrote.
+    /// The earlier writes that this one saw and so overwrote.
     pub seen: History,
     pub value: Option<Vec<u8>>,
     pub acknowledged: bool,
@@ -25,7 +25,7 @@ pub struct Write {
 #[derive(Default)]
 pub struct Oracle {
     pub writes: Vec<Write>,
-    /// What each site's disk knew of each key when it was looked at last.
+    /// The history of each key on each site's disk at the last check.
     known: BTreeMap<(usize, usize), History>,
 }
 
@@ -45,8 +45,8 @@ impl Oracle {
         lost
     }
 
-    /// What must hold at each moment: nothing acknowledged is missing, nothing is there that nobody wrote,
-    /// and no disk forgets.
+    /// Checks the invariants of each step: nothing acknowledged is missing, nothing is there that nobody
+    /// wrote, and no disk forgets.
     pub fn check(&mut self, disks: &[&Memory]) -> Result<(), String> {
         let held = held(disks);
         if let Some(write) =
@@ -71,7 +71,7 @@ impl Oracle {
     /// Every disk holds the writes that no later write had seen, and no others.
     pub fn check_equal(&mut self, disks: &[&Memory]) -> Result<usize, String> {
         let held = held(disks);
-        // What was taken for lost may have been on its way.
+        // A write counted as lost may have been in flight.
         for write in self.writes.iter_mut() {
             write.lost = !write.is_in(&held);
         }
@@ -120,7 +120,7 @@ impl Write {
     }
 }
 
-/// What all disks know together, by key.
+/// The merged history of all disks, by key.
 fn held(disks: &[&Memory]) -> BTreeMap<usize, History> {
     let mut held = BTreeMap::<usize, History>::new();
     for key in 0..KEYS {
@@ -156,7 +156,7 @@ pub fn object(disk: &Memory, key: usize) -> Option<Object> {
     Some(Object::decode(record).expect("a sound record"))
 }
 
-/// What topics retain, by topic.
+/// The retained events by topic.
 pub fn retained(disk: &Memory) -> BTreeMap<String, Vec<u8>> {
     let disk = disk.disk();
     let objects = disk.objects.values().map(|record| Object::decode(record).expect("a sound record"));

@@ -1,4 +1,4 @@
-//! What was taken away from users and groups must stay so, unless somebody gave it back who knew.
+//! Checks that removals from users and groups persist, unless a writer that saw the removal undoes it.
 
 use security::directory::Directory;
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ impl Removals {
     }
 }
 
-/// What follows from a disk for users and rules.
+/// The users and rules that a disk holds.
 pub fn directory(disk: &Memory) -> Directory {
     let mut directory = Directory::default();
     for object in documents(disk) {

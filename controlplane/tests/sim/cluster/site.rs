@@ -30,7 +30,7 @@ use store::{db, realm};
 use uuid::Uuid;
 
 pub struct Site {
-    /// What is committed is on it.
+    /// Holds all committed writes.
     pub disk: Memory,
     /// A copy from earlier.
     pub backup: Memory,
@@ -53,7 +53,7 @@ pub struct Process {
     pub swim: Swim,
     pub control_plane: ControlPlane,
     pub worker: Worker,
-    /// What the store has to do, and when it will have done it.
+    /// The store's pending tasks, with their completion times.
     pub work: VecDeque<(Instant, Token, StoreTask)>,
     /// Writes that are not acknowledged yet, by their number with the oracle once they are stored.
     pub puts: BTreeMap<Token, Option<usize>>,

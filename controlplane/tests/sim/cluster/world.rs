@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use store::db::task::{StoreDone, StoreTask, Token};
 
-/// What happened in a run.
+/// Counters of a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Tally {
     pub events: u64,
@@ -57,7 +57,7 @@ pub struct World {
     pub network: Network,
     pub oracle: Oracle,
     pub removals: Removals,
-    /// What each node's data planes ever claimed.
+    /// All routes that each node's data planes ever claimed.
     pub claimed: BTreeMap<NodeId, BTreeSet<RouteKey>>,
     /// Events that were published to be retained.
     pub published: BTreeSet<Vec<u8>>,
@@ -71,7 +71,7 @@ pub struct World {
     pub maintain_at: Instant,
 }
 
-/// What a run may get wrong on purpose, in what surrounds the machines.
+/// A bug that a run deliberately injects into the code around the machines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     /// The store acknowledges and then forgets, now and then.
@@ -280,8 +280,7 @@ impl World {
     /// The store does a piece of work.
     pub fn perform(&mut self, at: usize, token: Token, task: StoreTask) -> Result<(), String> {
         let now = self.now;
-        // What may write under this node's own name: an operator's change, or the settlement of values that
-        // compete.
+        // Two tasks may write as this node: an operator's change, and the resolution of concurrent values.
         let put = match &task {
             StoreTask::Put { .. } => Some(token),
             _ => None,

@@ -1,4 +1,4 @@
-//! The consensus core and its services as machines: by hand, and from seeds.
+//! The Raft group and its services as machines: by hand, and from seeds.
 
 mod crdt;
 mod groups;

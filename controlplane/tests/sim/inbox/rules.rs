@@ -1,4 +1,4 @@
-//! One rule of lasting sessions at a time.
+//! One rule of persistent sessions at a time.
 
 use crate::inbox::cluster::Cluster;
 use crate::inbox::script::{GROUP, REALM, body, deposit, filter, open, settings};

@@ -59,7 +59,7 @@ impl World {
                 let other = (at + self.rng.usize(1..NODES)) % NODES;
                 self.exchange(at, other);
             }
-            // A node that is linked knows by how much it is ahead, one that is cut off does not.
+            // A node that is linked knows by how much it is ahead, one that is isolated does not.
             8..10 => {
                 let cluster_ms = self.rng.bool().then(|| -self.nodes[at].ahead_ms.cast_signed());
                 self.at(at).worker.upkeep(cluster_ms);

@@ -110,7 +110,7 @@ struct Node {
     disk: Memory,
     worker: Worker,
     life: u64,
-    /// What it has seen of each key.
+    /// The writes that it has seen, by key.
     seen: Vec<Seen>,
     backup: (Memory, Vec<Seen>),
     horizons: Stamps,
@@ -285,7 +285,7 @@ impl Cluster {
             return Ok(());
         }
         self.meet(one, other);
-        // Who holds nothing may get something old from who does not know yet that it is stale.
+        // An empty node may receive old data from a node that does not yet know that it is stale.
         let either = self.nodes[one].may_be_stale || self.nodes[other].may_be_stale;
         [one, other].iter().for_each(|node| self.nodes[*node].may_be_stale = either);
         if self.linked.insert([self.nodes[one].life, self.nodes[other].life]) {
@@ -335,7 +335,8 @@ impl Cluster {
         if reset {
             let at = &mut self.nodes[node];
             assert!(at.may_be_stale, "node {node} began anew without need");
-            // What was acknowledged before it could know that it is stale stays, with all that it overwrote.
+            // Writes acknowledged before the node could know that it is stale survive, with all that they
+            // overwrote.
             for key in 0..KEYS {
                 if at.object(key).is_none() {
                     assert!(
@@ -361,7 +362,7 @@ impl Cluster {
     fn upkeep(&mut self, node: usize) {
         let upkeep = self.nodes[node].worker.upkeep(Some(0));
         for object in upkeep.changes.changed {
-            // What it settled is a write that has seen all it knew.
+            // Resolving a conflict is a write that has seen everything the node knew.
             let key = (0..KEYS).find(|key| name(*key) == object.key).expect("one of ours");
             let at = &mut self.nodes[node];
             let bytes = object.resolved().and_then(|value| value.bytes);
@@ -410,7 +411,7 @@ impl Cluster {
 
     /// Time passes, and no deletion is left.
     fn check_collection(&mut self) -> Result<(), TestCaseError> {
-        // Whoever knew that a node is gone may be gone itself: the operator says it again.
+        // The nodes that knew of a removal may be gone too, so the operator repeats it.
         for node in &mut self.nodes {
             self.gone.iter().for_each(|gone| node.worker.forget(*gone));
         }

@@ -1,6 +1,6 @@
-//! Whole sets of replicas in one thread, from one seed: loss, delay, duplication, reordering, one-way and
-//! full cuts, crashes, wiped and restored stores, clocks that jump. Then all faults are lifted and the nodes
-//! must agree, with no acknowledged write lost and nothing there that nobody wrote.
+//! Seeded single-threaded simulation of replicas: loss, delay, duplication, reordering, one-way and full
+//! network splits, crashes, wiped and restored stores, clocks that jump. Then all faults are lifted and the
+//! nodes must agree, with no acknowledged write lost and nothing there that nobody wrote.
 //!
 //! A failing seed is printed. `REPLICA_SIM_SEED=7 cargo test -p controlplane --test sim replica::` runs one
 //! seed, `REPLICA_SIM_SEEDS=10000` many.

@@ -18,7 +18,7 @@ use store::replica::message::Message;
 use store::replica::objects::Objects;
 use store::value::Kind;
 
-/// What a run may get wrong on purpose.
+/// A bug that a run injects deliberately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     /// A wiped or restored store writes under the epoch of the life that it replaces.
@@ -29,7 +29,7 @@ pub enum Bug {
     LastWriteWins,
 }
 
-/// What happened in a run.
+/// Counters of a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Tally {
     pub writes: u64,
@@ -62,10 +62,10 @@ impl Tally {
 }
 
 struct Node {
-    /// What is acknowledged is on it.
+    /// Holds all acknowledged writes.
     disk: Memory,
     worker: Worker,
-    /// What its last life was opened with: the seed, the clock and who it was before.
+    /// The inputs of its last start: the seed, the clock and its previous identity.
     born: (u64, u64, Option<Vec<u8>>),
     up: bool,
     /// Its clock, milliseconds since 1970, and how far it is off.
@@ -96,7 +96,7 @@ struct Write {
     key: usize,
     actor: Actor,
     counter: u64,
-    /// What it had seen, and so overwrote.
+    /// The earlier writes that this one saw and so overwrote.
     seen: BTreeMap<Actor, u64>,
     value: Option<Vec<u8>>,
     /// It was on no other disk when its own was lost.
@@ -295,7 +295,7 @@ impl World {
             (at.up, at.worker) = (true, open(&at.disk, &at.wall_ms, seed));
         }
         self.rise(node);
-        // What was under way goes down with it, so that "on no other disk" is the truth.
+        // Its packets in flight are lost too, so that "on no other disk" is true.
         self.network.retain(|_, packet| packet.from != node);
         self.strike();
     }
@@ -533,7 +533,7 @@ const WALL_MS: u64 = 1_795_000_000_000;
 const STEPS: usize = 600;
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: usize = 8;
-/// Disks that are lost in one run: more actors than siblings fit would end in cut values.
+/// Disks that are lost in one run: more actors than siblings fit would end in dropped values.
 const LOST_DISKS_MAX: u64 = 4;
 /// Exchange ticks within which everybody must agree.
 const TICKS_MAX: u64 = 12;

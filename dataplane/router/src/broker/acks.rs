@@ -1,5 +1,5 @@
 //! Publications with `acknowledge`: each waits until other nodes have received it and, if its topic retains
-//! it or lasting sessions get it, until the control plane has stored it.
+//! it or persistent sessions get it, until the control plane has stored it.
 
 use crate::broker::Broker;
 use crate::broker::deposits::Deposited;

@@ -1,7 +1,7 @@
 //! Hands publications to the inbox, which stores them for persistent subscribers.
 //!
 //! A deposited publication is still routed to all other receivers. Its live copy carries a mark, by which
-//! lasting sessions skip it. Invariant: its publisher is acknowledged only after the inbox has stored it.
+//! persistent sessions skip it. Invariant: its publisher is acknowledged only after the inbox has stored it.
 
 use crate::broker::Broker;
 use crate::broker::publish::Publish;
@@ -35,7 +35,7 @@ pub(super) enum Deposited {
 }
 
 impl Broker {
-    /// Stores a publication on the cached route `at` as far as lasting sessions need it: the message for
+    /// Stores a publication on the cached route `at` as far as persistent sessions need it: the message for
     /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the
     /// live copy, where they differ from the publisher's.
     #[inline]

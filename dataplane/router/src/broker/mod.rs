@@ -96,7 +96,7 @@ struct Subscriber {
     silent: bool,
 }
 
-/// What a SUBSCRIBE asks for, by its request id.
+/// The request id and options of a SUBSCRIBE.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     request: u64,
@@ -135,7 +135,7 @@ pub struct Topic {
     holding: u32,
     /// Version of the permissions that all subscribers were checked with.
     checked_at: u32,
-    /// Slots of subscribers that may not get all events, because a denial cuts into the pattern.
+    /// Slots of subscribers that may not get all events, because a denial overlaps the pattern.
     cut: BTreeSet<u32>,
     route_acks: RouteAcks,
     /// Number of SUBSCRIBEs that wait only for the answers to earlier requests of their sessions.
@@ -260,7 +260,7 @@ impl Topic {
         About { kind: RouteKind::Topic, realm, id, policy, uri }
     }
 
-    /// What the control plane must know of it.
+    /// The claims to send to the control plane.
     pub fn claims(&self, realm: RealmId) -> impl Iterator<Item = Claim> {
         let (policy, uri) = match self.entry() {
             Some(entry) => (Match::Exact, entry.route()),

@@ -138,7 +138,8 @@ impl Broker {
             if version != check.version {
                 (check.version, check.left) = (version, topic.subscribers.len());
             }
-            // Whoever leaves is replaced by the last subscriber, so those still to check stay first.
+            // The last subscriber takes the place of one that leaves, so the unchecked ones stay at the
+            // front.
             check.left = check.left.min(topic.subscribers.len());
             if check.left == 0 {
                 topic.checked_at = if check.is_outdated { UNCHECKED } else { version };

@@ -34,7 +34,7 @@ pub struct Channel {
     /// The time of the unanswered ping, or of the loss of the uplink.
     silent_since: Option<Instant>,
     is_stalled: bool,
-    /// The time of the loss of the uplink, until a control plane has reached the consensus core again.
+    /// The time of the loss of the uplink, until a control plane has reached the Raft group again.
     unsynced_since: Option<Instant>,
     /// The number of the latest ping.
     ping: u64,

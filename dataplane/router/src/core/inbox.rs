@@ -1,4 +1,4 @@
-//! A shard's channel to the lasting MQTT sessions, which its control plane keeps.
+//! A shard's channel to the persistent MQTT sessions, which its control plane keeps.
 //!
 //! Invariants: while an uplink lives, messages keep their order and none is lost. Nothing that was sent for
 //! one uplink travels on the next.

@@ -1,4 +1,4 @@
-//! A shard's lines to the inbox: one for each connected lasting session, and one for all other publishers.
+//! A shard's lines to the inbox: one for each connected persistent session, and one for all other publishers.
 //!
 //! ```text
 //! open ─▶ Opened ─▶ request ─▶ Done | Refused ─▶ ... ─▶ close ─▶ Closed
@@ -16,7 +16,7 @@ pub struct Lines {
     pub channel: InboxChannel,
     lines: BTreeMap<u64, Line>,
     by_slot: BTreeMap<u32, u64>,
-    /// The line of publishers that have no lasting session.
+    /// The line of publishers that have no persistent session.
     common: Option<u64>,
     last_line: u64,
     /// Memory of all unanswered requests.
@@ -87,7 +87,7 @@ impl Lines {
         self.lines.get(&line)?.slot
     }
 
-    /// The line of publishers that have no lasting session.
+    /// The line of publishers that have no persistent session.
     pub fn common(&mut self) -> u64 {
         let line = self.common.unwrap_or_else(|| {
             let (realm, client, user) = (RealmId(0), String::new(), String::new());
@@ -110,20 +110,21 @@ impl Lines {
         line.unanswered.push_back((up, continuation));
     }
 
-    /// Sends a request for the client in `slot`. Returns false if it has no lasting session.
+    /// Sends a request for the client in `slot`. Returns false if it has no persistent session.
     #[inline]
     pub fn request_for(&mut self, slot: u32, request: Request, continuation: Continuation) -> bool {
         self.of_slot(slot).map(|line| self.request(line, request, continuation)).is_some()
     }
 
-    /// Lets `continuation` wait for the last request of the common line. False: that needs no waiting.
+    /// Makes the continuation wait for the last request of the common line. Returns false if no wait is
+    /// needed.
     #[inline]
     pub fn follow_common(&mut self, continuation: Continuation) -> bool {
         let last = self.common.and_then(|line| self.lines.get_mut(&line)?.unanswered.back_mut());
         last.filter(|(_, own)| *own == Continuation::Nothing).map(|(_, own)| *own = continuation).is_some()
     }
 
-    /// The free continuation of the deposit that the client in `slot` has just caused, if any.
+    /// The unused continuation of the deposit that the client in `slot` has just caused, if any.
     #[inline]
     pub fn continuation_of_deposit(&mut self, slot: u32) -> Option<&mut Continuation> {
         let line = self.of_slot(slot).or(self.common).filter(|_| self.channel.is_linked())?;

@@ -150,7 +150,7 @@ pub struct Procedure {
     held: Vec<(Caller, CallCopy)>,
 }
 
-/// Who gets the calls of a procedure, as its home shard records it.
+/// The receiver of a procedure's calls, as its home shard records it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Home {
     /// One callee that is called directly.
@@ -352,7 +352,7 @@ impl Group {
         Claim::Shared { realm, policy, uri, share }
     }
 
-    /// What other nodes need to know about the callees.
+    /// The summary of the callees that is announced to other nodes.
     fn share(&self) -> Share {
         let (first, last) = self.members.span();
         let callees = self.members.len() as u32;

@@ -15,7 +15,7 @@ use model::security::{Coverage, Permission};
 /// Estimated cost of checking a registration.
 const CHECK_NS: usize = 100;
 
-/// What a call that gets progressive results calls.
+/// The target of a call with progressive results.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub realm: u32,

@@ -36,7 +36,7 @@ pub struct Register<'a> {
     pub is_bridge: bool,
 }
 
-/// What a token stands for.
+/// The registration that a token waits for.
 #[derive(Debug)]
 pub(super) enum Awaited {
     /// Acknowledgements of a procedure's route.

@@ -3,9 +3,9 @@
 //! ```text
 //! caller's shard ─ Ask ─▶ other shards ─ Tell ─▶ caller's shard ─▶ RESULT
 //!                └ Ask ═▶ a shard of each node ─ Ask ─▶ its others ─ Tell ─▶ it ═ Tell ═▶ caller's shard
-//! ```
-//! The answers of nodes that are down, cut off or too slow are missing, and the RESULT says so. Queries of
-//! other nodes have a shorter time limit than local ones, so that a slow shard there costs only its own part.
+//! ``` The answers of nodes that are down, unreachable or too slow are missing, and the RESULT says so.
+//! Queries of other nodes have a shorter time limit than local ones, so that a slow shard there costs only
+//! its own part.
 
 use crate::core::IdMap;
 use crate::core::nodes::NodeSet;

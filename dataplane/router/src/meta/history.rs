@@ -157,7 +157,7 @@ fn times(given: &Arguments) -> Result<(Key, Key), Refused> {
 }
 
 /// Merges events of another part in the direction of `reverse`, each publication once. `more` tells for both
-/// parts whether they were cut after their last event. Returns whether the result is cut.
+/// parts whether they were truncated after their last event. Returns whether the result is truncated.
 pub(crate) fn merge(
     mine: &mut Vec<Event>,
     theirs: Vec<Event>,
@@ -174,7 +174,7 @@ pub(crate) fn merge(
     if reverse {
         mine.reverse();
     }
-    // Events beyond the end of a part that was cut may be missing.
+    // Events beyond the end of a part that was truncated may be missing.
     for (end, _) in ends.into_iter().zip(more).filter(|(_, more)| *more) {
         let Some(end) = end else { continue };
         mine.retain(|event| if reverse { event.key() >= end } else { event.key() <= end });

@@ -2,7 +2,7 @@
 //! profile, "Session Meta API", "Registration Meta API", "Subscription Meta API").
 //!
 //! Beyond the specification, lists take the keywords `limit` and `after` (an id) for paging. In results,
-//! `more` means that a list was cut, and `partial` that a node or shard did not answer in time.
+//! `more` means that a list was truncated, and `partial` that a node or shard did not answer in time.
 
 use crate::core::clock::iso_8601;
 use crate::dispatch::Router;
@@ -333,7 +333,8 @@ impl Meta {
     }
 }
 
-/// Sends a RESULT that says whether `part` was cut or is incomplete, and which publications are `unknown`.
+/// Sends a RESULT that says whether `part` was truncated or is incomplete, and which publications are
+/// `unknown`.
 pub(super) fn send_result(
     router: &mut Router<impl SessionTable>,
     caller: Caller,

@@ -18,7 +18,7 @@ pub(super) const SECONDS_MAX: u64 = 60;
 const TRACES_MAX: usize = 8;
 /// A trace keeps its latest messages.
 const MESSAGES_MAX: usize = 500;
-/// Longer URIs are cut.
+/// Longer URIs are truncated.
 const URI_CHARS_MAX: usize = 200;
 /// The key of the row with the state of a trace. It sorts before those of messages.
 const STATE_KEY: &str = "-";

@@ -1,4 +1,4 @@
-//! What sessions may do in realms with permissions.
+//! Authorization of sessions in realms with permissions.
 //!
 //! ```text
 //! the realm's policy ─▶ RealmRights ─▶ Rights, one for all sessions with equal roles ─▶ session
@@ -43,7 +43,7 @@ pub(crate) const UNCHECKED: u32 = u32::MAX;
 /// Fewer unused entries are kept.
 const UNUSED_MAX: usize = 64;
 
-/// What sessions with equal roles may do.
+/// The permissions shared by sessions with equal roles.
 #[derive(Debug)]
 pub struct Rights {
     /// Differs from that of all others in the realm, also earlier ones. Never 0.

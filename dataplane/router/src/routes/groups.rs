@@ -49,7 +49,7 @@ pub struct Group {
 pub struct Member {
     /// The id of its subscription.
     pub id: u64,
-    /// Its [`model::inbox::client_key`], if it gets QoS 1 and 2 through a lasting session.
+    /// Its [`model::inbox::client_key`], if it gets QoS 1 and 2 through a persistent session.
     pub client: Option<u64>,
     /// It has many unacknowledged messages.
     pub is_busy: bool,

@@ -1,4 +1,4 @@
-//! The filters and client ids of the cluster's lasting MQTT sessions, as the inbox reports them.
+//! The filters and client ids of the cluster's persistent MQTT sessions, as the inbox reports them.
 //!
 //! Each uplink brings the whole list again. Entries of earlier uplinks stay in force until it is complete, so
 //! no publication is acknowledged without its deposit while a control plane restarts.
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct Interests {
     /// Keys of clients, each with the last list that named it. The filters are in their realms.
     clients: HashMap<u64, u32, RandomState>,
-    /// Lasting groups, likewise.
+    /// Persistent groups, likewise.
     groups: BTreeMap<Interest, u32>,
     /// The number of the latest list.
     list: u32,

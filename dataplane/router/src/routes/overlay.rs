@@ -55,7 +55,7 @@ impl Updates {
         })
     }
 
-    /// Who has wanted the route, or else has given it up, since the snapshot.
+    /// The sources that have claimed the route (`wanted`) or released it since the snapshot.
     pub(crate) fn sources(&self, folded: &Folded, wanted: bool) -> Sources {
         let mut sources = Sources::default();
         for update in

@@ -111,8 +111,8 @@ impl Provisional {
 }
 
 impl Routes {
-    /// Applies an update from a shard of another node. The control plane has the only word on nodes that it
-    /// has not named yet.
+    /// Applies an update from a shard of another node. Updates from nodes that the control plane has not
+    /// announced yet are ignored.
     pub(crate) fn take_provisional(
         &mut self,
         core: &mut Core,

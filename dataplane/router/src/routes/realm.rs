@@ -38,7 +38,7 @@ pub struct Realm {
     pub topics: PatternMap<u32>,
     /// Topics whose history this shard keeps.
     pub kept: Vec<u32>,
-    /// Filters of lasting MQTT sessions; see [`super::lasting`].
+    /// Filters of persistent MQTT sessions; see [`super::lasting`].
     pub lasting: PatternMap<u32>,
     /// Procedures whose calls come to this shard: [`Callee::Local`] or [`Callee::Group`].
     pub procedures: PatternMap<Callee>,

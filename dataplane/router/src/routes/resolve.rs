@@ -207,7 +207,7 @@ pub struct Resolved {
     pub(crate) has_history: bool,
     /// Some shard keeps the event in a history, so it needs a stamp.
     pub(crate) needs_stamp: bool,
-    /// Some lasting MQTT session wants its messages of QoS 1 and 2 stored.
+    /// Some persistent MQTT session wants its messages of QoS 1 and 2 stored.
     pub(crate) has_lasting: bool,
     pub shards: ShardSet,
     /// Other live nodes with subscribers.

@@ -30,7 +30,7 @@ pub struct Delivery<'a> {
     pub retain: bool,
     /// WAMP's rules for retained events apply: the publisher is excluded, and no payload clears the topic.
     pub is_from_wamp: bool,
-    /// Lasting sessions get the message from their queues, so they skip the live copy.
+    /// Persistent sessions get the message from their queues, so they skip the live copy.
     pub is_deposited: bool,
     /// Milliseconds since 1970-01-01 UTC; 0 if it never expires.
     pub expires_ms: u64,

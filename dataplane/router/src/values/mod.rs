@@ -160,7 +160,7 @@ pub struct Answering<'a> {
     pub payload: &'a Payload<'a>,
 }
 
-/// What a session can and may do as a caller and a callee.
+/// A session's features and limits as a caller and as a callee.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Abilities {
     pub calls_max: u32,

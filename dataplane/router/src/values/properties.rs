@@ -32,7 +32,7 @@ pub struct MqttOption {
 
 impl MqttOption {
     /// # Errors
-    /// Words for the publisher.
+    /// An explanation for the publisher.
     pub fn read(option: &Value<'_>) -> Result<Self, String> {
         let dict = option.as_dict().ok_or_else(|| format!("PUBLISH.Options.{KEY} must be a dictionary"))?;
         let mut this = Self::default();

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 pub const ALL_FEATURES: Features =
     Features { multishot_accept: true, multishot_receive: true, msg_ring: true, quiet_send: true };
 
-/// What the machine does with received bytes.
+/// Selects how the machine responds to received bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
     /// Sends them back.

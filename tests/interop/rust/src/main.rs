@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// What the procedure `fail` answers.
+/// The error that the procedure `fail` returns.
 const FAILED: &str = "com.example.failed";
 const PATIENCE_S: f64 = 20.0;
 /// Bytes of the text that the procedure `large` answers.
@@ -22,7 +22,7 @@ const LARGE_BYTES: usize = 100_000;
 /// Events as (args, kwargs, the publisher, the topic or null).
 type Inbox = mpsc::UnboundedReceiver<Value>;
 
-/// What is passed with a call or a publication.
+/// The arguments of a call or a publication.
 #[derive(Default)]
 struct Payload {
     args: Vec<Value>,

@@ -33,7 +33,7 @@ pub const fn refusable_bytes_max(message_bytes_max: u32) -> u32 {
 }
 
 /// Longest compressed form accepted of a message of at most `message_bytes_max`: it may be longer than the
-/// message itself, when that cannot be compressed and is cut into many blocks.
+/// message itself, when that cannot be compressed and is split into many blocks.
 pub(super) const fn compressed_bytes_max(message_bytes_max: u32) -> u32 {
     message_bytes_max + message_bytes_max / 16 + 64
 }

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// What a server is willing to agree to.
+/// The compression options that a server accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Accepts {
     /// Context may be kept from message to message, both ways, which takes memory for each connection.
     pub context_takeover: bool,
 }
 
-/// What was agreed on.
+/// The negotiated parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Params {
     /// Each of the server's messages is compressed by itself.

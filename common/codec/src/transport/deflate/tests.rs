@@ -1,11 +1,11 @@
-//! What is compressed reads back, and what is made to hurt is stopped.
+//! Compressed messages round-trip, and malicious input is rejected.
 
 use super::super::{Frame, Framer, Framing, Role, write_message};
 use super::*;
 use crate::wamp::Serializer;
 use proptest::prelude::*;
 
-/// What a client receives, message by message.
+/// Decodes `stream` into messages, as a client would.
 fn received(stream: &[u8], window_bits: u8, context_takeover: bool) -> Vec<Vec<u8>> {
     let mut stream = stream.to_vec();
     let mut chunk = &mut stream[..];

@@ -1,4 +1,4 @@
-//! What enemies and careless clients send.
+//! Malicious and malformed input.
 
 use super::super::*;
 use super::{golden, hex, publish, rewrite};
@@ -21,7 +21,7 @@ fn every_truncation_is_malformed() {
         for (name, bytes) in golden(serializer) {
             for len in 0..bytes.len() {
                 let error = error(serializer, &bytes[..len]);
-                // JSON may be cut inside of a character.
+                // JSON may be truncated inside a character.
                 let is_malformed = matches!(error, WireError::Malformed { .. } | WireError::Odd { .. });
                 assert!(is_malformed, "{serializer:?} {name} at {len}: {error}");
             }

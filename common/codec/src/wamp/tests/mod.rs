@@ -32,7 +32,7 @@ fn publish(serializer: Serializer, args: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What `value` is after a journey through `serializer`.
+/// The expected result of a round trip of `value` through `serializer`.
 fn after(value: &OwnedValue, serializer: Serializer) -> OwnedValue {
     match value {
         OwnedValue::Float(float) if serializer == Serializer::Json && !float.is_finite() => OwnedValue::Null,

@@ -1,4 +1,4 @@
-//! What holds for all values.
+//! Property tests over arbitrary values.
 
 use super::super::*;
 use super::{after, golden, hex, publish, rewrite, same};
@@ -195,7 +195,7 @@ fn survives(serializer: Serializer, bytes: &[u8]) {
         let there = rewrite(to, &message, serializer);
         let arrived = decode(to, &there).unwrap();
         assert_eq!(arrived.code(), message.code());
-        // What the journey there and back changed stays as it is from then on.
+        // A second round trip changes nothing more.
         let back = carried(&there, to, serializer);
         let again = carried(&carried(&back, serializer, to), to, serializer);
         assert_eq!(back, again, "{serializer:?} {bytes:x?} to {to:?}");

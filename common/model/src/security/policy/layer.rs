@@ -21,7 +21,7 @@ pub(super) struct Layer {
     rules_count: usize,
 }
 
-/// What a resource means for roles.
+/// A resource with the permissions of each role on it.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub resource: Resource,
@@ -29,7 +29,7 @@ pub(super) struct Entry {
     pub held: Vec<Held>,
 }
 
-/// What grants give to a role, or take from it.
+/// The permissions granted and denied to one role.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     pub role: u32,
@@ -37,7 +37,7 @@ pub(super) struct Held {
     pub denied: PermissionSet,
 }
 
-/// Searched only for patterns that a denial may cut into.
+/// Searched only for patterns that a denial may overlap.
 #[derive(Default, Debug)]
 pub(super) struct Denials {
     /// Exact URIs and prefixes, ascending.

@@ -100,7 +100,7 @@ impl Pair {
         self.now = end;
     }
 
-    /// What an end sends is lost.
+    /// Drops the pending output of one end.
     fn lose(&mut self, from: usize) {
         let mut out = vec![];
         self.ends[from].transmit(&mut out);

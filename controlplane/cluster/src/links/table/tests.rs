@@ -298,7 +298,7 @@ proptest! {
             }
             prop_assert!(world.table.rows.len() <= 16);
         }
-        // Whatever happened: who lives is linked when connections work again.
+        // After any faults, live nodes are linked once connections work again.
         let now = world.now;
         for connection in std::mem::take(&mut open).into_keys() {
             world.table.closed(now, connection, DownReason::Closed);

@@ -121,9 +121,9 @@ pub const RELAY_BYTES_MAX: usize = 128;
 pub const NUMBER_MAX: u64 = 1 << 62;
 const HEAD_BYTES: usize = 16 + 12 + 9 + 24;
 const ENTRY_BYTES: usize = 8 + 2 + 2 + 8 + 8 + 2;
-/// What a share adds.
+/// The encoded size of a share.
 const SHARE_BYTES: usize = 1 + 4 + 16;
-/// What a part takes beside its entries, at most.
+/// The maximum size of a part without its entries.
 pub const PART_HEAD_BYTES: usize = 1 + HEAD_BYTES + 8 + 3 + RELAY_BYTES_MAX + 16 + 4;
 
 const _: () = assert!(3 + NODES_MAX * HEAD_BYTES <= MESSAGE_BYTES_MAX);

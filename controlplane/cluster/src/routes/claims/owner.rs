@@ -1,7 +1,7 @@
 //! The map of one owner as this node holds it, the owner being this node or another. Pure.
 //!
 //! `(collected, version)` only grows lexicographically within a life. The content is the owner's map at some
-//! moment not before `collected`, cut off after `version`. While `version < collected` it is a fragment: it
+//! moment not before `collected`, truncated after `version`. While `version < collected` it is a fragment: it
 //! may miss removals of what others still name, so it is not passed on.
 //!
 //! Old entries stay valid until the new map is complete, after a new life of the same data plane or when a

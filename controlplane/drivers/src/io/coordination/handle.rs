@@ -19,10 +19,10 @@ pub struct CoordinationHandle {
     pub(super) inputs: mpsc::Sender<Input>,
 }
 
-/// The state of the consensus core on this node, for operators.
+/// The state of the Raft group on this node, for operators.
 pub struct Report {
     pub node: NodeId,
-    /// None: the node neither knows a core nor waits for one.
+    /// None: the node neither knows a Raft group nor waits for one.
     pub status: Option<Status>,
     pub voters_max: u8,
     pub disk: DiskStats,

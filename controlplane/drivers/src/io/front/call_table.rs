@@ -145,7 +145,7 @@ impl CallTable {
             let alive = self.link.as_ref().map(|link| link.alive.clone()).unwrap_or_default();
             self.steps.push_back(Step::DataPlane(self.epoch, alive));
         }
-        // Repeated, because the core may still grant what a session asked for before.
+        // Repeated, because the Raft group may still grant what a session asked for before.
         for (shard, due) in self.stalls.iter_mut().filter(|(_, due)| **due <= now) {
             (*due, self.is_hung) = (now + STALL_MAX, true);
             let sessions = self.link.iter().flat_map(|link| &link.shards).filter(|(_, of)| *of == shard);

@@ -1,4 +1,4 @@
-//! The rules of names, on three voters and two nodes outside the core.
+//! The rules of names, on three voters and two nodes outside the Raft group.
 
 mod world;
 

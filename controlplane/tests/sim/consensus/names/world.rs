@@ -39,7 +39,7 @@ pub fn node_id(at: usize) -> NodeId {
 }
 
 impl World {
-    /// Nodes 0 to 2 vote; 3 and 4 are outside the core.
+    /// Nodes 0 to 2 vote; 3 and 4 are outside the Raft group.
     pub fn new(has_core: bool) -> Self {
         let (now, nodes, replies, revoked) = (Instant::now(), Vec::new(), BTreeMap::new(), Vec::new());
         let mut world = Self { now, has_core, nodes, last_id: 0, replies, revoked, silent: None };
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// Restarts a control plane, which is then cut off. Its data plane goes on.
+    /// Restarts a control plane, which is then isolated. Its data plane goes on.
     pub fn restart(&mut self, at: usize) {
         self.cut(&[at]);
         self.nodes[at].machine = self.boot(at, self.nodes[at].stored.clone());
@@ -78,7 +78,7 @@ impl World {
         self.link_data_plane(at);
     }
 
-    /// Parts these nodes from the others, and heals all other cuts.
+    /// Isolates these nodes from the others, and heals all other network splits.
     pub fn cut(&mut self, side: &[usize]) {
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let is_near = |other: &usize| *other != at && side.contains(other) == side.contains(&at);

@@ -1,4 +1,4 @@
-//! Kills, cuts, bad disks and bad frames.
+//! Kills, network splits, bad disks and bad frames.
 
 use super::seeds;
 use super::world::{Disk, World, id};

@@ -1,4 +1,4 @@
-//! The core alone, replicating a counter. `CORE_SEEDS=n` runs n times as many seeds.
+//! The Raft group alone, replicating a counter. `CORE_SEEDS=n` runs n times as many seeds.
 
 mod faults;
 mod members;

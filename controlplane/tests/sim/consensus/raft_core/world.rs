@@ -112,7 +112,7 @@ impl World {
         world
     }
 
-    /// Ends all faults, and waits until the core is complete and serves every node.
+    /// Ends all faults, and waits until the Raft group is complete and serves every node.
     pub fn heal(&mut self) {
         let count = self.nodes.len();
         self.cuts.clear();
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// Links and membership catch up with kills and cuts.
+    /// Links and membership catch up with kills and network splits.
     pub fn notice(&mut self) {
         let running = self.running();
         for &at in &running {

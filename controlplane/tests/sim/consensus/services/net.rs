@@ -1,4 +1,4 @@
-//! Three voters and one node outside the core, with instant links and disks.
+//! Three voters and one node outside the Raft group, with instant links and disks.
 
 use base::ids::NodeId;
 use consensus::{Consensus, Operation, Settings, Stored};

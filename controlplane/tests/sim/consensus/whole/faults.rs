@@ -48,7 +48,7 @@ impl Fault {
         Self::Transfer,
     ];
 
-    /// These destroy a replica, so they strike only a core that is complete.
+    /// These destroy a replica, so they strike only a Raft group that is complete.
     pub const LASTING: &[Self] = &[Self::WipeLog, Self::ReplaceDisk];
 
     pub fn strike(self, world: &mut World, node: usize) {

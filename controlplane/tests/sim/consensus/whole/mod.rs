@@ -1,8 +1,8 @@
-//! Whole clusters in one thread, from one seed: 3 to 8 nodes inside and outside the core, under the faults of
+//! Seeded single-threaded simulation of 3 to 8 nodes inside and outside the Raft group, under the faults of
 //! [`faults::Fault`].
 //!
 //! The histories of names, locks and keys must be linearizable, every call must be answered, and a running
-//! holder must hear of its loss before another gets the lock. After healing, the core must be complete,
+//! holder must hear of its loss before another gets the lock. After healing, the Raft group must be complete,
 //! everything released, and every node must serve and have the same state.
 //!
 //! To replay a seed or hunt with many: `CONSENSUS_SIM_SEEDS=7..8 cargo test --release -p controlplane

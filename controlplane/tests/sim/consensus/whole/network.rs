@@ -1,5 +1,5 @@
-//! Links between nodes. Like TCP, a link keeps the order of frames and stalls under a cut until it times out.
-//! Unlike TCP, it can also lose and double frames.
+//! Links between nodes. Like TCP, a link keeps the order of frames and stalls during a network split until it
+//! times out. Unlike TCP, it can also lose and double frames.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

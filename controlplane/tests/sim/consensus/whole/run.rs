@@ -1,4 +1,4 @@
-//! One run: the core forms, faults strike under load, all is repaired, and the outcome is checked.
+//! One run: the Raft group forms, faults strike under load, all is repaired, and the outcome is checked.
 
 use super::Bug;
 use super::faults::{Fault, heal, revive};
@@ -144,7 +144,7 @@ impl Run {
     }
 }
 
-/// True when all nodes follow one leader, and the core has all its voters and no dead member.
+/// True when all nodes follow one leader, and the Raft group has all its voters and no dead member.
 fn is_complete(world: &World) -> bool {
     let statuses: Vec<_> = world.nodes.iter().filter_map(|node| node.status(world.instant())).collect();
     let Some(leader) = statuses.iter().find(|status| status.role == Role::Leader) else { return false };

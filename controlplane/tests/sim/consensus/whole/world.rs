@@ -80,7 +80,7 @@ impl World {
             }
             self.now = tick_end;
         }
-        // The core repairs a replica that differs, which would hide the cause.
+        // The Raft group repairs a replica that differs, which would hide the cause.
         let mut statuses = self.nodes.iter().filter_map(|node| node.status(self.instant()));
         match statuses
             .find(|status| status.counters.checksum_mismatches + status.counters.replicas_discarded > 0)

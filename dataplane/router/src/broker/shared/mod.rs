@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! publisher's shard ─ chooses ─┬─▶ member's shard ─▶ client    gone or not allowed: the next member
-//!                              ├─▶ inbox ─▶ lasting session    QoS 1 and 2
+//!                              ├─▶ inbox ─▶ persistent session    QoS 1 and 2
 //!                              └─▶ inbox ─▶ the group's queue  QoS 1 and 2, while no member is connected
 //! ```
 //! Invariants: a group's copy of a message is in one place at a time. No shard chooses for another's

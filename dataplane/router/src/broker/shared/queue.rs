@@ -1,4 +1,4 @@
-//! The queues of lasting groups, which the inbox keeps.
+//! The queues of persistent groups, which the inbox keeps.
 //!
 //! A group lasts while a stored session has its filter. For the configured expiry, each shard with members
 //! holds such a session itself: a keeper, which is never chosen and begins to expire when the last member

@@ -1,7 +1,7 @@
 //! Copies of the messages that members have yet to acknowledge, for the others if a connection ends.
 //!
 //! A member with many of them is busy, which all shards learn from its route. The inbox keeps the messages of
-//! lasting sessions itself.
+//! persistent sessions itself.
 
 use crate::broker::Broker;
 use crate::broker::shared::{NO_SLOT, Offer};

@@ -303,7 +303,7 @@ fn a_tie_goes_to_the_smaller_node() {
 fn who_missed_messages_gets_them_by_the_next_tick_from_anybody() {
     let mut net = Net::new(3);
     let now = net.now;
-    // 1 and 2 are cut off from each other; both see 3.
+    // and 2 cannot reach each other; both see 3.
     net.on(1).peer_down(node(2));
     net.on(2).peer_down(node(1));
     net.on(1).set(topic("a"), true, Hlc(1));

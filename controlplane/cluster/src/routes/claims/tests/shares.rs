@@ -17,7 +17,7 @@ impl Net {
         self.run();
     }
 
-    /// Who was told to have lost, since it was last asked.
+    /// The nodes that were told of a revocation since the last call.
     fn revoked(&mut self) -> Vec<u8> {
         let nodes = 1..=self.nodes.len() as u8;
         nodes

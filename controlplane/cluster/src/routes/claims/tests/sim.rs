@@ -1,6 +1,6 @@
-//! Many machines from one seed: connections that break with what is under way, full and partial cuts, data
-//! planes and control planes that restart, old disks, nodes that leave, clocks that differ, long pauses. Then
-//! all faults are lifted and the maps must be equal. `CLAIMS_SIM_SEEDS=7..8` runs one seed.
+//! Many machines from one seed: connections that break with data in flight, full and partial network splits,
+//! data planes and control planes that restart, old disks, nodes that leave, clocks that differ, long pauses.
+//! Then all faults are lifted and the maps must be equal. `CLAIMS_SIM_SEEDS=7..8` runs one seed.
 
 use super::*;
 use fastrand::Rng;
@@ -319,7 +319,7 @@ impl World {
         Ok(())
     }
 
-    /// What must hold whenever nobody has anything to say.
+    /// Checks the invariants that hold whenever no messages are pending.
     fn check(&mut self) -> Result<(), String> {
         self.tally.checks += 1;
         for (at, site) in self.sites.iter().enumerate() {
