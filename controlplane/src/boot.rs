@@ -388,7 +388,7 @@ fn load(catalog: &mut Catalog, objects: &[Object]) {
     }
 }
 
-/// The number of this life of the control plane. It is greater than that of any earlier one, because versions
+/// The epoch of this run of the control plane. It is greater than that of any earlier one, because versions
 /// are reserved further ahead than `random` reaches. Two starts from copies of one disk, or from a disk too
 /// full to reserve anything, have the same `version_last`; other nodes must still tell them apart.
 pub fn epoch(version_last: SnapshotVersion, random: u64) -> u64 {

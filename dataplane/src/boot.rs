@@ -250,8 +250,8 @@ fn relay_configs(config: &Config, shards: usize) -> Result<Vec<RelayConfig>, Boo
     (0..shards).map(|_| make()).collect()
 }
 
-/// The secret from which challenges for unknown users follow. It is the same on all nodes of a cluster and
-/// after a restart, or they could be told from others.
+/// The secret from which challenges for unknown users are derived. It is the same on all nodes and after a
+/// restart; otherwise fake challenges could be told from real ones.
 fn login_secret(config: &Config) -> Result<[u8; 32], BootError> {
     if let Some(Secrets { keys, .. }) = Secrets::read(config)? {
         return Ok(keys.first().derive("signalbox challenges for unknown users"));

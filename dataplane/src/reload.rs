@@ -28,7 +28,7 @@ pub struct Reload {
     pub renewals: Receiver<Arc<Renewal>>,
 }
 
-/// The settings in use. A file tells them to the control plane, which compares them with the configuration.
+/// The settings in use. The control plane reads them from a file and compares them with the configuration.
 pub struct InUse {
     file: PathBuf,
     epoch: BootEpoch,

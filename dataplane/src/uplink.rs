@@ -68,7 +68,7 @@ pub enum Output {
     Shards(FeedDown),
     /// Send this to one shard.
     Shard(ShardId, FeedDown),
-    /// Tell this to the thread that decides over logins.
+    /// A change for the login thread.
     Logins(LoginChange),
     /// Close the connection. There is no need to call [`Uplink::disconnected`].
     Close { reason: String },
@@ -80,7 +80,7 @@ pub enum Output {
 #[derive(Debug)]
 pub enum LoginChange {
     Security(SecurityChange),
-    /// Pass [`FeedDown::Confirm`] to all shards, behind what follows from earlier changes.
+    /// Sends [`FeedDown::Confirm`] to all shards, after the messages that earlier changes caused.
     Confirm {
         number: u64,
     },

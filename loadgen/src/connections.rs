@@ -128,5 +128,5 @@ impl<'a> Connections<'a> {
     }
 }
 
-/// Two names and what is added to them fit into an MQTT string.
+/// Two names with their suffixes fit into an MQTT string.
 const NAME_BYTES_MAX: usize = 32_000;

@@ -81,7 +81,7 @@ impl Tls {
             }
             self.connection.process_new_packets()?;
             let mut reader = self.connection.reader();
-            // An error says that there is no more.
+            // An error means that no more data is available.
             while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
                 plain.extend_from_slice(chunk);
                 let bytes = chunk.len();

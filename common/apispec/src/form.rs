@@ -59,7 +59,7 @@ impl Form {
         OwnedValue::dict(all)
     }
 
-    /// Replaces what is not UTF-8. The caller bounds the size.
+    /// Replaces invalid UTF-8. The caller bounds the size.
     pub(super) fn lossy(bytes: &[u8]) -> Self {
         Self(fields(bytes, |bytes| Ok(String::from_utf8_lossy(&bytes).into_owned())).unwrap_or_default())
     }
@@ -92,7 +92,7 @@ impl Charset {
     }
 }
 
-/// Reads a short form or a query string as [`Form::last_values`] does, replacing what is not UTF-8.
+/// Reads a short form or a query string as [`Form::last_values`] does, replacing invalid UTF-8.
 pub fn parse_form(bytes: &[u8]) -> OwnedValue {
     Form::lossy(bytes).last_values()
 }

@@ -186,7 +186,7 @@ pub enum Interest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Opened {
     pub is_present: bool,
-    /// As asked for, or the longest life if that is shorter.
+    /// The requested expiry, capped at the configured maximum.
     pub expiry_s: u32,
     pub filters: Vec<Filter>,
     /// Ids of the client's QoS 2 publications that wait for PUBREL.

@@ -25,7 +25,7 @@ pub enum KeyError {
     Empty,
     #[error("found more than {KEYS_MAX} keys")]
     Many,
-    /// Does not repeat what the file has.
+    /// The error does not quote the file's contents.
     #[error("line {line}: found what is no text, allowed: {TEXT_ALLOWED}")]
     Encoding { line: usize },
 }
@@ -78,7 +78,7 @@ impl ClusterKey {
         &self.0
     }
 
-    /// A secret for another purpose, which tells nothing of the key.
+    /// Derives a secret for another purpose; it reveals nothing about the key.
     pub fn derive(&self, purpose: &'static str) -> [u8; 32] {
         blake3::derive_key(purpose, &self.0)
     }

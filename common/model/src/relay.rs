@@ -115,7 +115,8 @@ const IS_EVENT: u8 = 8;
 /// A result that others follow.
 const PROGRESS: u8 = 16;
 const FLAGS: u8 = HAS_ARGS | HAS_KWARGS | WANTS_ACK | IS_EVENT | PROGRESS;
-/// Longest extra: what a call or a publication asks for, and the attributes of payload passthru mode.
+/// The maximum size of the extra: the options of a call or publication, and the attributes of payload
+/// passthru mode.
 pub const EXTRA_BYTES_MAX: usize = 32 * 1_024;
 
 /// Why a frame is refused; the connection cannot go on.
@@ -318,7 +319,7 @@ impl Content<'_> {
         self.fill(out, start, flags, (0, args.len()));
     }
 
-    /// Appends what stands before the data, with room for the header.
+    /// Appends the bytes that precede the data, with room for the header.
     #[inline]
     fn begin(&self, out: &mut Vec<u8>) {
         debug_assert!(self.extra_bytes() <= EXTRA_BYTES_MAX, "what is packed into it is bounded");

@@ -1,13 +1,13 @@
 //! Disabled features and session limits, for a realm and for each authrole in it.
 //!
-//! A role adds to what its realm switches off and narrows its bounds; the realm narrows those of the node.
-//! Nothing widens.
+//! A role can only disable more features and lower the limits of its realm. Likewise, a realm can only lower
+//! the limits of the node.
 //!
 //! ```text
 //! packed = off u64 │ bounds 6 × u32 │ roles u8 │ role ...                              little-endian
 //! role   = name bytes u8 │ name │ has off u8 │ off u64 │ bounds 6 × u32   by ascending name, each once
 //! ```
-//! No bytes are rules that say nothing. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
+//! Empty input means the default rules. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
 //! nothing, so releases without MQTT can use the realm.
 
 use crate::features::{Feature, FeatureSet};
@@ -150,7 +150,7 @@ pub enum RulesError {
 }
 
 impl Rules {
-    /// Roles in any order; those that say nothing are left out.
+    /// Roles may be in any order; those without restrictions are dropped.
     pub fn new(off: FeatureSet, bounds: Bounds, mut roles: Vec<RoleRules>) -> Result<Self, RulesError> {
         roles.sort();
         if let Some(pair) = roles.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -225,7 +225,7 @@ impl Rules {
         out
     }
 
-    /// Takes only what [`Rules::pack`] gives, so that rules have one form.
+    /// Accepts only the output of [`Rules::pack`], so that the encoding is canonical.
     pub fn unpack(bytes: &[u8]) -> Result<Self, RulesError> {
         if bytes.is_empty() {
             return Ok(Self::default());

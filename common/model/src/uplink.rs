@@ -44,7 +44,7 @@ pub enum Claim {
     Left {
         session: u64,
     },
-    /// The shard wants what is sent to this URI.
+    /// The shard claims the route for this URI.
     Routed {
         realm: RealmId,
         kind: RouteKind,
@@ -196,7 +196,7 @@ pub struct Peer {
     pub relay: String,
 }
 
-/// One change of what another node wants.
+/// A change of another node's routes.
 #[derive(Clone, PartialEq, Eq, Debug, Archive, Serialize, Deserialize)]
 pub struct RouteChange {
     pub node: NodeId,
@@ -227,8 +227,9 @@ pub enum Down {
     Peers {
         peers: Vec<Peer>,
     },
-    /// Changes `first_seq`, `first_seq + 1`, ... of what other nodes want, numbered since the control plane
-    /// started. A snapshot tells up to which one it covers them ([`crate::snapshot::Source::nodes_folded`]).
+    /// Changes `first_seq`, `first_seq + 1`, ... of other nodes' routes, numbered since the control plane
+    /// started. A snapshot names the last change that it includes
+    /// ([`crate::snapshot::Source::nodes_folded`]).
     Routes {
         first_seq: u64,
         changes: Vec<RouteChange>,
@@ -244,7 +245,7 @@ pub enum Down {
         policy: Match,
         uri: String,
     },
-    /// Replaces what these topics retain.
+    /// Replaces the retained events of these topics.
     Retained {
         topics: Vec<RetainedTopic>,
     },
@@ -449,7 +450,7 @@ const _: () = assert!(
         <= LINK_FRAME_BYTES_MAX
 );
 
-// As released with protocol 4. What a new frame has beyond this goes into a `Box` or a `Vec`.
+// The sizes released with protocol 4. A larger new frame must keep its data in a `Box` or a `Vec`.
 const _: () = assert!(size_of::<ArchivedUp>() == 48 && size_of::<ArchivedDown>() == 40);
 const _: () = assert!(size_of::<ArchivedClaim>() == 56 && size_of::<ArchivedRouteChange>() == 72);
 

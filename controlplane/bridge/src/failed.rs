@@ -43,7 +43,7 @@ struct Entry {
 }
 
 impl Failed {
-    /// Reads the files of an earlier life. Those that a crash left incomplete are removed.
+    /// Reads the files of an earlier run. Those that a crash left incomplete are removed.
     pub fn open(folder: PathBuf) -> Self {
         let mut failed = Self { folder, entries: BTreeMap::new(), bytes: 0 };
         for file in fs::read_dir(&failed.folder).into_iter().flatten().flatten() {

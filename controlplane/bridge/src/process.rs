@@ -1,4 +1,4 @@
-//! One life of the bridge process: starts its tasks, follows reloads, answers the control plane and stops.
+//! One run of the bridge process: starts its tasks, follows reloads, answers the control plane and stops.
 
 use crate::plan::{Duty, Plan};
 use crate::webhook::{Role, Webhook};

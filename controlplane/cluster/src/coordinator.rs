@@ -401,7 +401,7 @@ impl Coordinator {
         self.outputs.pop_front()
     }
 
-    // Makes joining wait for the data plane.
+    // Status.
 
     /// Readiness waits until the data plane has reported which nodes it reaches.
     pub fn await_data_plane(&mut self) {

@@ -1,4 +1,4 @@
-//! From the start of a control plane to ready: it takes over the state of every member that lives. Pure.
+//! Takes a control plane from start to ready, by fetching the state of every live member. No IO.
 //!
 //! ```text
 //! no member known ── join_wait over ──▶ ready, alone

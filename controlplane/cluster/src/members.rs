@@ -24,7 +24,7 @@ pub struct Link {
     pub since: Instant,
     /// Smoothed; none before the first answer to a ping.
     pub rtt: Option<Duration>,
-    /// How far its node's clock is ahead of ours, milliseconds; none: it does not say.
+    /// How far its node's clock is ahead of ours, in milliseconds; `None` if it is not reported.
     pub clock_ms: Option<i64>,
 }
 

@@ -35,7 +35,7 @@ impl Bootstrap {
         };
         self.founders.iter().skip(1).all(has_pledged).then(|| {
             let chosen = choose(&self.founders, &Roster::default(), context.seat(), &context.settings);
-            // The founder needs a replica to tell the roster, even if it is not chosen.
+            // The founder needs a replica to distribute the roster, even if it is not chosen.
             let own = Seat { id: context.seat(), node: context.node, is_voter: false };
             let first = Roster { index: FIRST_INDEX, seats: vec![own], barred: vec![] };
             chosen.into_iter().fold(first, |roster, seat| roster.with(seat))

@@ -101,7 +101,7 @@ impl Disk {
         &mut self.header
     }
 
-    /// Discards the replica id and the log. The records stay until [`Self::clear`].
+    /// Discards the member id and the log. The records stay until [`Self::clear`].
     pub fn reseat(&mut self, seat: SeatId) {
         self.header =
             Header { seat, core: self.header.core, writes: self.header.writes, ..Header::default() };

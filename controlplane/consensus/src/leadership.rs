@@ -120,7 +120,7 @@ impl Leadership {
         !self.snapshots.is_empty()
     }
 
-    /// Begins to carry out an order, or says why not. Its origin repeats it until it sees the effect.
+    /// Starts an operator's order, or returns why it cannot. The origin repeats it until it sees the effect.
     pub fn obey(
         &mut self,
         context: &mut Context,

@@ -13,7 +13,7 @@ pub struct Ledger {
     origins: BTreeMap<u64, Origin>,
 }
 
-/// One life of a node.
+/// One incarnation of a node.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Origin {
     first_era: u64,

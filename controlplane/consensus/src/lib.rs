@@ -1,7 +1,7 @@
 //! A bounded Raft group that replicates any [`StateMachine`]. Sans-IO; it knows no lock, name or key.
 //!
 //! Invariants: nothing is acknowledged before its flush; a proposal is applied at most once; members change
-//! one at a time; a vote belongs to a *replica id*, and a node that loses any of its log discards that id.
+//! one at a time; a vote belongs to a *member id*, and a node that loses any of its log discards that id.
 //! ```text
 //! propose, read ─▶ requests ─▶ a member ─▶ the leader ─▶ engine ─▶ disk ─▶ ledger ─▶ StateMachine
 //! members, links ─▶ peers ─▶ bootstrap (no group yet) | reconciler (on the leader) ─▶ roster

@@ -67,7 +67,8 @@ impl Peers {
         self.get(node).is_some_and(|peer| peer.is_linked)
     }
 
-    /// True when the node has answered since our start, and so has told the mark it saw of us.
+    /// True once the node has answered since our start, and so has reported the last mark that it saw from
+    /// us.
     pub fn has_answered(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|peer| peer.acknowledged > 0)
     }
@@ -112,7 +113,7 @@ impl Peers {
         if !is_other_life && greeting.number <= peer.heard.number {
             return false;
         }
-        // Lives have no order: only an answer to a new hello proves that this one is the present one.
+        // Incarnations are unordered: only an answer to a new hello proves that this one is current.
         if is_other_life {
             peer.outdated = self.hellos;
         }
@@ -129,7 +130,7 @@ impl Peers {
         true
     }
 
-    /// Our standing has changed: every node must hear it.
+    /// Announces a change of our standing to every node.
     pub fn announce(&mut self) {
         self.peers.values_mut().for_each(|peer| peer.outdated = self.hellos);
         self.due.extend(self.peers.keys());

@@ -23,7 +23,7 @@ pub struct Candidate {
     pub profile: Profile,
 }
 
-/// The members as the leader hears them.
+/// The health of the members as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Health {
     pub responsive: Vec<SeatId>,

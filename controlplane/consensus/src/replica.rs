@@ -137,7 +137,7 @@ impl Replica {
         Ok(())
     }
 
-    /// After a start, the other members first get the time to tell that our disk is an old copy.
+    /// After a start, the other members first get time to report that our disk is an old copy.
     fn may_vote(&self, context: &Context) -> bool {
         let mut others = self.applied.roster.seats.iter().filter(|seat| seat.node != context.node);
         context.now >= self.started_at + context.settings.election_timeout

@@ -3,7 +3,7 @@
 use base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A Raft identity: a random number that lives and dies with one copy of the log.
+/// A Raft member id: a random number that is valid for one copy of the log.
 pub type SeatId = u64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct Roster {
     /// The log entry that made it.
     pub index: u64,
     pub seats: Vec<Seat>,
-    /// Replica ids and incarnations of the nodes that an operator removed, oldest first.
+    /// Member ids and incarnations of the nodes that an operator removed, oldest first.
     pub barred: Vec<u64>,
 }
 

@@ -24,7 +24,8 @@ pub struct CoreId {
     pub founder: SeatId,
 }
 
-/// Progress of a node's disk. A node that starts below a mark of an earlier life has an old copy of it.
+/// Progress of a node's disk. A node that starts below a mark of an earlier incarnation has an old copy of
+/// it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Mark {
     pub seat: SeatId,
@@ -70,7 +71,7 @@ pub struct Report {
     pub checksum: Option<Checksum>,
 }
 
-/// The part of a report whose changes all nodes are told at once.
+/// The part of a report whose changes are announced to all nodes at once.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standing {
     pub seat: SeatId,

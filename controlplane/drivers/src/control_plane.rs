@@ -69,7 +69,7 @@ pub struct ControlPlane {
     has_left: bool,
     /// Realms that are being stored and take a place already.
     realms_pending: BTreeSet<Token>,
-    /// The wall clock at the last call that told it, milliseconds since 1970.
+    /// The wall clock as last passed in, in milliseconds since 1970.
     wall_ms: u64,
     outputs: VecDeque<Output>,
 }
@@ -140,7 +140,7 @@ impl ControlPlane {
         self.follow(now, wall_ms);
     }
 
-    /// For what other nodes need not hear of.
+    /// For changes that need not be announced to other nodes.
     pub fn node_mut(&mut self) -> &mut LocalNode {
         &mut self.node
     }
@@ -231,7 +231,7 @@ impl ControlPlane {
         &self.retained
     }
 
-    /// Sets the least time between writes of retained events for which nobody waits.
+    /// Sets the minimum interval between writes of retained events that no publisher waits for.
     pub const fn set_retained_flush_interval(&mut self, interval: Duration) {
         self.retained.set_flush_interval(interval);
     }
@@ -421,7 +421,7 @@ impl ControlPlane {
         }
     }
 
-    /// Passes what orders change to the store, and rules and users to the data plane.
+    /// Passes the changes of admin orders to the store, and rules and users to the data plane.
     fn poll_security(&mut self, now: Instant) -> Option<Output> {
         let realm_seq = self.node.data_plane().filter(|_| !self.awaits_files).map(|_| self.realm_seq);
         let output = self.security.poll(now, realm_seq);
@@ -437,7 +437,7 @@ impl ControlPlane {
             return Some(Output::Security(output));
         }
         self.security_at = self.security.frame_at();
-        // While the node joins, other nodes may know of rights that were taken away.
+        // While the node joins, other nodes may know of revocations that it lacks.
         if self.cluster.waiting().is_some() {
             self.security_at = None;
         } else if self.security.has_frame(now) {

@@ -85,7 +85,7 @@ pub enum RestartError {
 pub type LoadFiles = Arc<dyn Fn(ObjectFiles, Vec<RealmConfig>) -> Loading + Send + Sync>;
 type Loading = Pin<Box<dyn Future<Output = Result<Leftovers, String>> + Send>>;
 
-/// Tells why a bridge would not start with these settings.
+/// Checks that a bridge can start with these settings.
 pub type CheckBridge = fn(&Outbound) -> Result<(), String>;
 
 /// Cheap to clone; one at a time reads.
@@ -343,7 +343,7 @@ impl Reload {
         Ok(Reloaded { changed, pending, note, leftovers })
     }
 
-    /// Has the data plane drain and end. Who started it starts another one: we, or a service manager.
+    /// Makes the data plane drain and exit. Its parent, this process or a service manager, starts a new one.
     ///
     /// # Errors
     /// There is none, or another one would not start; nothing was changed.

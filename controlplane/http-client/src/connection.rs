@@ -53,7 +53,8 @@ impl Connection {
 
     async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Self> {
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        // Its result is of no use: many servers close without ending TLS, and a body knows if it is whole.
+        // The result is ignored: many servers close without a TLS shutdown, and a body detects truncation
+        // itself.
         tokio::spawn(connection);
         Ok(Self(sender))
     }

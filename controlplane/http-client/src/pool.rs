@@ -26,7 +26,7 @@ pub struct KeepAlive {
 
 struct Idle {
     since: Instant,
-    /// How long the server surely keeps it open, if it has said so.
+    /// The keep-alive time that the server announced, if any.
     promised: Option<Duration>,
     connection: Connection,
 }

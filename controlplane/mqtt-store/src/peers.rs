@@ -20,7 +20,7 @@ pub struct Peers {
 #[derive(Default)]
 pub struct Link {
     pub wire: Wire,
-    /// Tells this link from all others, earlier ones to the same node included.
+    /// Distinguishes this link from all others, including earlier ones to the same node.
     pub serial: u64,
     pub since_ms: u64,
     pub is_pulling: bool,
@@ -72,7 +72,7 @@ impl Receipts {
         self.confirmed
     }
 
-    /// Nobody waits for one who is late, or one full disk would stop all subscriptions of the cluster.
+    /// Late nodes are not awaited; otherwise one full disk would block all subscriptions in the cluster.
     pub fn is_late(&self, now: u64) -> bool {
         self.due_ms.is_some_and(|due| due <= now)
     }

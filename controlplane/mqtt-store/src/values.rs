@@ -17,7 +17,7 @@ pub struct Settings {
     /// again.
     pub total_bytes_max: u64,
     pub queue_age_max: Duration,
-    /// The longest life of a session without a connection.
+    /// The maximum lifetime of a session without a connection.
     pub expiry_max: Duration,
     pub when_full: WhenFull,
     /// Absence of a node before others take its place as owner or copy.

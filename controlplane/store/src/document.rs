@@ -14,8 +14,9 @@
 //! one side of a network split stays taken. To decide this, each field remembers the latest removals that it
 //! has seen.
 //!
-//! A patch with 4 added to its version is *initial*: it has what a node sets up by itself, perhaps before it
-//! knows its cluster. Initial values yield to all others, and of two initial values the earlier one is used.
+//! A patch with 4 added to its version is *initial*: it holds the defaults that a node creates itself,
+//! perhaps before it knows its cluster. Initial values yield to all others, and of two initial values the
+//! earlier one is used.
 //!
 //! Invariants: fields are sorted by name and unique; [`Document::join`] is commutative, associative and
 //! idempotent.

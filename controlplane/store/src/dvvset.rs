@@ -6,15 +6,15 @@
 //! always says what overwrote what. (Almeida, Baquero, Gonçalves, Preguiça, Fonte: "Scalable and Accurate
 //! Causality Tracking for Eventually Consistent Stores", 2014.)
 //!
-//! Every start of a node is an actor of its own, so histories would grow without end. A write leaves all but
-//! the last [`LIVES_MAX`] lives of each node out: whatever a node wrote before those counts as seen by
-//! whoever knows them, so it needs no record and cannot come back. Merging leaves out only what the side that
-//! knows more has left out. Where both know the same the longer history stays, so that nodes agree with those
-//! of earlier versions, which leave nothing out.
+//! Each start of a node (an incarnation) is a separate actor, so histories would grow without bound. A write
+//! therefore prunes all but the last [`LIVES_MAX`] incarnations of each node. A replica that knows those is
+//! considered to have seen all of the node's earlier writes, which thus need no record and cannot come back.
+//! A merge prunes only what the better informed side has pruned. If both know the same, the longer history
+//! stays, so that nodes agree with earlier versions, which prune nothing.
 //!
 //! Invariants: entries are sorted by actor and unique; no counter is 0; no entry has more values than its
-//! counter; [`DvvSet::sync`] is commutative and idempotent, associative as long as no life is left out, and
-//! drops no value whose dot the other side has not seen. They hold as long as no dot is given out twice,
+//! counter; [`DvvSet::sync`] is commutative and idempotent, associative as long as no incarnation is pruned,
+//! and drops no value whose dot the other side has not seen. They hold as long as no dot is given out twice,
 //! which is what [`Actor::epoch`] is for; two values under one dot are settled alike everywhere all the same:
 //! the greater one stays.
 
@@ -22,8 +22,8 @@ use base::ids::NODES_MAX;
 use std::cmp::Ordering;
 use std::fmt;
 
-/// One node's store in one of its lives. Each has a greater epoch than those before it, so no dot is ever
-/// given out twice.
+/// One incarnation of a node's store. Each has a greater epoch than those before it, so no dot is issued
+/// twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Actor {
     pub node: [u8; 16],
@@ -106,9 +106,9 @@ impl<V> DvvSet<V> {
         self.event_after(actor, counter, value);
     }
 
-    /// An epoch that a write by `actor` must be after, or it could soon be taken for that of a forgotten
-    /// life; none: it may write. A later life of its own node is known, so its store went back in time, or
-    /// too many others are younger.
+    /// The epoch that `actor` must exceed before writing, or `None` if it may write. Otherwise its write
+    /// could soon be mistaken for that of a pruned incarnation. This happens if a later incarnation of its
+    /// node is known (the store was rolled back), or if too many others are newer.
     pub fn outlived(&self, actor: Actor) -> Option<u64> {
         let younger = self.entries.iter().map(|entry| entry.actor).filter(|known| known.epoch > actor.epoch);
         let own = younger.clone().filter(|known| known.node == actor.node).map(|known| known.epoch).max();
@@ -117,7 +117,7 @@ impl<V> DvvSet<V> {
     }
 
     fn forget_old_lives(&mut self) {
-        // Entries are sorted: the latest lives of a node come last.
+        // Entries are sorted: the latest incarnations of a node come last.
         let mut at = 0;
         while self.entries.len() > LIVES_MAX && at < self.entries.len() {
             let node = self.entries[at].actor.node;
@@ -178,7 +178,7 @@ impl<V: Clone + Ord> DvvSet<V> {
         if both.values().next().is_some() { both } else { self.joined(other, false) }
     }
 
-    /// `leaves_out`: whether lives that one side has left out count as seen by it.
+    /// `leaves_out`: whether incarnations that one side has pruned count as seen by it.
     fn joined(&self, other: &Self, leaves_out: bool) -> Self {
         let (ours, theirs) = (self.is_within(other), other.is_within(self));
         let alone = |entry: &Entry<V>, there: &Self, knows_more: bool| {
@@ -254,8 +254,8 @@ impl fmt::Display for Actor {
     }
 }
 
-/// Lives of one node that a write leaves in a history. A store that was put back misses the writes of one or
-/// two of them.
+/// The number of incarnations of one node that a write keeps in a history. A restored store misses the writes
+/// of one or two of them.
 pub const LIVES_MAX: usize = 8;
 /// Most actors of a history, the latest ones.
 pub const ENTRIES_MAX: usize = NODES_MAX;
@@ -326,7 +326,7 @@ mod tests {
         }
     }
 
-    /// Sets that the lives of three nodes wrote without a look at each other.
+    /// Sets written concurrently by the incarnations of three nodes.
     fn lives() -> impl Strategy<Value = Set> {
         proptest::collection::btree_map((0u8..3, 1u64..24), (1u64..4, 0usize..2), 1..50).prop_map(|entries| {
             let mut set = Set::default();
@@ -439,7 +439,7 @@ mod tests {
         assert_eq!((set.entries().len(), set.entries()[0].actor), (LIVES_MAX, life(20 - LIVES_MAX as u64)));
         assert_eq!(old.sync(&set), set);
         assert_eq!(set.outlived(life(18)), Some(19), "a later life is known");
-        // Two lives from one copy of a disk that did not know of each other.
+        // Two concurrent incarnations from one copy of a disk.
         let (mut one, mut other) = (set.clone(), set);
         one.update(&one.context(), life(20), 100);
         other.update(&other.context(), life(21), 101);

@@ -89,8 +89,8 @@ pub fn decode(name: &str, bytes: &[u8]) -> Result<RealmConfig, RecordError> {
     })
 }
 
-/// The bytes to store for those that are put at `stamp` over `before`: what does not change keeps its stamp.
-/// Bytes that are stamped already, or no realm, stay as they are.
+/// The bytes to store when `put` overwrites `before` at `stamp`; unchanged fields keep their stamps. Bytes
+/// that are already stamped or are not a realm are returned unchanged.
 pub fn stamped(put: &[u8], before: Option<Settings>, stamp: Hlc) -> Vec<u8> {
     if put == SECURE
         && let Some(before) = &before

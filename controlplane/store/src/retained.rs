@@ -347,8 +347,8 @@ impl Retained {
         Ok(())
     }
 
-    /// Whether the data plane has events that were published after this time and are not stored yet. It keeps
-    /// those, and is told the topic when their put ends.
+    /// Whether the data plane has unstored events that were published after this time. It keeps those, and
+    /// receives the topic when their put completes.
     fn has_later_put(&self, name: &str, put_ms: u64) -> bool {
         let is_later = |put: &Put| put.put_ms > put_ms && put.name == name;
         self.waiting.get(name).is_some_and(is_later) || self.puts.values().any(is_later)

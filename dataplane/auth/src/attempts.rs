@@ -63,7 +63,7 @@ struct Bucket {
 }
 
 impl Attempt {
-    /// `digest`: a keyed hash of the secret and of what it is checked against.
+    /// `digest`: a keyed hash of the secret and of the credential that it is checked against.
     pub fn with_secret(self, digest: &[u8; 32]) -> Self {
         Self { secret: digest.first_chunk().copied().map(u64::from_le_bytes), ..self }
     }
@@ -117,7 +117,7 @@ impl Attempts {
         }
     }
 
-    /// Notes that the user of an attempt has proved who it is.
+    /// Records a successful login.
     pub fn succeed(&mut self, now: Instant, attempt: Attempt) {
         let now_us = self.micros(now);
         if let Some(pair) = attempt.pair {

@@ -21,7 +21,7 @@ pub(super) fn challenge(
 ) -> (String, OwnedValue) {
     let about: [(&str, OwnedValue); 7] = [
         ("authid", hello.authid.as_deref().unwrap_or_default().into()),
-        // The role that a user will have would tell that it exists.
+        // The user's real role would reveal that the user exists.
         ("authrole", hello.authrole.as_deref().unwrap_or(USER).into()),
         ("authmethod", Method::WampCra.name().into()),
         ("authprovider", PROVIDER.into()),

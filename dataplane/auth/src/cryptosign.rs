@@ -27,7 +27,7 @@ pub(super) fn verify(pubkey: &[u8; 32], message: &[u8; 32], signature: &str) -> 
     is_about && UnparsedPublicKey::new(&ED25519, pubkey).verify(message, signature).is_ok()
 }
 
-/// Reads at most a signature and what it signs.
+/// Decodes at most a signature and the signed challenge.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     if text.len() <= 192 { hex::decode(text) } else { None }
 }

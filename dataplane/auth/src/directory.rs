@@ -1,7 +1,7 @@
 //! The realms and users that this node knows.
 //!
-//! Changes take effect one by one, also those of a complete set: until its end, users that it has not named
-//! yet stay as they are. So at no moment can somebody log in who may not, or not log in who may.
+//! Changes take effect one by one, even during a full resend: users that it has not reached yet stay
+//! unchanged until it ends. So a resend never admits or locks out a user by mistake.
 
 use super::record::Record;
 use super::standing::login_rules;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Default, Debug)]
 pub(super) struct Directory {
     realms: BTreeMap<String, Realm>,
-    /// Marks what the complete set under way has named.
+    /// Marks the entries that the current full resend has included.
     generation: u8,
 }
 
@@ -44,11 +44,11 @@ struct Users {
     keys: BTreeSet<([u8; KEY_HEAD_BYTES], Box<str>)>,
 }
 
-/// As many bytes of a key as tell users apart.
+/// The length of the key prefix that distinguishes users.
 const KEY_HEAD_BYTES: usize = 8;
 
 impl Directory {
-    /// Returns what live sessions must follow.
+    /// Returns the changes that apply to live sessions.
     pub fn apply(&mut self, change: SecurityChange) -> Vec<UserChanges> {
         let generation = self.generation;
         match change {

@@ -40,7 +40,7 @@ impl Stage {
     }
 }
 
-/// A keyed hash of the procedure and of all that it is told but the session's id.
+/// A keyed hash of the procedure and of all its arguments except the session id.
 type CacheKey = [u8; 32];
 
 /// Principals that came with `cache: true`.

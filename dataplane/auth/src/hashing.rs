@@ -78,7 +78,7 @@ impl Auth {
     pub fn take_turn(&mut self, now: Now, mut hashing: Box<Hashing>) -> Reaction {
         hashing.at = now.at;
         let is_limited = self.attempts.is_limited(now.at, hashing.attempt);
-        // A quick refusal would tell that the password is right.
+        // A quick refusal would reveal that the password is right.
         let is_verified = !is_limited
             && hashing.digest.is_some_and(|it| self.verified.has(&it))
             && self.known_user(&hashing.challenge).is_ok();

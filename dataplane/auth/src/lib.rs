@@ -1,4 +1,4 @@
-//! Logins: who may have a session. Sans-IO; the data plane runs it on a thread of its own.
+//! Authenticates clients. Sans-IO; the data plane runs it on its own thread.
 //!
 //! ```text
 //! control plane ─ realms, users ─▶ directory
@@ -87,7 +87,7 @@ pub struct Now {
 #[derive(Debug)]
 pub enum Reaction {
     Answer(ShardId, Answer),
-    /// Call [`Auth::hashed`] with what [`Hashing::is_right`] says.
+    /// Call [`Auth::hashed`] with the result of [`Hashing::is_right`].
     Hash(Box<Hashing>),
 }
 
@@ -112,7 +112,7 @@ impl Auth {
         self.attempts.renew(limits);
     }
 
-    /// Returns what live sessions must follow.
+    /// Returns the changes that apply to live sessions.
     pub fn change(&mut self, change: SecurityChange) -> Vec<UserChanges> {
         let mut changes = self.directory.apply(change);
         changes.iter_mut().for_each(|changes| changes.spares_old_secrets = !self.settings.recheck_secrets);
@@ -346,8 +346,8 @@ struct Seat<'a> {
 }
 
 impl Seat<'_> {
-    /// Begins a login with this method, if it is possible. Who is not known, or lacks what its methods take,
-    /// is asked all the same (`is_known` is false).
+    /// Begins a login with this method, if possible. A user who is unknown or lacks the needed credentials is
+    /// still challenged (`is_known` is false).
     fn begin(&self, hello: &Hello, method: Method, user: Option<&User>, is_known: bool) -> Option<Outcome> {
         let authid = hello.authid.as_deref().unwrap_or_default();
         let (name, groups) = match user {
@@ -469,7 +469,7 @@ fn made_up(secret: &[u8; 32], hello: &Hello, usual: Usual, method: Method) -> Cr
     Credential::made_up(kdf, only_scram, seed)
 }
 
-/// Gives a session to a user who has proved to be it.
+/// Admits an authenticated user.
 fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, OwnedValue)>) -> Outcome {
     let evidence = Evidence::of_user(hello.pubkey, method, &user);
     let User { name: authid, mut groups, meta, .. } = user;

@@ -11,7 +11,7 @@ use ring::pbkdf2;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// A user that an authenticator knows: a dictionary with at least its `role`.
+/// A user returned by a dynamic authenticator: a dictionary with at least its `role`.
 #[derive(Clone)]
 pub(super) struct Principal(Arc<OwnedValue>);
 

@@ -36,7 +36,7 @@ impl Record {
         User { name: self.name().to_owned(), ..rest }
     }
 
-    /// Whether both say the same of the user.
+    /// Whether both records hold the same user data.
     pub fn is_same(&self, other: &Self) -> bool {
         self.0[1..] == other.0[1..]
     }

@@ -86,7 +86,7 @@ impl Auth {
         Reaction::Answer(shard, Answer { conn, outcome })
     }
 
-    /// Whether a realm takes nobody's password as text.
+    /// Whether a realm accepts no plain-text passwords.
     fn lacks_passwords(&self, realm: &str) -> bool {
         self.directory.realm(realm).is_some_and(|(_, security)| {
             ![Method::Password, Method::Ticket].iter().any(|it| security.methods.contains(it))
@@ -122,7 +122,7 @@ impl Auth {
                 None => None,
             },
         };
-        // Without a method the login fails after the hashing, so its time tells nothing.
+        // Without a method the login fails after the hashing, so its timing reveals nothing.
         let in_realm =
             [Method::Password, Method::Ticket].into_iter().find(|it| security.methods.contains(it));
         let method = method.or(in_realm).unwrap_or(Method::Password);
@@ -131,7 +131,7 @@ impl Auth {
         self.check_costly(now, (shard, conn), challenge, (costly, password), purpose)
     }
 
-    /// The refusal that holds whatever the proof is.
+    /// The refusal that applies regardless of the proof.
     fn barred(&self, hello: &Hello) -> Option<Refusal> {
         let (_, security) = self.directory.realm(&hello.realm)?;
         (!security.allows_connections).then_some(Refusal::Closed)

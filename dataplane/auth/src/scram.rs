@@ -42,7 +42,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// Returns it with `CHALLENGE.Extra`. `None` if HELLO lacks what it takes.
+    /// Returns the exchange and `CHALLENGE.Extra`, or `None` if HELLO lacks the required fields.
     pub fn begin(
         dialect: Dialect,
         hello: &Hello,

@@ -5,8 +5,8 @@ use model::security::{Method, RealmSecurity, Roles, Source};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Whether a user with these groups may use a method here, as seen from its address. Sources for a user leave
-/// only what they name; without any, the methods of the realm count. `trust` takes a source in any case.
+/// Whether a user with these groups may use a method from this address. If sources match the user, only their
+/// methods are allowed; otherwise those of the realm are. `trust` always needs a source.
 pub(super) fn allows(
     security: &RealmSecurity,
     method: Method,
@@ -46,7 +46,7 @@ pub(super) fn preferred(security: &RealmSecurity, ip: Option<IpAddr>) -> Vec<Met
     methods
 }
 
-/// An address that nobody knows is in the networks of all addresses only.
+/// An unknown address matches only /0.
 fn is_from(source: &Source, ip: Option<IpAddr>) -> bool {
     ip.map_or(source.network.bits() == 0, |ip| source.network.contains(ip))
 }

@@ -46,7 +46,7 @@ impl Auth {
         }
     }
 
-    /// Checks what the client's HTTP request had for this method; `None` if it had nothing.
+    /// Checks the HTTP request's credentials for this method; `None` if it had none.
     pub(super) fn by_header(&self, now: Now, hello: &Hello, method: Method) -> Option<Outcome> {
         let credentials = hello.client.credentials.as_ref()?;
         let text = match method {
@@ -107,7 +107,7 @@ impl Auth {
         let mut user = known.unwrap_or_else(|| User { name, ..User::default() });
         let is_told = claims.groups.is_some();
         user.groups = claims.groups.unwrap_or(user.groups);
-        // HELLO did not say, or not truly, whose sources count.
+        // HELLO may have named no user or another one, so the sources are checked for the token's user.
         let is_allowed = sources::allows(security, Method::Jwt, (&user.name, &user.groups), hello.client.ip);
         if !is_allowed || method == Method::Cookie && !security.methods.contains(&method) {
             return Outcome::Refused(sources::refusal(

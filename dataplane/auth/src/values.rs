@@ -52,7 +52,7 @@ pub enum Step {
 /// A password that came with an HTTP request or with CONNECT.
 pub struct Password {
     pub text: String,
-    /// Another reading of it: only some OAuth2 clients escape their secret as RFC 6749, 2.3.1 says.
+    /// The unescaped form: only some OAuth2 clients escape their secret as RFC 6749, 2.3.1 requires.
     pub unescaped: Option<String>,
 }
 
@@ -112,7 +112,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Whether nobody waits for the answer any more.
+    /// Whether the client has stopped waiting for the answer.
     pub fn has_left(&self) -> bool {
         self.presence.as_ref().is_some_and(|presence| presence.strong_count() == 0)
     }
@@ -212,7 +212,7 @@ pub struct Admitted {
     pub authextra: Vec<(String, OwnedValue)>,
 }
 
-/// Why somebody may not log in.
+/// Why a login was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// The user, its credentials, or both.

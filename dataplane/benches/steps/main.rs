@@ -24,8 +24,8 @@ use std::time::Instant;
 
 type Step = Box<dyn FnMut()>;
 
-/// Name, messages of a step, most instructions of a message on x86-64, and what makes the step from the
-/// number of its messages. The limits are at most a tenth above what was counted.
+/// Name, messages of a step, the instruction limit per message on x86-64, and a function that builds the step
+/// for that many messages. The limits are at most a tenth above the measured counts.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
 const CASES: [Case; 23] = [
@@ -112,7 +112,7 @@ fn encode() -> Step {
     })
 }
 
-/// Publications to so many topics in turn, which nobody has subscribed to.
+/// Publications to this many topics in turn, none of which has a subscriber.
 fn route(topics: usize) -> Step {
     let publish =
         |n| frame(|out| encode::publish(SERIALIZER, out, 1, &[], &format!("{URI}{n}"), Payload::default()));

@@ -54,7 +54,7 @@ impl Revocation {
 }
 
 impl Evidence {
-    /// That of a stored user who has passed this method without a token or API key.
+    /// The evidence of a stored user who has passed this method without a token or API key.
     pub fn of_user(pubkey: Option<[u8; 32]>, method: Method, user: &User) -> Self {
         match (method, pubkey, &user.password) {
             (Method::Cryptosign, Some(key), _) => Self::PublicKey(fingerprint(key)),

@@ -38,8 +38,7 @@ pub trait Clients {
     /// `retained`: they have just subscribed.
     fn messages(&mut self, _core: &mut Core, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
-    /// Says whether pages of retained messages are to come for a session. Its live messages wait for
-    /// them.
+    /// Sets whether more pages of retained messages follow for a session. Its live messages wait for them.
     fn expect_pages(&mut self, _core: &mut Core, _slot: u32, _more: bool) {}
 
     /// Whether a session can take a page of retained messages. If not, it resumes them when it can.

@@ -418,7 +418,7 @@ impl Batch {
         Span { len: CALLEE_BYTES as u32, ..span }
     }
 
-    /// Reads what [`Batch::put_callee`] stored.
+    /// Reads the span that [`Batch::put_callee`] returned.
     #[inline]
     pub fn callee(&self, span: Span) -> (u32, u64) {
         let bytes = self.bytes(span).first_chunk::<CALLEE_BYTES>().expect("put_callee wrote the span");
@@ -438,7 +438,7 @@ impl Batch {
         Span { len: KEY_BYTES as u32 + ppt.len() as u32, ..span }
     }
 
-    /// Reads what [`Batch::put_attributes`] stored.
+    /// Reads the span that [`Batch::put_attributes`] returned.
     #[inline]
     pub(crate) fn attributes(&self, terms: Terms, span: Span) -> (u64, &[u8]) {
         let bytes = self.bytes(span);

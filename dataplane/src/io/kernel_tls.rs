@@ -1,4 +1,4 @@
-//! Has the kernel encrypt what a socket sends (Linux, `Documentation/networking/tls.rst`).
+//! Configures kernel TLS for sending on a socket (Linux, `Documentation/networking/tls.rst`).
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustls::CipherSuite;

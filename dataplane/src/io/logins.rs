@@ -26,8 +26,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Entries of each queue; several times the default of `limits.logins_pending_max`. A client that finds no
-/// room is told to come again.
+/// Entries of each queue; several times the default of `limits.logins_pending_max`. If a queue is full, the
+/// client is told to retry.
 pub const REQUESTS_MAX: usize = 1 << 17;
 /// Changes at which the uplink thread reads no more from the control plane.
 const CHANGES_MAX: usize = 64;

@@ -290,7 +290,7 @@ impl<M: Machine> Turn<M> {
             match output {
                 Output::Send(id) => self.start_send(id)?,
                 Output::ShutdownWrite(id) => {
-                    // Kernel TLS may still hold records, which a shutdown would lose. Its alert tells the
+                    // Kernel TLS may still hold records, which a shutdown would lose. Its alert signals the
                     // end.
                     if let Some(conn) = self.conns.get(id).filter(|conn| conn.kernel_tls.is_none()) {
                         conn.ops += 1;

@@ -48,7 +48,7 @@ const PACKET_DESCRIPTORS_MAX: usize = 4;
 pub struct UplinkPlan {
     pub data_dir: PathBuf,
     pub identity: Identity,
-    /// The channel to each shard, and what wakes the shard after a write.
+    /// The channel to each shard, and the waker to call after a write.
     pub shards: Vec<(Sender<FeedDown>, Waker)>,
     pub feed_up: Receiver<FeedUp>,
     /// Used after each write to `feed_up`.
@@ -188,7 +188,7 @@ impl Driver {
         }
     }
 
-    /// Passes on what the thread for logins has for the shards.
+    /// Forwards the login thread's output to the shards.
     fn take_logins(&mut self) {
         while self.mailboxes.iter().all(Mailbox::has_room)
             && let Some(output) = self.plan.logins.output()

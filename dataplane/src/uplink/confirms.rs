@@ -35,7 +35,7 @@ impl Confirms {
         self.asked.drain(..count).map(|(_, number)| number).collect()
     }
 
-    /// Nobody waits any more.
+    /// Drops all pending confirmations.
     pub fn clear(&mut self) {
         self.asked.clear();
     }

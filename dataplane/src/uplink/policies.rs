@@ -41,8 +41,8 @@ impl Policies {
         self.parts.clear();
     }
 
-    /// Takes a part of a change. Returns it, once it is complete, with what the shards must know. Logins
-    /// need no grants, so they are taken out, and a patch with settings is returned as a realm.
+    /// Takes a part of a change. Once it is complete, returns it with the update for the shards. Logins need
+    /// no grants, so these are removed, and a patch with settings is returned as a realm.
     ///
     /// # Errors
     /// The parts are too long or are no change.

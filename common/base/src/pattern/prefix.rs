@@ -84,8 +84,8 @@ pub type Probes = ArrayVec<u64, PROBES_MAX>;
 /// Most probes of one look-up: every length from 0 to [`URI_BYTES_MAX`].
 pub const PROBES_MAX: usize = URI_BYTES_MAX + 1;
 
-/// Adds a hash for each of the `lengths`, which ascend, that `uri` has: that of what `running` was given and
-/// of so many bytes of `uri`. Patterns longer than [`URI_BYTES_MAX`] are no patterns.
+/// For each of the ascending `lengths` that fits `uri`, adds the hash of the input of `running` followed by
+/// that many bytes of `uri`. Lengths above [`URI_BYTES_MAX`] cannot be patterns.
 ///
 /// `probes` is lent, since moving so large a value would cost more than the rest of most look-ups.
 #[inline]

@@ -63,7 +63,7 @@ pub fn refuse(manner: &Manner, unix_ms: u64, problem: Problem, out: &mut Vec<u8>
     );
 }
 
-/// Appends the answer to a browser that asks what a page may do (the Fetch standard, 3.2.2).
+/// Appends the response to a CORS preflight request (the Fetch standard, 3.2.2).
 pub fn preflight(manner: &Manner, unix_ms: u64, wanted: Method, out: &mut Vec<u8>) {
     begin(manner, unix_ms, "204 No Content", out);
     let method = if wanted == Method::Get { "GET" } else { "POST" };
@@ -99,7 +99,7 @@ fn begin(manner: &Manner, unix_ms: u64, status: &str, out: &mut Vec<u8>) {
 /// HTTP/1.1, with the connection.
 pub fn begin_stream(manner: &Manner, unix_ms: u64, out: &mut Vec<u8>) {
     begin(manner, unix_ms, "200 OK", out);
-    // Proxies buffer what looks like a page.
+    // Proxies buffer responses that look like pages.
     out.extend_from_slice(b"Content-Type: text/event-stream\r\nX-Accel-Buffering: no\r\n");
     if manner.is_1_1 {
         out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");

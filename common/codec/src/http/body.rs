@@ -71,7 +71,7 @@ impl Body {
         self.bytes.capacity()
     }
 
-    /// Takes of `chunk` what belongs to the body. True: it is whole.
+    /// Consumes the body's bytes from `chunk`. Returns true once the body is complete.
     pub fn take(&mut self, chunk: &mut &[u8]) -> Result<bool, Problem> {
         while self.step != Step::Whole {
             self.step = match self.step {

@@ -10,7 +10,7 @@ use base::limits::UPGRADE_HEADERS_MAX;
 /// How the end of a body is found (RFC 9112, 6.3).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Length {
-    /// Not said: there is none.
+    /// The request declares no content type.
     Unsaid,
     Bytes(u64),
     Chunked,

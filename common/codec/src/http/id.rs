@@ -16,7 +16,7 @@ impl TransportId {
     /// Bytes of [`TransportId::to_bytes`].
     pub const BYTES: usize = 1 + 4 + Self::SECRET_BYTES;
 
-    /// Takes only what [`fmt::Display`] gives: digits in lower case.
+    /// Accepts only the form that [`fmt::Display`] writes: lower-case digits.
     pub fn parse(text: &str) -> Option<Self> {
         let is_lower = !text.bytes().any(|digit| digit.is_ascii_uppercase());
         hex::decode_array(text).filter(|_| is_lower).map(Self::from_bytes)

@@ -1,4 +1,4 @@
-//! Why a request was refused, as HTTP says it.
+//! HTTP errors for rejected requests.
 
 use super::target::Method;
 

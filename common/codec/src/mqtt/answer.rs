@@ -12,7 +12,7 @@ use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, MqttError};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connack {
-    /// MQTT 3.1 cannot say it.
+    /// Not available in MQTT 3.1.
     pub session_present: bool,
     pub reason: Reason,
     pub properties: Properties,

@@ -12,7 +12,7 @@ use super::reason::{Error, Reason};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connect {
     pub version: Version,
-    /// The client is another broker, and says so as Mosquitto does before MQTT 5.
+    /// The client is another broker and signals it as Mosquitto does before MQTT 5.
     pub is_bridge: bool,
     pub client_id: String,
     /// Clean Session before MQTT 5.

@@ -22,11 +22,11 @@ pub(super) const LENGTH_BYTES: usize = 4;
 /// and the other connections of the shard are looked at again.
 pub const BATCH_MESSAGES_MAX: usize = 4_096;
 
-/// Longest batch, in bytes, that [`coalesce`] makes of several messages; what is longer by itself goes by
-/// itself. Its header is never longer than those it replaces.
+/// The maximum size in bytes of a batch that [`coalesce`] builds; a longer message is sent alone. A batch's
+/// header is never longer than those it replaces.
 pub const BATCH_BYTES_MAX: usize = 65_535;
 
-/// The messages of what was received as one; see [`split`].
+/// The messages of a received batch; see [`split`].
 #[derive(Clone, Debug)]
 pub struct Messages<'b> {
     rest: &'b [u8],

@@ -32,8 +32,8 @@ impl Credentials {
         Some(Box::new(Self { cookie, authorization: authorization.into_owned(), foreign_origin }))
     }
 
-    /// Whether they count. A browser adds them to the requests of any page, so one of another origin must be
-    /// one that `is_named` knows.
+    /// Whether the credentials may be used. A browser adds them to the requests of any page, so a
+    /// cross-origin request needs an origin that `is_named` accepts.
     pub fn are_trusted(&self, is_named: impl Fn(&[u8]) -> bool) -> bool {
         self.foreign_origin.as_deref().is_none_or(is_named)
     }

@@ -110,9 +110,9 @@ impl Framer {
         }
     }
 
-    /// Takes compressed WebSocket messages from now on: permessage-deflate was agreed on. The bound of a
-    /// message also applies to its compressed form, with some room for what cannot be compressed. Whoever
-    /// decompresses it bounds the result.
+    /// Accepts compressed WebSocket messages once permessage-deflate is negotiated. The size limit also
+    /// applies to the compressed form, with a margin for incompressible data. The caller limits the
+    /// decompressed size.
     pub fn accept_compressed(&mut self) {
         self.deflates = true;
     }
@@ -149,7 +149,7 @@ impl Framer {
         self.gathered.capacity()
     }
 
-    /// Takes a buffer for what the next call may have to gather from a chunk of this length.
+    /// Borrows a buffer in case the next call must reassemble a message from a chunk of this length.
     pub fn borrow_from(&mut self, spares: &mut Spares, chunk_bytes: usize) {
         let coming = match self.step {
             Step::Payload(_) if self.is_skipped => return,
@@ -474,7 +474,7 @@ impl Framer {
         Some(Found::InChunk(FrameKind::Message, piece))
     }
 
-    /// Moves what the chunk has of the payload behind what was gathered. True when the payload is whole.
+    /// Appends the chunk's payload bytes to the buffer. Returns true once the payload is complete.
     fn gather(&mut self, head: Head, chunk: &mut &mut [u8]) -> Result<bool, FrameError> {
         let missing = head.payload_bytes as usize;
         let part = take(chunk, missing.min(chunk.len()));

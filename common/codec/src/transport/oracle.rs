@@ -1,5 +1,5 @@
-//! Our WebSocket frames against an implementation we did not write: what one writes the other reads, and both
-//! accept and refuse the same sequences of frames.
+//! Differential tests of our WebSocket frames against an independent implementation: each reads the other's
+//! output, and both accept and reject the same sequences of frames.
 
 use std::io::{Cursor, Error, ErrorKind, Read, Result, Write};
 
@@ -93,7 +93,7 @@ fn our_messages(role: Role, input: &[u8]) -> (Vec<Message>, bool) {
     }
 }
 
-/// One frame of a client, right by itself except for what `first` may say.
+/// A client frame that is valid by itself, except perhaps for its first octet.
 fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     let mask = [0x11, 0x22, 0x84, 0xf8];
@@ -102,7 +102,7 @@ fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Parts of characters, and what never is one.
+/// Partial UTF-8 sequences and invalid bytes.
 const ODD_TEXT: &[&[u8]] = &[b"\xe2", b"\x82\xac", b"\xf0\x9f", b"\x98\x80", b"\xff", b"\xed\xa0"];
 
 fn any_frame() -> impl Strategy<Value = Vec<u8>> {

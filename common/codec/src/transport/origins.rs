@@ -103,7 +103,7 @@ fn is_loopback(name: &str) -> bool {
         || address(name).is_some_and(|ip| ip.to_canonical().is_loopback() || ip.is_unspecified())
 }
 
-/// Whether nobody on the internet can decide where this name leads.
+/// Whether the name cannot be registered in public DNS.
 fn is_private(name: &str) -> bool {
     !name.contains('.')
         || address(name).is_some()

@@ -1,5 +1,5 @@
-//! The PROXY protocol, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2): what a proxy says of
-//! the connection that it passes on, before anything else.
+//! The PROXY protocol, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2): the header in which a
+//! proxy describes the connection that it forwards.
 //!
 //! ```text
 //! 1   PROXY TCP4 192.0.2.1 198.51.100.1 40000 8080 CR LF

@@ -84,8 +84,8 @@ pub fn parse_answer(octets: [u8; 4]) -> Result<Handshake, u8> {
     }
 }
 
-/// The octets that say `handshake`, of either side. `message_bytes_max` is rounded down to a power of two;
-/// what is below 512 or above 2^24 cannot be said and becomes 512 or 2^24.
+/// Encodes the handshake of either side. `message_bytes_max` is rounded down to a power of two and clamped to
+/// the range from 512 to 2^24.
 pub fn write(handshake: Handshake) -> [u8; 4] {
     let bytes_max = handshake.message_bytes_max.clamp(1 << LIMIT_EXPONENT_MIN, 1 << LIMIT_EXPONENT_MAX);
     let exponent = (bytes_max.ilog2() - LIMIT_EXPONENT_MIN) as u8;
@@ -96,8 +96,8 @@ const fn limit(octet: u8) -> usize {
     1 << (LIMIT_EXPONENT_MIN + (octet >> 4) as u32)
 }
 
-/// Reads a frame's prefix: what the frame is and how many bytes follow it. A message may have up to
-/// `message_bytes_max` bytes, a ping or pong at most [`RAW_PING_BYTES_MAX`] of them.
+/// Reads a frame's prefix: its type and payload length. A message may have up to `message_bytes_max` bytes, a
+/// ping or pong at most [`RAW_PING_BYTES_MAX`] of them.
 pub(super) fn parse_prefix(
     prefix: [u8; PREFIX_BYTES],
     message_bytes_max: usize,

@@ -28,7 +28,7 @@ pub(crate) fn is_host(value: &[u8]) -> bool {
     value.iter().all(|octet| octet.is_ascii_graphic() && !b"/?#@,\\".contains(octet))
 }
 
-/// The elements of a comma-separated header value; those that are not UTF-8 are no token we know.
+/// The elements of a comma-separated header value, without those that are not UTF-8.
 pub(crate) fn tokens(value: &[u8]) -> impl Iterator<Item = &str> {
     value.split(|&octet| octet == b',').filter_map(|token| str::from_utf8(token.trim_ascii()).ok())
 }

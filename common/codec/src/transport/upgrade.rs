@@ -1,7 +1,7 @@
 //! The HTTP/1.1 upgrade to WebSocket (RFC 6455, 4), both roles.
 //!
-//! One request a connection: whatever is not an upgrade is answered with an error and `Connection: close`, so
-//! nothing that follows a refused head is ever read as a second request.
+//! One request per connection. Anything but an upgrade gets an error and `Connection: close`, so the bytes
+//! after a rejected head are never read as a second request.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,7 +1,7 @@
 //! WebSocket frames (RFC 6455, 5): headers, masking, close payloads, and the UTF-8 check of text that arrives
 //! in parts.
 //!
-//! Nothing here knows what came before a frame; the rules between frames are the [`Framer`](super::Framer)'s.
+//! This module keeps no state between frames; the [`Framer`](super::Framer) checks their sequence.
 
 use super::frame::{FrameError, FrameKind, Role};
 use base::limits::CONTROL_FRAME_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! Writes a burst of EVENT, INVOCATION or RESULT messages. What they have in common is encoded once.
+//! Writes a burst of EVENT, INVOCATION or RESULT messages. Their common parts are encoded once.
 
 use super::cbor::Cbor;
 use super::json::Json;
@@ -84,7 +84,7 @@ struct Piece {
 }
 
 impl Piece {
-    /// Takes what `write` appends to `out` off it again.
+    /// Captures the bytes that `write` appends to `out`, and removes them from `out`.
     #[inline(always)]
     fn new(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let (start, mut bytes) = (out.len(), [0; 32]);

@@ -93,7 +93,7 @@ impl Value<'_> {
     }
 }
 
-/// A reader inside a container. What cannot be read ends the iteration; checked bytes always can be.
+/// A reader inside a container. A read error ends the iteration; checked bytes never cause one.
 enum Items<'a> {
     Json(JsonReader<'a>),
     MsgPack(MsgPackReader<'a>),

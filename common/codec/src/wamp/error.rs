@@ -25,8 +25,8 @@ pub enum WireError {
 }
 
 impl WireError {
-    /// True for what some libraries write and others refuse: [`mended`](super::transcode::mended) may find a
-    /// form that all of them read.
+    /// True for encodings that some libraries write and others reject. [`mended`](super::transcode::mended)
+    /// may find a form that all of them read.
     pub const fn is_mendable(&self) -> bool {
         matches!(self, Self::Key | Self::NotFinite | Self::Odd { .. })
     }

@@ -35,7 +35,7 @@ impl<'a> JsonReader<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// Moves past white space (RFC 8259, 2) and shows what follows.
+    /// Skips white space (RFC 8259, 2) and returns the next byte without consuming it.
     #[inline(always)]
     fn peek_token(&mut self) -> Result<u8, Fault> {
         loop {

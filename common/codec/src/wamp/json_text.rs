@@ -91,8 +91,8 @@ fn special_bits(block: &[u8; BLOCK_BYTES]) -> u32 {
     block.iter().rev().fold(0, |bits, byte| bits << 1 | u32::from(is_special(*byte)))
 }
 
-/// Goes on through a string from a special byte at `at` to its closing quote: the quote's index, or where and
-/// what is wrong.
+/// Scans a string from a special byte at `at` to its closing quote. Returns the quote's index, or the
+/// position and kind of an error.
 #[cold]
 pub(super) fn scan(bytes: &[u8], mut at: usize) -> (usize, Option<Fault>) {
     loop {

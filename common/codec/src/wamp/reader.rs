@@ -210,7 +210,7 @@ pub(super) trait Reader<'a>: Clone {
     /// Moves to where an element of the open container begins or ends.
     fn seek(&mut self, position: usize);
 
-    /// A reader of other bytes that expects of the open container what this one does.
+    /// Creates a reader over other bytes, with the same state of the open container.
     fn over(&self, bytes: &'a [u8]) -> Result<Self, Fault>;
 
     /// The key of an entry.

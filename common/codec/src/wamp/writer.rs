@@ -1,4 +1,4 @@
-//! Sinks that write a value: what [`transcode`](super::transcode) feeds.
+//! Sinks that serialize the values from [`transcode`](super::transcode).
 
 use super::reader::{Fault, Sink};
 use super::value::Scalar;
@@ -193,7 +193,7 @@ impl<F: Format> Sink for Mender<'_, F> {
     }
 
     fn senseless(&mut self, place: Range<usize>) {
-        // A tag may have been left out of what is replaced.
+        // The replaced part may have had a tag that was dropped.
         self.out.extend_from_slice(self.source.get(self.done..place.start).unwrap_or_default());
         self.done = place.end;
     }

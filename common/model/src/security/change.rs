@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A message to the data plane. It may need several frames ([`crate::uplink::Down::Security`]).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SecurityChange {
-    /// Everything is sent again. What is not named before `End` is gone.
+    /// Starts a full resend. Objects that are not sent before `End` are removed.
     Begin,
     Realm(Box<RealmSecurity>),
     RealmGone {

@@ -24,15 +24,15 @@ pub struct Credential {
     /// Text, because WAMP-CRA sends it as text.
     pub salt: String,
     pub secret: Secret,
-    /// Only beside [`Secret::Scram`]: what clients need that take the text of an Argon2id hash for the key,
-    /// as Autobahn and Crossbar.io do.
+    /// Only with [`Secret::Scram`]: the keys for clients that use the text of an Argon2id hash as the key, as
+    /// Autobahn and Crossbar.io do.
     #[serde(default)]
     pub text_keys: Option<ScramKeys>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Secret {
-    /// The derived key. It serves every method, but who steals it can log in by WAMP-CRA.
+    /// The derived key. It serves every method, but a stolen one is enough to log in with WAMP-CRA.
     Key {
         key: [u8; 32],
         /// The same of the password as SCRAM prepares it, where that is another text.
@@ -84,8 +84,8 @@ impl Credential {
         Ok(Self { kdf, salt, secret, text_keys })
     }
 
-    /// One that no password opens, for users that do not exist: what they are asked, and how long it takes,
-    /// must not tell that. `seed`: secret, and the same for each name.
+    /// A fake credential that no password matches, so that neither the challenge nor the timing reveals that
+    /// a user does not exist. `seed` must be secret and stable for each name.
     pub fn made_up(kdf: Kdf, only_scram: bool, seed: [u8; 32]) -> Self {
         let derive = |context: &str| {
             let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &seed), context.as_bytes());
@@ -99,7 +99,7 @@ impl Credential {
         Self { kdf, salt: BASE64_STANDARD.encode(&derive("salt")[..16]), secret, text_keys: None }
     }
 
-    /// The key that a client derives from the password, for a salt that it is told.
+    /// The key that a client derives from the password and the server's salt.
     ///
     /// # Errors
     /// As [`Credential::new`].

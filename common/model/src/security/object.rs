@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct RealmSecurity {
     pub realm: String,
-    /// False: whoever may join may do everything.
+    /// If false, every session that joins has all permissions.
     pub is_enabled: bool,
     /// False: nobody may join.
     pub allows_connections: bool,
@@ -105,7 +105,7 @@ pub struct Grant {
     pub roles: Roles,
     pub permissions: PermissionSet,
     pub resources: Vec<Resource>,
-    /// It forbids instead, whatever else allows it.
+    /// Denies the permissions instead, overriding all grants.
     #[serde(default)]
     pub denies: bool,
 }

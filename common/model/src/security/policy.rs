@@ -7,7 +7,7 @@
 //! their sorted roles, so it takes as long with ten grants as with ten thousand. The index is a
 //! stack of layers, so a changed policy shares nearly all of it with the one before.
 //!
-//! Invariants: what is not granted is forbidden; a denial wins over every grant.
+//! Invariants: access is denied by default; a denial overrides every grant.
 
 mod layer;
 
@@ -113,8 +113,8 @@ impl Policy {
         self.access_within(user, groups, &BTreeSet::new())
     }
 
-    /// As [`Policy::access`], for a user who acts for some of its groups only. What `all` of them are denied,
-    /// it is too: nobody gets rid of a denial by choosing a role.
+    /// As [`Policy::access`], for a user who acts for only some of its groups. The denials of `all` its
+    /// groups still apply, so choosing a role cannot avoid a denial.
     pub fn access_within(&self, user: &str, groups: &BTreeSet<String>, all: &BTreeSet<String>) -> Access {
         let is_own = |user: &&str| *user != ANONYMOUS && !self.index.groups.contains_key(*user);
         let number = |name: &str| layer::role(&self.index.layers, name);

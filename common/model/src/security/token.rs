@@ -34,7 +34,7 @@ pub struct Claims {
     pub audience: String,
     pub issued_ms: u64,
     pub expires_ms: u64,
-    /// None: the token says nothing about groups.
+    /// `None` if the token has no groups claim.
     pub groups: Option<Vec<String>>,
     /// The OAuth2 client of an access token; else empty.
     pub client: String,

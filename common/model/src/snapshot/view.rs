@@ -1,4 +1,4 @@
-//! A checked snapshot and what it holds.
+//! A validated snapshot and its accessors.
 
 use super::check::{SnapshotError, check};
 use super::layout::{self, ArchivedRealmRow, ArchivedTables};

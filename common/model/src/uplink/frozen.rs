@@ -1,5 +1,4 @@
-//! The frames of protocol 4 as they were released. A plane of that release, of either kind, must go on being
-//! understood, and must understand what it is sent.
+//! The frames of protocol 4 as released. Both planes must stay compatible with them in both directions.
 
 use super::*;
 use crate::history::History;

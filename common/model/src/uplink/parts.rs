@@ -14,7 +14,7 @@ pub fn parts(message: &[u8]) -> impl Iterator<Item = (Vec<u8>, bool)> {
     })
 }
 
-/// Puts messages together again, several at a time. `K` tells them apart.
+/// Reassembles several messages at a time, keyed by `K`.
 #[derive(Debug)]
 pub struct Collector<K> {
     begun: BTreeMap<K, Vec<u8>>,

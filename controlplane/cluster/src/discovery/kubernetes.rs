@@ -120,7 +120,7 @@ impl Api {
         }
     }
 
-    /// One part of the list: the first one, or what the part before said of the `rest`.
+    /// Fetches one page of the list. `rest` is the continuation token of the previous page, if any.
     async fn fetch(&self, rest: &str) -> Result<Vec<u8>, ApiError> {
         let tls = self.tls()?;
         let token = self.read(&self.token)?;

@@ -1,4 +1,4 @@
-//! Counts and logs the outcome of look-ups, and says when to look again.
+//! Counts and logs the outcome of look-ups, and schedules the next one.
 
 use crate::discovery::error::DiscoveryError;
 use base::backoff::Backoff;

@@ -291,7 +291,7 @@ pub fn get_array<const N: usize>(from: &mut impl Buf) -> Result<[u8; N], CodecEr
     Ok(bytes)
 }
 
-/// Appends what fits of a text, with its length in front.
+/// Appends a length-prefixed text, truncated to fit.
 pub fn put_text(text: &str, out: &mut Vec<u8>) {
     let text = text_part(text);
     out.put_u8(text.len() as u8);

@@ -503,7 +503,7 @@ impl Swim {
             return;
         }
         self.counts.probes_failed += 1;
-        // If nobody was heard, the fault is probably ours. With one other node that cannot be told.
+        // If no node was heard, the fault is probably ours. With only one other node there is no way to tell.
         let silence = self.effects.now.saturating_duration_since(self.heard_at);
         if silence > self.silence_max && self.foca.num_members() > 1 {
             self.effects.health.worse();
@@ -660,7 +660,7 @@ fn encode(header: &Header<Identity>, updates: &[foca::Member<Identity>]) -> Resu
     Ok(data)
 }
 
-/// Forgotten lives that are remembered.
+/// The number of forgotten incarnations that are remembered.
 const FORGOTTEN_MAX: usize = 64;
 /// Most addresses of discovery that are used.
 pub const SEEDS_MAX: usize = 64;

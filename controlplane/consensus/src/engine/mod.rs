@@ -38,7 +38,7 @@ pub enum Input<'a> {
     /// A heartbeat interval has passed on the leader.
     Tick,
     Campaign,
-    /// Becomes a follower of nobody, free to vote.
+    /// Becomes a follower without a leader, free to vote.
     ForgetLeader,
     Transfer(SeatId),
     /// Checks with a majority that this node still leads. The number must be new in its term.

@@ -15,7 +15,7 @@ use std::time::Instant;
 pub struct Seating {
     writes_at_start: u64,
     announced: Standing,
-    /// Hellos wait for this write: the replica id, the pledge and a new group id are stored before they are
+    /// Hellos wait for this write: the member id, the pledge and a new group id are stored before they are
     /// announced.
     barrier: u64,
     /// When the members last got a report, and the flushed write and applied index at that time.
@@ -214,7 +214,8 @@ impl<M: StateMachine> Consensus<M> {
             seat: header.seat,
             core: header.core,
             pledge: header.pledge,
-            // A candidate's term is not news, and could be taken for that of a leader who stepped down.
+            // A candidate's term is not announced: it could be mistaken for that of a leader that stepped
+            // down.
             term: if position.is_candidate { self.seating.announced.term } else { position.hard.term },
             leader: position.leader,
             roster_index: self.state().map_or(0, |state| state.roster.index),

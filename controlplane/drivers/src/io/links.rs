@@ -266,7 +266,7 @@ impl Manager {
                 changed = self.members.changed() => match changed {
                     Ok(()) => {
                         let view = Arc::clone(&self.members.borrow_and_update());
-                        // Others refuse links of a life before the one that they know.
+                        // Other nodes refuse links from an epoch before the one that they know.
                         self.config.hello.epoch = self.config.hello.epoch.max(view.epoch);
                         self.table.members(Instant::now(), &living(&view));
                     }

@@ -17,7 +17,7 @@ pub struct News {
 }
 
 impl News {
-    /// `last`: when there were news before. Without changes, only the time is told now and then.
+    /// `last` is the time of the previous update. Without changes, only the time is sent periodically.
     pub fn take(control_plane: &mut ControlPlane, last: &mut Option<Instant>) -> Option<Self> {
         if !control_plane.has_news() && last.is_some_and(|last| last.elapsed() < TIME_PERIOD) {
             return None;

@@ -38,7 +38,7 @@ fn socket(address: SocketAddr, serves_both: bool, kind: SocketType) -> io::Resul
     Ok(fd)
 }
 
-/// The next connection, and who it is from.
+/// The next connection and its peer's address.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, from) = listener.accept().await?;
     Ok((stream, canonical(from)))

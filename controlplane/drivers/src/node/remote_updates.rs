@@ -16,8 +16,8 @@ pub struct RemoteUpdates {
     watched_due: bool,
     /// Registrations that are lost: after a partition there may be thousands.
     revocations: VecDeque<Down>,
-    /// Frames that the uplink's queue takes. Changes of routes wait when it is short of room; what cannot
-    /// wait has [`ROOM_KEPT`] frames of its own.
+    /// The number of frames that the uplink's queue has room for. Route changes wait when room is short;
+    /// urgent frames have a reserve of [`ROOM_KEPT`].
     pub room: usize,
     /// When to try again, because frames wait for room.
     retry_at: Option<Instant>,

@@ -81,7 +81,7 @@ impl Inbox {
             && self.choose_copy().is_some_and(|next| self.peers.stays(next))
     }
 
-    /// Begins the hand-over of an active mailbox, once its shard has no more to say.
+    /// Begins the hand-over of an active mailbox, once its shard has no more requests.
     pub(super) fn bequeath(&mut self, mailbox: &mut Mailbox) {
         if !mailbox.work.requests.is_empty() || mailbox.work.hand.is_some() || !self.is_heard_out(mailbox) {
             return;

@@ -96,7 +96,8 @@ impl Inbox {
         }
     }
 
-    /// Takes a later entry. The sender of an outdated one is told, which fences a former owner.
+    /// Merges an entry if it is newer. The sender of an outdated one is notified, which fences a former
+    /// owner.
     pub(super) fn merge(&mut self, from: NodeId, entry: Entry) {
         let is_old = matches!(entry.stage, Stage::Gone(since) if self.tombstone_end_ms(since) <= self.now);
         match (self.directory.rank(&entry), self.directory.get(entry.id)) {

@@ -78,7 +78,7 @@ impl Inbox {
     fn place_here(&mut self, mailbox: &mut Mailbox, is_new_term: bool) {
         (mailbox.work.copying, mailbox.work.copied, mailbox.work.leaving) = (Copying::Unknown, None, None);
         let Revision { term, count } = mailbox.revision().max(mailbox.placement.since);
-        // A term from the clock outranks one that another node began earlier and could tell nobody.
+        // A term taken from the clock outranks one that another node began earlier but could not announce.
         let term = if is_new_term { term.saturating_add(1).max(self.now) } else { term };
         mailbox.contents.head.revision = Revision { term, count };
         mailbox.work.is_changed = true;

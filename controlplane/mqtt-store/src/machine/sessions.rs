@@ -1,4 +1,4 @@
-//! The life of a session: opening, the end of a connection, wills and expiry.
+//! The life cycle of a session: opening, the end of a connection, wills and expiry.
 //!
 //! A clean start asks no other node. It makes a younger mailbox, and the owner of the older one ends that.
 

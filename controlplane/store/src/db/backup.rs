@@ -1,9 +1,9 @@
 //! Copies of the whole store: made while it is in use, checked, and put back.
 //!
-//! A backup is one file in the store's own format. Whoever starts from it begins a new epoch, as at every
-//! start, so nothing that is written then is taken for something that other nodes know already.
-//! The consensus log and the MQTT sessions are further tables in it, restored only on request: a voter with
-//! an old log would have forgotten its later promises, and old queues would deliver messages again.
+//! A backup is one file in the store's own format. A node that starts from it begins a new epoch, as at every
+//! start, so its new writes are not mistaken for ones that other nodes already have. The consensus log and
+//! the MQTT sessions are further tables in it, restored only on request: a voter with an old log would have
+//! forgotten its later promises, and old queues would deliver messages again.
 
 use crate::db::engine::{Engine, EngineError, Row};
 use crate::db::env::{DATA_FILE, LmdbEngine};

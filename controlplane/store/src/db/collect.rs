@@ -203,7 +203,7 @@ impl Worker {
         })
     }
 
-    /// Sets aside what only this node may know, then forgets everything but the unshared.
+    /// Quarantines the objects that only this node may have, then discards all replicated objects.
     fn discard_all(&mut self, horizons: &Stamps) {
         let wall_ms = self.wall_ms();
         let own = NodeId(self.identity.actor.node);

@@ -83,7 +83,7 @@ impl LmdbEngine {
         Ok((engine, inode))
     }
 
-    /// Opens a copy that nobody uses, to read it.
+    /// Opens an unused copy for reading.
     pub fn open_copy(file: &Path) -> Result<Self, EngineError> {
         check(file).map_err(broken)?;
         let mut options = EnvOpenOptions::new().read_txn_without_tls();
@@ -144,7 +144,7 @@ impl Engine for LmdbEngine {
 
     fn walk(&self, from: &[u8], found: Found<'_>) -> Result<(), EngineError> {
         let txn = self.env.read_txn().map_err(broken)?;
-        // LMDB knows no empty key.
+        // LMDB does not allow empty keys.
         let first = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
         let range = (first, Bound::Unbounded);
         for entry in self.objects.range(&txn, &range).map_err(broken)? {

@@ -35,13 +35,13 @@ impl Identity {
     }
 }
 
-/// The epoch of a store that begins a life at `wall_ms`, milliseconds since 1970, after one with the epoch
+/// The epoch of a store that starts at `wall_ms`, in milliseconds since 1970, after a run with the epoch
 /// `last`.
 ///
-/// `0xffff │ seconds since 1970, 34 bits │ random, 14 bits`: greater than that of any earlier life as long as
-/// clocks go forward, also of lives that this store does not remember because an old copy of it was put back.
-/// Versions that drew epochs at random hardly ever drew one so great. `random` tells lives apart that begin
-/// in one second.
+/// `0xffff │ seconds since 1970, 34 bits │ random, 14 bits`: greater than that of any earlier run as long as
+/// clocks go forward, also of runs that this store does not remember because an old copy of it was put back.
+/// Versions that drew epochs at random hardly ever drew one so great. `random` tells runs apart that begin in
+/// one second.
 pub fn next_epoch(last: u64, wall_ms: u64, random: u64) -> u64 {
     let random = random % (1 << RANDOM_BITS);
     let seconds = (wall_ms / 1_000) % (1 << SECONDS_BITS);

@@ -36,7 +36,7 @@ pub fn reset(data_dir: &Path, now: SystemTime) -> Result<PathBuf, ResetError> {
     set_aside(data_dir, now).map_err(failed)
 }
 
-/// As [`reset`], for whoever holds the lock.
+/// As [`reset`], for a caller that holds the lock.
 pub(super) fn set_aside(data_dir: &Path, now: SystemTime) -> io::Result<PathBuf> {
     let aside = data_dir.join(format!("{}-{}", FOLDER, show(now)));
     if aside.exists() {

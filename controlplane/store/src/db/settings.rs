@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct Settings {
     /// The key of the hash tree, equal on all nodes of a cluster. After a change the tree is rebuilt.
     pub secret: Vec<u8>,
-    /// How often a part of the store is scrubbed, and in what time all of it is.
+    /// The interval between scrub steps, and the duration of a full pass.
     pub scrub_timer: Duration,
     pub scrub_ttl: Duration,
     /// How long deletions are remembered while there are few.

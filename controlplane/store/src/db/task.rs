@@ -32,8 +32,7 @@ pub enum StoreTask {
     Announce,
     /// Take another node's announcement.
     Hear { peer: NodeId, announcement: Vec<u8> },
-    /// Regular work. How far the clock of the cluster is ahead of this node's, milliseconds, if anybody knows
-    /// it.
+    /// Periodic maintenance. `cluster_ms` is how far the cluster's clock is ahead of this node's, if known.
     Upkeep { cluster_ms: Option<i64> },
     /// These nodes belong to the cluster.
     Members(Vec<NodeId>),

@@ -239,7 +239,7 @@ mod tests {
         let (request, mut answer) = put("a", Some(b"2"));
         worker.work(vec![request]);
         assert_eq!(answer.try_recv().unwrap(), Err(StoreError::Poisoned));
-        // The engine says that all is well again; nobody believes it.
+        // The engine recovers, but the store must not trust it again.
         engine.disk().broken = false;
         let commits = engine.disk().commits.len();
         let (request, mut answer) = put("a", Some(b"3"));

@@ -14,9 +14,9 @@ pub struct Upkeep {
 }
 
 impl Worker {
-    /// Upkeep, about once a second: settles values that compete, moves the horizon on,
-    /// forgets deletions below it. `cluster_ms`: how far the clock of the cluster is ahead of this node's,
-    /// milliseconds; none: nobody knows it.
+    /// Periodic maintenance, about once a second: resolves concurrent values, advances the horizon and
+    /// collects the tombstones below it. `cluster_ms` is how far the cluster's clock is ahead of this node's,
+    /// if known.
     pub fn upkeep(&mut self, cluster_ms: Option<i64>) -> Upkeep {
         if self.poisoned {
             return Upkeep::default();

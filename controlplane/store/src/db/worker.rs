@@ -1,4 +1,4 @@
-//! The objects of one node, as the store thread keeps them. What is done with them has files of its own.
+//! The objects of one node, owned by the store thread. The operations on them are in other files.
 //!
 //! ```text
 //! worker ◀─ stage ◀─┬─ settle ◀─ stamps ◀─┐
@@ -54,7 +54,7 @@ pub struct Worker {
     /// future.
     pub(super) cluster_ms: Option<i64>,
     pub(super) ahead_from: Option<Place>,
-    /// The epoch this life began with.
+    /// The epoch with which this run began.
     pub(super) first_epoch: u64,
     /// The last stamp before the first contact with another node; none: there was none yet.
     pub(super) first_contact: Option<Hlc>,

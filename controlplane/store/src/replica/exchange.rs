@@ -1,5 +1,4 @@
-//! Anti-entropy: one node compares its hash tree with another's, and both end up with what either knew.
-//! Sans-IO.
+//! Anti-entropy: two nodes compare their hash trees, and both end up with the union of their data. Sans-IO.
 //!
 //! ```text
 //! Roots ─▶ ◀─ Shards    for each: Buckets ─▶ ◀─ Differing    in parts: Rows ─▶ ◀─ Offer, Push ─▶ ◀─ Taken
@@ -515,7 +514,8 @@ mod tests {
         assert!(bytes <= 64 * 1_024, "{bytes}");
     }
 
-    /// A node of the first protocol version refuses users, so it is not sent them and told of no difference.
+    /// A node of the first protocol version rejects users, so they are neither sent to it nor counted as a
+    /// difference.
     #[test]
     fn what_the_other_node_does_not_know_costs_nothing() {
         let (mut one, mut old) = (replica(1), replica(2));

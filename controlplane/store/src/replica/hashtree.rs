@@ -221,7 +221,7 @@ impl SubAssign for Sum {
     }
 }
 
-/// The bucket of what is kept at `place`. This order is on disk and between nodes.
+/// The bucket of the record at `place`. This order is on disk and between nodes.
 pub fn bucket_of(place: &[u8; 32]) -> u16 {
     u16::from_be_bytes([place[0], place[1]])
 }

@@ -24,7 +24,7 @@ struct Ack {
     missing: NodeSet,
     /// It is retained, and the control plane has not confirmed that it is stored.
     awaits_store: bool,
-    /// The limit for which it is not retained. Its publisher is told when all else is done.
+    /// The limit that prevented retaining it. The publisher is notified after all other steps.
     limit: Option<&'static str>,
     /// [`Deposited::No`] once the inbox has stored it.
     deposit: Deposited,

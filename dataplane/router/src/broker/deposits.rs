@@ -81,7 +81,7 @@ impl Broker {
         }
         if cx.core.lines.is_full() {
             cx.core.metrics.count(Counter::LimitReached);
-            // Nobody could repeat a will, so connected clients at least get it.
+            // A will cannot be retried, so at least the connected clients get it.
             if !is_awaited {
                 return Deposited::No;
             }

@@ -142,7 +142,7 @@ pub(super) fn unpack(mut from: &[u8], age_ms: u64, now: Instant) -> Option<Vec<K
     from.is_empty().then_some(events)
 }
 
-/// Tells packed topics apart. No two releases need to agree on it.
+/// A digest for comparing packed topics. It need not be stable across releases.
 pub(super) fn digest(packed: &[u8]) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(packed)
 }

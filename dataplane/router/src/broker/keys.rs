@@ -134,7 +134,7 @@ impl Broker {
         let [ended, begun] = state.keys.set(slot, key);
         let realm_id = cx.routes.realms[realm as usize].id;
         let (kind, policy) = (RouteKind::Topic, Match::Wildcard);
-        // No need to wait for acknowledgements: what a session sends later takes the same way, behind this.
+        // No need to wait for acknowledgements: the session's later messages follow on the same path.
         if let Some(key) = begun {
             let (token, uri) = (cx.core.token(), pattern(subscription, key));
             announce(

@@ -262,7 +262,7 @@ impl Retained {
         self.pieces.is_writing()
     }
 
-    /// Starts sending the control plane again what it may have missed.
+    /// Starts resending the changes that the control plane has not confirmed.
     pub(crate) fn resend_unconfirmed(&mut self) {
         self.pieces.abandon();
         self.storing.resend();

@@ -1,7 +1,7 @@
 //! A shard's channel to the persistent MQTT sessions, which its control plane keeps.
 //!
-//! Invariants: while an uplink lives, messages keep their order and none is lost. Nothing that was sent for
-//! one uplink travels on the next.
+//! Invariants: while an uplink is connected, messages keep their order and none is lost. Nothing that was
+//! sent for one uplink travels on the next.
 
 use crate::uplink::{FeedUp, InboxNews};
 use base::ids::ShardId;
@@ -14,7 +14,7 @@ pub struct InboxChannel {
     /// The number of the uplink, while there is one that carries these messages.
     link: Option<u64>,
     pipe: Pipe,
-    /// The control plane broke the rules, and the uplink thread has yet to hear of it.
+    /// A protocol violation by the control plane, not yet reported to the uplink thread.
     fault: Option<PipeError>,
     /// False only if there is nothing for the uplink thread, so that idle turns test one flag.
     is_due: bool,

@@ -1,7 +1,7 @@
 //! A timer wheel with a resolution of 100 ms and one entry per connection.
 //!
-//! When an entry fires, its connection is checked and says when to check it again. So handling a message
-//! never touches the wheel.
+//! When an entry fires, the check of its connection returns the next deadline. So handling a message never
+//! touches the wheel.
 
 use std::time::Duration;
 

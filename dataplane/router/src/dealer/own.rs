@@ -110,6 +110,6 @@ pub(super) fn is_own(caller: Caller) -> bool {
 
 /// Marks the router as the caller; the last slot marks shared calls.
 const OWN_SLOT: u32 = u32::MAX - 1;
-/// The id that callees see if they ask who calls.
+/// The caller id that is disclosed to callees.
 const OWN_SESSION: u64 = 1;
 const RESULT_BYTES_MAX: usize = 16 << 10;

@@ -97,7 +97,8 @@ impl Dealer {
         self.route_again(cx, realm, uri, calling)
     }
 
-    /// Whether a session may still call what it gets a progressive result of. If not, the call has ended.
+    /// Whether a session may still call the procedure that sends it a progressive result. If not, the call is
+    /// ended.
     pub(super) fn may_go_on(
         &mut self,
         cx: &mut Context<impl Clients>,

@@ -36,7 +36,7 @@ pub struct Register<'a> {
     pub is_bridge: bool,
 }
 
-/// The registration that a token waits for.
+/// The pending operation that a token identifies.
 #[derive(Debug)]
 pub(super) enum Awaited {
     /// Acknowledgements of a procedure's route.
@@ -45,7 +45,8 @@ pub(super) enum Awaited {
     Group(u32),
     /// The home shard's answer to a REGISTER.
     Grant(PendingRegister),
-    /// The home shard's confirmation of an unregistration: what to publish and what to answer then.
+    /// The home shard's confirmation of an unregistration, with the meta event and the answer that wait for
+    /// it.
     Release(Option<Gone>, Option<Waiting>),
     /// Other nodes' confirmation of a withdrawal, and the release that waits for it. `last`: of a group.
     Withdrawal { asker: Asker, last: bool },

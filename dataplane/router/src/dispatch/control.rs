@@ -49,7 +49,7 @@ impl<C: Clients> Router<C> {
         }
     }
 
-    /// Discards what is known of nodes whose index now belongs to another one.
+    /// Discards the state of nodes whose index has been reused.
     fn forget_reused(&mut self) {
         for index in self.cx.core.nodes.take_reused() {
             self.cx.routes.folded.index_reused(index, self.cx.routes.changes.span().1);

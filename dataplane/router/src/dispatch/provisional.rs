@@ -1,5 +1,5 @@
-//! Routes that nodes tell each other over the relay: applies those of other nodes on all shards, and answers
-//! the requests whose routes other nodes have confirmed.
+//! Routes that nodes exchange over the relay: applies those of other nodes on all shards, and answers the
+//! requests whose routes other nodes have confirmed.
 
 use crate::context::Clients;
 use crate::dispatch::Router;

@@ -53,7 +53,7 @@ impl Meta {
     ) {
         let reply = match part {
             None => Reply::failed(wamp::UNAVAILABLE, "too many questions to the router are under way"),
-            // The realm is only needed for the ids of routes, which nobody asks for.
+            // The realm is needed only for route ids, which the control plane never requests.
             Some(part) => match result(query, RealmId(0), &part) {
                 Err((uri, text)) => Reply::failed(uri, text),
                 Ok(value) => {

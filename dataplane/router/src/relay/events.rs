@@ -14,7 +14,8 @@ use model::relay::{Kind, Publish, put_bare};
 const SHARE_BYTES_MIN: usize = 4_096;
 
 impl Relay {
-    /// Sends an event of the session in `slot` to `nodes`. Returns who accepted it, and one that did not.
+    /// Sends an event of the session in `slot` to `nodes`. Returns the nodes that accepted it, and one that
+    /// did not.
     pub fn publish(
         &mut self,
         core: &mut Core,

@@ -403,7 +403,7 @@ impl Relay {
         None
     }
 
-    /// Removes a circuit, closes its socket and reports what is lost with it.
+    /// Removes a circuit, closes its socket and reports the resulting losses.
     fn drop_circuit(&mut self, core: &mut Core, slot: u32) {
         let Some(mut circuit) = self.circuits.remove(slot) else { return };
         self.queued_bytes -= circuit.out.clear(&mut core.pool) + circuit.sending_bytes;

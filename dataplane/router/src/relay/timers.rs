@@ -18,7 +18,7 @@ impl Relay {
             self.stall = self.stalled_since(core.now).map(|since| (since, core.now));
         }
         if late > SUSPENSION_MIN {
-            // The process was suspended: it could not hear the other ends.
+            // The process was suspended, so it could not receive from its peers.
             for circuit in self.circuits.values_mut() {
                 circuit.received_at += late;
                 circuit.deadline += late;

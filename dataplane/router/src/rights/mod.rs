@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! the realm's policy ─▶ RealmRights ─▶ Rights, one for all sessions with equal roles ─▶ session
-//! ```
-//! Sessions notice a new policy by its version and get new rights before they do anything else. What they
-//! hold is checked again in slices ([`rechecks`]); until then, each event and call is.
+//! ``` Sessions notice a new policy by its version and get new rights before they do anything else. Their
+//! subscriptions and registrations are rechecked in slices ([`rechecks`]); until then, each event and call is
+//! checked.
 
 pub mod approvals;
 pub mod rechecks;
@@ -27,7 +27,7 @@ use std::rc::Rc;
 pub struct RealmRights {
     /// Changes with the policy; never [`UNCHECKED`].
     pub version: u32,
-    /// `None`: whoever has joined may do everything.
+    /// `None`: every session has all permissions.
     policy: Option<Policy>,
     /// The rights of sessions by their roles.
     of_roles: HashMap<Box<[u32]>, Rc<Rights>, RandomState>,

@@ -1,6 +1,6 @@
 //! Which entries of a table are to be checked again after permissions have changed.
 
-/// Goes once through a table from where it was, however often it is told to begin again.
+/// Cursor for one pass over a table; a restart extends the pass.
 #[derive(Debug, Default)]
 pub struct Rechecks {
     next: usize,

@@ -24,8 +24,8 @@ pub(crate) fn is_control(procedure: &str) -> bool {
     )
 }
 
-/// Whether a meta procedure only concerns the session that calls it. What a testament publishes is checked by
-/// itself.
+/// Whether a meta procedure only concerns the session that calls it. A testament's publication is checked
+/// separately.
 fn is_own(procedure: &str) -> bool {
     matches!(
         procedure,

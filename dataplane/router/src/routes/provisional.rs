@@ -1,8 +1,8 @@
 //! Routes that shards of other nodes have sent over the relay, ahead of the control planes.
 //!
-//! They add to what the control plane has said. Each stays until its shard removes it or the control plane
-//! has brought the same route, so it also outlasts a dead control plane. A removed procedure leaves a
-//! withdrawal until the control plane has dropped it too. That frees it for other callees, but never makes it
+//! They supplement the control plane's routes. Each stays until its shard removes it or the control plane has
+//! brought the same route, so it also outlasts a dead control plane. A removed procedure leaves a withdrawal
+//! until the control plane has dropped it too. That frees it for other callees, but never makes it
 //! unreachable.
 //!
 //! Invariants: a route has at most one entry of each remote shard. An entry whose removal may have been lost
@@ -111,8 +111,7 @@ impl Provisional {
 }
 
 impl Routes {
-    /// Applies an update from a shard of another node. Updates from nodes that the control plane has not
-    /// announced yet are ignored.
+    /// Applies an update from a shard of another node. Only the control plane can introduce a node.
     pub(crate) fn take_provisional(
         &mut self,
         core: &mut Core,

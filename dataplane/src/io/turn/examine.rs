@@ -1,4 +1,4 @@
-//! Tells the machine what the kernel knows of a connection.
+//! Reports the kernel's state of a connection to the machine.
 //!
 //! Invariant: unless the result has unread bytes, the machine has got all that had arrived when it asked.
 

@@ -132,7 +132,7 @@ impl<M: Machine> Turn<M> {
         }
     }
 
-    /// Sends requests of clients that are logging in. Who finds no room is told so at once.
+    /// Sends the requests of clients that are logging in. If the queue is full, they are refused at once.
     pub(super) fn send_logins(&mut self) {
         while let Some(request) = self.machine.take_login() {
             let conn = request.conn;

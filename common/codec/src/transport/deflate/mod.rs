@@ -199,7 +199,7 @@ impl Inflater {
         out: &mut Vec<u8>,
     ) -> Result<(), FrameError> {
         loop {
-            // One byte more than allowed tells a message that ends at the bound from a longer one.
+            // One extra byte distinguishes a message that ends at the limit from a longer one.
             let start = out.len();
             let message_bytes = start - message_start;
             let room = (message_bytes_max + 1 - message_bytes).min(message_bytes.max(STEP_BYTES));

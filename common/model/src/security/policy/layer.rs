@@ -16,7 +16,7 @@ pub(super) struct Layer {
     /// The highest number in this layer and the older ones.
     last_role: u32,
     pub resources: PatternMap<Entry>,
-    /// For each role what it is denied.
+    /// The denials of each role.
     pub denials: HashMap<u32, Denials>,
     rules_count: usize,
 }

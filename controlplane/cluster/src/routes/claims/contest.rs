@@ -1,7 +1,7 @@
 //! The claimants of each procedure, over all owners. Pure.
 //!
-//! A table of candidates only: whether one counts (its owner lives, the entry is still there) and who wins is
-//! looked up where it is asked, so a candidate that is late to leave does no harm.
+//! The table holds only candidates. Each query checks which are valid (the owner is alive and the entry still
+//! exists) and which wins, so a stale candidate does no harm.
 
 use crate::routes::claims::message::RouteKey;
 use crate::routes::claims::table::SlotId;

@@ -156,7 +156,7 @@ impl Claims {
         owner.table.get(slot).filter(|held| owner.table.is_held(held))
     }
 
-    /// The entry is known of its owner's present life, not just taken over.
+    /// The entry belongs to its owner's current incarnation and was not just carried over.
     fn is_confirmed(&self, (id, slot): Claimant) -> bool {
         let table = &self.owner(id).table;
         table.get(slot).is_some_and(|held| table.is_current(held))

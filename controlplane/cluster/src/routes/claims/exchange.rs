@@ -23,8 +23,8 @@ impl Claims {
         self.peer_down(node);
         self.exchange.peers.insert(node, Peer::default());
         self.exchange.tick_at.get_or_insert(now + self.settings.tick);
-        // Nodes of version 0.1.0 cancel their calls to a data plane when they hear of a later life without
-        // its relay. So both are sent together.
+        // Nodes of version 0.1.0 cancel their calls to a data plane when they hear of a later incarnation
+        // without its relay. So both are sent together.
         if let Some(part) = self.own().introduction() {
             self.send(node, Message::Part(part).encode().into());
         }
@@ -213,7 +213,7 @@ impl Claims {
         self.pull_wanted(now);
     }
 
-    /// Follows the owner into a later life.
+    /// Switches to a later incarnation of the owner.
     fn adopt(&mut self, id: u16, head: &Head) {
         let owner = self.owner_mut(id);
         if head.life <= owner.head.life {
@@ -234,8 +234,8 @@ impl Claims {
     }
 
     /// Another node holds a newer map of this node than it has itself, or one of another data plane with the
-    /// same life: after a disk was restored, numbers are used again. A greater life makes this node's map
-    /// current again.
+    /// same incarnation: after a disk was restored, numbers are used again. A greater incarnation makes this
+    /// node's map current again.
     fn check_superseded(&mut self, head: &Head) {
         if head.life.control > self.life.control
             || (head.life.control == self.life.control && head.life.count > self.life.count)

@@ -27,7 +27,7 @@ pub struct Claims {
     /// The first one is this node.
     pub(super) owners: Vec<Option<Owner>>,
     pub(super) by_node: BTreeMap<NodeId, u16>,
-    /// No life up to this one is begun: another node has seen it, or it was ours.
+    /// A new incarnation must be greater than this one, which we used or another node has seen.
     pub(super) life: Life,
     /// The version of this node's map that was last broadcast.
     pub(super) told: (Life, u64),
@@ -70,11 +70,11 @@ pub struct Counts {
     pub gaps: u64,
     /// Maps fetched again because old removals were no longer recorded.
     pub resets: u64,
-    /// Messages of earlier lives, and parts held already.
+    /// Messages of earlier incarnations, and duplicate parts.
     pub stale: u64,
     /// Maps and messages of nodes that are not of the cluster or not connected.
     pub strangers: u64,
-    /// Others knew more of this node's map than it does: it began another life.
+    /// Times that another node held a newer map of this node, which then began a new incarnation.
     pub superseded: u64,
     /// Routes and nodes beyond [`ROUTES_MAX`] and [`NODES_MAX`].
     pub refused: u64,
@@ -140,7 +140,7 @@ impl Claims {
         self.owner(self.known(node)?).data_plane()
     }
 
-    /// The life of a node's control plane that the map held of it is from, if there is one.
+    /// The control plane incarnation that the node's map comes from, if there is a map.
     pub fn life_of(&self, node: NodeId) -> Option<u64> {
         let head = &self.owner(self.known(node)?).head;
         head.epoch.map(|_| head.life.control)

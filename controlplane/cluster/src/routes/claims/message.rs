@@ -1,7 +1,7 @@
 //! Messages about claims and their wire format. Pure.
 //!
-//! `type u8 │ fields`, little-endian; lists with a count in front. Every length is checked before memory is
-//! taken, every number against what it may be, and nothing may follow the last field.
+//! `type u8 │ fields`, little-endian; lists with a count in front. Lengths are checked before allocating,
+//! numbers are checked against their range, and nothing may follow the last field.
 //!
 //! ```text
 //! Heads   what I hold          ─▶ newer there? ─▶ Pull ─▶ Part, Part ...
@@ -15,7 +15,7 @@ use model::share::{Invoke, Share};
 use std::sync::Arc;
 use store::hlc::Hlc;
 
-/// One life of an owner's map. The owner gives the numbers; a later life is greater.
+/// One incarnation of an owner's map. The owner assigns the numbers; a later incarnation is greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Life {
     /// The epoch of the owner's control plane.

@@ -17,7 +17,8 @@
 //! equal maps and equal membership list the same routes.
 //!
 //! Memory: at most [`NODES_MAX`] maps of [`ROUTES_MAX`] entries. A change costs O(log n); one that ends or
-//! begins an owner's life costs O(1) at once and one look at each of its routes in the polls that follow.
+//! begins an owner's incarnation costs O(1) at once and one look at each of its routes in the polls that
+//! follow.
 
 mod contest;
 mod effect;
@@ -41,7 +42,7 @@ use std::time::{Duration, Instant};
 impl Claims {
     // Membership.
 
-    /// The node lives: its routes are used. Order against [`Claims::peer_up`] is of no matter.
+    /// The node is alive, so its routes are used. May be called before or after [`Claims::peer_up`].
     pub fn node_up(&mut self, node: NodeId) {
         let new = self.known(node).is_none();
         let Some(id) = self.admit(node) else { return };

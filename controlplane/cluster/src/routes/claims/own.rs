@@ -86,18 +86,18 @@ impl Claims {
         }
     }
 
-    /// Begins another life of the own map, above all that were.
+    /// Begins a new incarnation of this node's map, greater than all earlier ones.
     pub(super) fn new_life(&mut self, epoch: Option<BootEpoch>) {
         self.life = Life { control: self.life.control, count: self.life.count.saturating_add(1) };
         let life = self.life;
         let own = self.own_mut();
-        // Entries of the earlier life are dropped: the data plane sends its claims again.
+        // Entries of the earlier incarnation are dropped: the data plane sends its claims again.
         own.head.epoch = None;
         own.begin(life, epoch);
         self.collect.0 = 0;
     }
 
-    /// Publishes this node's map again, in a life greater than any known one.
+    /// Publishes this node's map again, in an incarnation greater than any known one.
     pub(super) fn begin_again(&mut self) {
         let own = self.own();
         let (epoch, about, whole) = (own.head.epoch, own.about.clone(), own.head.whole_at > 0);

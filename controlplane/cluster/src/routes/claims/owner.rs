@@ -1,11 +1,12 @@
 //! The map of one owner as this node holds it, the owner being this node or another. Pure.
 //!
-//! `(collected, version)` only grows lexicographically within a life. The content is the owner's map at some
-//! moment not before `collected`, truncated after `version`. While `version < collected` it is a fragment: it
-//! may miss removals of what others still name, so it is not passed on.
+//! `(collected, version)` only grows lexicographically within an incarnation. The content is the owner's map
+//! at some moment not before `collected`, truncated after `version`. While `version < collected` it is a
+//! fragment: it may miss removals of what others still name, so it is not passed on.
 //!
-//! Old entries stay valid until the new map is complete, after a new life of the same data plane or when a
-//! map is fetched again, and so does the relay's address. So a restarting control plane removes no route.
+//! Old entries stay valid until the new map is complete, after a new incarnation of the same data plane or
+//! when a map is fetched again, and so does the relay's address. So a restarting control plane removes no
+//! route.
 
 use crate::routes::claims::message::{
     About, Entry, Head, Life, MESSAGE_BYTES_MAX, PART_HEAD_BYTES, Part, Pull, entry_bytes,
@@ -73,8 +74,8 @@ impl Owner {
         self.is_begun() && self.head.version > 0 && self.head.version >= self.head.collected
     }
 
-    /// The head to send to peers; for a fragment it has the life only. A copy may know of versions that it
-    /// has not reached, which no message may name.
+    /// The head to send to peers; for a fragment it has the incarnation only. A copy may know of versions
+    /// that it has not reached, which no message may name.
     pub fn told(&self) -> Head {
         if self.is_complete() {
             return Head { whole_at: if self.is_whole() { self.head.whole_at } else { 0 }, ..self.head };
@@ -97,7 +98,7 @@ impl Owner {
         self.head.whole_at > 0 && self.head.version >= self.head.whole_at
     }
 
-    /// Begins another life. Old entries are kept for now if the data plane is the same.
+    /// Begins another incarnation. Old entries are kept for now if the data plane is the same.
     pub fn begin(&mut self, life: Life, epoch: Option<BootEpoch>) {
         let keep = epoch.is_some() && epoch == self.head.epoch;
         self.head = Head { life, epoch, version: 0, collected: 0, whole_at: 0, ..self.head };
@@ -126,7 +127,7 @@ impl Owner {
         (head.life, head.version) > (self.head.life, self.head.version)
     }
 
-    /// Applies a part of the current life. `routes_max`: most entries, removed ones included.
+    /// Applies a part of the current incarnation. `routes_max`: most entries, removed ones included.
     pub fn apply(&mut self, part: Part, routes_max: usize) -> Applied {
         let Part { head, about_at, about, from, to, entries } = part;
         self.head.whole_at = self.head.whole_at.max(head.whole_at);
@@ -189,7 +190,8 @@ impl Owner {
         Some(self.part(from))
     }
 
-    /// The present life with the data plane's relay, and no route; none before that is known.
+    /// The current incarnation with the data plane's relay address and no routes; `None` until the address is
+    /// known.
     pub fn introduction(&self) -> Option<Part> {
         self.data_plane().filter(|_| self.about_at > 0)?;
         let (head, about) = (self.head, self.about.clone());

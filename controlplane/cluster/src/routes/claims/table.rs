@@ -1,8 +1,8 @@
 //! The routes of one owner: by key, and by the version that changed each last. Pure.
 //!
 //! Invariants: `log` has exactly the entries of the current tag, each under its own version; an entry whose
-//! tag is below `kept_from` counts as absent, whatever it says. So the whole table is outdated in constant
-//! time, and who goes over the slots afterwards takes the rest away.
+//! tag is below `kept_from` counts as absent, whatever its content. So the whole table is outdated in
+//! constant time, and a later sweep removes the old entries.
 //!
 //! ```text
 //! index: key ─▶ slot      log: version ─▶ slot      slots: key, version, stamp, tag, present, shown
@@ -75,12 +75,12 @@ impl Table {
         self.index.get(key).copied()
     }
 
-    /// The route exists, in the current life or kept from an earlier one.
+    /// The route exists, in the current incarnation or kept from an earlier one.
     pub fn is_held(&self, held: &Held) -> bool {
         held.present && held.tag >= self.kept_from
     }
 
-    /// It is known of the current life.
+    /// The entry belongs to the current incarnation.
     pub fn is_current(&self, held: &Held) -> bool {
         held.tag == self.tag
     }
@@ -133,7 +133,7 @@ impl Table {
         self.kept_from < self.tag
     }
 
-    /// Frees the slot if nobody needs it: it is not there, the consumer knows, and its mark was collected.
+    /// Frees the slot once the route is gone, the consumer has seen that, and its tombstone was collected.
     pub fn reap(&mut self, slot: SlotId, collected: u64) {
         let Some(held) = self.get(slot) else { return };
         let marked = self.is_current(held) && held.version > collected;
@@ -189,7 +189,7 @@ impl Table {
         self.index.is_empty()
     }
 
-    /// Routes of the current life that are there, and their fingerprints' sum.
+    /// The number of routes in the current incarnation, and the sum of their fingerprints.
     pub fn present(&self) -> (usize, u64) {
         (self.present, self.sum)
     }
@@ -261,7 +261,7 @@ impl Held {
     }
 }
 
-/// Equal on all nodes; for comparing what honest nodes hold.
+/// Equal on all nodes. Used to compare the maps of trusted nodes.
 fn fingerprint(held: &Held) -> u64 {
     let key = &held.key;
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;

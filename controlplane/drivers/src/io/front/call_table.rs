@@ -42,7 +42,7 @@ pub struct CallTable {
     link: Option<Link>,
     /// Sessions that no shard has named by this time count as ended.
     ends_at: Option<Instant>,
-    /// Stalled shards, and when their sessions next lose what they hold.
+    /// Stalled shards, and when their sessions' locks and names are next released.
     stalls: BTreeMap<ShardId, Instant>,
     /// A stall has lasted that long.
     is_hung: bool,

@@ -1,9 +1,9 @@
 //! Shared subscriptions, or queue groups: one member of each matching group gets a message.
 //!
 //! ```text
-//! publisher's shard ─ chooses ─┬─▶ member's shard ─▶ client    gone or not allowed: the next member
-//!                              ├─▶ inbox ─▶ persistent session    QoS 1 and 2
-//!                              └─▶ inbox ─▶ the group's queue  QoS 1 and 2, while no member is connected
+//! publisher's shard ─ chooses ─┬─▶ member's shard ─▶ client     gone or not allowed: the next member
+//!                              ├─▶ inbox ─▶ persistent session  QoS 1 and 2
+//!                              └─▶ inbox ─▶ the group's queue   QoS 1 and 2, while no member is connected
 //! ```
 //! Invariants: a group's copy of a message is in one place at a time. No shard chooses for another's
 //! publishers, so a group has no busiest shard.
