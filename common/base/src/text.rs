@@ -37,7 +37,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     }
 }
 
-/// The lines of a PEM file without trailing white space. Other bytes stay as they are, and their reader
+/// The lines of a PEM file, trimmed of white space. Other bytes stay as they are, and their reader
 /// reports them.
 pub fn pem(bytes: &[u8]) -> Cow<'_, [u8]> {
     let Ok(text) = decode(bytes) else { return Cow::Borrowed(bytes) };

@@ -10,7 +10,7 @@ use base::limits::UPGRADE_HEADERS_MAX;
 /// How the end of a body is found (RFC 9112, 6.3).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Length {
-    /// The request declares no content type.
+    /// Neither a length nor chunks are declared, so there is no body.
     Unsaid,
     Bytes(u64),
     Chunked,

@@ -203,7 +203,7 @@ impl Worker {
         })
     }
 
-    /// Quarantines the objects that only this node may have, then discards all replicated objects.
+    /// Quarantines the objects that only this node may have, then discards all but the unshared objects.
     fn discard_all(&mut self, horizons: &Stamps) {
         let wall_ms = self.wall_ms();
         let own = NodeId(self.identity.actor.node);
