@@ -253,7 +253,7 @@ impl ControlPlane {
 
     // Groups and the `crdt` store.
 
-    /// Stores and replicates a batch of entries; [`EntryNews::saved`] has the result.
+    /// Stores and replicates a batch of entries; `EntryNews::saved` has the result.
     pub fn put_entries(&mut self, entries: Vec<(String, Vec<u8>)>) {
         for (key, bytes) in entries {
             self.entries.began(self.cluster.put(Kind::Entry, &key, Some(bytes)));

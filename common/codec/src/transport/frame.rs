@@ -92,6 +92,6 @@ pub enum FrameKind {
     Close,
 }
 
-/// Bytes of the header that [`write_header`] writes at most, and of all that [`write_message`] adds to a
+/// Bytes of the header that `write_header` writes at most, and of all that `write_message` adds to a
 /// message.
 pub const HEADER_BYTES_MAX: usize = 14;

@@ -90,7 +90,7 @@ impl<B: Deref<Target = [u8]>> Snapshot<B> {
         self.tables().nodes_folded.to_native()
     }
 
-    /// The nodes that routes name, ascending, at most [`NODES_MAX`].
+    /// The nodes that routes name, ascending, at most [`base::ids::NODES_MAX`].
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + '_ {
         self.tables().members.iter().map(|node| NodeId(node.0))
     }

@@ -334,7 +334,7 @@ impl Link {
     /// Queues a frame. False: the queue is full or the connection has ended, and the frame is not sent.
     ///
     /// # Panics
-    /// When `body` is longer than [`FRAME_BYTES_MAX`].
+    /// When `body` is longer than [`super::channel::FRAME_BYTES_MAX`].
     pub fn send(&mut self, channel: Channel, body: Bytes) -> bool {
         matches!(self.stage, Stage::Open(_)) && self.goodbye.is_none() && self.queue.push(channel, body)
     }

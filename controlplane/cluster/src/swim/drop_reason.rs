@@ -17,7 +17,7 @@ labels! {
         Incompatible = "incompatible",
         /// Sent by another process with our node id.
         Own = "own",
-        /// There are [`MEMBERS_MAX`] members.
+        /// There are [`super::member::MEMBERS_MAX`] members.
         Full = "full",
     }
 }

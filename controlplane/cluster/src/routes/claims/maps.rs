@@ -44,7 +44,7 @@ pub struct Claims {
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
-    /// A message of at most [`MESSAGE_BYTES_MAX`] for a peer; dropped if the connection has gone meanwhile.
+    /// A message of at most `MESSAGE_BYTES_MAX` for a peer; dropped if the connection has gone meanwhile.
     Send { to: NodeId, bytes: Bytes },
     /// Routes of others that came or went, at most [`ROUTES_PER_OUTPUT`].
     Routes(Vec<RouteChange>),

@@ -16,7 +16,7 @@
 //! way, the one with the lowest (stamp, node) wins, or the last one that replaced the others. Nodes with
 //! equal maps and equal membership list the same routes.
 //!
-//! Memory: at most [`NODES_MAX`] maps of [`ROUTES_MAX`] entries. A change costs O(log n); one that ends or
+//! Memory: at most `NODES_MAX` maps of [`ROUTES_MAX`] entries. A change costs O(log n); one that ends or
 //! begins an owner's incarnation costs O(1) at once and one look at each of its routes in the polls that
 //! follow.
 
@@ -101,5 +101,5 @@ impl Claims {
     }
 }
 
-/// Marks are kept for this long at least, unless there are more than [`MARKS_MIN`] and more than routes.
+/// Marks are kept for this long at least, unless there are more than `MARKS_MIN` and more than routes.
 pub const COLLECT_AFTER: Duration = Duration::from_secs(600);
