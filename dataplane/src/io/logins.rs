@@ -6,7 +6,7 @@
 //!                     passwords ▼ │ results
 //!                            hashing threads
 //! ```
-//! What goes to shards passes the uplink thread, so it keeps its place among the other messages to them.
+//! Output for shards passes the uplink thread, so it keeps its order with the other messages to them.
 //! Requests do not, so logins go on while the control plane hangs.
 //!
 //! Requests and passwords wait in queues in which addresses take turns. Those of clients that have left, or
