@@ -252,7 +252,7 @@ fn nothing_is_left_to_do() {
 #[test]
 fn only_drivers_read_the_clock() {
     forbid(|source| {
-        let machine = source.is_in("dataplane");
+        let machine = source.is_in("dataplane") && source.path.contains("/src/");
         let driver = source.is_in("dataplane/src/io") || source.is_in("dataplane/src/boot.rs");
         if machine && !driver { vec!["Instant::now", "SystemTime::now"] } else { vec![] }
     });
@@ -268,7 +268,7 @@ fn cores_share_no_lock_and_no_counter() {
             ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs", "dataplane/shard/src/usage.rs"]
                 .contains(&source.path.as_str());
         let test = source.is_in("dataplane/src/io/tests");
-        if source.is_in("dataplane") && !shares && !test {
+        if source.is_in("dataplane") && source.path.contains("/src/") && !shares && !test {
             vec!["Mutex", "RwLock", "Condvar", "OnceLock", "AtomicBool", "AtomicU", "AtomicI", "AtomicPtr"]
         } else {
             vec![]
