@@ -85,6 +85,11 @@ impl Storing {
         Some(next)
     }
 
+    #[inline]
+    pub fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Registers an update and returns its request number; 0 if no publication waits for it.
     pub fn add_request(&mut self, key: &Key, waiting: Vec<Waiting>) -> u64 {
         if waiting.is_empty() {

@@ -57,4 +57,9 @@ impl Claims {
         let count = self.waiting.len().min(CLAIMS_FRAME_MAX);
         self.waiting.drain(..count).collect()
     }
+
+    #[inline]
+    pub(crate) fn has_reports(&self) -> bool {
+        !self.waiting.is_empty() || self.resync != Resync::Idle
+    }
 }

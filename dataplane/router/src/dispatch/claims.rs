@@ -16,9 +16,13 @@ impl<C: SessionTable> Router<C> {
         if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
             return Some(up);
         }
-        let up = self.take_claims().or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
+        let up = if self.cx.core.claims.has_reports() { self.take_claims() } else { None };
+        let up = up.or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
         let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
-        up.or_else(|| self.broker.next_retained_update(&self.cx))
+        if up.is_some() || !self.broker.retained.has_updates() {
+            return up;
+        }
+        self.broker.next_retained_update(&self.cx)
     }
 
     /// The next frame of claims. New claims go before those of a resync, which therefore only has to be

@@ -61,7 +61,7 @@ impl<F: Frontends> Sessions<F> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn end_request(&mut self, slot: u32, outcome: Result<(), Violation>) {
         if let Err(violation) = outcome {
             self.report_violation(slot, violation);
