@@ -362,7 +362,7 @@ fn a_cluster_has_one_administration() {
 }
 
 #[test]
-fn commands_set_deciders_and_limits() {
+fn commands_set_dynamic_auth_and_limits() {
     let node = Node::start();
     let get = || request(&node, &operator(&node), "GET", "/realms/realm1/security", &Value::Null).1;
     run(&node, &["realm", "limits", "realm1", "--sessions-max", "7", "--user-sessions-max", "2"]);

@@ -1,7 +1,7 @@
 //! The cost of the Raft group to a cluster that makes no calls to it.
 
 use crate::Size;
-use crate::nodes::{acquire, leader, with_core, without_core};
+use crate::nodes::{acquire, leader, with_consensus, without_consensus};
 use benchkit::loads::{Figure, LOADS, Loadgen, median};
 use benchkit::servers::{Cpus, Result};
 use std::thread::sleep;
@@ -23,7 +23,12 @@ pub fn idle(off: &[Node], on: &[Node], size: &Size) {
     compare_idle(&format!("3 nodes, {count} locks held"), off, on, time);
 
     if size.is_full {
-        compare_idle("3 voters and 9 other nodes", &without_core(12).nodes, &with_core(12).nodes, time);
+        compare_idle(
+            "3 voters and 9 other nodes",
+            &without_consensus(12).nodes,
+            &with_consensus(12).nodes,
+            time,
+        );
     }
 }
 

@@ -1,6 +1,6 @@
 //! Kills the leader again and again.
 
-use crate::nodes::{VOTERS, call, leader, with_core};
+use crate::nodes::{VOTERS, call, leader, with_consensus};
 use crate::{Size, print_times};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use testkit::{Client, Node, Wire, eventually};
 
 /// A trial is mostly waiting, so several clusters share the trials.
 pub fn run(size: &Size) {
-    let mut clusters: Vec<_> = (0..CLUSTERS.min(size.trials)).map(|_| with_core(VOTERS)).collect();
+    let mut clusters: Vec<_> = (0..CLUSTERS.min(size.trials)).map(|_| with_consensus(VOTERS)).collect();
     let times = std::thread::scope(|scope| {
         let mut threads = vec![];
         for (first, cluster) in clusters.iter_mut().enumerate() {

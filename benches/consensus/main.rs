@@ -36,7 +36,8 @@ fn main() -> benchkit::servers::Result<()> {
     if wants("failover") {
         failover::run(&size);
     }
-    let (on, off) = (LazyCell::new(|| nodes::with_core(3)), LazyCell::new(|| nodes::without_core(3)));
+    let (on, off) =
+        (LazyCell::new(|| nodes::with_consensus(3)), LazyCell::new(|| nodes::without_consensus(3)));
     if wants("locks") {
         services::locks(&on.nodes, &size);
     }

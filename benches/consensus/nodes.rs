@@ -6,7 +6,7 @@ use testkit::cluster::{Cluster, get};
 use testkit::{Client, Node, eventually};
 
 /// Three voters. Further nodes are outside the Raft group.
-pub fn with_core(count: usize) -> Cluster {
+pub fn with_consensus(count: usize) -> Cluster {
     let cluster = start(count, |index| match index {
         0..VOTERS => "[consensus]\nbootstrap_expect = 3\nbootstrap_window = \"200ms\"\n",
         _ => "[consensus]\neligible = false\n",
@@ -15,7 +15,7 @@ pub fn with_core(count: usize) -> Cluster {
     cluster
 }
 
-pub fn without_core(count: usize) -> Cluster {
+pub fn without_consensus(count: usize) -> Cluster {
     start(count, |_| "")
 }
 

@@ -112,7 +112,7 @@ impl<'a> Connections<'a> {
         Opening::Mqtt(MqttPlan {
             version: mqtt.version(self.peer().is_some()),
             qos: mqtt.qos(),
-            is_lasting: mqtt.lasting,
+            is_persistent: mqtt.lasting,
             // Every broker must accept 23 letters and digits.
             client_id: format!("loadgen{:016x}", fastrand::u64(..)),
             user_name: if realm == REALM { authid.clone() } else { Some(in_realm()) },

@@ -82,14 +82,14 @@ impl Net {
     }
 
     /// Nothing from `source` reaches `target` any more. Their clients reach both.
-    pub fn cut_one_way(&self, source: usize, target: usize) {
+    pub fn split_one_way(&self, source: usize, target: usize) {
         let source = self.address(source);
         self.namespace(target).run(|| nft(&format!("add rule ip faults in ip saddr {source} drop")));
     }
 
     pub fn cut(&self, one: usize, other: usize) {
-        self.cut_one_way(one, other);
-        self.cut_one_way(other, one);
+        self.split_one_way(one, other);
+        self.split_one_way(other, one);
     }
 
     /// Each packet between nodes is lost with this probability.

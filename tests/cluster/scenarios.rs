@@ -1,13 +1,13 @@
 //! The scenarios.
 
 mod consensus;
-mod cuts;
 mod deaths;
 mod disks;
 mod mqtt;
 mod pauses;
 mod security;
 mod service;
+mod splits;
 
 use crate::cluster::Cluster;
 use crate::lab::Lab;
@@ -47,14 +47,18 @@ pub const ALL: &[Scenario] = &[
     scenario("nodes_are_restarted_one_after_the_other_under_load", 40, deaths::rolling),
     scenario("a_control_plane_that_is_restarted_or_away_under_load_disturbs_nobody", 45, deaths::control),
     scenario("a_node_whose_control_plane_is_away_is_gone_at_once_when_its_data_plane_dies", 20, deaths::both),
-    scenario("a_cut_under_load_heals", 35, cuts::clean),
-    scenario("a_pulled_cable_is_seen_and_plugged_in_again", 15, cuts::cable),
-    scenario("a_one_way_cut_under_load_heals", 35, cuts::one_way),
-    scenario("a_cut_between_two_of_three_under_load_heals", 35, cuts::partial),
-    scenario("two_sides_of_a_cut_register_the_same_procedure_and_agree_afterwards", 30, cuts::same_procedure),
+    scenario("a_cut_under_load_heals", 35, splits::clean),
+    scenario("a_pulled_cable_is_seen_and_plugged_in_again", 15, splits::cable),
+    scenario("a_one_way_cut_under_load_heals", 35, splits::one_way),
+    scenario("a_cut_between_two_of_three_under_load_heals", 35, splits::partial),
+    scenario(
+        "two_sides_of_a_cut_register_the_same_procedure_and_agree_afterwards",
+        30,
+        splits::same_procedure,
+    ),
     scenario("what_is_revoked_on_one_side_of_a_cut_is_denied_everywhere_afterwards", 20, security::revoked),
     scenario("mqtt_sessions_go_on_in_the_majority_and_the_minority_refuses_them", 25, mqtt::cut),
-    scenario("loss_of_a_tenth_of_all_packets_under_load_kills_nobody", 30, cuts::loss),
+    scenario("loss_of_a_tenth_of_all_packets_under_load_kills_nobody", 30, splits::loss),
     scenario("a_node_that_stands_still_for_5_s_comes_back", 25, pauses::short),
     scenario("a_data_plane_that_stands_still_is_not_ready_and_comes_back_with_its_clients", 25, pauses::data),
     scenario("a_node_that_stands_still_for_45_s_is_taken_for_dead_and_comes_back", 60, pauses::long),
@@ -64,7 +68,7 @@ pub const ALL: &[Scenario] = &[
     scenario("consensus_survives_a_killed_leader_a_new_disk_and_the_death_of_all", 30, consensus::deaths),
     scenario("consensus_goes_on_in_the_majority_and_the_minority_refuses_writes", 35, consensus::cut),
     scenario("consensus_replaces_a_paused_leader_and_a_deaf_one", 35, consensus::pause_and_one_way),
-    long(scenario("after_a_cut_has_healed_nothing_is_repaired_for_60_s", 100, cuts::quiet_afterwards)),
+    long(scenario("after_a_cut_has_healed_nothing_is_repaired_for_60_s", 100, splits::quiet_afterwards)),
 ];
 
 /// A crash is to be seen by all within 5 s on a quiet machine.

@@ -2,7 +2,7 @@
 //!
 //! `browser.js` drives the page. It prints a line when it wants a node killed or started.
 
-use crate::console::stored::{LISTENER, lasting_client};
+use crate::console::stored::{LISTENER, persistent_client};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -33,7 +33,7 @@ fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
         return writeln!(std::io::stderr(), "skipped the console in a browser: it needs {needs}").unwrap();
     };
     let mut cluster = Cluster::start(3, LISTENER);
-    drop(lasting_client(&cluster.nodes[2], HOSTILE));
+    drop(persistent_client(&cluster.nodes[2], HOSTILE));
     let _crowd: Vec<_> = (0..12).map(|at| Client::join(&cluster.nodes[at % 3], Wire::PLAIN)).collect();
     let mut victim = hostile_client(&cluster.nodes[2]);
     let tokens = [

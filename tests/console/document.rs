@@ -162,8 +162,8 @@ fn bodies_and_answers_fit_their_schemas() {
             request.contains('{') || parameters.any(|one| one["in"] == "query" && one["required"] == true);
         let is_json = operation["responses"]["200"]["content"]["application/json"].is_object();
         // tests/coordination/operators.rs checks these on a node with a Raft group.
-        let needs_core = operation["tags"][0] == "Coordination";
-        if request.starts_with("GET") && is_json && !needs_core && !lacks_input {
+        let needs_consensus = operation["tags"][0] == "Coordination";
+        if request.starts_with("GET") && is_json && !needs_consensus && !lacks_input {
             endpoint.done(&format!("{request}?{}", least_query(operation)), json!(null));
         }
     }

@@ -12,7 +12,7 @@ pub const LISTENER: &str = "[[listener]]\ntransport = \"mqtt\"\naddress = \"127.
 #[test]
 fn answers_about_mqtt_clients_fit_their_schemas() {
     let node = Node::with(Setup::tables(LISTENER));
-    let (endpoint, _client) = (Endpoint::of(&node), lasting_client(&node, "meter"));
+    let (endpoint, _client) = (Endpoint::of(&node), persistent_client(&node, "meter"));
     assert_eq!(endpoint.get("/realms/realm1/sessions")["sessions"][0]["transport"]["version"], "3.1.1");
     assert_eq!(endpoint.get("/realms/realm1/mqtt_sessions")[0]["state"], "online");
     assert_eq!(endpoint.get("/realms/realm1/mqtt_sessions/meter")["filters"], json!([]));
@@ -20,7 +20,7 @@ fn answers_about_mqtt_clients_fit_their_schemas() {
     assert_eq!(endpoint.ask("GET /realms/none/mqtt_sessions", json!(null)).0, 404);
 }
 
-pub fn lasting_client(node: &Node, client_id: &str) -> TcpStream {
+pub fn persistent_client(node: &Node, client_id: &str) -> TcpStream {
     let status = node.status();
     let mut listeners = status["data_plane"]["listeners"].as_array().unwrap().iter();
     let listener = listeners.find(|listener| listener["transport"] == "mqtt").unwrap();

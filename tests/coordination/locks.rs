@@ -6,7 +6,7 @@ use testkit::node::signal;
 use testkit::{Client, Node, Wire, eventually};
 
 #[test]
-fn locked_sections_on_all_nodes_lose_no_update_and_a_watch_outside_the_core_sees_each() {
+fn locked_sections_on_all_nodes_lose_no_update_and_a_watch_on_a_non_voter_sees_each() {
     let mut cluster = three_with("voters_max = 3\nstandbys_max = 0\n");
     cluster.add();
     let mut clients: Vec<_> = cluster.nodes.iter().map(join).collect();

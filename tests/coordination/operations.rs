@@ -8,7 +8,7 @@ use testkit::cluster::{Cluster, get};
 use testkit::{Client, Node, Wire, eventually, http};
 
 #[test]
-fn without_the_key_there_is_no_core_and_its_metrics_are_zero() {
+fn without_the_key_there_is_no_raft_group_and_its_metrics_are_zero() {
     for node in Cluster::start(2, "").nodes.iter().chain([&Node::start()]) {
         assert!(run(node, "consensus status").unwrap().contains("consensus.bootstrap_expect"));
         assert!(run(node, "consensus transfer").unwrap_err().contains("consensus.bootstrap_expect"));
@@ -32,7 +32,7 @@ fn settings_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn three_nodes_form_a_core_and_show_it() {
+fn three_nodes_form_a_raft_group_and_show_it() {
     let mut cluster = Cluster::start(3, "[consensus]\nbootstrap_expect = 3");
     await_voters(&cluster.nodes, 3);
     for node in &cluster.nodes {
@@ -63,7 +63,7 @@ fn three_nodes_form_a_core_and_show_it() {
 }
 
 #[test]
-fn the_core_shrinks_with_nodes_that_leave_and_they_are_not_ready() {
+fn the_raft_group_shrinks_with_nodes_that_leave_and_they_are_not_ready() {
     let mut cluster = three();
     put(&cluster.nodes[0], "a", "kept");
     let mut leaving = cluster.nodes.remove(leader(&cluster.nodes));
@@ -233,7 +233,7 @@ fn a_restored_node_has_no_vote_until_a_leader_adds_it() {
 }
 
 #[test]
-fn a_backup_brings_a_lost_core_back_and_revisions_still_rise() {
+fn a_backup_brings_a_lost_raft_group_back_and_revisions_still_rise() {
     let mut cluster = three();
     for nodes in [&mut cluster.nodes[..], &mut [single()]] {
         let (node, others) = nodes.split_first_mut().unwrap();

@@ -219,7 +219,7 @@ fn connack_names_the_limits_of_the_node_and_the_realm() {
         "message_max = 4096\n[mqtt]\nreceive_max = 7\ntopic_aliases_max = 3\nkeep_alive_max = \"90s\"\nsession_expiry_max = \"0s\"\n\
          [[realm]]\nname = \"first\"\nfeatures_off = [\"event_retention\", \"pattern_based_subscription\"]",
     );
-    let (_, connack) = Client::connect_with(tcp(&node), testkit::mqtt::lasting(V5, "pump"));
+    let (_, connack) = Client::connect_with(tcp(&node), testkit::mqtt::persistent(V5, "pump"));
     let expected = Properties {
         maximum_packet_size: Some(4096),
         receive_maximum: Some(7),

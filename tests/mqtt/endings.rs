@@ -22,7 +22,7 @@ pub fn assert_ended(client: &mut Client, reason: Reason, words: &str) {
 }
 
 #[test]
-fn each_end_has_its_code_and_words() {
+fn each_end_has_its_code_and_reason() {
     let node = secured("", &json!({}));
     let mut watcher = admitted(&node, login("bob", PASSWORD));
     watcher.subscribe("open/gone", Qos::One);

@@ -9,7 +9,7 @@ use model::config::{Listener, Transport};
 use rig::Rig;
 use rig::mqtt::{begin, decoded, encoded, number, numbered, pass, reasons};
 use serde_json::json;
-use testkit::mqtt::{Client, hello, lasting};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::{Node, Setup, Wire, eventually};
 
 /// Small queues: publishers are held back from 96 KiB on.
@@ -294,7 +294,7 @@ fn a_bridge_gets_the_retain_flag_and_not_its_own_messages() {
 
 #[test]
 fn clients_before_mqtt_5_get_a_bounded_number_of_open_messages() {
-    let (clean, stored) = (hello(V311, "old"), lasting(V311, "old"));
+    let (clean, stored) = (hello(V311, "old"), persistent(V311, "old"));
     for (tables, connect, bound) in [
         ("", clean.clone(), 20),
         ("[mqtt]\ninflight_max = 3", stored, 3),

@@ -9,7 +9,7 @@ use ring::{digest, hmac, pbkdf2};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use testkit::console::{list, operate};
-use testkit::mqtt::{Client, hello, lasting};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::tls::{self, Authority, Folder};
 use testkit::{Node, Wire, eventually};
 
@@ -106,7 +106,7 @@ fn a_user_can_neither_end_nor_read_the_session_of_another() {
     let node = secured("", &json!({}));
     let stored = |user| Connect {
         clean_start: false,
-        properties: lasting(V5, "").properties,
+        properties: persistent(V5, "").properties,
         ..login(user, PASSWORD)
     };
     let mut ann = admitted(&node, stored("ann"));
@@ -266,25 +266,25 @@ fn procedures_decide_over_login_and_will() {
         "grants": [{"roles": ["bob"], "permissions": ["wamp.subscribe"], "uri": "gone", "match": "exact"}],
     });
     let node = secured("[[realm]]\nname = \"realm1\"\n[[realm]]\nname = \"deciders\"", &fields);
-    let mut decider = testkit::Client::join_realm(&node, Wire::PLAIN, "deciders");
-    decider.register("authenticate");
-    decider.register("authorize");
+    let mut callback = testkit::Client::join_realm(&node, Wire::PLAIN, "deciders");
+    callback.register("authenticate");
+    callback.register("authorize");
     let mut watcher = admitted(&node, login("bob", PASSWORD));
     watcher.subscribe("gone", Qos::One);
     for (id, reason) in [("refused", Reason::NOT_AUTHORIZED), ("allowed", Reason::SUCCESS)] {
         let mut client = Client::open(tcp(&node), V5);
         let connect = with_will(Connect { client_id: id.into(), ..login("guest", "secret") }, "gone");
         client.send(&Packet::Connect(Box::new(connect)));
-        let asked = decider.invocation();
+        let asked = callback.invocation();
         let details = &asked[4][2];
         assert_eq!(
             [&details["authid"], &details["ticket"], &details["transport"]["client_id"]],
             ["guest", "secret", id]
         );
-        decider.send(&json!([70, asked[1], {}, ["device"]]));
-        let asked = decider.invocation();
+        callback.send(&json!([70, asked[1], {}, ["device"]]));
+        let asked = callback.invocation();
         assert_eq!([&asked[4][1], &asked[4][2]], ["gone", "publish"]);
-        decider.send(&json!([70, asked[1], {}, [!reason.is_error()]]));
+        callback.send(&json!([70, asked[1], {}, [!reason.is_error()]]));
         assert!(matches!(client.receive(), Packet::Connack(it) if it.reason == reason));
     }
     assert_eq!(watcher.message().payload, b"allowed");

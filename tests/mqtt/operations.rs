@@ -5,7 +5,7 @@ use codec::mqtt::{Connect, Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use testkit::console::{ask, new_token, operate};
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::{Node, Wire, eventually};
 
 const SESSIONS: &str = "/realms/realm1/mqtt_sessions";
@@ -85,8 +85,10 @@ fn sessions_go_with_their_user_and_their_realm() {
     operate(&node, "POST /realms", &json!({ "uri": "shop", "users": users }));
     for name in ["ann", "bob"] {
         let (user_name, password) = (Some(name.into()), Some("long enough".into()));
-        let (mut client, connack) =
-            Client::connect_with(tcp(&node), Connect { user_name, password, ..lasting(Version::V5, "twin") });
+        let (mut client, connack) = Client::connect_with(
+            tcp(&node),
+            Connect { user_name, password, ..persistent(Version::V5, "twin") },
+        );
         assert_eq!(connack.reason, Reason::SUCCESS, "{connack:?}");
         client.disconnect();
     }
@@ -246,7 +248,7 @@ fn a_full_disk_delays_acknowledgements_and_nobody_else() {
 
 #[track_caller]
 fn resume(node: &Node, client_id: &str, is_present: bool) -> Client {
-    let (client, connack) = Client::connect_with(tcp(node), lasting(Version::V5, client_id));
+    let (client, connack) = Client::connect_with(tcp(node), persistent(Version::V5, client_id));
     assert_eq!((connack.reason, connack.session_present), (Reason::SUCCESS, is_present), "{connack:?}");
     client
 }

@@ -54,16 +54,16 @@ pub fn grants_and_denials_hold_within_runs_and_a_revoked_subscription_ends_the_c
 fn the_authoriser_decides_each_filter_and_message_even_of_a_client_that_has_left() {
     let node =
         secured(&[grant("decide", &["wamp.register"], false), grant("a.", &["wamp.subscribe"], false)]);
-    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
-    decider.register("decide");
+    let mut callback = testkit::Client::join(&node, Wire::PLAIN);
+    callback.register("decide");
     let authorizer = json!({ "authorizer": { "procedure": "decide", "roles": ["all"] } });
     operate(&node, "PUT /realms/realm1/security", &authorizer);
     let mut watcher = testkit::Client::join(&node, Wire::PLAIN);
     watcher.subscribe("a.yes");
     let mut decide = |uri: &str, action: &str, verdict: Value| {
-        let call = decider.invocation();
+        let call = callback.invocation();
         assert_eq!([&call[4][1], &call[4][2]], [uri, action]);
-        decider.send(&json!([70, call[1], {}, [verdict]]));
+        callback.send(&json!([70, call[1], {}, [verdict]]));
     };
     let mut receiver = Client::connect(tcp(&node), V5, "");
     let filters = ["no", "a/+", "b/+"].map(|filter| (filter.into(), Qos::One.into())).into();

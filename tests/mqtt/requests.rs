@@ -94,8 +94,8 @@ fn a_request_needs_the_right_to_call_and_its_response_reaches_no_forbidden_topic
     assert_eq!(answer(&mut callee, json!("granted")), json!(["\0QQ=="]));
     assert_eq!(device.message().payload, b"granted");
 
-    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
-    decider.register("decide");
+    let mut callback = testkit::Client::join(&node, Wire::PLAIN);
+    callback.register("decide");
     operate(
         &node,
         "PUT /realms/realm1/security",
@@ -103,8 +103,8 @@ fn a_request_needs_the_right_to_call_and_its_response_reaches_no_forbidden_topic
     );
     for (payload, may_call) in [("A", true), ("B", false)] {
         device.publish_message(request("closed", payload, Qos::Zero));
-        assert_eq!(answer(&mut decider, json!(may_call))[2], "call");
-        assert_eq!(answer(&mut decider, json!(!may_call))[2], "publish");
+        assert_eq!(answer(&mut callback, json!(may_call))[2], "call");
+        assert_eq!(answer(&mut callback, json!(!may_call))[2], "publish");
     }
     assert_eq!(answer(&mut callee, json!("approved")), json!(["\0QQ=="]));
     assert_eq!(device.message().payload, b"approved");

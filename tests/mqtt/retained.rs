@@ -6,7 +6,7 @@ use codec::mqtt::{Connect, Message, Packet, Qos, Reason, Version, matches};
 use rig::mqtt::names::{random_filter, random_topic};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use testkit::mqtt::{Client, hello, lasting};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::{Node, Wire, eventually};
 
 pub fn connect(node: &Node) -> Client {
@@ -88,14 +88,14 @@ fn all_of_100_000_topics_reach_a_client_that_pauses() {
 }
 
 #[test]
-fn a_lasting_session_gets_many_pages_through_a_small_window() {
+fn a_persistent_session_gets_many_pages_through_a_small_window() {
     let node = node("");
     let mut publisher = connect(&node);
     for id in 1..=600 {
         publisher.send(&Packet::Publish(Message { id, ..retained(&format!("d/{id}"), "x", Qos::One) }));
     }
     (0..600).for_each(|_| assert!(matches!(publisher.receive(), Packet::Ack(..))));
-    let mut hello = lasting(Version::V5, "device");
+    let mut hello = persistent(Version::V5, "device");
     hello.properties.receive_maximum = Some(20);
     let mut device = Client::connect_with(tcp(&node), hello).0;
     device.subscribe("d/+", Qos::One);
@@ -202,7 +202,7 @@ fn retained_messages_precede_live_ones() {
     let mut publisher = connect(&node);
     retain_all(&mut publisher, (0..TOPICS).map(|n| (format!("d/{n}"), "x".repeat(600))));
     node.await_metric("signalbox_retained_topics", |topics| topics == TOPICS as f64);
-    for connect in [hello(Version::V311, "clean"), lasting(Version::V5, "lasting")] {
+    for connect in [hello(Version::V311, "clean"), persistent(Version::V5, "lasting")] {
         let mut reader = Client::connect_with(tcp(&node), connect).0;
         reader.subscribe("d/#", Qos::One);
         reader.publish("d/marker", "end", Qos::One);

@@ -8,7 +8,7 @@ use codec::mqtt::{Connect, Qos, Reason, Version};
 use rig::mqtt::{number, numbered};
 use serde_json::json;
 use testkit::console::operate;
-use testkit::mqtt::{Client, hello, lasting};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::{Node, Wire, eventually};
 
 const GROUP: &str = "$share/g/a/+";
@@ -96,7 +96,7 @@ fn wamp_publications_are_shared_and_keep_to_their_audience() {
     let mut publisher = testkit::Client::join(&node, Wire::PLAIN);
     let first = member(&node, hello(V5, ""));
     let eligible = publisher.ask(json!([48, 0, {}, "wamp.session.list"]))[3][0].clone();
-    let mut members = [first, member(&node, hello(V311, "")), member(&node, lasting(V5, "c"))];
+    let mut members = [first, member(&node, hello(V311, "")), member(&node, persistent(V5, "c"))];
     (1..=30).for_each(|n| publisher.publish("a.b", &json!([n])));
     assert_eq!(parts(&mut members, 30), [10, 10, 10]);
     for n in 1..=6 {
@@ -125,7 +125,7 @@ fn permissions_apply_to_the_filter_and_to_each_topic() {
 #[test]
 fn memberships_count_as_subscriptions_and_have_a_longest_filter() {
     let node = node("[limits]\nsubscriptions_max = 2");
-    let (mut client, longest) = (member(&node, lasting(V5, "c")), "x".repeat(950));
+    let (mut client, longest) = (member(&node, persistent(V5, "c")), "x".repeat(950));
     assert_eq!(client.subscribe(&format!("$share/g/{longest}x"), Qos::One), Reason::QUOTA_EXCEEDED);
     assert_eq!(client.subscribe(&format!("$share/g/{longest}"), Qos::One), Reason::GRANTED_QOS_1);
     assert_eq!(client.subscribe("$share/h/a/+", Qos::One), Reason::QUOTA_EXCEEDED);
@@ -149,12 +149,12 @@ fn of_qos_2_only_messages_that_were_never_sent_are_handed_on() {
 }
 
 #[test]
-fn an_absent_lasting_member_keeps_no_messages_from_the_others() {
+fn an_absent_persistent_member_keeps_no_messages_from_the_others() {
     let cluster = cluster(2, "");
     let [near, far] = &cluster.nodes[..] else { unreachable!() };
     let mut members = [
-        member(far, lasting(V311, "leaver")),
-        member(near, lasting(V5, "stayer")),
+        member(far, persistent(V311, "leaver")),
+        member(near, persistent(V5, "stayer")),
         member(far, hello(V5, "")),
     ];
     let mut publisher = Client::connect(tcp(near), V5, "");
@@ -173,7 +173,7 @@ fn an_absent_lasting_member_keeps_no_messages_from_the_others() {
         member.disconnect();
     }
     publish(near, 20, 0);
-    parts(&mut [Client::connect_with(tcp(near), lasting(V311, "leaver")).0], 20);
+    parts(&mut [Client::connect_with(tcp(near), persistent(V311, "leaver")).0], 20);
 }
 
 #[test]

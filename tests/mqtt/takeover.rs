@@ -50,7 +50,7 @@ fn of_connections_at_one_instant_exactly_one_stays() {
 }
 
 #[test]
-fn after_a_cut_the_later_connections_stay() {
+fn after_a_split_the_later_connections_stay() {
     let mut rig = rig(&[1, 2]);
     pass(&mut rig, 2_000);
     rig.cut();

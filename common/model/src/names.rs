@@ -43,7 +43,7 @@ impl Ended {
 impl Scope {
     pub const ALL: [Self; 4] = [Self::Local, Self::Eventual, Self::Consistent, Self::Strong];
 
-    pub fn needs_core(self) -> bool {
+    pub fn needs_consensus(self) -> bool {
         self >= Self::Consistent
     }
 

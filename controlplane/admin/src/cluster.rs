@@ -117,7 +117,7 @@ pub async fn leave(From(this): From<Node>) -> Answer {
             view.members.iter().any(|member| matches!(member.state, State::Alive | State::Suspect));
         // The last node keeps the core, because nobody else could.
         if has_others && !view.left {
-            consensus::give_up_seat(&this.coordination).await?;
+            consensus::give_up_membership(&this.coordination).await?;
         }
         this.handle.leave().await.ok_or_else(stopping)?;
         let time_left = DEPARTURE_MAX.saturating_sub(began.elapsed());

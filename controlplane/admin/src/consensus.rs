@@ -20,19 +20,19 @@ pub async fn show(State(coordination): State<CoordinationHandle>) -> Answer {
     Ok(Json(render(&coordination.report().await.ok_or_else(stopping)?)))
 }
 
-pub async fn transfer(core: &CoordinationHandle, node: Option<&str>) -> Result<Value, Reply> {
-    operate(core, Operation::Transfer(node.map(node_id).transpose()?)).await
+pub async fn transfer(raft_group: &CoordinationHandle, node: Option<&str>) -> Result<Value, Reply> {
+    operate(raft_group, Operation::Transfer(node.map(node_id).transpose()?)).await
 }
 
-pub async fn remove(core: &CoordinationHandle, node: &str) -> Result<Value, Reply> {
-    operate(core, Operation::Remove(node_id(node)?)).await
+pub async fn remove(raft_group: &CoordinationHandle, node: &str) -> Result<Value, Reply> {
+    operate(raft_group, Operation::Remove(node_id(node)?)).await
 }
 
-pub async fn recover(core: &CoordinationHandle, accepts_loss: bool) -> Result<Value, Reply> {
+pub async fn recover(raft_group: &CoordinationHandle, accepts_loss: bool) -> Result<Value, Reply> {
     if !accepts_loss {
         return Err(invalid("writes that only the lost nodes had will be gone: set accept_data_loss"));
     }
-    operate(core, Operation::Recover { wall_ms: wall_us() / 1_000 }).await
+    operate(raft_group, Operation::Recover { wall_ms: wall_us() / 1_000 }).await
 }
 
 fn node_id(text: &str) -> Result<NodeId, Reply> {
@@ -51,25 +51,25 @@ async fn operate(coordination: &CoordinationHandle, operation: Operation) -> Res
 }
 
 /// Takes this node out of the core before it leaves the cluster. Fails if the core cannot spare its vote.
-pub(super) async fn give_up_seat(coordination: &CoordinationHandle) -> Result<(), Response> {
-    let (until, mut refusal) = (Instant::now() + SEAT_WAIT_MAX, String::new());
+pub(super) async fn give_up_membership(coordination: &CoordinationHandle) -> Result<(), Response> {
+    let (until, mut refusal) = (Instant::now() + MEMBER_WAIT_MAX, String::new());
     loop {
         let Report { node, status, .. } = coordination.report().await.ok_or_else(stopping)?;
         let members = status.map(|status| status.members).unwrap_or_default();
-        let Some(seat) = members.iter().find(|member| member.node == node) else { return Ok(()) };
+        let Some(raft_member) = members.iter().find(|member| member.node == node) else { return Ok(()) };
         if Instant::now() >= until {
             let text = format!(
                 "this node votes in the consensus core and cannot give up its seat: {refusal}. Bring missing \
                  voters back or add one, then leave again. To restart the node, stop it without leaving"
             );
             // The leader drops a silent standby by itself.
-            return if seat.is_voter { Err(fail(StatusCode::CONFLICT, text)) } else { Ok(()) };
+            return if raft_member.is_voter { Err(fail(StatusCode::CONFLICT, text)) } else { Ok(()) };
         }
         match coordination.operate(Operation::Remove(node)).await.ok_or_else(stopping)? {
             Reply::Done { .. } => return Ok(()),
             Reply::Failed { text, .. } => refusal = text,
         }
-        tokio::time::sleep(SEAT_RETRY).await;
+        tokio::time::sleep(MEMBER_RETRY).await;
     }
 }
 
@@ -103,7 +103,7 @@ fn render(report: &Report) -> Value {
     json!({
         "node": node,
         "role": status.role.as_str(),
-        "core": status.core,
+        "core": status.raft_group,
         "leader": status.leader.map(|leader| leader.to_string()),
         "term": status.term,
         "commit_index": status.commit_index,
@@ -134,6 +134,6 @@ fn lag(own: NodeId, status: &Status, member: &MemberStatus) -> Option<u64> {
 }
 
 /// Long enough for an election, after which the new leader must hear the voters.
-const SEAT_WAIT_MAX: Duration = Duration::from_secs(6);
-const SEAT_RETRY: Duration = Duration::from_millis(250);
+const MEMBER_WAIT_MAX: Duration = Duration::from_secs(6);
+const MEMBER_RETRY: Duration = Duration::from_millis(250);
 const OFF: &str = "there is no consensus core; consensus.bootstrap_expect asks for one";

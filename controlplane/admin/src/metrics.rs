@@ -27,7 +27,7 @@ pub fn render(
     store: &Store,
     facts: &Facts,
     cluster: Option<&MembershipView>,
-    core: &Report,
+    raft_group: &Report,
     inbox: &inbox::Report,
 ) -> String {
     let mut text = Text::default();
@@ -36,7 +36,7 @@ pub fn render(
     realms_and_claims(&mut text, view);
     snapshots(&mut text, view);
     stored(&mut text, store);
-    consensus::render(&mut text, core);
+    consensus::render(&mut text, raft_group);
     mqtt::render(&mut text, inbox);
     if let Some(members) = cluster {
         membership(&mut text, members);

@@ -114,15 +114,17 @@ impl Orders {
     }
 
     async fn dispatch(&self, declaration: &Declaration, order: Order) -> Result<Value, Reply> {
-        let Self { handle, store, coordination: core, inbox, data_dir, .. } = self;
+        let Self { handle, store, coordination: raft_group, inbox, data_dir, .. } = self;
         let call = &declaration.admit(order)?;
         let page = |rows: Listing| declaration.paging.unwrap_or(Paging::Bare).encode(rows);
         match P::parse(declaration, &call.args, &call.kwargs)? {
             P::Ping(_) => Ok("pong".into()),
             P::ClusterMembers(_) => inventory::members(handle).await,
-            P::ConsensusTransfer(it) => consensus::transfer(core, it.node.as_deref()).await,
-            P::ConsensusRemove(it) => consensus::remove(core, &it.node).await,
-            P::ConsensusRecover(it) => consensus::recover(core, it.accept_data_loss == Some(true)).await,
+            P::ConsensusTransfer(it) => consensus::transfer(raft_group, it.node.as_deref()).await,
+            P::ConsensusRemove(it) => consensus::remove(raft_group, &it.node).await,
+            P::ConsensusRecover(it) => {
+                consensus::recover(raft_group, it.accept_data_loss == Some(true)).await
+            }
             P::SessionList(it) => sessions::list(handle, &call.realm, it).await.map(page),
             P::SessionGet(it) => sessions::get(handle, &call.realm, it.session).await,
             P::SessionTrace(it) => trace::start(handle, call, it.request()).await,
@@ -153,7 +155,7 @@ impl Orders {
             P::WebhookFailed(it) => webhooks::failed(data_dir, &call.asker, it).await,
             P::WebhookResend(it) => webhooks::resend(data_dir, &call.asker, it).await,
             P::BackupList(it) => Ok(backup::list(data_dir, &it.page).into()),
-            P::BackupCreate(_) => backup::create(store, core, inbox, data_dir).await,
+            P::BackupCreate(_) => backup::create(store, raft_group, inbox, data_dir).await,
         }
     }
 }

@@ -49,11 +49,11 @@ pub async fn metrics(State(node): State<Node>) -> Result<impl IntoResponse, Resp
         Some(membership) => membership.view().await,
         None => None,
     };
-    let core = node.coordination.report().await.ok_or_else(stopping)?;
+    let raft_group = node.coordination.report().await.ok_or_else(stopping)?;
     let inbox = node.inbox.report().await.ok_or_else(stopping)?;
     let text = node
         .handle
-        .view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &core, &inbox))
+        .view(move |view| metrics::render(view, &store, &facts, cluster.as_ref(), &raft_group, &inbox))
         .await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text.ok_or_else(stopping)?))
 }

@@ -390,7 +390,7 @@ fn a_node_without_others_serves_alone_and_one_that_cannot_be_synced_is_not_waite
 }
 
 #[test]
-fn two_sides_of_a_cut_are_equal_soon_after_it_heals_and_then_repair_nothing() {
+fn two_sides_of_a_split_are_equal_soon_after_it_heals_and_then_repair_nothing() {
     for seed in 0..6 {
         let mut world = World::joined(seed, 5);
         let (left, right) = ([0, 1], [2, 3, 4]);
@@ -509,7 +509,7 @@ fn claims_of_a_data_plane_that_is_lost_end_after_a_while_or_at_once_with_its_suc
 }
 
 #[test]
-fn of_two_registrations_on_two_sides_of_a_cut_one_stays_and_the_other_is_revoked() {
+fn of_two_registrations_on_two_sides_of_a_split_one_stays_and_the_other_is_revoked() {
     let mut world = World::joined(6, 3);
     world.unlink(0, 1);
     world.unlink(1, 2);

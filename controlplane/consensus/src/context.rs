@@ -2,10 +2,10 @@
 
 use crate::disk::Disk;
 use crate::peers::Peers;
-use crate::roster::SeatId;
+use crate::roster::MemberId;
 use crate::status::Counters;
 use crate::values::{Output, Settings};
-use crate::wire::{Body, CoreId, Frame, Mark, Profile, Report, encode};
+use crate::wire::{Body, Frame, Mark, Profile, RaftGroupId, Report, encode};
 use base::ids::NodeId;
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -27,12 +27,12 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn seat(&self) -> SeatId {
-        self.disk.header().seat
+    pub fn raft_member(&self) -> MemberId {
+        self.disk.header().raft_member
     }
 
-    pub fn core(&self) -> Option<CoreId> {
-        self.disk.header().core
+    pub fn raft_group(&self) -> Option<RaftGroupId> {
+        self.disk.header().raft_group
     }
 
     pub fn draw_id(&mut self) -> u64 {
@@ -52,13 +52,13 @@ impl Context {
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, &Report)> {
         self.peers
             .reports()
-            .filter(|(_, report)| report.standing.core == self.core() && report.roster.index > 0)
+            .filter(|(_, report)| report.standing.raft_group == self.raft_group() && report.roster.index > 0)
     }
 
     pub fn send(&mut self, to: NodeId, body: Body) {
         if self.peers.is_linked(to) {
-            let mark = Mark { seat: self.seat(), life: self.life, writes: self.disk.flushed() };
-            let frame = encode(&Frame { core: self.core(), mark, body });
+            let mark = Mark { raft_member: self.raft_member(), life: self.life, writes: self.disk.flushed() };
+            let frame = encode(&Frame { raft_group: self.raft_group(), mark, body });
             self.outputs.push_back(Output::Send { to, frame });
         }
     }

@@ -4,9 +4,9 @@
 
 use crate::engine::HardState;
 use crate::ledger::Ledger;
-use crate::roster::{Roster, SeatId};
+use crate::roster::{MemberId, Roster};
 use crate::values::{NUMBER_MAX, PIECE_BYTES, Stored, Write};
-use crate::wire::{Blob, CoreId, Entry, Pledge, decode, encode};
+use crate::wire::{Blob, Entry, Pledge, RaftGroupId, decode, encode};
 use base::binary::{sealed, unsealed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,8 +29,10 @@ pub struct Disk {
 /// Goes with every write.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Header {
-    pub seat: SeatId,
-    pub core: Option<CoreId>,
+    #[serde(rename = "seat")]
+    pub raft_member: MemberId,
+    #[serde(rename = "core")]
+    pub raft_group: Option<RaftGroupId>,
     pub pledge: Option<Pledge>,
     pub hard: HardState,
     pub snapshot_index: u64,
@@ -78,8 +80,8 @@ impl Batch {
 }
 
 impl Disk {
-    /// Reads the table. Without a header the node takes `new_seat`.
-    pub fn load(stored: &Stored, new_seat: SeatId) -> (Self, Found) {
+    /// Reads the table. Without a header the node takes `new_member_id`.
+    pub fn load(stored: &Stored, new_member_id: MemberId) -> (Self, Found) {
         let header = stored.get(&HEADER).and_then(|bytes| open::<Header>(bytes));
         let found = match &header {
             None if stored.is_empty() => Found::Nothing,
@@ -87,7 +89,7 @@ impl Disk {
             Some(header) if header.snapshot_index == 0 => Found::Nothing,
             Some(header) => read_log(stored, header).unwrap_or(Found::Damage),
         };
-        let header = header.unwrap_or(Header { seat: new_seat, ..Header::default() });
+        let header = header.unwrap_or(Header { raft_member: new_member_id, ..Header::default() });
         (Self { header, flushed: header.writes, ..Self::default() }, found)
     }
 
@@ -102,9 +104,13 @@ impl Disk {
     }
 
     /// Discards the member id and the log. The records stay until [`Self::clear`].
-    pub fn reseat(&mut self, seat: SeatId) {
-        self.header =
-            Header { seat, core: self.header.core, writes: self.header.writes, ..Header::default() };
+    pub fn reset_member(&mut self, raft_member: MemberId) {
+        self.header = Header {
+            raft_member,
+            raft_group: self.header.raft_group,
+            writes: self.header.writes,
+            ..Header::default()
+        };
     }
 
     /// Removes snapshot and entries.

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::disk::Snapshot;
 use crate::engine::{Engine, Input};
 use crate::reconciler::{Health, Reconciler};
-use crate::roster::{Roster, Seat, SeatId};
+use crate::roster::{MemberId, RaftMember, Roster};
 use crate::snapshots::Sending;
 use crate::values::{COMMAND_BYTES_MAX, REQUESTS_MAX};
 use crate::wire::{Blob, Key, Order, Payload, Proposal, encode};
@@ -28,13 +28,13 @@ pub struct Leadership {
     rounds: BTreeMap<u64, BTreeMap<NodeId, Key>>,
     round: u64,
     /// When each member last answered, or else when this leader first saw it.
-    heard: BTreeMap<SeatId, Instant>,
+    heard: BTreeMap<MemberId, Instant>,
     health: Health,
     /// The commit index at the last tick. A member that has reached it is caught up.
     earlier_commit: u64,
     reconciler: Reconciler,
     voter_changes: Vec<Instant>,
-    snapshots: BTreeMap<SeatId, Sending>,
+    snapshots: BTreeMap<MemberId, Sending>,
 }
 
 impl Leadership {
@@ -62,8 +62,8 @@ impl Leadership {
         self.term
     }
 
-    pub fn heard(&mut self, now: Instant, seat: SeatId) {
-        self.heard.insert(seat, now);
+    pub fn heard(&mut self, now: Instant, raft_member: MemberId) {
+        self.heard.insert(raft_member, now);
     }
 
     /// A proposal that finds no room is dropped; its origin repeats it.
@@ -106,12 +106,12 @@ impl Leadership {
         }
     }
 
-    pub fn send_snapshot(&mut self, context: &mut Context, to: Seat, snapshot: &Snapshot) {
+    pub fn send_snapshot(&mut self, context: &mut Context, to: RaftMember, snapshot: &Snapshot) {
         self.snapshots.insert(to.id, Sending::start(context, to, self.term, snapshot));
     }
 
-    pub fn piece_taken(&mut self, context: &mut Context, seat: SeatId, index: u64, bytes: usize) {
-        if let Some(sending) = self.snapshots.get_mut(&seat) {
+    pub fn piece_taken(&mut self, context: &mut Context, raft_member: MemberId, index: u64, bytes: usize) {
+        if let Some(sending) = self.snapshots.get_mut(&raft_member) {
             sending.taken(context, index, bytes);
         }
     }
@@ -135,14 +135,16 @@ impl Leadership {
             }
             Order::Succeed { .. } => Ok(()),
             Order::Remove(id) => {
-                let Some(seat) = roster.seat(id).filter(|_| !roster.barred.contains(&id)) else {
+                let Some(raft_member) = roster.raft_member(id).filter(|_| !roster.barred.contains(&id))
+                else {
                     return Ok(());
                 };
                 if !self.health.carries(&roster.without(id)) {
                     return Err("without this node, no majority of the voters would be left");
                 }
-                let life = context.peers.get(seat.node).map(|peer| peer.heard.life).filter(|life| *life != 0);
-                let life = if id == context.seat() { context.life } else { life.unwrap_or(id) };
+                let life =
+                    context.peers.get(raft_member.node).map(|peer| peer.heard.life).filter(|life| *life != 0);
+                let life = if id == context.raft_member() { context.life } else { life.unwrap_or(id) };
                 engine.append(vec![encode(&roster.barring([id, life])).into()], true);
                 Ok(())
             }
@@ -154,9 +156,9 @@ impl Leadership {
         context: &mut Context,
         engine: &mut dyn Engine,
         roster: &Roster,
-        heir: Option<SeatId>,
+        heir: Option<MemberId>,
     ) -> Option<()> {
-        let others = self.health.responsive.iter().copied().filter(|id| *id != context.seat());
+        let others = self.health.responsive.iter().copied().filter(|id| *id != context.raft_member());
         let fit = others.filter(|id| roster.is_voter(*id) && heir.is_none_or(|heir| heir == *id));
         let best = fit.max_by_key(|id| engine.matched(*id))?;
         if !engine.position().is_transferring {
@@ -172,10 +174,10 @@ impl Leadership {
         }
         self.tick_at = context.now + context.settings.heartbeat;
         engine.handle(Input::Tick);
-        self.snapshots.retain(|seat, sending| {
-            let goes_on = sending.tick(context, engine.matched(*seat));
+        self.snapshots.retain(|raft_member, sending| {
+            let goes_on = sending.tick(context, engine.matched(*raft_member));
             if !goes_on {
-                engine.handle(Input::SnapshotEnded(*seat));
+                engine.handle(Input::SnapshotEnded(*raft_member));
             }
             goes_on
         });
@@ -184,7 +186,7 @@ impl Leadership {
         if context.is_stopping {
             self.hand_over(context, engine, roster, None);
         } else if let Some(next) = self.reconciler.next(context, roster, &self.health) {
-            if !next.is_voter(context.seat()) {
+            if !next.is_voter(context.raft_member()) {
                 self.hand_over(context, engine, roster, None);
             } else if engine.append(vec![encode(&next).into()], true) {
                 self.count_change(context, roster, &next);
@@ -198,9 +200,9 @@ impl Leadership {
 
     fn examine(&mut self, context: &mut Context, engine: &dyn Engine, roster: &Roster) {
         let mut health = Health::default();
-        self.heard.retain(|id, _| roster.seat(*id).is_some());
-        self.heard(context.now, context.seat());
-        for &Seat { id, node, .. } in &roster.seats {
+        self.heard.retain(|id, _| roster.raft_member(*id).is_some());
+        self.heard(context.now, context.raft_member());
+        for &RaftMember { id, node, .. } in &roster.raft_members {
             let silence = context.now - *self.heard.entry(id).or_insert(context.now);
             let is_linked = node == context.node || context.peers.is_linked(node);
             if is_linked && silence < context.settings.election_timeout && engine.matched(id) > 0 {
@@ -220,7 +222,9 @@ impl Leadership {
         if old.voters().eq(new.voters()) {
             return;
         }
-        let is_evicted = |seat: Seat| new.seat(seat.id).is_none() && !old.barred.contains(&seat.id);
+        let is_evicted = |raft_member: RaftMember| {
+            new.raft_member(raft_member.id).is_none() && !old.barred.contains(&raft_member.id)
+        };
         context.counters.voter_operations += 1;
         context.counters.voter_evictions += u64::from(old.voters().any(is_evicted));
         self.voter_changes.retain(|at| context.now < *at + CHURN_WINDOW);

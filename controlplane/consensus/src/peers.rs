@@ -79,7 +79,7 @@ impl Peers {
         for node in alive {
             entry(&mut self.peers, node).into_iter().for_each(|peer| peer.is_alive = true);
         }
-        self.peers.retain(|node, peer| peer.is_alive || peer.is_linked || roster.seat_of(*node).is_some());
+        self.peers.retain(|node, peer| peer.is_alive || peer.is_linked || roster.member_of(*node).is_some());
     }
 
     pub fn set_linked(&mut self, node: NodeId, is_linked: bool) {
@@ -93,7 +93,9 @@ impl Peers {
 
     pub fn witness(&mut self, node: NodeId, mark: Mark) {
         if let Some(peer) = self.peers.get_mut(&node)
-            && peer.witnessed.is_none_or(|old| old.seat != mark.seat || old.writes < mark.writes)
+            && peer
+                .witnessed
+                .is_none_or(|old| old.raft_member != mark.raft_member || old.writes < mark.writes)
         {
             peer.witnessed = Some(mark);
         }

@@ -1,7 +1,7 @@
 //! Chooses voters and standbys, and moves the roster towards that choice one change at a time.
 
 use crate::context::Context;
-use crate::roster::{Roster, Seat, SeatId};
+use crate::roster::{MemberId, RaftMember, Roster};
 use crate::values::Settings;
 use crate::wire::Profile;
 use base::ids::NodeId;
@@ -19,22 +19,22 @@ pub struct Reconciler {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub node: NodeId,
-    pub seat: SeatId,
+    pub raft_member: MemberId,
     pub profile: Profile,
 }
 
 /// The health of the members as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Health {
-    pub responsive: Vec<SeatId>,
-    pub caught_up: Vec<SeatId>,
+    pub responsive: Vec<MemberId>,
+    pub caught_up: Vec<MemberId>,
     /// Not heard for several election time-outs.
-    pub silent: Vec<SeatId>,
+    pub silent: Vec<MemberId>,
 }
 
 impl Health {
     pub fn carries(&self, roster: &Roster) -> bool {
-        roster.is_valid() && roster.has_majority(|seat| self.responsive.contains(&seat.id))
+        roster.is_valid() && roster.has_majority(|raft_member| self.responsive.contains(&raft_member.id))
     }
 }
 
@@ -54,11 +54,12 @@ impl Reconciler {
         let debounce = context.settings.reconcile_debounce;
         self.changed
             .take_if(|(first, last)| now >= (*last + debounce).min(*first + debounce * DEBOUNCES_MAX));
-        let is_ordered = roster.seats.iter().any(|seat| roster.barred.contains(&seat.id));
+        let is_ordered =
+            roster.raft_members.iter().any(|raft_member| roster.barred.contains(&raft_member.id));
         if self.changed.is_some() && !is_ordered {
             return None;
         }
-        let wanted = choose(&self.candidates, roster, context.seat(), &context.settings);
+        let wanted = choose(&self.candidates, roster, context.raft_member(), &context.settings);
         let next = steps(context, roster, health, &wanted).into_iter().find(|next| health.carries(next));
         self.settled = next.is_none().then(|| (revision, health.clone()));
         next
@@ -66,10 +67,21 @@ impl Reconciler {
 }
 
 /// Spreads the voters over the failure domains, by priority and id. Among equals, members keep their place.
-pub fn choose(candidates: &[Candidate], roster: &Roster, leader: SeatId, settings: &Settings) -> Vec<Seat> {
+pub fn choose(
+    candidates: &[Candidate],
+    roster: &Roster,
+    leader: MemberId,
+    settings: &Settings,
+) -> Vec<RaftMember> {
     let mut rest: Vec<_> = candidates.iter().collect();
-    rest.sort_by_key(|Candidate { node, seat, profile }| {
-        (profile.priority, *seat != leader, !roster.is_voter(*seat), roster.seat(*seat).is_none(), *node)
+    rest.sort_by_key(|Candidate { node, raft_member, profile }| {
+        (
+            profile.priority,
+            *raft_member != leader,
+            !roster.is_voter(*raft_member),
+            roster.raft_member(*raft_member).is_none(),
+            *node,
+        )
     });
     let odd = |count: usize| count.saturating_sub(1) | 1;
     let count = if rest.len() <= 2 { rest.len() } else { odd(rest.len()) }.min(odd(settings.voters_max));
@@ -86,71 +98,86 @@ pub fn choose(candidates: &[Candidate], roster: &Roster, leader: SeatId, setting
         voters.extend(best.map(|at| rest.remove(at)));
     }
     let chosen = voters.into_iter().chain(rest.into_iter().take(settings.standbys_max)).enumerate();
-    chosen.map(|(at, one)| Seat { id: one.seat, node: one.node, is_voter: at < count }).collect()
+    chosen.map(|(at, one)| RaftMember { id: one.raft_member, node: one.node, is_voter: at < count }).collect()
 }
 
 fn candidates(context: &Context, roster: &Roster, health: &Health) -> Vec<Candidate> {
-    let mut all = vec![Candidate { node: context.node, seat: context.seat(), profile: context.profile() }];
+    let mut all = vec![Candidate {
+        node: context.node,
+        raft_member: context.raft_member(),
+        profile: context.profile(),
+    }];
     for (node, peer) in context.peers.iter().filter(|(_, peer)| !roster.barred.contains(&peer.heard.life)) {
         let Some(report) = &peer.report else {
             let profile = Profile { is_eligible: true, priority: u32::MAX, ..Profile::default() };
-            let voter = roster.seat_of(node).filter(|seat| seat.is_voter && peer.is_alive);
-            all.extend(voter.map(|seat| Candidate { node, seat: seat.id, profile }));
+            let voter = roster.member_of(node).filter(|raft_member| raft_member.is_voter && peer.is_alive);
+            all.extend(voter.map(|raft_member| Candidate { node, raft_member: raft_member.id, profile }));
             continue;
         };
         let standing = &report.standing;
-        let is_there = match roster.seat(standing.seat) {
+        let is_there = match roster.raft_member(standing.raft_member) {
             // A voter is dead only when both membership and the leader miss it.
-            Some(seat) => (seat.is_voter && peer.is_alive) || !health.silent.contains(&seat.id),
+            Some(raft_member) => {
+                (raft_member.is_voter && peer.is_alive) || !health.silent.contains(&raft_member.id)
+            }
             None => {
                 peer.is_alive
                     && peer.is_linked
-                    && standing.core == context.core()
+                    && standing.raft_group == context.raft_group()
                     && standing.roster_index == 0
             }
         };
         if is_there && !standing.is_disk_failing {
-            all.push(Candidate { node, seat: standing.seat, profile: report.profile.clone() });
+            all.push(Candidate { node, raft_member: standing.raft_member, profile: report.profile.clone() });
         }
     }
-    all.retain(|candidate| candidate.profile.is_eligible && !roster.barred.contains(&candidate.seat));
+    all.retain(|candidate| candidate.profile.is_eligible && !roster.barred.contains(&candidate.raft_member));
     all
 }
 
 /// The single changes that lead towards `wanted`, the most urgent first.
-fn steps(context: &Context, roster: &Roster, health: &Health, wanted: &[Seat]) -> Vec<Roster> {
-    let is_abandoned = |seat: &Seat| {
-        let report = context.peers.get(seat.node).and_then(|peer| peer.current());
-        report.is_some_and(|report| report.standing.seat != seat.id)
+fn steps(context: &Context, roster: &Roster, health: &Health, wanted: &[RaftMember]) -> Vec<Roster> {
+    let is_abandoned = |raft_member: &RaftMember| {
+        let report = context.peers.get(raft_member.node).and_then(|peer| peer.current());
+        report.is_some_and(|report| report.standing.raft_member != raft_member.id)
     };
-    let is_spare = |seat: &Seat| !seat.is_voter && wanted.iter().all(|other| other.id != seat.id);
-    let useless = roster.seats.iter().filter(|seat| is_abandoned(seat) || is_spare(seat));
-    let mut steps: Vec<_> = useless.map(|seat| roster.without(seat.id)).collect();
+    let is_spare = |raft_member: &RaftMember| {
+        !raft_member.is_voter && wanted.iter().all(|other| other.id != raft_member.id)
+    };
+    let useless =
+        roster.raft_members.iter().filter(|raft_member| is_abandoned(raft_member) || is_spare(raft_member));
+    let mut steps: Vec<_> = useless.map(|raft_member| roster.without(raft_member.id)).collect();
 
-    let wanted_voters = wanted.iter().filter(|seat| seat.is_voter);
-    let ready =
-        wanted_voters.clone().find(|seat| !roster.is_voter(seat.id) && health.caught_up.contains(&seat.id));
+    let wanted_voters = wanted.iter().filter(|raft_member| raft_member.is_voter);
+    let ready = wanted_voters
+        .clone()
+        .find(|raft_member| !roster.is_voter(raft_member.id) && health.caught_up.contains(&raft_member.id));
     let (voters, voters_max) = (roster.voters().count(), context.settings.voters_max);
     let must_make_room = ready.is_some() && voters >= voters_max.max(VOTERS_KEPT);
-    steps.extend(ready.filter(|_| !must_make_room).map(|seat| roster.with(*seat)));
+    steps.extend(ready.filter(|_| !must_make_room).map(|raft_member| roster.with(*raft_member)));
 
-    let mut surplus: Vec<_> = roster.voters().filter(|seat| !wanted.contains(seat)).collect();
-    surplus.sort_by_key(|seat| (health.responsive.contains(&seat.id), seat.id == context.seat()));
-    for seat in surplus {
-        let is_responsive = health.responsive.contains(&seat.id);
-        let kept =
-            if is_responsive || roster.barred.contains(&seat.id) { 1 } else { VOTERS_KEPT.min(voters_max) };
+    let mut surplus: Vec<_> = roster.voters().filter(|raft_member| !wanted.contains(raft_member)).collect();
+    surplus.sort_by_key(|raft_member| {
+        (health.responsive.contains(&raft_member.id), raft_member.id == context.raft_member())
+    });
+    for raft_member in surplus {
+        let is_responsive = health.responsive.contains(&raft_member.id);
+        let kept = if is_responsive || roster.barred.contains(&raft_member.id) {
+            1
+        } else {
+            VOTERS_KEPT.min(voters_max)
+        };
         if must_make_room || voters > wanted_voters.clone().count().max(kept) {
             // A live voter first becomes a standby: those who miss the change may still need its vote.
             steps.push(if is_responsive {
-                roster.with(Seat { is_voter: false, ..seat })
+                roster.with(RaftMember { is_voter: false, ..raft_member })
             } else {
-                roster.without(seat.id)
+                roster.without(raft_member.id)
             });
         }
     }
-    let newcomers = wanted.iter().filter(|seat| roster.seat_of(seat.node).is_none());
-    steps.extend(newcomers.map(|seat| roster.with(Seat { is_voter: false, ..*seat })));
+    let newcomers = wanted.iter().filter(|raft_member| roster.member_of(raft_member.node).is_none());
+    steps.extend(newcomers.map(|raft_member| roster.with(RaftMember { is_voter: false, ..*raft_member })));
     steps
 }
 

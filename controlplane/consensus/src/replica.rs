@@ -7,7 +7,7 @@ use crate::election::Election;
 use crate::engine::{self, Engine, Input, Position, Start, Work};
 use crate::leadership::Leadership;
 use crate::requests::Requests;
-use crate::roster::{Roster, SeatId};
+use crate::roster::{MemberId, Roster};
 use crate::snapshots::Receiving;
 use crate::values::StateMachine;
 use crate::wire::{Body, Entry, Kind, Message, Order, Piece, decode};
@@ -54,7 +54,7 @@ impl Replica {
     pub fn new(context: &mut Context, snapshot: Snapshot, entries: Vec<Entry>) -> Self {
         let settings = &context.settings;
         let engine = engine::start(Start {
-            seat: context.seat(),
+            raft_member: context.raft_member(),
             hard: context.disk.header().hard,
             roster: &snapshot.roster,
             snapshot_index: snapshot.index,
@@ -98,8 +98,10 @@ impl Replica {
         self.leader_commit.max(self.position().hard.commit).saturating_sub(self.applied.index)
     }
 
-    pub fn lag_of(&self, seat: SeatId) -> Option<u64> {
-        self.leadership.as_ref().map(|_| self.position().last_index.saturating_sub(self.engine.matched(seat)))
+    pub fn lag_of(&self, raft_member: MemberId) -> Option<u64> {
+        self.leadership
+            .as_ref()
+            .map(|_| self.position().last_index.saturating_sub(self.engine.matched(raft_member)))
     }
 
     pub fn obey(&mut self, context: &mut Context, order: Order) -> Result<(), &'static str> {
@@ -107,7 +109,7 @@ impl Replica {
         leadership.obey(context, &mut *self.engine, &self.applied.roster, order)
     }
 
-    pub fn message(&mut self, context: &mut Context, from: SeatId, message: Message) -> Result<(), Defect> {
+    pub fn message(&mut self, context: &mut Context, from: MemberId, message: Message) -> Result<(), Defect> {
         let Message { kind, term, commit, .. } = message;
         let before = self.position();
         match kind {
@@ -139,12 +141,13 @@ impl Replica {
 
     /// After a start, the other members first get time to report that our disk is an old copy.
     fn may_vote(&self, context: &Context) -> bool {
-        let mut others = self.applied.roster.seats.iter().filter(|seat| seat.node != context.node);
+        let mut others =
+            self.applied.roster.raft_members.iter().filter(|raft_member| raft_member.node != context.node);
         context.now >= self.started_at + context.settings.election_timeout
-            || others.all(|seat| context.peers.has_answered(seat.node))
+            || others.all(|raft_member| context.peers.has_answered(raft_member.node))
     }
 
-    pub fn piece(&mut self, context: &mut Context, node: NodeId, from: SeatId, piece: &Piece) {
+    pub fn piece(&mut self, context: &mut Context, node: NodeId, from: MemberId, piece: &Piece) {
         if self.received.is_none()
             && piece.term == self.position().hard.term
             && let Some(snapshot) = self.receiving.take(context, node, piece)
@@ -157,7 +160,12 @@ impl Replica {
 
     /// Takes a hint that `node` does not lead. If it is wrong, the others refuse the pre-vote.
     pub fn doubt(&mut self, context: &mut Context, node: NodeId) {
-        if self.applied.roster.seat_of(node).is_some_and(|seat| self.position().leader == Some(seat.id)) {
+        if self
+            .applied
+            .roster
+            .member_of(node)
+            .is_some_and(|raft_member| self.position().leader == Some(raft_member.id))
+        {
             self.forget_leader(context);
         }
     }
@@ -170,7 +178,7 @@ impl Replica {
 
     fn follow_role(&mut self, context: &Context) {
         let position = self.position();
-        let term = (position.leader == Some(context.seat())).then_some(position.hard.term);
+        let term = (position.leader == Some(context.raft_member())).then_some(position.hard.term);
         if term != self.leadership.as_ref().map(Leadership::term) {
             self.leadership = term.map(|term| Leadership::new(context, term));
             self.election.heard_leader(context);
@@ -274,9 +282,10 @@ impl Replica {
 
     fn send(&self, context: &mut Context, message: Message) {
         // A lagging member also answers replicas that are not in its roster yet.
-        let reported = || context.peers.reports().find(|(_, report)| report.standing.seat == message.to);
-        let seated = self.applied.roster.seat(message.to).map(|seat| seat.node);
-        let Some(node) = seated.or_else(|| Some(reported()?.0)) else { return };
+        let reported =
+            || context.peers.reports().find(|(_, report)| report.standing.raft_member == message.to);
+        let in_roster = self.applied.roster.raft_member(message.to).map(|raft_member| raft_member.node);
+        let Some(node) = in_roster.or_else(|| Some(reported()?.0)) else { return };
         match message.kind {
             Kind::Append => context.counters.append_entries += 1,
             Kind::Heartbeat => context.counters.heartbeats += 1,
@@ -326,8 +335,9 @@ impl Replica {
                 }
             }
         }
-        for seat in work.snapshots_wanted.iter().filter_map(|id| self.applied.roster.seat(*id)) {
-            leadership.send_snapshot(context, seat, &self.applied.snapshot(machine));
+        for raft_member in work.snapshots_wanted.iter().filter_map(|id| self.applied.roster.raft_member(*id))
+        {
+            leadership.send_snapshot(context, raft_member, &self.applied.snapshot(machine));
         }
     }
 

@@ -2,14 +2,14 @@
 
 use crate::context::Context;
 use crate::disk::{Snapshot, seal};
-use crate::roster::Seat;
+use crate::roster::RaftMember;
 use crate::values::{PIECE_BYTES, SNAPSHOT_BYTES_MAX};
 use crate::wire::{Blob, Body, Piece};
 use base::ids::NodeId;
 use bytes::Bytes;
 
 pub struct Sending {
-    to: Seat,
+    to: RaftMember,
     term: u64,
     index: u64,
     bytes: Bytes,
@@ -18,7 +18,7 @@ pub struct Sending {
 }
 
 impl Sending {
-    pub fn start(context: &mut Context, to: Seat, term: u64, snapshot: &Snapshot) -> Self {
+    pub fn start(context: &mut Context, to: RaftMember, term: u64, snapshot: &Snapshot) -> Self {
         let sending =
             Self { to, term, index: snapshot.index, bytes: seal(snapshot).into(), offset: 0, idle_ticks: 0 };
         context.counters.snapshots_sent += 1;

@@ -8,7 +8,7 @@ pub struct Status {
     pub role: Role,
     pub is_candidate: bool,
     /// The id of the Raft group, once it has formed.
-    pub core: Option<String>,
+    pub raft_group: Option<String>,
     pub leader: Option<NodeId>,
     pub term: u64,
     pub commit_index: u64,

@@ -1,6 +1,6 @@
 //! Frames between nodes and the content of log entries, in MessagePack.
 
-use crate::roster::{NodeBytes, Roster, SeatId};
+use crate::roster::{MemberId, NodeBytes, Roster};
 use crate::values::{Failure, Read};
 use base::binary::SUM_BYTES;
 use base::ids::NodeId;
@@ -10,25 +10,27 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
 pub struct Frame {
-    pub core: Option<CoreId>,
+    #[serde(rename = "core")]
+    pub raft_group: Option<RaftGroupId>,
     pub mark: Mark,
     pub body: Body,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct CoreId {
+pub struct RaftGroupId {
     /// Drawn at the bootstrap, and kept by recoveries.
     pub lineage: u64,
     /// The first index. Each recovery raises it.
     pub base: u64,
-    pub founder: SeatId,
+    pub founder: MemberId,
 }
 
 /// Progress of a node's disk. A node that starts below a mark of an earlier incarnation has an old copy of
 /// it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Mark {
-    pub seat: SeatId,
+    #[serde(rename = "seat")]
+    pub raft_member: MemberId,
     /// Drawn at each start.
     pub life: u64,
     pub writes: u64,
@@ -74,11 +76,13 @@ pub struct Report {
 /// The part of a report whose changes are announced to all nodes at once.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standing {
-    pub seat: SeatId,
-    pub core: Option<CoreId>,
+    #[serde(rename = "seat")]
+    pub raft_member: MemberId,
+    #[serde(rename = "core")]
+    pub raft_group: Option<RaftGroupId>,
     pub pledge: Option<Pledge>,
     pub term: u64,
-    pub leader: Option<SeatId>,
+    pub leader: Option<MemberId>,
     /// 0 on a node without a replica.
     pub roster_index: u64,
     pub ledger_era: u64,
@@ -111,7 +115,7 @@ pub struct Checksum {
 #[derive(Serialize, Deserialize)]
 pub struct Message {
     pub kind: Kind,
-    pub to: SeatId,
+    pub to: MemberId,
     pub term: u64,
     pub index: u64,
     pub log_term: u64,
@@ -182,14 +186,14 @@ pub enum Order {
     /// Asks for a leader in a later term.
     Succeed {
         term: u64,
-        heir: Option<SeatId>,
+        heir: Option<MemberId>,
     },
-    Remove(SeatId),
+    Remove(MemberId),
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Piece {
-    pub to: SeatId,
+    pub to: MemberId,
     pub term: u64,
     pub index: u64,
     pub offset: usize,

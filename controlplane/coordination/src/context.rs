@@ -69,7 +69,7 @@ pub struct Surroundings {
     /// The latest reading of the cluster's clock.
     pub time: Option<WallTime>,
     /// A core is formed, or this node is set to form one.
-    pub has_core: bool,
+    pub has_consensus: bool,
     pub is_formed: bool,
     pub has_leader: bool,
     /// The state has caught up with the core since this node started.
@@ -91,9 +91,9 @@ impl Surroundings {
         Holder { node: self.node, epoch: self.epoch.unwrap_or(0), realm: realm.to_owned(), session }
     }
 
-    pub fn require_core(&self) -> Result<(), Refusal> {
+    pub fn require_consensus(&self) -> Result<(), Refusal> {
         let advice = "the consensus core is off: set consensus.bootstrap_expect to the number of first nodes";
-        if self.has_core { Ok(()) } else { Err(Refusal::new(DISABLED, advice)) }
+        if self.has_consensus { Ok(()) } else { Err(Refusal::new(DISABLED, advice)) }
     }
 }
 

@@ -56,12 +56,17 @@ pub struct Coordination {
 
 impl Coordination {
     /// `boot` must differ at each start. Without a `core`, the calls that need one are refused.
-    pub fn new(now: Instant, node: NodeId, boot: u64, core: Option<Consensus<State>>) -> Self {
+    pub fn new(now: Instant, node: NodeId, boot: u64, raft_group: Option<Consensus<State>>) -> Self {
         Self {
             now,
             is_settled: false,
-            surroundings: Surroundings { node, boot, has_core: core.is_some(), ..Surroundings::default() },
-            replica: Replica::new(core),
+            surroundings: Surroundings {
+                node,
+                boot,
+                has_consensus: raft_group.is_some(),
+                ..Surroundings::default()
+            },
+            replica: Replica::new(raft_group),
             services: Services::default(),
             effects: Effects::default(),
         }
@@ -84,45 +89,45 @@ impl Coordination {
         self.services.groups.counts()
     }
 
-    pub fn core(&self) -> Option<&Consensus<State>> {
-        self.replica.core.as_ref()
+    pub fn raft_group(&self) -> Option<&Consensus<State>> {
+        self.replica.raft_group.as_ref()
     }
 
     /// Gives the core an input that concerns no service and has no answer.
-    pub fn with_core<R>(
+    pub fn with_consensus<R>(
         &mut self,
         now: Instant,
         input: impl FnOnce(&mut Consensus<State>) -> R,
     ) -> Option<R> {
         self.advance(now);
-        self.replica.core.as_mut().map(input)
+        self.replica.raft_group.as_mut().map(input)
     }
 
     /// An operator's change to the core. It is answered like a call, with `null`.
     pub fn operate(&mut self, now: Instant, id: u64, operation: Operation) {
         self.advance(now);
-        match self.effects.callers.open(id, None).and(self.surroundings.require_core()) {
+        match self.effects.callers.open(id, None).and(self.surroundings.require_consensus()) {
             Ok(()) => self.replica.operate(now, id, operation),
             Err(refusal) => self.effects.reply(id, Err(refusal)),
         }
     }
 
     pub fn members(&mut self, now: Instant, alive: &[NodeId]) {
-        self.with_core(now, |core| core.members(now, alive));
+        self.with_consensus(now, |raft_group| raft_group.members(now, alive));
         let own = self.surroundings.node;
         self.surroundings.alive = alive.iter().copied().filter(|node| *node != own).collect();
         self.each(|service, cx| service.members(cx));
     }
 
     pub fn link_up(&mut self, now: Instant, node: NodeId) {
-        self.with_core(now, |core| core.link_up(now, node));
+        self.with_consensus(now, |raft_group| raft_group.link_up(now, node));
         self.surroundings.links.insert(node);
         self.replica.mirror.link_changed(node);
         self.each(|service, cx| service.link(cx, node, true));
     }
 
     pub fn link_down(&mut self, now: Instant, node: NodeId) {
-        self.with_core(now, |core| core.link_down(now, node));
+        self.with_consensus(now, |raft_group| raft_group.link_down(now, node));
         self.surroundings.links.remove(&node);
         self.each(|service, cx| service.link(cx, node, false));
     }
@@ -131,7 +136,7 @@ impl Coordination {
         self.advance(now);
         let Some((&kind, bytes)) = frame.split_first() else { return };
         if kind == Kind::Core as u8 {
-            self.with_core(now, |core| core.frame(now, from, bytes));
+            self.with_consensus(now, |raft_group| raft_group.frame(now, from, bytes));
         } else if kind == Kind::Mirror as u8 {
             self.replica.mirror.frame(from, bytes);
         } else {
@@ -213,7 +218,7 @@ impl Coordination {
     }
 
     pub fn timeout(&mut self, now: Instant) {
-        self.with_core(now, |core| core.timeout(now));
+        self.with_consensus(now, |raft_group| raft_group.timeout(now));
         self.each(|service, cx| service.timeout(cx));
     }
 

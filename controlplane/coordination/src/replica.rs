@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub struct Replica {
-    pub core: Option<Consensus<State>>,
+    pub raft_group: Option<Consensus<State>>,
     pub mirror: Mirror,
     is_mirrored: bool,
     leaderless_since: Option<Instant>,
@@ -48,13 +48,13 @@ pub struct Turn {
 }
 
 impl Replica {
-    pub fn new(core: Option<Consensus<State>>) -> Self {
-        Self { core, ..Self::default() }
+    pub fn new(raft_group: Option<Consensus<State>>) -> Self {
+        Self { raft_group, ..Self::default() }
     }
 
     /// The later of the two copies. A member uses its mirror while its log catches up or its disk fails.
     pub fn state(&self) -> &State {
-        let logged = self.core.as_ref().map(Consensus::machine);
+        let logged = self.raft_group.as_ref().map(Consensus::machine);
         logged.filter(|state| state.index() >= self.mirror.state.index()).unwrap_or(&self.mirror.state)
     }
 
@@ -67,10 +67,10 @@ impl Replica {
     }
 
     pub fn operate(&mut self, now: Instant, call: u64, operation: Operation) {
-        let Some(core) = &mut self.core else { return };
+        let Some(raft_group) = &mut self.raft_group else { return };
         self.last_id += 1;
         self.asked.insert(self.last_id, Pending { asker: (Kind::Core, call), read: None, index: 0 });
-        core.operate(now, self.last_id, operation);
+        raft_group.operate(now, self.last_id, operation);
     }
 
     /// Gives the services' requests to the core and lets it work.
@@ -78,7 +78,7 @@ impl Replica {
         for (asker, request) in effects.requests.drain(..) {
             self.request(now, around, asker, request);
         }
-        while let Some(output) = self.core.as_mut().and_then(Consensus::poll) {
+        while let Some(output) = self.raft_group.as_mut().and_then(Consensus::poll) {
             match output {
                 consensus::Output::Send { to, mut frame } => {
                     frame.insert(0, Kind::Core as u8);
@@ -103,27 +103,27 @@ impl Replica {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let core = self.core.as_ref().and_then(Consensus::deadline);
+        let raft_group = self.raft_group.as_ref().and_then(Consensus::deadline);
         let parked = self.parked_until.earliest();
-        [core, parked, self.sync_at, self.mirror.deadline(parked.is_some())].into_iter().flatten().min()
+        [raft_group, parked, self.sync_at, self.mirror.deadline(parked.is_some())].into_iter().flatten().min()
     }
 
     fn request(&mut self, now: Instant, around: &Surroundings, asker: Asker, request: Request) {
-        let Some(core) = self.core.as_mut().filter(|_| around.has_core) else {
-            return self.done.push((asker, around.require_core().map(|()| Value::Null)));
+        let Some(raft_group) = self.raft_group.as_mut().filter(|_| around.has_consensus) else {
+            return self.done.push((asker, around.require_consensus().map(|()| Value::Null)));
         };
         self.last_id += 1;
         let (id, mut pending) = (self.last_id, Pending { asker, read: None, index: self.index });
         let is_local = matches!(request, Request::Read(freshness) if freshness.is_local);
         if !is_local
-            && self
-                .leaderless_since
-                .is_some_and(|since| since + core.settings().election_timeout * ELECTIONS_AWAITED <= now)
+            && self.leaderless_since.is_some_and(|since| {
+                since + raft_group.settings().election_timeout * ELECTIONS_AWAITED <= now
+            })
         {
             return self.done.push((asker, Err(Failure::NotDone.into())));
         }
         match request {
-            Request::Propose(command) => core.propose(now, id, command),
+            Request::Propose(command) => raft_group.propose(now, id, command),
             Request::Read(mut freshness) => {
                 // A node that has no copy yet must not report every key as absent.
                 freshness.is_local &= around.is_synced || self.index > 0;
@@ -131,7 +131,7 @@ impl Replica {
                 if freshness.is_local {
                     return self.park(now, id, pending, (0, Ok(Value::Null)));
                 }
-                core.read(now, id, Vec::new(), Read::Linearizable);
+                raft_group.read(now, id, Vec::new(), Read::Linearizable);
             }
         }
         self.asked.insert(id, pending);
@@ -185,11 +185,11 @@ impl Replica {
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
-        let Some(core) = &mut self.core else { return Vec::new() };
+        let Some(raft_group) = &mut self.raft_group else { return Vec::new() };
         let (logged, mirrored) =
-            (core.machine_mut().ledger.take_notices(), self.mirror.state.ledger.take_notices());
-        let is_mirrored = self.mirror.state.index() > core.machine().index();
-        if !is_mirrored && core.contact().is_none() {
+            (raft_group.machine_mut().ledger.take_notices(), self.mirror.state.ledger.take_notices());
+        let is_mirrored = self.mirror.state.index() > raft_group.machine().index();
+        if !is_mirrored && raft_group.contact().is_none() {
             self.mirror = Mirror::default();
         }
         match (std::mem::replace(&mut self.is_mirrored, is_mirrored), is_mirrored) {
@@ -201,13 +201,13 @@ impl Replica {
     }
 
     fn follow(&mut self, now: Instant, around: &mut Surroundings, effects: &mut Effects) {
-        let Some(core) = &self.core else { return };
-        around.is_formed = around.is_formed || core.status(now).core.is_some();
-        around.has_core = around.is_formed || core.settings().bootstrap_expect > 0;
-        around.has_leader = core.leader().is_some();
+        let Some(raft_group) = &self.raft_group else { return };
+        around.is_formed = around.is_formed || raft_group.status(now).raft_group.is_some();
+        around.has_consensus = around.is_formed || raft_group.settings().bootstrap_expect > 0;
+        around.has_leader = raft_group.leader().is_some();
         self.leaderless_since = (!around.has_leader).then(|| self.leaderless_since.unwrap_or(now));
-        around.leading = core.is_leader().then(|| core.term());
-        let source = core.contact().filter(|node| around.links.contains(node));
+        around.leading = raft_group.is_leader().then(|| raft_group.term());
+        let source = raft_group.contact().filter(|node| around.links.contains(node));
         effects.outputs.extend(self.mirror.ask(now, source, !self.parked.is_empty()));
         self.sync_at.take_if(|at| *at <= now || around.is_synced);
         if !around.is_synced && self.sync_at.is_none() && around.has_leader {

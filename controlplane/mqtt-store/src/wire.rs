@@ -121,7 +121,7 @@ impl Letter {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Parcel {
+pub struct Bundle {
     pub bodies: BTreeMap<BodyId, Body>,
     pub notes: Vec<Note>,
 }
@@ -154,24 +154,24 @@ impl Wire {
         self.frames.pop_front()
     }
 
-    fn pack(&mut self, flushed: u64) -> Option<Parcel> {
-        let (mut parcel, mut rows, mut bytes) = (Parcel::default(), 0, 0);
+    fn pack(&mut self, flushed: u64) -> Option<Bundle> {
+        let (mut bundle, mut rows, mut bytes) = (Bundle::default(), 0, 0);
         while let Some((barrier, letter)) = self.letters.front() {
-            let new = letter.bodies.iter().filter(|(id, _)| !parcel.bodies.contains_key(id));
+            let new = letter.bodies.iter().filter(|(id, _)| !bundle.bodies.contains_key(id));
             let added: usize = new.map(|(_, body)| body.0.len()).sum();
-            if *barrier > flushed || rows >= PARCEL_ROWS || (bytes >= PARCEL_BYTES && added > 0) {
+            if *barrier > flushed || rows >= BUNDLE_ROWS || (bytes >= BUNDLE_BYTES && added > 0) {
                 break;
             }
             let (_, letter) = self.letters.pop_front()?;
             (rows, bytes) = (rows + letter.note.row_count(), bytes + added);
-            parcel.bodies.extend(letter.bodies);
-            parcel.notes.push(letter.note);
+            bundle.bodies.extend(letter.bodies);
+            bundle.notes.push(letter.note);
         }
-        (!parcel.notes.is_empty()).then_some(parcel)
+        (!bundle.notes.is_empty()).then_some(bundle)
     }
 
     /// Returns the bundle that `frame` completes. One bundle may hold a mailbox of `mailbox_bytes_max`.
-    pub fn receive(&mut self, frame: &[u8], mailbox_bytes_max: u64) -> Result<Option<Parcel>, Unreadable> {
+    pub fn receive(&mut self, frame: &[u8], mailbox_bytes_max: u64) -> Result<Option<Bundle>, Unreadable> {
         let mut bytes = std::mem::take(&mut self.arriving);
         let (more, part) = frame.split_first().ok_or(Unreadable)?;
         bytes.extend_from_slice(part);
@@ -189,7 +189,7 @@ impl Wire {
 const FRAME_BYTES_MAX: usize = 256 << 10;
 /// A bundle takes no further note once it has this many rows, and no further body once it has this many
 /// bytes.
-const PARCEL_ROWS: usize = 4_096;
-const PARCEL_BYTES: usize = 1 << 20;
+const BUNDLE_ROWS: usize = 4_096;
+const BUNDLE_BYTES: usize = 1 << 20;
 /// Room for entries, and for mailboxes that were filled under a higher limit.
 const SPARE_BYTES: u64 = 1 << 30;

@@ -18,7 +18,7 @@ use crate::user::StoredUser;
 use base::binary::RecordError;
 use model::security::order::ADMIN_REALM;
 use model::security::{
-    Access, Authenticator, Authorizer, Decider, Group, Method, PermissionSet, Policy, RealmLimits,
+    Access, AuthCallback, Authenticator, Authorizer, Group, Method, PermissionSet, Policy, RealmLimits,
     RealmSecurity, Resource, Rule, User, VerifyingKey, folded, rule,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -269,23 +269,23 @@ impl Directory {
 
     pub fn authenticator(&self, realm: &str) -> Option<Authenticator> {
         let stored = self.inherited(realm, |settings| settings.authenticator.clone())?;
-        Some(Authenticator { decider: self.complete(realm, stored.decider)?, ..stored })
+        Some(Authenticator { callback: self.complete(realm, stored.callback)?, ..stored })
     }
 
     pub fn authorizer(&self, realm: &str) -> Option<Authorizer> {
         let stored = self.inherited(realm, |settings| settings.authorizer.clone())?;
-        Some(Authorizer { decider: self.complete(realm, stored.decider)?, ..stored })
+        Some(Authorizer { callback: self.complete(realm, stored.callback)?, ..stored })
     }
 
     /// Completes a stored authenticator or authorizer. The administrators' realm inherits none.
-    fn complete(&self, realm: &str, mut decider: Decider) -> Option<Decider> {
-        if decider.realm.is_empty() {
-            realm.clone_into(&mut decider.realm);
+    fn complete(&self, realm: &str, mut callback: AuthCallback) -> Option<AuthCallback> {
+        if callback.realm.is_empty() {
+            realm.clone_into(&mut callback.realm);
         }
         let prototype = self.prototype(realm).and_then(|(_, members)| members.settings.as_ref());
         let both = self.settings(realm).into_iter().chain(prototype);
-        decider.generation = both.map(|settings| settings.decisions).fold(0, u64::wrapping_add);
-        (realm != ADMIN_REALM).then_some(decider)
+        callback.generation = both.map(|settings| settings.decisions).fold(0, u64::wrapping_add);
+        (realm != ADMIN_REALM).then_some(callback)
     }
 
     pub fn limits(&self, realm: &str) -> RealmLimits {

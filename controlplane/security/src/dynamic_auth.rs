@@ -1,6 +1,7 @@
 //! The deciding procedures of a realm, read from JSON and shown as JSON.
 //!
-//! An empty [`Decider::realm`] stands for the realm that uses the procedure, which may have inherited it.
+//! An empty [`AuthCallback::realm`] stands for the realm that uses the procedure, which may have inherited
+//! it.
 
 use crate::data::Data;
 use crate::names;
@@ -10,7 +11,7 @@ use crate::source::names_or_all;
 use base::limits::URI_BYTES_MAX;
 use base::uri::{self, UriRule};
 use model::security::order::ADMIN_REALM;
-use model::security::{Authenticator, Authorizer, Decider, Method};
+use model::security::{AuthCallback, Authenticator, Authorizer, Method};
 use procedures::GROUPS_MAX;
 use serde_json::{Value, json};
 
@@ -27,7 +28,7 @@ pub fn parse_authenticator(value: Value) -> Result<Authenticator, Refusal> {
     if methods.is_empty() {
         methods.push(Method::Ticket);
     }
-    Ok(Authenticator { decider: parse(data)?, methods })
+    Ok(Authenticator { callback: parse(data)?, methods })
 }
 
 pub fn parse_authorizer(value: Value) -> Result<Authorizer, Refusal> {
@@ -39,10 +40,10 @@ pub fn parse_authorizer(value: Value) -> Result<Authorizer, Refusal> {
     for role in roles.iter().filter(|role| ![names::ALL, names::ANONYMOUS].contains(&role.as_str())) {
         names::group(role)?;
     }
-    Ok(Authorizer { decider: parse(data)?, roles })
+    Ok(Authorizer { callback: parse(data)?, roles })
 }
 
-fn parse(mut data: Data) -> Result<Decider, Refusal> {
+fn parse(mut data: Data) -> Result<AuthCallback, Refusal> {
     let is_uri = |text: &str| uri::is_valid(text, UriRule::Loose) && !uri::is_reserved(text);
     let procedure = data.required("procedure", URI_BYTES_MAX)?;
     if !is_uri(&procedure) || uri::order_name(&procedure).is_some() {
@@ -56,22 +57,22 @@ fn parse(mut data: Data) -> Result<Decider, Refusal> {
     let timeout_ms = data.bounded("timeout_ms", 1..=TIMEOUT_MS_MAX)?.unwrap_or(TIMEOUT_MS);
     let cache_ms = data.bounded("cache_ms", 0..=CACHE_MS_MAX)?.unwrap_or(CACHE_MS);
     data.end()?;
-    Ok(Decider { procedure, realm, timeout_ms, cache_ms, generation: 0 })
+    Ok(AuthCallback { procedure, realm, timeout_ms, cache_ms, generation: 0 })
 }
 
 pub fn show_authenticator(authenticator: &Authenticator) -> Value {
-    let mut shown = show(&authenticator.decider);
+    let mut shown = show(&authenticator.callback);
     shown["authmethods"] = authenticator.methods.iter().map(|method| method.name()).collect();
     shown
 }
 
 pub fn show_authorizer(authorizer: &Authorizer) -> Value {
-    let mut shown = show(&authorizer.decider);
+    let mut shown = show(&authorizer.callback);
     shown["roles"] = json!(authorizer.roles);
     shown
 }
 
-fn show(Decider { procedure, realm, timeout_ms, cache_ms, .. }: &Decider) -> Value {
+fn show(AuthCallback { procedure, realm, timeout_ms, cache_ms, .. }: &AuthCallback) -> Value {
     json!({ "procedure": procedure, "realm": realm, "timeout_ms": timeout_ms, "cache_ms": cache_ms })
 }
 

@@ -193,9 +193,9 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    struct Door(Attempts, Instant);
+    struct Fixture(Attempts, Instant);
 
-    impl Door {
+    impl Fixture {
         fn new() -> Self {
             let limits = Logins { address_failures_max: 10, user_failures_max: 3, ..Logins::default() };
             let now = Instant::now();
@@ -231,65 +231,65 @@ mod tests {
 
     #[test]
     fn failures_cost_and_successes_do_not() {
-        let mut door = Door::new();
-        assert!((0..100).all(|_| door.admits(1, "joe")));
-        assert_eq!((0..100).filter(|_| door.guess(1, "joe")).count(), 3);
-        assert!(!door.admits(1, "joe"), "or it would tell the right guess");
-        door.1 += Duration::from_millis(19_999);
-        assert!(!door.guess(1, "joe"));
-        door.1 += Duration::from_millis(1);
-        assert!(door.guess(1, "joe"));
+        let mut fixture = Fixture::new();
+        assert!((0..100).all(|_| fixture.admits(1, "joe")));
+        assert_eq!((0..100).filter(|_| fixture.guess(1, "joe")).count(), 3);
+        assert!(!fixture.admits(1, "joe"), "or it would tell the right guess");
+        fixture.1 += Duration::from_millis(19_999);
+        assert!(!fixture.guess(1, "joe"));
+        fixture.1 += Duration::from_millis(1);
+        assert!(fixture.guess(1, "joe"));
     }
 
     #[test]
     fn one_address_locks_out_no_other() {
-        let mut door = Door::new();
+        let mut fixture = Fixture::new();
         for address in 2..200 {
-            while door.guess(1, "joe") {}
-            assert!(door.admits(address, "joe"));
-            door.1 += Duration::from_secs(1);
+            while fixture.guess(1, "joe") {}
+            assert!(fixture.admits(address, "joe"));
+            fixture.1 += Duration::from_secs(1);
         }
     }
 
     #[test]
     fn many_addresses_are_limited_together_and_lock_out_no_familiar_one() {
-        let mut door = Door::new();
-        assert!(door.admits(0, "joe"));
-        assert_eq!((1..200).filter(|address| door.guess(*address, "joe")).count(), 2 * 3);
-        assert!(door.admits(0, "joe"));
+        let mut fixture = Fixture::new();
+        assert!(fixture.admits(0, "joe"));
+        assert_eq!((1..200).filter(|address| fixture.guess(*address, "joe")).count(), 2 * 3);
+        assert!(fixture.admits(0, "joe"));
     }
 
     #[test]
     fn an_address_has_a_bound_over_all_users_that_spares_its_own() {
-        let mut door = Door::new();
-        assert!(door.admits(1, "joe"));
-        assert_eq!((0..100).filter(|user| door.guess(1, &user.to_string())).count(), 10);
-        assert!(door.admits(1, "joe") && !door.admits(1, "ann") && door.admits(2, "ann"));
+        let mut fixture = Fixture::new();
+        assert!(fixture.admits(1, "joe"));
+        assert_eq!((0..100).filter(|user| fixture.guess(1, &user.to_string())).count(), 10);
+        assert!(fixture.admits(1, "joe") && !fixture.admits(1, "ann") && fixture.admits(2, "ann"));
         let of_network = |last: u16| Some(IpAddr::from([0x2001, 0xdb8, 0, 1, 0, 0, 0, last]));
         assert_eq!(
-            (0..100).filter(|last| door.fails(door.0.attempt(of_network(*last), "a", None))).count(),
+            (0..100).filter(|last| fixture.fails(fixture.0.attempt(of_network(*last), "a", None))).count(),
             10
         );
     }
 
     #[test]
     fn an_old_password_and_bad_tokens_lock_out_nobody() {
-        let mut door = Door::new();
+        let mut fixture = Fixture::new();
         for address in 1..200 {
-            let stale = door.attempt(address, "joe").with_secret(&[2; 32]);
-            assert_eq!((0..100).filter(|_| door.fails(stale)).count(), 3);
-            assert_eq!((0..100).filter(|_| door.0.fail_token(door.1, stale)).count(), 10);
-            assert!(door.admits(address, "joe"));
+            let stale = fixture.attempt(address, "joe").with_secret(&[2; 32]);
+            assert_eq!((0..100).filter(|_| fixture.fails(stale)).count(), 3);
+            assert_eq!((0..100).filter(|_| fixture.0.fail_token(fixture.1, stale)).count(), 10);
+            assert!(fixture.admits(address, "joe"));
         }
     }
 
     #[test]
     fn the_fullest_buckets_are_remembered_among_many() {
-        let mut door = Door::new();
-        while door.guess(1, "joe") {}
+        let mut fixture = Fixture::new();
+        while fixture.guess(1, "joe") {}
         for user in 0..1 << 15 {
-            assert!(door.fails(door.0.attempt(None, "a", Some(&user.to_string()))));
+            assert!(fixture.fails(fixture.0.attempt(None, "a", Some(&user.to_string()))));
         }
-        assert!(!door.guess(1, "joe"));
+        assert!(!fixture.guess(1, "joe"));
     }
 }

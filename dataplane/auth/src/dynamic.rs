@@ -18,7 +18,7 @@ use codec::wamp::{OwnedValue, Serializer};
 use identity::Evidence;
 use identity::{AdmittedUser, GroupSource};
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
-use model::security::{Decider, Method, RealmSecurity, certificate};
+use model::security::{AuthCallback, Method, RealmSecurity, certificate};
 use ring::{digest, hmac};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -91,11 +91,15 @@ impl Auth {
         })
     }
 
-    pub(super) fn authenticator(&self, hello: &Hello, method: Method) -> Option<(&RealmSecurity, &Decider)> {
+    pub(super) fn authenticator(
+        &self,
+        hello: &Hello,
+        method: Method,
+    ) -> Option<(&RealmSecurity, &AuthCallback)> {
         let (_, security) = self.directory.realm(&hello.realm)?;
         let authenticator = security.authenticator.as_ref().filter(|it| it.methods.contains(&method))?;
         let is_open = security.allows_connections && security.methods.contains(&method);
-        is_open.then_some((security, &authenticator.decider))
+        is_open.then_some((security, &authenticator.callback))
     }
 
     /// Has the procedure called, unless its answer is cached.
@@ -107,16 +111,16 @@ impl Auth {
         ticket: Option<&str>,
         random: [u8; 32],
     ) -> Outcome {
-        let Some(((_, decider), mut details)) =
+        let Some(((_, callback), mut details)) =
             self.authenticator(hello, method).zip(details(hello, method, ticket))
         else {
             return Outcome::Refused(Refusal::Failed);
         };
         let about: [OwnedValue; 5] = [
             hello.realm.as_str().into(),
-            decider.realm.as_str().into(),
-            decider.procedure.as_str().into(),
-            decider.generation.into(),
+            callback.realm.as_str().into(),
+            callback.procedure.as_str().into(),
+            callback.generation.into(),
             details.clone().into(),
         ];
         let about = OwnedValue::list(about).to_bytes(Serializer::MsgPack);
@@ -132,7 +136,7 @@ impl Auth {
             details.into(),
         ]);
         let question =
-            Box::new(Question { decider: decider.clone(), args: args.to_bytes(Serializer::MsgPack) });
+            Box::new(Question { callback: callback.clone(), args: args.to_bytes(Serializer::MsgPack) });
         Outcome::Ask { question, challenge: pending(hello, method, Stage::Asked(key)) }
     }
 
@@ -158,10 +162,10 @@ impl Auth {
             return LIMITED;
         }
         if let Some(principal) = principal.as_ref().filter(|it| it.get("cache") == Some(&true.into()))
-            && let Some((_, decider)) = self.authenticator(hello, *method)
+            && let Some((_, callback)) = self.authenticator(hello, *method)
             && let Some(key) = key
         {
-            let until = now.at + Duration::from_millis(decider.cache_ms.into());
+            let until = now.at + Duration::from_millis(callback.cache_ms.into());
             self.principals.insert(key, principal.clone(), until);
         }
         let random = self.entropy.draw();

@@ -219,7 +219,8 @@ impl Auth {
             hello.authid = user.map(|user| user.name);
         }
         let user = hello.authid.as_ref().and_then(|authid| self.directory.user(security, authid));
-        let seat = Seat { directory: &self.directory, security, secret: &self.secret, now, random };
+        let login_start =
+            LoginStart { directory: &self.directory, security, secret: &self.secret, now, random };
         let methods = hello.methods.iter().copied();
         // An unknown user looks like a user who has only a password.
         let usual = self.directory.usual(security);
@@ -248,9 +249,9 @@ impl Auth {
             .filter_map(|method| {
                 by_header(method)
                     .or_else(|| dynamic(method))
-                    .or_else(|| seat.begin(&hello, method, user.as_ref(), true))
+                    .or_else(|| login_start.begin(&hello, method, user.as_ref(), true))
             })
-            .chain(others.filter_map(|method| seat.begin(&hello, method, None, false)))
+            .chain(others.filter_map(|method| login_start.begin(&hello, method, None, false)))
             .next();
         let refusal = if has_bad_header { Refusal::Failed } else { Refusal::NoMethod };
         match outcome.unwrap_or(Outcome::Refused(refusal)) {
@@ -337,7 +338,7 @@ impl Auth {
 }
 
 /// The inputs for starting a login.
-struct Seat<'a> {
+struct LoginStart<'a> {
     directory: &'a Directory,
     security: &'a RealmSecurity,
     secret: &'a [u8; 32],
@@ -345,7 +346,7 @@ struct Seat<'a> {
     random: [u8; 32],
 }
 
-impl Seat<'_> {
+impl LoginStart<'_> {
     /// Begins a login with this method, if possible. A user who is unknown or lacks the needed credentials is
     /// still challenged (`is_known` is false).
     fn begin(&self, hello: &Hello, method: Method, user: Option<&User>, is_known: bool) -> Option<Outcome> {

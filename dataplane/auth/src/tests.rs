@@ -38,29 +38,29 @@ const METHODS: [Method; 10] = [
     Method::Jwt,
 ];
 
-struct Desk {
+struct Fixture {
     auth: Auth,
     now: Now,
 }
 
-impl Desk {
+impl Fixture {
     /// Two realms with the same users: `joe` has a password and a key, `off` is disabled, `argon` has a
     /// password of another kind.
     fn new() -> Self {
         let limits = Logins { address_failures_max: 1_000, user_failures_max: 1_000, ..Logins::default() };
         let auth = Auth::new(&limits, [1; 32], [2; 32], Instant::now());
-        let mut desk = Self { auth, now: Now { at: Instant::now(), unix_ms: UNIX_MS } };
+        let mut fixture = Self { auth, now: Now { at: Instant::now(), unix_ms: UNIX_MS } };
         for realm in [REALM, "com.example.b"] {
-            desk.auth.change(SecurityChange::Realm(Box::new(security(realm))));
+            fixture.auth.change(SecurityChange::Realm(Box::new(security(realm))));
             let argon = Credential::new(PASSWORD, ARGON2, [7; 16], true).unwrap();
             let put = vec![
                 User { password: Some(argon), ..User::default() }.named("argon"),
                 User { is_disabled: true, ..joe() }.named("off"),
                 joe(),
             ];
-            desk.put(realm, put);
+            fixture.put(realm, put);
         }
-        desk
+        fixture
     }
 
     fn put(&mut self, realm: &str, put: Vec<User>) -> Vec<UserChanges> {
@@ -232,28 +232,28 @@ const PROVED: [Method; 6] =
 
 #[test]
 fn every_method_admits_who_can_prove_it() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     for method in PROVED {
-        let user = admitted(desk.log_in(hello("Joe", method), PASSWORD));
+        let user = admitted(fixture.log_in(hello("Joe", method), PASSWORD));
         assert_eq!((&*user.authid, &*user.authrole, user.method), ("joe", "staff", method));
         assert_eq!(*user.groups, ["staff".to_owned(), "night".to_owned()]);
-        assert_eq!(refusal(desk.log_in(hello("joe", method), "wrong")), Refusal::Failed, "{method:?}");
+        assert_eq!(refusal(fixture.log_in(hello("joe", method), "wrong")), Refusal::Failed, "{method:?}");
     }
     for method in [Method::Password, Method::WampScram, Method::Scram] {
-        admitted(desk.log_in(hello("argon", method), PASSWORD));
-        assert_eq!(refusal(desk.log_in(hello("argon", method), "wrong")), Refusal::Failed, "{method:?}");
+        admitted(fixture.log_in(hello("argon", method), PASSWORD));
+        assert_eq!(refusal(fixture.log_in(hello("argon", method), "wrong")), Refusal::Failed, "{method:?}");
     }
 }
 
 #[test]
 fn unknown_and_disabled_users_look_like_wrong_passwords() {
-    let mut desk = Desk::new();
-    let stranger = desk.stranger();
+    let mut fixture = Fixture::new();
+    let stranger = fixture.stranger();
     for method in PROVED {
         let mut shown = Vec::new();
         for name in ["joe", "off", &stranger] {
-            let (extra, challenge) = desk.challenge(hello(name, method));
-            let again = desk.challenge(hello(name, method)).0;
+            let (extra, challenge) = fixture.challenge(hello(name, method));
+            let again = fixture.challenge(hello(name, method)).0;
             assert_eq!(extra.get("salt"), again.get("salt"), "the salt of a user does not change");
             let keys = extra.as_dict().unwrap().iter().map(|(key, _)| key.clone()).collect::<Vec<_>>();
             let of = |key: &str| extra.get(key).cloned();
@@ -263,22 +263,23 @@ fn unknown_and_disabled_users_look_like_wrong_passwords() {
             let signature = sign(&extra, &challenge, password);
             // Only the log tells these two apart.
             let cause = if name == "off" { super::DISABLED } else { Refusal::Failed };
-            assert_eq!(refusal(desk.answer(challenge, &signature)), cause, "{name} {method:?}");
+            assert_eq!(refusal(fixture.answer(challenge, &signature)), cause, "{name} {method:?}");
         }
         assert!(shown.iter().all(|other| *other == shown[0]), "{method:?}: {shown:?}");
     }
-    let salts = ["nobody", "nobody2"].map(|name| desk.challenge(hello(name, Method::WampCra)).0);
+    let salts = ["nobody", "nobody2"].map(|name| fixture.challenge(hello(name, Method::WampCra)).0);
     assert_ne!(salts[0].get("salt"), salts[1].get("salt"));
 }
 
 #[test]
 fn unknown_users_have_passwords_of_every_kind() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let mut kinds = std::collections::BTreeSet::new();
     for user in 0..40 {
         let name = format!("nobody{user}");
         kinds.insert(
-            desk.challenge(hello(&name, Method::WampScram))
+            fixture
+                .challenge(hello(&name, Method::WampScram))
                 .0
                 .get("kdf")
                 .unwrap()
@@ -286,20 +287,20 @@ fn unknown_users_have_passwords_of_every_kind() {
                 .unwrap()
                 .to_owned(),
         );
-        assert_eq!(refusal(desk.log_in(hello(&name, Method::WampCra), PASSWORD)), Refusal::Failed);
+        assert_eq!(refusal(fixture.log_in(hello(&name, Method::WampCra), PASSWORD)), Refusal::Failed);
     }
     assert_eq!(kinds.len(), 2, "{kinds:?}");
 }
 
 #[test]
 fn passwords_of_unknown_users_are_hashed_too() {
-    let mut desk = Desk::new();
-    let stranger = desk.stranger();
+    let mut fixture = Fixture::new();
+    let stranger = fixture.stranger();
     for name in ["joe", "off", &stranger] {
-        let (_, challenge) = desk.challenge(hello(name, Method::Password));
+        let (_, challenge) = fixture.challenge(hello(name, Method::Password));
         let proof = Proof { signature: "wrong".into(), ..Proof::default() };
         let request = Request { shard: SHARD, conn: CONN, step: Step::Authenticate(challenge, proof) };
-        let Reaction::Hash(hashing) = desk.auth.request(desk.now, request) else { panic!("{name}") };
+        let Reaction::Hash(hashing) = fixture.auth.request(fixture.now, request) else { panic!("{name}") };
         assert!(
             matches!(&hashing.costly, Costly::Password(credential) if credential.kdf == PBKDF2),
             "{name}"
@@ -310,41 +311,41 @@ fn passwords_of_unknown_users_are_hashed_too() {
 
 #[test]
 fn an_answer_counts_for_its_own_challenge_only() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     for method in [Method::WampCra, Method::WampScram, Method::Scram, Method::Cryptosign] {
-        let (extra, challenge) = desk.challenge(hello("joe", method));
+        let (extra, challenge) = fixture.challenge(hello("joe", method));
         let signature = sign(&extra, &challenge, PASSWORD);
-        let (_, other) = desk.challenge(hello("joe", method));
-        assert_eq!(refusal(desk.answer(other, &signature)), Refusal::Failed, "{method:?}");
+        let (_, other) = fixture.challenge(hello("joe", method));
+        assert_eq!(refusal(fixture.answer(other, &signature)), Refusal::Failed, "{method:?}");
         let there = Hello { realm: "com.example.b".into(), ..hello("joe", method) };
-        let (_, other) = desk.challenge(there);
-        assert_eq!(refusal(desk.answer(other, &signature)), Refusal::Failed, "{method:?}");
-        admitted(desk.answer(challenge, &signature));
+        let (_, other) = fixture.challenge(there);
+        assert_eq!(refusal(fixture.answer(other, &signature)), Refusal::Failed, "{method:?}");
+        admitted(fixture.answer(challenge, &signature));
     }
 }
 
 #[test]
 fn hostile_answers_are_refused() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let long = "A".repeat(60_000);
     for method in PROVED.into_iter().chain([Method::Jwt]) {
         for signature in ["", "\0", "A", "====", "\u{f6}\u{202e}", "eyJ.eyJ.", "a.b.c", &long] {
-            let (_, challenge) = desk.challenge(hello("joe", method));
-            assert_eq!(refusal(desk.answer(challenge, signature)), Refusal::Failed, "{method:?}");
+            let (_, challenge) = fixture.challenge(hello("joe", method));
+            assert_eq!(refusal(fixture.answer(challenge, signature)), Refusal::Failed, "{method:?}");
         }
     }
     for nonce in [None, Some("no base64".to_owned()), Some("A".repeat(300))] {
         let hello = Hello { nonce, ..hello("joe", Method::WampScram) };
-        assert_eq!(refusal(desk.hello(hello)), Refusal::NoMethod);
+        assert_eq!(refusal(fixture.hello(hello)), Refusal::NoMethod);
     }
 }
 
 #[test]
 fn the_clients_order_of_methods_counts() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let mut first = |name: &str, methods: &[Method]| {
         let hello = Hello { methods: methods.to_vec(), ..hello(name, Method::Password) };
-        desk.challenge(hello).1.method
+        fixture.challenge(hello).1.method
     };
     assert_eq!(first("joe", &[Method::Cookie, Method::WampScram, Method::Password]), Method::WampScram);
     assert_eq!(first("joe", &[Method::Password, Method::WampScram]), Method::Password);
@@ -353,41 +354,41 @@ fn the_clients_order_of_methods_counts() {
 
 #[test]
 fn a_key_alone_names_its_user() {
-    let mut desk = Desk::new();
-    let user = admitted(desk.log_in(Hello { authid: None, ..hello("", Method::Cryptosign) }, PASSWORD));
+    let mut fixture = Fixture::new();
+    let user = admitted(fixture.log_in(Hello { authid: None, ..hello("", Method::Cryptosign) }, PASSWORD));
     assert!(["joe", "off"].contains(&&*user.authid));
 }
 
 #[test]
 fn trust_takes_a_source() {
-    let mut desk = Desk::new();
-    assert_eq!(refusal(desk.hello(hello("joe", Method::Trust))), Refusal::NoMethod);
+    let mut fixture = Fixture::new();
+    assert_eq!(refusal(fixture.hello(hello("joe", Method::Trust))), Refusal::NoMethod);
     let network: Network = "10.0.0.0/8".parse().unwrap();
     let sources = vec![Source { users: Roles::All, network, method: Method::Trust }];
-    desk.auth.change(SecurityChange::Realm(Box::new(RealmSecurity { sources, ..security(REALM) })));
-    assert_eq!(admitted(desk.hello(hello("joe", Method::Trust))).authid, "joe");
+    fixture.auth.change(SecurityChange::Realm(Box::new(RealmSecurity { sources, ..security(REALM) })));
+    assert_eq!(admitted(fixture.hello(hello("joe", Method::Trust))).authid, "joe");
     let silent = Hello { methods: vec![], ..hello("joe", Method::Trust) };
-    assert_eq!(admitted(desk.hello(silent)).method, Method::Trust);
+    assert_eq!(admitted(fixture.hello(silent)).method, Method::Trust);
     for name in ["off", "nobody"] {
-        assert_eq!(refusal(desk.hello(hello(name, Method::Trust))), Refusal::Failed);
+        assert_eq!(refusal(fixture.hello(hello(name, Method::Trust))), Refusal::Failed);
     }
     let client = Client { ip: Some([192, 0, 2, 1].into()), ..Client::default() };
     let stranger = Hello { client, ..hello("joe", Method::Trust) };
-    assert_eq!(refusal(desk.hello(stranger)), Refusal::NoMethod);
+    assert_eq!(refusal(fixture.hello(stranger)), Refusal::NoMethod);
 }
 
 #[test]
 fn anonymous_takes_the_settings_and_the_methods_of_the_realm() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let nobody =
         Hello { authid: None, methods: vec![], admits_anonymous: true, ..hello("", Method::Anonymous) };
-    let Outcome::Welcome(admitted) = desk.hello(nobody.clone()) else { panic!("anonymous") };
+    let Outcome::Welcome(admitted) = fixture.hello(nobody.clone()) else { panic!("anonymous") };
     assert_eq!(admitted.user, None);
     let closed = Hello { admits_anonymous: false, ..nobody.clone() };
-    assert_eq!(refusal(desk.hello(closed)), Refusal::NoMethod);
+    assert_eq!(refusal(fixture.hello(closed)), Refusal::NoMethod);
     let methods = vec![Method::Password];
-    desk.auth.change(SecurityChange::Realm(Box::new(RealmSecurity { methods, ..security(REALM) })));
-    assert_eq!(refusal(desk.hello(nobody)), Refusal::NoMethod);
+    fixture.auth.change(SecurityChange::Realm(Box::new(RealmSecurity { methods, ..security(REALM) })));
+    assert_eq!(refusal(fixture.hello(nobody)), Refusal::NoMethod);
 }
 
 fn token(claims: Claims, id: &str) -> String {
@@ -406,11 +407,11 @@ fn ticket() -> Claims {
 
 #[test]
 fn signed_tickets_count_for_their_user_until_they_end_or_are_revoked() {
-    let mut desk = Desk::new();
-    let log_in = |desk: &mut Desk, name: &str, claims: Claims| {
-        desk.log_in(hello(name, Method::Ticket), &token(claims, "own"))
+    let mut fixture = Fixture::new();
+    let log_in = |fixture: &mut Fixture, name: &str, claims: Claims| {
+        fixture.log_in(hello(name, Method::Ticket), &token(claims, "own"))
     };
-    assert_eq!(admitted(log_in(&mut desk, "joe", ticket())).expires_ms, Some(UNIX_MS + 5_000));
+    assert_eq!(admitted(log_in(&mut fixture, "joe", ticket())).expires_ms, Some(UNIX_MS + 5_000));
     for (name, claims) in [
         ("argon", ticket()),
         ("off", Claims { subject: "off".into(), ..ticket() }),
@@ -420,16 +421,16 @@ fn signed_tickets_count_for_their_user_until_they_end_or_are_revoked() {
         ("joe", Claims { issued_ms: UNIX_MS - 1_001, ..ticket() }),
         ("joe", Claims { issued_ms: UNIX_MS - 500, ..ticket() }),
     ] {
-        assert_eq!(refusal(log_in(&mut desk, name, claims.clone())), Refusal::Failed, "{name} {claims:?}");
+        assert_eq!(refusal(log_in(&mut fixture, name, claims.clone())), Refusal::Failed, "{name} {claims:?}");
     }
     let other = Claims { issuer: "https://login.example.com".into(), ..ticket() };
-    let outcome = desk.log_in(hello("joe", Method::Ticket), &token(other, "other"));
+    let outcome = fixture.log_in(hello("joe", Method::Ticket), &token(other, "other"));
     assert_eq!(admitted(outcome).provider, "token", "for clients without the method jwt");
 }
 
 #[test]
 fn bearer_tokens_name_user_and_groups() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let claims = Claims {
         issuer: "https://login.example.com".into(),
         subject: "Guest".into(),
@@ -438,7 +439,7 @@ fn bearer_tokens_name_user_and_groups() {
     };
     let mut log_in = |authid: Option<&str>, claims: &Claims, id: &str| {
         let hello = Hello { authid: authid.map(Into::into), ..hello("", Method::Jwt) };
-        desk.log_in(hello, &token(claims.clone(), id))
+        fixture.log_in(hello, &token(claims.clone(), id))
     };
     let user = admitted(log_in(None, &claims, "other"));
     assert_eq!((&*user.authid, &*user.authrole, user.source), ("Guest", "staff", GroupSource::Token));
@@ -461,25 +462,25 @@ fn bearer_tokens_name_user_and_groups() {
         Refusal::Failed
     );
     assert_eq!(refusal(log_in(None, &ticket(), "own")), Refusal::Failed, "a ticket is none");
-    desk.auth.renew(&Logins { fold_subjects: true, ..Logins::default() });
+    fixture.auth.renew(&Logins { fold_subjects: true, ..Logins::default() });
     let hello = Hello { authid: None, ..hello("", Method::Jwt) };
-    assert_eq!(admitted(desk.log_in(hello, &token(claims, "other"))).authid, "guest");
+    assert_eq!(admitted(fixture.log_in(hello, &token(claims, "other"))).authid, "guest");
 }
 
 /// The source for `staff` counts, whatever HELLO said of the user.
 #[test]
 fn bearer_tokens_count_where_their_user_may_log_in() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let network: Network = "192.0.2.0/24".parse().unwrap();
     let users = Roles::Named(vec!["staff".into()]);
     let sources = vec![Source { users, network, method: Method::Jwt }];
     let narrow = RealmSecurity { sources, ..security(REALM) };
-    desk.auth.change(SecurityChange::Realm(Box::new(narrow.clone())));
+    fixture.auth.change(SecurityChange::Realm(Box::new(narrow.clone())));
     let claims = Claims { issuer: "https://login.example.com".into(), ..ticket() };
     let mut log_in = |authid: Option<&str>, ip: [u8; 4]| {
         let client = Client { ip: Some(ip.into()), ..Client::default() };
         let hello = Hello { authid: authid.map(Into::into), client, ..hello("", Method::Jwt) };
-        desk.log_in(hello, &token(claims.clone(), "other"))
+        fixture.log_in(hello, &token(claims.clone(), "other"))
     };
     for authid in [None, Some("joe")] {
         assert_eq!(
@@ -489,21 +490,21 @@ fn bearer_tokens_count_where_their_user_may_log_in() {
         );
         assert_eq!(admitted(log_in(authid, [192, 0, 2, 1])).authid, "joe");
     }
-    let (_, challenge) = desk.challenge(hello("guest", Method::Jwt));
+    let (_, challenge) = fixture.challenge(hello("guest", Method::Jwt));
     let closed = RealmSecurity { allows_connections: false, ..security(REALM) };
-    desk.auth.change(SecurityChange::Realm(Box::new(closed)));
+    fixture.auth.change(SecurityChange::Realm(Box::new(closed)));
     let guest = Claims { subject: "guest".into(), ..claims };
-    assert_eq!(refusal(desk.answer(challenge, &token(guest, "other"))), Refusal::Failed, "closed since");
+    assert_eq!(refusal(fixture.answer(challenge, &token(guest, "other"))), Refusal::Failed, "closed since");
 }
 
 #[test]
 fn a_role_is_one_of_the_users_groups() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let with_role = |role: &str| Hello { authrole: Some(role.into()), ..hello("joe", Method::Password) };
-    let user = admitted(desk.log_in(with_role("night"), PASSWORD));
+    let user = admitted(fixture.log_in(with_role("night"), PASSWORD));
     assert_eq!((&*user.authrole, &*user.groups), ("night", &["night".to_owned()][..]));
-    assert_eq!(refusal(desk.log_in(with_role("admins"), PASSWORD)), Refusal::NoRole);
-    assert_eq!(refusal(desk.log_in(with_role("admins"), "wrong")), Refusal::Failed);
+    assert_eq!(refusal(fixture.log_in(with_role("admins"), PASSWORD)), Refusal::NoRole);
+    assert_eq!(refusal(fixture.log_in(with_role("admins"), "wrong")), Refusal::Failed);
 }
 
 #[test]
@@ -520,92 +521,92 @@ fn a_role_does_not_free_from_what_other_groups_are_denied() {
     let policy = RealmSecurity { groups: groups.to_vec(), grants, ..security(REALM) };
     let mut rights = RealmRights::default();
     rights.set(Some(Policy::new(Arc::new(policy))));
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     for (role, may_call) in [(None, [true, false, true]), (Some("staff"), [true, false, false])] {
         let hello = Hello { authrole: role.map(Into::into), ..hello("joe", Method::Password) };
-        let identity = Identity::of_user(admitted(desk.log_in(hello, PASSWORD)));
+        let identity = Identity::of_user(admitted(fixture.log_in(hello, PASSWORD)));
         let of_role = rights.of(&identity).expect("a policy");
         let allowed = ["com.desk", "com.safe", "net.a"].map(|uri| of_role.allows(Permission::Call, uri));
         assert_eq!(allowed, may_call, "{role:?}");
     }
     let hello = Hello { authrole: Some("staff".into()), ..hello("joe", Method::Password) };
-    let before = Identity::of_user(admitted(desk.log_in(hello, PASSWORD)));
+    let before = Identity::of_user(admitted(fixture.log_in(hello, PASSWORD)));
     let after = before.with_groups(&Arc::from(["staff".to_owned()]));
     assert!(rights.of(&after).expect("a policy").allows(Permission::Call, "com.safe"), "it has left night");
 }
 
 #[test]
 fn who_is_disabled_during_a_login_does_not_get_in() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     for method in PROVED {
-        desk.put(REALM, vec![joe()]);
-        let (extra, challenge) = desk.challenge(hello("joe", method));
+        fixture.put(REALM, vec![joe()]);
+        let (extra, challenge) = fixture.challenge(hello("joe", method));
         let signature = sign(&extra, &challenge, PASSWORD);
-        desk.put(REALM, vec![User { is_disabled: true, ..joe() }]);
-        assert_eq!(refusal(desk.answer(challenge, &signature)), super::DISABLED);
+        fixture.put(REALM, vec![User { is_disabled: true, ..joe() }]);
+        assert_eq!(refusal(fixture.answer(challenge, &signature)), super::DISABLED);
     }
 }
 
 #[test]
 fn a_password_that_is_replaced_while_it_is_hashed_does_not_count() {
-    let mut desk = Desk::new();
-    let (_, challenge) = desk.challenge(hello("joe", Method::Password));
+    let mut fixture = Fixture::new();
+    let (_, challenge) = fixture.challenge(hello("joe", Method::Password));
     let proof = Proof { signature: PASSWORD.into(), ..Proof::default() };
     let request = Request { shard: SHARD, conn: CONN, step: Step::Authenticate(challenge, proof) };
-    let Reaction::Hash(hashing) = desk.auth.request(desk.now, request) else { panic!("it is hashed") };
+    let Reaction::Hash(hashing) = fixture.auth.request(fixture.now, request) else { panic!("it is hashed") };
     let password = Credential::new("another", PBKDF2, [6; 16], false).unwrap();
-    desk.put(REALM, vec![User { password: Some(password), ..joe() }]);
-    assert_eq!(refusal(desk.auth.hashed(&hashing, hashing.is_right()).1.outcome), Refusal::Failed);
+    fixture.put(REALM, vec![User { password: Some(password), ..joe() }]);
+    assert_eq!(refusal(fixture.auth.hashed(&hashing, hashing.is_right()).1.outcome), Refusal::Failed);
 }
 
 #[test]
 fn failed_logins_are_bounded_before_they_are_checked() {
-    let mut desk = Desk::new();
-    desk.auth.renew(&Logins { address_failures_max: 1_000, user_failures_max: 2, ..Logins::default() });
+    let mut fixture = Fixture::new();
+    fixture.auth.renew(&Logins { address_failures_max: 1_000, user_failures_max: 2, ..Logins::default() });
     for name in ["joe", "nobody"] {
-        let challenges: Vec<_> = (0..4).map(|_| desk.challenge(hello(name, Method::Password)).1).collect();
+        let challenges: Vec<_> = (0..4).map(|_| fixture.challenge(hello(name, Method::Password)).1).collect();
         let answers = challenges
             .into_iter()
             .zip(["a", "b", "c", "d"])
-            .map(|(it, guess)| refusal(desk.answer(it, guess)));
+            .map(|(it, guess)| refusal(fixture.answer(it, guess)));
         let answers: Vec<_> = answers.collect();
         assert_eq!(answers, [Refusal::Failed, Refusal::Failed, Refusal::Limited, Refusal::Limited]);
-        assert_eq!(refusal(desk.hello(hello(name, Method::Password))), Refusal::Limited);
+        assert_eq!(refusal(fixture.hello(hello(name, Method::Password))), Refusal::Limited);
     }
-    desk.now.at += Duration::from_secs(60);
-    admitted(desk.log_in(hello("joe", Method::Password), PASSWORD));
+    fixture.now.at += Duration::from_secs(60);
+    admitted(fixture.log_in(hello("joe", Method::Password), PASSWORD));
 }
 
 #[test]
 fn right_passwords_at_once_reach_no_limit_and_are_hashed_once() {
-    let mut desk = Desk::new();
-    desk.auth.renew(&Logins { address_failures_max: 2, user_failures_max: 2, ..Logins::default() });
-    let wait = |desk: &mut Desk| {
-        let (_, challenge) = desk.challenge(hello("joe", Method::Password));
+    let mut fixture = Fixture::new();
+    fixture.auth.renew(&Logins { address_failures_max: 2, user_failures_max: 2, ..Logins::default() });
+    let wait = |fixture: &mut Fixture| {
+        let (_, challenge) = fixture.challenge(hello("joe", Method::Password));
         let step = Step::Authenticate(challenge, Proof { signature: PASSWORD.into(), ..Proof::default() });
-        match desk.auth.request(desk.now, Request { shard: SHARD, conn: CONN, step }) {
+        match fixture.auth.request(fixture.now, Request { shard: SHARD, conn: CONN, step }) {
             Reaction::Hash(hashing) => hashing,
             other => panic!("{other:?}"),
         }
     };
-    let (first, others) = (wait(&mut desk), Vec::from_iter((0..10).map(|_| wait(&mut desk))));
-    admitted(desk.auth.hashed(&first, first.is_right()).1.outcome);
+    let (first, others) = (wait(&mut fixture), Vec::from_iter((0..10).map(|_| wait(&mut fixture))));
+    admitted(fixture.auth.hashed(&first, first.is_right()).1.outcome);
     for hashing in others {
-        let Reaction::Answer(_, answer) = desk.auth.take_turn(desk.now, hashing) else {
+        let Reaction::Answer(_, answer) = fixture.auth.take_turn(fixture.now, hashing) else {
             panic!("hashed again")
         };
         admitted(answer.outcome);
     }
-    desk.put(REALM, vec![User { is_disabled: true, ..joe() }]);
-    wait(&mut desk);
+    fixture.put(REALM, vec![User { is_disabled: true, ..joe() }]);
+    wait(&mut fixture);
 }
 
 #[test]
 fn a_closed_realm_admits_nobody() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     let closed = RealmSecurity { allows_connections: false, ..security(REALM) };
-    desk.auth.change(SecurityChange::Realm(Box::new(closed)));
-    assert_eq!(refusal(desk.hello(hello("joe", Method::Password))), Refusal::Closed);
+    fixture.auth.change(SecurityChange::Realm(Box::new(closed)));
+    assert_eq!(refusal(fixture.hello(hello("joe", Method::Password))), Refusal::Closed);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use codec::wamp::OwnedValue;
 use identity::AdmittedUser;
 use identity::ConnId;
 use identity::Evidence;
-use model::security::{Decider, Method, RealmSecurity, User};
+use model::security::{AuthCallback, Method, RealmSecurity, User};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
@@ -188,7 +188,7 @@ pub enum Outcome {
 /// A call of a procedure that decides.
 #[derive(Clone)]
 pub struct Question {
-    pub decider: Decider,
+    pub callback: AuthCallback,
     /// A list in MessagePack.
     pub args: Vec<u8>,
 }

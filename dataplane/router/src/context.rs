@@ -1,7 +1,7 @@
 //! The state that broker and dealer work with, and their interface to sessions of any protocol.
 
 use crate::coordination::Channel;
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::mesh::CancelMode;
 use crate::relay::Relay;
 use crate::rights::RealmRights;
@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 #[derive(Debug)]
 pub struct Context<C> {
-    pub core: Core,
+    pub env: ShardEnv,
     pub clients: C,
     pub routes: Routes,
     pub relay: Relay,
@@ -32,14 +32,14 @@ pub struct Context<C> {
 /// The interface through which broker and dealer reach sessions, addressed by slot.
 pub trait Clients {
     /// Sends an event to each of these sessions except the one in slot `except`.
-    fn event(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32);
+    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32);
 
     /// Sends messages to subscribers with options, each once: the receivers of one slot are neighbours.
     /// `retained`: they have just subscribed.
-    fn messages(&mut self, _core: &mut Core, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
+    fn messages(&mut self, _env: &mut ShardEnv, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
     /// Sets whether more pages of retained messages follow for a session. Its live messages wait for them.
-    fn expect_pages(&mut self, _core: &mut Core, _slot: u32, _more: bool) {}
+    fn expect_pages(&mut self, _env: &mut ShardEnv, _slot: u32, _more: bool) {}
 
     /// Whether a session can take a page of retained messages. If not, it resumes them when it can.
     fn has_room(&mut self, _slot: u32) -> bool {
@@ -47,37 +47,50 @@ pub trait Clients {
     }
 
     /// Sends a member of a shared subscription its message, whose end is reported under `token` unless 0.
-    fn shared_message(&mut self, _core: &mut Core, _message: &Message<'_>, _member: Receiver, _token: u64) {}
+    fn shared_message(
+        &mut self,
+        _env: &mut ShardEnv,
+        _message: &Message<'_>,
+        _member: Receiver,
+        _token: u64,
+    ) {
+    }
 
     /// Sends a call or a further part of one.
-    fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent;
+    fn invocation(&mut self, env: &mut ShardEnv, slot: u32, invocation: &Invocation<'_>) -> Sent;
 
     /// Sends the answer to a call.
-    fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent;
+    fn answer(&mut self, env: &mut ShardEnv, slot: u32, request: u64, answering: &Answering<'_>) -> Sent;
 
     /// As [`Clients::event`], for a burst to one subscription in one serializer.
     fn events(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         of: (u64, Serializer),
         burst: &[Plain<'_>],
         slots: &[u32],
         except: u32,
     ) {
-        burst.iter().for_each(|plain| self.event(core, &Event::plain(of, plain), slots, except));
+        burst.iter().for_each(|plain| self.event(env, &Event::plain(of, plain), slots, except));
     }
 
     /// Whether [`Clients::send_burst`] can send all of these to a session.
-    fn takes_burst(&mut self, _core: &Core, _slot: u32, _from: Serializer, _burst: &[Plain<'_>]) -> bool {
+    fn takes_burst(&mut self, _env: &ShardEnv, _slot: u32, _from: Serializer, _burst: &[Plain<'_>]) -> bool {
         false
     }
 
     /// Sends calls for a registration, or without one results.
-    fn send_burst(&mut self, _core: &mut Core, _slot: u32, _registration: Option<u64>, _burst: &[Plain<'_>]) {
+    fn send_burst(
+        &mut self,
+        _env: &mut ShardEnv,
+        _slot: u32,
+        _registration: Option<u64>,
+        _burst: &[Plain<'_>],
+    ) {
     }
 
     /// Sends any other message.
-    fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>);
+    fn tell(&mut self, env: &mut ShardEnv, slot: u32, message: Tell<'_>);
 
     /// Whether the success of a SUBSCRIBE or REGISTER must wait for the answers to earlier requests. If so,
     /// the broker or dealer gets `handle` back in its turn.
@@ -260,7 +273,7 @@ pub enum Change {
 
 impl<C: Clients> Context<C> {
     pub fn tell(&mut self, slot: u32, message: Tell<'_>) {
-        self.clients.tell(&mut self.core, slot, message);
+        self.clients.tell(&mut self.env, slot, message);
     }
 
     /// Answers a request with an error.
@@ -287,7 +300,7 @@ impl<C: Clients> Context<C> {
     /// Whether to ask all shards and nodes if they hold a new subscription or registration: there are others,
     /// and there are subscribers to its meta event.
     pub(crate) fn must_ask_holders(&mut self, realm: u32, kind: RouteKind) -> bool {
-        let is_alone = self.core.others().is_empty() && self.routes.folded.live.is_empty();
+        let is_alone = self.env.others().is_empty() && self.routes.folded.live.is_empty();
         !is_alone && self.routes.subscribed_router_topic(realm, creation_topics(kind)[0]).is_some()
     }
 }

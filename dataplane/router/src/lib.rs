@@ -10,9 +10,9 @@
 pub mod broker;
 pub mod context;
 pub mod coordination;
-pub mod core;
 pub mod dealer;
 mod dispatch;
+pub mod env;
 pub mod jobs;
 pub mod mesh;
 pub mod meta;

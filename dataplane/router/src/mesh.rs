@@ -9,7 +9,7 @@ mod kinds;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
-pub use kinds::{CancelMode, ToPort, ToSeat, TransportAnswer, TransportRequest};
+pub use kinds::{CancelMode, ToPort, ToSession, TransportAnswer, TransportRequest};
 use model::share::Invoke;
 
 /// A session somewhere in the node. It is stale if the connection in that slot now carries another session,
@@ -226,10 +226,10 @@ pub enum Item {
     /// A part of the answer to `Ask`.
     Tell { token: u64, part: Span },
     /// Client ids that MQTT connections hold, or the answer to them.
-    ClientIds { token: u64, is_answer: bool, titles: Span },
+    ClientIds { token: u64, is_answer: bool, id_claims: Span },
     /// From a connection to the session it carries or asks for. `port` is the sender's number of the
     /// connection.
-    ToSeat { port: u64, op: ToSeat, bytes: Span },
+    ToSession { port: u64, op: ToSession, bytes: Span },
     /// From a session to its connection.
     ToPort { port: u64, op: ToPort, bytes: Span },
     /// An event for subscribers of the receiver.

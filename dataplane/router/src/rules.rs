@@ -4,7 +4,7 @@
 //! Sessions whose rules cannot restrict plain messages skip the check after one comparison
 //! (`Session::unrestricted_at`).
 
-use crate::core::text::shorten;
+use crate::env::text::shorten;
 use crate::rights::router::is_control;
 use crate::values::extra;
 use base::ids::RouteKind;

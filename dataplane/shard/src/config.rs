@@ -6,7 +6,7 @@ use base::ids::{BootEpoch, ShardId};
 use model::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
 use model::noise::Entropy;
 use model::resume::ResumeToken;
-use router::core::config::RouterConfig;
+use router::env::config::RouterConfig;
 use router::relay::RelayConfig;
 use std::ops::Range;
 use std::time::Duration;

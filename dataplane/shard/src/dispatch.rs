@@ -17,7 +17,7 @@ use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, 
 use codec::wamp::BURST_MAX;
 use identity::ConnId;
 use model::metrics::Counter;
-use router::core::timers::Tick;
+use router::env::timers::Tick;
 use router::mesh::Feeder;
 
 /// Estimated cost of checking a connection whose timer has expired.
@@ -29,10 +29,10 @@ const INFLATE_NS: usize = 2;
 impl Shard {
     /// Handles received bytes and says whether the connection may be read further.
     pub(super) fn receive_from_client(&mut self, conn: ConnId, bytes: &mut [u8]) -> Flow {
-        let core = &mut self.cx().core;
-        core.feeder = core.feeder_of(conn);
+        let env = &mut self.cx().env;
+        env.feeder = env.feeder_of(conn);
         self.take_bytes(conn.slot, bytes);
-        self.cx().core.feeder = Feeder::Nobody;
+        self.cx().env.feeder = Feeder::Nobody;
         self.hold_partial(conn);
         self.end_input();
         self.flow(conn)
@@ -42,18 +42,18 @@ impl Shard {
     #[inline(never)]
     pub(super) fn receive_encrypted(&mut self, conn: ConnId, bytes: &mut [u8]) -> Flow {
         let cx = self.cx();
-        if cx.clients.must_postpone_greeting(&cx.core, conn.slot) {
-            cx.clients.postpone(&mut cx.core, conn.slot, bytes);
+        if cx.clients.must_postpone_greeting(&cx.env, conn.slot) {
+            cx.clients.postpone(&mut cx.env, conn.slot, bytes);
             return self.flow(conn);
         }
-        let mut plain = cx.core.pool.buffer();
-        let goes_on = cx.clients.decrypt(&mut cx.core, conn, bytes, &mut plain);
+        let mut plain = cx.env.pool.buffer();
+        let goes_on = cx.clients.decrypt(&mut cx.env, conn, bytes, &mut plain);
         let mut flow = Flow::Continue;
         if !plain.is_empty() {
             flow = self.receive_from_client(conn, &mut plain);
         }
         let cx = self.cx();
-        cx.core.pool.put_back(plain);
+        cx.env.pool.put_back(plain);
         let held =
             cx.clients.get(conn).and_then(|state| state.tls.as_ref()).map_or(0, |tls| tls.held_bytes());
         if !goes_on && cx.clients.get(conn).is_some() {
@@ -68,7 +68,7 @@ impl Shard {
     fn take_bytes(&mut self, slot: u32, bytes: &mut [u8]) {
         let cx = &mut self.sessions.router.cx;
         match cx.clients.at(slot).phase {
-            Phase::Opening => match cx.clients.open(&mut cx.core, slot, bytes) {
+            Phase::Opening => match cx.clients.open(&mut cx.env, slot, bytes) {
                 Opened::Nothing => {}
                 Opened::Rest(rest) => self.take_bytes(slot, rest),
                 Opened::Http(requests) => {
@@ -80,7 +80,7 @@ impl Shard {
             Phase::Login | Phase::Resuming | Phase::Open | Phase::Carrying | Phase::Leaving => {
                 self.frames(slot, bytes);
             }
-            Phase::Echo => cx.clients.echo(&mut cx.core, slot, bytes),
+            Phase::Echo => cx.clients.echo(&mut cx.env, slot, bytes),
             Phase::Http => self.receive_http(slot, bytes),
             Phase::Flushing | Phase::Lingering => {}
         }
@@ -89,8 +89,8 @@ impl Shard {
     /// Takes the frames out of received bytes and handles them, as long as the connection is read.
     fn frames(&mut self, slot: u32, mut chunk: &mut [u8]) {
         let cx = self.cx();
-        if cx.clients.must_postpone(&cx.core, slot) {
-            return cx.clients.postpone(&mut cx.core, slot, chunk);
+        if cx.clients.must_postpone(&cx.env, slot) {
+            return cx.clients.postpone(&mut cx.env, slot, chunk);
         }
         let conn = cx.clients.at(slot);
         let (id, framing) = (conn.id, conn.framing);
@@ -102,14 +102,14 @@ impl Shard {
             whole.clear();
             let cx = self.cx();
             if !framing.is_batched() && cx.clients.at(slot).phase == Phase::Open {
-                framer.give_back(&mut cx.core.pool.spares);
+                framer.give_back(&mut cx.env.pool.spares);
                 while !whole.is_full()
                     && let Some(message) = framer.next_whole(&mut chunk)
                 {
                     whole.push(message);
                 }
                 if whole.is_empty() && !chunk.is_empty() {
-                    framer.borrow_from(&mut cx.core.pool.spares, chunk.len());
+                    framer.borrow_from(&mut cx.env.pool.spares, chunk.len());
                 }
             }
             match if whole.is_empty() { framer.next(&mut chunk) } else { Ok(None) } {
@@ -118,16 +118,16 @@ impl Shard {
                 Ok(Some(Frame::Compressed(bytes))) => {
                     self.compressed(slot, framing, bytes);
                     let cx = self.cx();
-                    if !chunk.is_empty() && cx.core.budget.is_spent() && cx.clients.is_read(id) {
+                    if !chunk.is_empty() && cx.env.budget.is_spent() && cx.clients.is_read(id) {
                         cx.clients.put_back(slot, framer);
-                        return cx.clients.postpone(&mut cx.core, slot, chunk);
+                        return cx.clients.postpone(&mut cx.env, slot, chunk);
                     }
                 }
                 Ok(Some(Frame::TooLarge(piece))) if framing.is_batched() => {
                     self.long_batch(id, piece);
                     let cx = self.cx();
                     if !framer.is_inside_message()
-                        && let Err(error) = cx.clients.end_long_batch(&mut cx.core, slot)
+                        && let Err(error) = cx.clients.end_long_batch(&mut cx.env, slot)
                         && cx.clients.is_read(id)
                     {
                         return self.bad_frame(slot, &error);
@@ -136,7 +136,7 @@ impl Shard {
                 Ok(Some(Frame::TooLarge(beginning))) => self.too_large(slot, beginning),
                 Ok(Some(Frame::Ping(payload))) => {
                     let cx = self.cx();
-                    cx.clients.push_control(&mut cx.core, slot, FrameKind::Pong, payload);
+                    cx.clients.push_control(&mut cx.env, slot, FrameKind::Pong, payload);
                 }
                 Ok(Some(Frame::Pong(_))) => {}
                 Ok(Some(Frame::Close { code })) => {
@@ -157,7 +157,7 @@ impl Shard {
                 break;
             }
         }
-        framer.give_back(&mut self.cx().core.pool.spares);
+        framer.give_back(&mut self.cx().env.pool.spares);
         self.cx().clients.at(slot).framer = Some(framer);
     }
 
@@ -195,10 +195,10 @@ impl Shard {
     fn long_batch(&mut self, id: ConnId, mut piece: &[u8]) {
         while self.cx().clients.is_read(id) {
             let cx = self.cx();
-            match cx.clients.split_long_batch(&mut cx.core, id.slot, &mut piece) {
+            match cx.clients.split_long_batch(&mut cx.env, id.slot, &mut piece) {
                 Some(BatchPart::Message(bytes)) => self.message(id.slot, &bytes),
                 Some(BatchPart::TooLarge(beginning)) => self.too_large(id.slot, &beginning),
-                None if cx.clients.long_batch_fits(&cx.core, id.slot) => return,
+                None if cx.clients.long_batch_fits(&cx.env, id.slot) => return,
                 None => return self.refuse_partial(id.slot),
             }
         }
@@ -270,21 +270,21 @@ impl Shard {
         let mut message = cx.clients.scratch.codecs.take_buffer();
         let unfolded = cx.clients.inflate(slot, payload, message_bytes_max, &mut message);
         // One that is refused has cost as much.
-        cx.core.budget.spend(message.len() * INFLATE_NS);
+        cx.env.budget.spend(message.len() * INFLATE_NS);
         match unfolded {
             Ok(()) if is_member && message.len() > message_max => {
-                cx.core.metrics.count(Counter::InflatesRefused);
+                cx.env.metrics.count(Counter::InflatesRefused);
                 match framing.is_batched() {
                     true => self.batch(slot, framing, &message, message_max),
                     false => self.too_large(slot, &message),
                 }
             }
             Ok(()) => {
-                cx.core.metrics.add(Counter::InflatedBytes, message.len() as u64);
+                cx.env.metrics.add(Counter::InflatedBytes, message.len() as u64);
                 self.carried(slot, framing, &message);
             }
             Err(error) => {
-                cx.core.metrics.count(Counter::InflatesRefused);
+                cx.env.metrics.count(Counter::InflatesRefused);
                 if matches!(error, FrameError::TooLarge { .. }) && can_be_cut && is_member {
                     self.too_large(slot, &message);
                 } else {
@@ -326,11 +326,11 @@ impl Shard {
     pub(super) fn handle_postponed(&mut self) {
         for _ in 0..self.cx().clients.waiting.len() {
             let cx = self.cx();
-            if cx.core.budget.is_spent() {
+            if cx.env.budget.is_spent() {
                 return;
             }
             let Some((id, mut bytes)) = cx.clients.take_waiting() else { continue };
-            cx.core.neighbours.fed = ShardSet::EMPTY;
+            cx.env.neighbours.fed = ShardSet::EMPTY;
             let flow = match cx.clients.at(id.slot).tls.as_ref().is_some_and(|tls| tls.is_greeting()) {
                 true => self.receive_encrypted(id, &mut bytes),
                 false => self.receive_from_client(id, &mut bytes),
@@ -353,7 +353,7 @@ impl Shard {
     fn hold_partial_beside(&mut self, conn: ConnId, encrypted: usize) {
         let http = self.transports.buffered_bytes(conn.slot) + self.gateway.buffered_bytes(conn.slot);
         let cx = self.cx();
-        if !cx.clients.hold_partial(&mut cx.core, conn, http + encrypted) {
+        if !cx.clients.hold_partial(&mut cx.env, conn, http + encrypted) {
             self.refuse_partial(conn.slot);
         }
     }
@@ -362,7 +362,7 @@ impl Shard {
     fn refuse_partial(&mut self, slot: u32) {
         let is_gateway = self.is_gateway(slot);
         let cx = self.cx();
-        cx.core.metrics.count(Counter::LimitReached);
+        cx.env.metrics.count(Counter::LimitReached);
         match cx.clients.at(slot).phase {
             Phase::Open | Phase::Login => {
                 let text = "the node has no memory left for messages that come in pieces";
@@ -375,7 +375,7 @@ impl Shard {
         let cx = self.cx();
         let conn = cx.clients.at(slot);
         conn.framer = None;
-        cx.core.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
+        cx.env.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
         cx.clients.login_places -= u32::from(std::mem::take(&mut cx.clients.at(slot).login_places));
     }
 }
@@ -434,7 +434,7 @@ impl Shard {
         crate::wamp::sequence::advance_requests(&mut self.sessions);
         self.resumption.drop_broken_tunnels(&mut self.sessions);
         mqtt::traffic::take_notices(&mut self.sessions);
-        if !self.cx().core.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
+        if !self.cx().env.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
             self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
         }
         while let Some(id) = self.cx().clients.overflowed.pop() {
@@ -486,7 +486,7 @@ impl Shard {
                     None => self.cx().clients.outputs.push_back(Output::ResumeReads(id)),
                     Some(_) => self.transports.resume(&mut self.sessions, id.slot),
                 }
-            } else if cx.relay.unpause(id, cx.core.now) {
+            } else if cx.relay.unpause(id, cx.env.now) {
                 cx.clients.outputs.push_back(Output::ResumeReads(id));
             }
         }
@@ -506,7 +506,7 @@ impl Shard {
 
     pub(super) fn has_due(&self) -> bool {
         let cx = &self.sessions.router.cx;
-        !cx.clients.due.is_empty() || cx.clients.timers.deadline().is_some_and(|at| at <= cx.core.tick)
+        !cx.clients.due.is_empty() || cx.clients.timers.deadline().is_some_and(|at| at <= cx.env.tick)
     }
 
     /// Looks at connections whose time has come. Those of many sessions may come in one tick: they began
@@ -514,12 +514,12 @@ impl Shard {
     pub(super) fn check_due_connections(&mut self) {
         let cx = self.cx();
         if cx.clients.due.is_empty() {
-            cx.clients.timers.advance(cx.core.tick, &mut cx.clients.due);
+            cx.clients.timers.advance(cx.env.tick, &mut cx.clients.due);
         }
-        while !self.cx().core.budget.is_spent()
+        while !self.cx().env.budget.is_spent()
             && let Some(conn) = self.cx().clients.due.pop()
         {
-            self.cx().core.budget.spend(LOOK_NS);
+            self.cx().env.budget.spend(LOOK_NS);
             self.check_connection(conn);
         }
     }
@@ -527,7 +527,7 @@ impl Shard {
     /// A connection's entry in the timer wheel came up.
     fn check_connection(&mut self, id: ConnId) {
         let cx = self.cx();
-        let tick = cx.core.tick;
+        let tick = cx.env.tick;
         let Some(conn) = cx.clients.get(id) else { return };
         if conn.scheduled > tick {
             return;
@@ -546,7 +546,7 @@ impl Shard {
             _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
             Phase::Open if conn.away.is_some() => self.resumption.check_holder(&mut self.sessions, id),
             Phase::Open if conn.mqtt.is_some() => mqtt::keep_alive::check(&mut self.sessions, id),
-            Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.core, id),
+            Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.env, id),
             Phase::Resuming => {
                 conn.scheduled = Tick::MAX;
                 let tunnel = conn.tunnel;
@@ -554,8 +554,8 @@ impl Shard {
             }
             Phase::Opening | Phase::Login | Phase::Http | Phase::Flushing | Phase::Lingering => {
                 if conn.phase.is_login() && !conn.served {
-                    cx.core.metrics.count(Counter::LoginTimeouts);
-                    cx.clients.refused(&cx.core, id.slot, &"it has not logged in in time");
+                    cx.env.metrics.count(Counter::LoginTimeouts);
+                    cx.clients.refused(&cx.env, id.slot, &"it has not logged in in time");
                 }
                 self.resumption.forget(&mut self.sessions, id.slot);
             }

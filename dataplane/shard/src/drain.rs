@@ -8,8 +8,8 @@ use crate::mqtt::{self, WithMqtt};
 use crate::resume::Resumption;
 use crate::service::Sessions;
 use base::uri::wamp;
-use router::core::Core;
-use router::core::timers::{TICK, Tick, ticks};
+use router::env::ShardEnv;
+use router::env::timers::{TICK, Tick, ticks};
 use std::time::Duration;
 
 /// Estimated cost of checking a slot, and of ending the connection in it.
@@ -37,9 +37,9 @@ impl Drain {
     }
 
     /// Starts draining. New connections are refused from now on.
-    pub fn begin(&mut self, core: &mut Core, wait: Duration) {
-        if !std::mem::replace(&mut core.draining, true) {
-            self.0 = Some(Progress { next: 0, until: core.tick + ticks(wait) });
+    pub fn begin(&mut self, env: &mut ShardEnv, wait: Duration) {
+        if !std::mem::replace(&mut env.draining, true) {
+            self.0 = Some(Progress { next: 0, until: env.tick + ticks(wait) });
         }
     }
 
@@ -52,9 +52,9 @@ impl Drain {
         gateway: &mut Gateway,
     ) {
         let Some(Progress { mut next, until }) = self.0.take() else { return };
-        while !sessions.router.cx.core.budget.is_spent() {
+        while !sessions.router.cx.env.budget.is_spent() {
             let Some(slot) = sessions.router.cx.clients.slots.get(next as usize) else { return };
-            sessions.router.cx.core.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
+            sessions.router.cx.env.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
             if let Some(phase) = slot.as_ref().map(|conn| conn.phase) {
                 end(sessions, resumption, transports, gateway, (next, phase), until);
             }
@@ -72,7 +72,7 @@ fn end(
     (slot, phase): (u32, Phase),
     until: Tick,
 ) {
-    let left = TICK * until.saturating_sub(sessions.router.cx.core.tick).max(1);
+    let left = TICK * until.saturating_sub(sessions.router.cx.env.tick).max(1);
     let conn = sessions.conn(slot);
     match phase {
         // Its host ends it after the current request.
@@ -81,7 +81,7 @@ fn end(
         Phase::Login | Phase::Open if conn.mqtt.is_some() => {
             mqtt::ending::redirect(sessions, slot);
             let cx = &mut sessions.router.cx;
-            cx.clients.set_deadline(&cx.core, slot, left);
+            cx.clients.set_deadline(&cx.env, slot, left);
         }
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
@@ -94,7 +94,7 @@ fn end(
                 sessions.hang_up(slot, GOING_AWAY);
             }
             let cx = &mut sessions.router.cx;
-            cx.clients.set_deadline(&cx.core, slot, left);
+            cx.clients.set_deadline(&cx.env, slot, left);
         }
         // The session's own slot sends GOODBYE.
         Phase::Carrying if resumption.carries_own(sessions, slot) => {}

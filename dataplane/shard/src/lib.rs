@@ -64,7 +64,7 @@ pub use identity::Origin;
 use model::metrics::{Counter, Gauge, Metrics};
 use router::Router;
 use router::context::Context;
-pub use router::core::pool::{Segment, SendBuf};
+pub use router::env::pool::{Segment, SendBuf};
 use router::jobs::{Job, JobRotation};
 use router::mesh::Batch;
 pub use router::relay::RelayConfig;
@@ -110,7 +110,7 @@ impl Shard {
     /// True once a drain was asked for and the last connection is gone.
     pub fn is_drained(&self) -> bool {
         let cx = &self.sessions.router.cx;
-        cx.core.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.core.lines.is_settled()
+        cx.env.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.env.lines.is_settled()
     }
 
     /// The tables and sums that hold something for a session or a call, and how much. With no session left in
@@ -131,9 +131,9 @@ impl Shard {
 
     /// One turn's share of the work that waits.
     fn go_on(&mut self) {
-        self.cx().core.budget.spare();
+        self.cx().env.budget.spare();
         for _ in 0..JOBS.len() {
-            if self.cx().core.budget.is_spent() {
+            if self.cx().env.budget.is_spent() {
                 return;
             }
             let job = self.jobs.next(&JOBS);
@@ -171,29 +171,29 @@ impl Machine for Shard {
     /// False: refused, the driver closes it (the shard has already counted it and holds nothing).
     fn accept(&mut self, now: Instant, conn: ConnId, listener: usize, origin: Origin) -> bool {
         let cx = self.cx();
-        cx.core.set_now(now);
+        cx.env.set_now(now);
         if listener == cx.clients.config.listeners.len() {
-            return cx.relay.accept(&mut cx.core, conn, origin);
+            return cx.relay.accept(&mut cx.env, conn, origin);
         }
-        if cx.core.draining {
-            cx.core.metrics.count(Counter::ConnectionsRefused);
+        if cx.env.draining {
+            cx.env.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        if let Some(reason) = cx.clients.has_no_room(&cx.core, listener) {
-            cx.core.metrics.count(Counter::ConnectionsRefused);
-            cx.clients.log_refusal(&cx.core, origin, &reason);
+        if let Some(reason) = cx.clients.has_no_room(&cx.env, listener) {
+            cx.env.metrics.count(Counter::ConnectionsRefused);
+            cx.clients.log_refusal(&cx.env, origin, &reason);
             return false;
         }
-        let mut state = Conn::new(conn, listener as u16, origin, cx.core.tick);
-        if !cx.clients.begin_tls(&cx.core, &mut state) {
-            cx.core.metrics.count(Counter::ConnectionsRefused);
+        let mut state = Conn::new(conn, listener as u16, origin, cx.env.tick);
+        if !cx.clients.begin_tls(&cx.env, &mut state) {
+            cx.env.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        if !cx.clients.admit_peer(&mut cx.core, &state) {
+        if !cx.clients.admit_peer(&mut cx.env, &state) {
             return false;
         }
-        cx.core.metrics.count(Counter::ConnectionsAccepted);
-        cx.clients.insert(&cx.core, state);
+        cx.env.metrics.count(Counter::ConnectionsAccepted);
+        cx.clients.insert(&cx.env, state);
         true
     }
 
@@ -201,29 +201,29 @@ impl Machine for Shard {
     /// closes it.
     fn connected(&mut self, now: Instant, dial: Dial, conn: ConnId) -> bool {
         let cx = self.cx();
-        cx.core.set_now(now);
-        cx.relay.lane_connected(&mut cx.core, dial, conn)
+        cx.env.set_now(now);
+        cx.relay.lane_connected(&mut cx.env, dial, conn)
     }
 
     /// A connection that [`Output::Connect`] asked for could not be made.
     fn dial_failed(&mut self, now: Instant, dial: Dial, error: &io::Error) {
         let cx = self.cx();
-        cx.core.set_now(now);
-        cx.relay.lane_dial_failed(&mut cx.core, dial, error);
+        cx.env.set_now(now);
+        cx.relay.lane_dial_failed(&mut cx.env, dial, error);
     }
 
     /// Bytes came from the peer; they may be changed in place (unmasking).
     fn receive(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> Flow {
         self.resumption.stalled = false;
         let cx = self.cx();
-        cx.core.set_now(now);
-        cx.core.neighbours.fed = ShardSet::EMPTY;
-        let tick = cx.core.tick;
+        cx.env.set_now(now);
+        cx.env.neighbours.fed = ShardSet::EMPTY;
+        let tick = cx.env.tick;
         let Some(state) = cx.clients.get(conn) else { return self.receive_from_node(conn, bytes) };
         state.last_heard = tick;
         state.pinged = false;
         let is_encrypted = state.tls.is_some();
-        cx.core.metrics.add(Counter::BytesReceived, bytes.len() as u64);
+        cx.env.metrics.add(Counter::BytesReceived, bytes.len() as u64);
         if is_encrypted {
             return self.receive_encrypted(conn, bytes);
         }
@@ -233,11 +233,11 @@ impl Machine for Shard {
     /// The peer closed, or the connection broke. The shard answers with [`Output::Close`].
     fn closed(&mut self, now: Instant, conn: ConnId) {
         let cx = self.cx();
-        cx.core.set_now(now);
+        cx.env.set_now(now);
         if cx.clients.get(conn).is_some() {
             self.resumption.lose(&mut self.sessions, conn.slot);
         } else {
-            cx.relay.closed(&mut cx.core, conn);
+            cx.relay.closed(&mut cx.env, conn);
         }
         self.end_input();
     }
@@ -261,21 +261,21 @@ impl Machine for Shard {
     /// A `SendBuf` went out whole (`ok`), or the connection broke.
     fn sent(&mut self, now: Instant, conn: ConnId, buf: SendBuf, ok: bool) {
         let cx = &mut self.sessions.router.cx;
-        cx.core.set_now(now);
-        cx.core.pool.recycle(buf);
+        cx.env.set_now(now);
+        cx.env.pool.recycle(buf);
         let Some(state) = cx.clients.get(conn) else {
-            cx.relay.sent(&mut cx.core, conn, ok);
+            cx.relay.sent(&mut cx.env, conn, ok);
             self.sessions.pushback.relieve(cx, conn.slot);
             return self.end_input();
         };
         if state.away.is_some() {
-            return cx.clients.last_sent(&mut cx.core, conn, ok);
+            return cx.clients.last_sent(&mut cx.env, conn, ok);
         }
         state.sending = false;
         if state.paused && ok {
             // Nothing can be heard of a peer that is not read; that it takes what it is sent shows that it
             // lives.
-            state.last_heard = cx.core.tick;
+            state.last_heard = cx.env.tick;
             state.pinged = false;
         }
         state.unacknowledged = true;
@@ -297,7 +297,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         if awaits_room {
-            outbox::refill(&mut cx.clients, &mut cx.core, conn.slot);
+            outbox::refill(&mut cx.clients, &mut cx.env, conn.slot);
             return self.end_input();
         }
         if carries {
@@ -315,7 +315,7 @@ impl Machine for Shard {
     /// Takes the kernel's view of a connection, after [`Output::Examine`].
     fn examined(&mut self, now: Instant, conn: ConnId, vitals: Vitals) {
         let cx = &mut self.sessions.router.cx;
-        cx.core.set_now(now);
+        cx.env.set_now(now);
         if !cx.clients.get(conn).is_some_and(|state| state.has_vitals()) {
             return;
         }
@@ -323,7 +323,7 @@ impl Machine for Shard {
         if cx.clients.is_mqtt(conn.slot) {
             mqtt::keep_alive::examined(&mut self.sessions, conn, vitals);
             self.end_input();
-        } else if cx.clients.is_dead(&mut cx.core, conn, vitals) {
+        } else if cx.clients.is_dead(&mut cx.env, conn, vitals) {
             self.resumption.lose(&mut self.sessions, conn.slot);
             self.end_input();
         }
@@ -349,24 +349,24 @@ impl Machine for Shard {
     /// A batch from another shard; it is emptied and may be kept for reuse.
     fn mesh_in(&mut self, now: Instant, from: ShardId, batch: Box<Batch>) {
         let cx = self.cx();
-        cx.core.set_now(now);
-        cx.core.metrics.count(Counter::MeshBatches);
-        cx.core.neighbours.fed = ShardSet::EMPTY;
+        cx.env.set_now(now);
+        cx.env.metrics.count(Counter::MeshBatches);
+        cx.env.neighbours.fed = ShardSet::EMPTY;
         for item in batch.items() {
             self.mesh_item(from, &batch, item);
         }
-        self.cx().core.neighbours.keep(batch);
+        self.cx().env.neighbours.keep(batch);
         self.end_input();
     }
 
     /// The shards something is to be sent to.
     fn mesh_ready(&self) -> ShardSet {
-        self.sessions.router.cx.core.neighbours.ready
+        self.sessions.router.cx.env.neighbours.ready
     }
 
     /// Takes all that waits for `to`. Only called when the queue to it has room.
     fn take_batch(&mut self, to: ShardId) -> Box<Batch> {
-        let batch = self.cx().core.neighbours.take(to);
+        let batch = self.cx().env.neighbours.take(to);
         self.resume();
         batch
     }
@@ -374,16 +374,16 @@ impl Machine for Shard {
     /// The queues to these shards are full. Connections that feed them are paused until a later call leaves
     /// them out.
     fn mesh_full(&mut self, now: Instant, full: ShardSet) {
-        let core = &mut self.cx().core;
-        core.set_now(now);
-        core.neighbours.full = full;
+        let env = &mut self.cx().env;
+        env.set_now(now);
+        env.neighbours.full = full;
         self.resume();
     }
 
     /// Something from the uplink thread.
     fn feed(&mut self, now: Instant, down: FeedDown) {
         let router = &mut self.sessions.router;
-        router.cx.core.set_now(now);
+        router.cx.env.set_now(now);
         match down {
             FeedDown::Snapshot(snapshot) => self.upkeep.take_snapshot(&mut self.sessions, &snapshot),
             FeedDown::Delta(delta) => self.upkeep.take_delta(&mut self.sessions, &delta),
@@ -419,8 +419,8 @@ impl Machine for Shard {
                 users::follow_users(&mut self.sessions, changes);
             }
             FeedDown::Confirm { number } => {
-                let shard = router.cx.core.me;
-                router.cx.core.reports.push_back(FeedUp::Confirmed { shard, number });
+                let shard = router.cx.env.me;
+                router.cx.env.reports.push_back(FeedUp::Confirmed { shard, number });
             }
             FeedDown::Answer { number, reply } if self.gateway.endpoints.has_ordered(number) => {
                 self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
@@ -436,7 +436,7 @@ impl Machine for Shard {
             FeedDown::Renewal(renewal) => certificates::renew(&mut self.sessions, &renewal),
             FeedDown::Stats => self.report(),
             FeedDown::Drain => {
-                self.drain.begin(&mut router.cx.core, router.cx.clients.config.timeouts.drain);
+                self.drain.begin(&mut router.cx.env, router.cx.clients.config.timeouts.drain);
                 self.continue_drain();
             }
         }
@@ -458,7 +458,7 @@ impl Machine for Shard {
         let mut remains = self.remains();
         // Other shards give these back, some after this one is done.
         remains.retain(|(name, _)| !["registrations given", "calls of other shards"].contains(name));
-        let shard = self.cx().core.me;
+        let shard = self.cx().env.me;
         if !remains.is_empty() {
             tracing::warn!(shard = shard.0, ?remains, "the shard is drained and still holds something");
         }
@@ -477,7 +477,7 @@ impl Machine for Shard {
             if let Some(output) = cx.clients.outputs.pop_front() {
                 return Some(output);
             }
-            if let Some(output) = cx.relay.poll(&mut cx.core) {
+            if let Some(output) = cx.relay.poll(&mut cx.env) {
                 return Some(output.into());
             }
             if !cx.relay.losses.is_empty() {
@@ -505,7 +505,7 @@ impl Machine for Shard {
                 return Some(Output::Send(id));
             }
             if conn.phase == Phase::Flushing {
-                cx.clients.linger(&cx.core, slot);
+                cx.clients.linger(&cx.env, slot);
                 return Some(Output::ShutdownWrite(id));
             }
         }
@@ -514,11 +514,11 @@ impl Machine for Shard {
     /// When [`Shard::timeout`] must be called at the latest.
     fn deadline(&self) -> Option<Instant> {
         let Sessions { router, meta, pushback, .. } = &self.sessions;
-        let now = router.cx.core.now;
+        let now = router.cx.env.now;
         [
             self.has_jobs().then_some(now),
-            router.cx.clients.next_postponed(&router.cx.core),
-            router.cx.clients.timers.deadline().map(|tick| router.cx.core.instant_of(tick)),
+            router.cx.clients.next_postponed(&router.cx.env),
+            router.cx.clients.timers.deadline().map(|tick| router.cx.env.instant_of(tick)),
             router.cx.relay.deadline(),
             router.broker.deadline(),
             router.dealer.deadline(),
@@ -534,7 +534,7 @@ impl Machine for Shard {
 
     /// Time has passed; due timers act.
     fn timeout(&mut self, now: Instant) {
-        self.cx().core.set_now(now);
+        self.cx().env.set_now(now);
         self.go_on();
         let Sessions { router, meta, pushback, .. } = &mut self.sessions;
         pushback.end_holds(router);
@@ -550,19 +550,19 @@ impl Machine for Shard {
 
     /// Sets the time of day, since 1970-01-01 UTC. A shard that is not told lives in 1970.
     fn set_clock(&mut self, now: Instant, unix: Duration) {
-        self.cx().core.set_clock(now, unix);
+        self.cx().env.set_clock(now, unix);
     }
 
     /// Counters of the driver are added here.
     fn metrics_mut(&mut self) -> &mut Metrics {
-        &mut self.cx().core.metrics
+        &mut self.cx().env.metrics
     }
 }
 
 fn take_queue(cx: &mut Context<Conns>, conn: ConnId) -> SendBuf {
-    match cx.clients.take_queue(&mut cx.core, conn) {
+    match cx.clients.take_queue(&mut cx.env, conn) {
         Some(buf) => buf,
-        None => cx.relay.take_send(&mut cx.core, conn),
+        None => cx.relay.take_send(&mut cx.env, conn),
     }
 }
 
@@ -591,7 +591,7 @@ const JOBS: [Job<Shard>; 26] = [
     },
     Job {
         waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
-        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.core),
+        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.env),
     },
     Job {
         waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
@@ -662,7 +662,7 @@ const JOBS: [Job<Shard>; 26] = [
     Job {
         waits: |shard| {
             let cx = &shard.sessions.router.cx;
-            cx.clients.next_postponed(&cx.core).is_some_and(|at| at <= cx.core.now)
+            cx.clients.next_postponed(&cx.env).is_some_and(|at| at <= cx.env.now)
         },
         go_on: Shard::handle_postponed,
     },

@@ -17,7 +17,7 @@ use base::ids::Match;
 use codec::wamp::{OwnedValue, Plain, Serializer};
 use model::security::{Coverage, Permission};
 use router::context::{Clients, Invocation, Sent, Tell, Violation};
-use router::core::Core;
+use router::env::ShardEnv;
 use router::mesh::Owner;
 use router::rights::RealmRights;
 use router::values::delivery::{Message, Receiver, Run};
@@ -104,40 +104,40 @@ impl Frontends for Protocols {
 
 impl Clients for Conns {
     #[inline]
-    fn event(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
-        self.deliver(core, event, slots, except);
+    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
+        self.deliver(env, event, slots, except);
     }
 
     fn events(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         of: (u64, Serializer),
         burst: &[Plain<'_>],
         slots: &[u32],
         except: u32,
     ) {
-        self.deliver_burst(core, of, burst, slots, except);
+        self.deliver_burst(env, of, burst, slots, except);
     }
 
-    fn messages(&mut self, core: &mut Core, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
-        outbox::deliver_run(self, core, run, receivers, retained);
+    fn messages(&mut self, env: &mut ShardEnv, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
+        outbox::deliver_run(self, env, run, receivers, retained);
     }
 
-    fn expect_pages(&mut self, core: &mut Core, slot: u32, more: bool) {
-        outbox::set_replay(self, core, slot, more);
+    fn expect_pages(&mut self, env: &mut ShardEnv, slot: u32, more: bool) {
+        outbox::set_replay(self, env, slot, more);
     }
 
     fn has_room(&mut self, slot: u32) -> bool {
         outbox::has_page_room(self, slot)
     }
 
-    fn shared_message(&mut self, core: &mut Core, message: &Message<'_>, member: Receiver, token: u64) {
-        outbox::deliver_shared(self, core, message, member, token);
+    fn shared_message(&mut self, env: &mut ShardEnv, message: &Message<'_>, member: Receiver, token: u64) {
+        outbox::deliver_shared(self, env, message, member, token);
     }
 
-    fn takes_burst(&mut self, core: &Core, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
+    fn takes_burst(&mut self, env: &ShardEnv, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
         let conn = self.at(slot);
-        conn.mqtt.is_none() && conn.takes_burst(core, from, Size::of(burst))
+        conn.mqtt.is_none() && conn.takes_burst(env, from, Size::of(burst))
     }
 
     fn defers(&mut self, slot: u32, request: u64, handle: u64) -> bool {
@@ -158,26 +158,32 @@ impl Clients for Conns {
     }
 
     #[inline]
-    fn invocation(&mut self, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent {
-        clients::invocation(self, core, slot, invocation)
+    fn invocation(&mut self, env: &mut ShardEnv, slot: u32, invocation: &Invocation<'_>) -> Sent {
+        clients::invocation(self, env, slot, invocation)
     }
 
     #[inline]
-    fn answer(&mut self, core: &mut Core, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+    fn answer(&mut self, env: &mut ShardEnv, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
         match self.is_mqtt(slot) {
             true => mqtt::requests::answer(self, slot, request, answering),
-            false => clients::answer(self, core, slot, request, answering),
+            false => clients::answer(self, env, slot, request, answering),
         }
     }
 
-    fn send_burst(&mut self, core: &mut Core, slot: u32, registration: Option<u64>, messages: &[Plain<'_>]) {
-        clients::send_burst(self, core, slot, registration, messages);
+    fn send_burst(
+        &mut self,
+        env: &mut ShardEnv,
+        slot: u32,
+        registration: Option<u64>,
+        messages: &[Plain<'_>],
+    ) {
+        clients::send_burst(self, env, slot, registration, messages);
     }
 
-    fn tell(&mut self, core: &mut Core, slot: u32, message: Tell<'_>) {
+    fn tell(&mut self, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
         match self.is_mqtt(slot) {
-            true => mqtt::traffic::tell(self, core, slot, message),
-            false => clients::tell(self, core, slot, message),
+            true => mqtt::traffic::tell(self, env, slot, message),
+            false => clients::tell(self, env, slot, message),
         }
     }
 }

@@ -53,8 +53,8 @@ impl Upkeep {
         snapshot: &SharedSnapshot,
     ) {
         let cx = &mut sessions.router.cx;
-        let process = (cx.core.config.epoch, cx.core.config.shards);
-        if cx.routes.folded.take(snapshot, process, &mut cx.core.nodes, cx.routes.changes.span()) {
+        let process = (cx.env.config.epoch, cx.env.config.shards);
+        if cx.routes.folded.take(snapshot, process, &mut cx.env.nodes, cx.routes.changes.span()) {
             cx.routes.generation += 1;
             self.start_sweep();
         }
@@ -63,15 +63,15 @@ impl Upkeep {
         if self.version == SnapshotVersion::default() {
             // Connections are accepted from now on and must find their realms and retained events.
             while sessions.router.broker.retained.has_arrivals() {
-                sessions.router.cx.core.budget = Budget::new();
+                sessions.router.cx.env.budget = Budget::new();
                 sessions.router.broker.take_arrivals(&mut sessions.router.cx);
             }
             while self.taking.is_some() {
-                sessions.router.cx.core.budget = Budget::new();
+                sessions.router.cx.env.budget = Budget::new();
                 self.take_realms(sessions);
             }
             while self.sweep.is_some() {
-                sessions.router.cx.core.budget = Budget::new();
+                sessions.router.cx.env.budget = Budget::new();
                 self.sweep_overlays(sessions);
             }
         }
@@ -83,7 +83,7 @@ impl Upkeep {
     pub(crate) fn take_realms(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some(mut taking) = self.taking.take() else { return };
         let snapshot = taking.snapshot.clone();
-        let steps = sessions.router.cx.core.budget.steps(REALM_NS);
+        let steps = sessions.router.cx.env.budget.steps(REALM_NS);
         let mut left = steps;
         for realm in snapshot.realms_from(taking.opened).take(left) {
             self.open_realm(sessions, &realm, snapshot.histories(realm.id).collect());
@@ -118,7 +118,7 @@ impl Upkeep {
     pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some((mut index, mut sweep)) = self.sweep.take() else { return };
         let cx = &mut sessions.router.cx;
-        let steps = cx.core.budget.steps(ENTRY_NS);
+        let steps = cx.env.budget.steps(ENTRY_NS);
         let mut left = steps;
         while index < cx.routes.realms.len() {
             while left > 0 && cx.routes.sweep_member(index as u32, &mut sweep.member) {
@@ -135,7 +135,7 @@ impl Upkeep {
                 break;
             }
         }
-        cx.core.budget.spend((steps - left) * ENTRY_NS);
+        cx.env.budget.spend((steps - left) * ENTRY_NS);
     }
 
     /// Applies a delta, which changes realms only. The uplink thread has checked that it is the next one.
@@ -162,9 +162,9 @@ impl Upkeep {
     fn taken(&mut self, sessions: &mut Sessions<impl Frontends>, version: SnapshotVersion) {
         self.version = version;
         let cx = &mut sessions.router.cx;
-        cx.core.metrics.count(Counter::SnapshotsTaken);
-        cx.core.reports.retain(|up| !matches!(up, FeedUp::Taken { .. }));
-        cx.core.reports.push_back(FeedUp::Taken { shard: cx.core.me, version });
+        cx.env.metrics.count(Counter::SnapshotsTaken);
+        cx.env.reports.retain(|up| !matches!(up, FeedUp::Taken { .. }));
+        cx.env.reports.push_back(FeedUp::Taken { shard: cx.env.me, version });
     }
 
     fn open_realm(

@@ -111,12 +111,13 @@ pub fn start(plan: LoginsPlan) -> io::Result<LoginsEnd> {
     let hashers =
         Hashers { waiting: FairQueue::default(), passwords, room: threads * THREAD_PASSWORDS, memory_kib: 0 };
     let waiting = FairQueue::default();
-    let desk = Desk { auth, changes: changes_taken, requests, waiting, hashers, hashed, outputs, waker };
-    std::thread::Builder::new().name("logins".to_owned()).spawn(move || desk.run())?;
+    let login_thread =
+        LoginThread { auth, changes: changes_taken, requests, waiting, hashers, hashed, outputs, waker };
+    std::thread::Builder::new().name("logins".to_owned()).spawn(move || login_thread.run())?;
     Ok(LoginsEnd { changes, outputs: outputs_taken })
 }
 
-struct Desk {
+struct LoginThread {
     auth: Auth,
     changes: Receiver<LoginChange>,
     requests: Receiver<Request>,
@@ -156,7 +157,7 @@ impl Hashers {
 /// The uplink thread has ended, and with it the process.
 struct Ended;
 
-impl Desk {
+impl LoginThread {
     fn run(mut self) {
         while self.serve_next().is_ok() {}
     }

@@ -18,7 +18,7 @@ use stream::{Input, Output};
 pub struct MqttPlan {
     pub version: Version,
     pub qos: Qos,
-    pub is_lasting: bool,
+    pub is_persistent: bool,
     pub client_id: String,
     pub user_name: Option<String>,
     pub filters: Vec<String>,
@@ -53,7 +53,7 @@ impl MqttSession {
             // Some brokers refuse a client without one.
             keep_alive: u16::MAX,
             user_name: plan.user_name.clone(),
-            properties: expiry(plan.is_lasting.then_some(SESSION_EXPIRY_S)),
+            properties: expiry(plan.is_persistent.then_some(SESSION_EXPIRY_S)),
             ..Connect::default()
         };
         let mut state =
@@ -85,7 +85,7 @@ impl MqttSession {
 
     /// Sends DISCONNECT, which ends a persistent session too. The broker then closes the connection.
     pub fn leave(&mut self, out: &mut Vec<u8>) {
-        let properties = expiry(self.state.plan.is_lasting.then_some(0));
+        let properties = expiry(self.state.plan.is_persistent.then_some(0));
         self.state.send(&Packet::Disconnect(Notice { reason: Reason::SUCCESS, properties }), out);
         self.state.is_leaving = true;
     }
@@ -181,7 +181,7 @@ mod tests {
         MqttPlan {
             version: Version::V311,
             qos: Qos::One,
-            is_lasting: false,
+            is_persistent: false,
             client_id: "c".into(),
             user_name: None,
             filters: vec!["t".into()],

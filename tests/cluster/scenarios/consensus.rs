@@ -11,18 +11,18 @@ use testkit::{Client, eventually_within};
 
 pub fn deaths(lab: &Lab) {
     let (mut cluster, actors) = start(lab);
-    let (leader, followers) = await_core(&cluster);
+    let (leader, followers) = await_consensus(&cluster);
     cluster.nodes[leader].kill();
     actors.await_writes(&followers);
     cluster.launch_ready(leader);
     actors.await_writes(&ALL);
     lab.say("the killed leader is back");
 
-    let (leader, followers) = await_core(&cluster);
+    let (leader, followers) = await_consensus(&cluster);
     cluster.nodes[leader].kill();
     cluster.nodes[leader].wipe();
     cluster.launch_ready(leader);
-    await_core(&cluster);
+    await_consensus(&cluster);
     actors.await_writes(&ALL);
     lab.say("the node with a new disk votes");
 
@@ -37,7 +37,7 @@ pub fn deaths(lab: &Lab) {
 
 pub fn cut(lab: &Lab) {
     let (cluster, actors) = start(lab);
-    let (leader, followers) = await_core(&cluster);
+    let (leader, followers) = await_consensus(&cluster);
     let (mut holder, mut rival) = (session(&cluster, leader), session(&cluster, followers[0]));
     holder.subscribe("signalbox.lock.lost");
     let token = enter(&mut holder, "first");
@@ -71,7 +71,7 @@ pub fn cut(lab: &Lab) {
 
 pub fn pause_and_one_way(lab: &Lab) {
     let (cluster, actors) = start(lab);
-    let (leader, followers) = await_core(&cluster);
+    let (leader, followers) = await_consensus(&cluster);
     let (mut holder, mut rival) = (session(&cluster, leader), session(&cluster, followers[0]));
     let token = enter(&mut holder, "first");
     cluster.nodes[leader].stop_processes();
@@ -81,8 +81,8 @@ pub fn pause_and_one_way(lab: &Lab) {
     lab.say("the holder on the paused leader is fenced off");
 
     // The leader can still send, and receives nothing.
-    let (leader, followers) = await_core(&cluster);
-    followers.into_iter().for_each(|follower| cluster.net.cut_one_way(follower, leader));
+    let (leader, followers) = await_consensus(&cluster);
+    followers.into_iter().for_each(|follower| cluster.net.split_one_way(follower, leader));
     actors.await_writes(&followers);
     cluster.net.heal();
     finish(lab, &cluster, actors);
@@ -96,20 +96,20 @@ fn start(lab: &Lab) -> (Cluster, Actors) {
         std::fs::write(path, text + "[consensus]\nbootstrap_expect = 3\n").expect("the config file");
         cluster.launch(node);
     }
-    await_core(&cluster);
+    await_consensus(&cluster);
     let actors = Actors::start(&cluster);
     actors.await_writes(&ALL);
     (cluster, actors)
 }
 
 fn finish(lab: &Lab, cluster: &Cluster, actors: Actors) {
-    await_core(cluster);
+    await_consensus(cluster);
     actors.await_writes(&ALL);
     lab.say(actors.check(cluster));
 }
 
 /// Waits until the three nodes, and no others, are voters. Returns the leader and its followers.
-fn await_core(cluster: &Cluster) -> (usize, [usize; 2]) {
+fn await_consensus(cluster: &Cluster) -> (usize, [usize; 2]) {
     eventually_within(HEAL_MAX, "three voters agree on a leader", || {
         let pages: Vec<_> =
             cluster.nodes.iter().map(|node| node.page("/consensus")).collect::<Option<_>>()?;

@@ -1,12 +1,12 @@
 //! Persistent MQTT sessions during a network split.
 
-use super::cuts::cut_off;
+use super::splits::cut_off;
 use super::{DETECTION_MAX, HEAL_MAX};
 use crate::cluster::START_MAX;
 use crate::lab::Lab;
 use codec::mqtt::{Qos, Reason, Version};
 use testkit::eventually_within;
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 
 /// The node with the session and its connection is isolated. The majority goes on with the copy, the minority
 /// refuses persistent sessions, and after the healing only the newer connection is left.
@@ -24,7 +24,7 @@ pub fn cut(lab: &Lab) {
     let address = |node: usize| (cluster.nodes[node].ip, PORT);
     let attach = |node, id, is_known| {
         let (client, connack) = eventually_within(HEAL_MAX, "the session is available", || {
-            Some(Client::connect_with(address(node), lasting(Version::V5, id)))
+            Some(Client::connect_with(address(node), persistent(Version::V5, id)))
                 .filter(|it| !it.1.reason.is_error())
         });
         assert_eq!(connack.session_present, is_known, "{id} on node {node}");
@@ -37,7 +37,7 @@ pub fn cut(lab: &Lab) {
     cut_off(&cluster, 2);
     cluster.await_alive(&[0, 1], &[0, 1], DETECTION_MAX);
     cluster.await_alive(&[2], &[2], DETECTION_MAX);
-    let (_, refusal) = Client::connect_with(address(2), lasting(Version::V5, "new"));
+    let (_, refusal) = Client::connect_with(address(2), persistent(Version::V5, "new"));
     assert_eq!(refusal.reason, Reason::SERVER_UNAVAILABLE);
     Client::connect(address(2), Version::V5, "clean").ping();
     assert_eq!(attach(0, "writer", true).publish("a", "during", Qos::Two), Reason::SUCCESS);

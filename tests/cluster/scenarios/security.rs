@@ -1,6 +1,6 @@
 //! Permissions and users change during a network split.
 
-use super::cuts::cut_off;
+use super::splits::cut_off;
 use super::{DETECTION_MAX, EQUAL_MAX, HEAL_MAX};
 use crate::cluster::Cluster;
 use crate::lab::Lab;

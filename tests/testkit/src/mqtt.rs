@@ -13,7 +13,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The CONNECT of a session that outlives its connection.
-pub fn lasting(version: Version, client_id: &str) -> Connect {
+pub fn persistent(version: Version, client_id: &str) -> Connect {
     let properties = Properties { session_expiry: Some(3600), ..Properties::default() };
     Connect { clean_start: false, properties, ..hello(version, client_id) }
 }

@@ -7,7 +7,7 @@
 pub mod certificate;
 pub mod change;
 pub mod credential;
-pub mod decider;
+pub mod dynamic_auth;
 pub mod file;
 pub mod json;
 pub mod jwks;
@@ -23,7 +23,7 @@ pub mod token;
 
 pub use change::SecurityChange;
 pub use credential::Credential;
-pub use decider::{Authenticator, Authorizer, Decider};
+pub use dynamic_auth::{AuthCallback, Authenticator, Authorizer};
 pub use method::Method;
 pub use network::Network;
 pub use object::{

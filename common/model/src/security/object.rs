@@ -1,7 +1,7 @@
 //! The parts of a realm's security.
 
 use super::credential::Credential;
-use super::decider::{Authenticator, Authorizer};
+use super::dynamic_auth::{Authenticator, Authorizer};
 use super::method::Method;
 use super::network::Network;
 use super::permission::PermissionSet;

@@ -12,20 +12,30 @@ type Gauge = (&'static str, &'static str, fn(&Status) -> u64);
 
 const GAUGES: &[Gauge] = &[
     ("signalbox_consensus_enabled", "1 if the node knows a core or waits for one.", |_| 1),
-    ("signalbox_consensus_has_leader", "1 while a leader is known.", |core| core.leader.is_some().into()),
-    ("signalbox_consensus_candidate", "1 while the node asks for votes.", |core| core.is_candidate.into()),
-    ("signalbox_consensus_term", "The current term.", |core| core.term),
-    ("signalbox_consensus_voters", "Members with a vote.", |core| members(core, true)),
-    ("signalbox_consensus_voters_missing", "Voters without a link to this node.", |core| {
-        core.members.iter().filter(|member| member.is_voter && !member.is_linked).count() as u64
+    ("signalbox_consensus_has_leader", "1 while a leader is known.", |raft_group| {
+        raft_group.leader.is_some().into()
     }),
-    ("signalbox_consensus_standbys", "Members without a vote.", |core| members(core, false)),
-    ("signalbox_consensus_commit_index", "Last entry that a majority has.", |core| core.commit_index),
-    ("signalbox_consensus_applied_index", "Last entry applied here.", |core| core.applied_index),
-    ("signalbox_consensus_last_index", "Last entry in this node's log.", |core| core.last_index),
-    ("signalbox_consensus_lag", "Committed entries not yet applied here.", |core| core.lag),
-    ("signalbox_consensus_snapshot_bytes", "Size of the last snapshot.", |core| core.snapshot_bytes),
-    ("signalbox_consensus_disk_failing", "1 while writes fail or hang.", |core| core.is_disk_failing.into()),
+    ("signalbox_consensus_candidate", "1 while the node asks for votes.", |raft_group| {
+        raft_group.is_candidate.into()
+    }),
+    ("signalbox_consensus_term", "The current term.", |raft_group| raft_group.term),
+    ("signalbox_consensus_voters", "Members with a vote.", |raft_group| members(raft_group, true)),
+    ("signalbox_consensus_voters_missing", "Voters without a link to this node.", |raft_group| {
+        raft_group.members.iter().filter(|member| member.is_voter && !member.is_linked).count() as u64
+    }),
+    ("signalbox_consensus_standbys", "Members without a vote.", |raft_group| members(raft_group, false)),
+    ("signalbox_consensus_commit_index", "Last entry that a majority has.", |raft_group| {
+        raft_group.commit_index
+    }),
+    ("signalbox_consensus_applied_index", "Last entry applied here.", |raft_group| raft_group.applied_index),
+    ("signalbox_consensus_last_index", "Last entry in this node's log.", |raft_group| raft_group.last_index),
+    ("signalbox_consensus_lag", "Committed entries not yet applied here.", |raft_group| raft_group.lag),
+    ("signalbox_consensus_snapshot_bytes", "Size of the last snapshot.", |raft_group| {
+        raft_group.snapshot_bytes
+    }),
+    ("signalbox_consensus_disk_failing", "1 while writes fail or hang.", |raft_group| {
+        raft_group.is_disk_failing.into()
+    }),
 ];
 
 pub fn render(text: &mut Text, report: &Report) {

@@ -346,7 +346,7 @@ fn loss_and_pauses_kill_nobody() {
 }
 
 #[test]
-fn a_cut_heals_on_both_sides() {
+fn a_split_heals_on_both_sides() {
     for seed in seeds() {
         for (hosts, minority) in [(3, 1), (6, 3), (9, 2)] {
             let mut world = World::joined(hosts, seed);
@@ -458,7 +458,7 @@ fn partitions_that_others_see_around_make_nobody_flap() {
 
 /// One of two hears the other and is not heard: nobody can tell it so.
 #[test]
-fn a_one_way_cut_between_the_only_two_is_a_cut() {
+fn a_one_way_split_between_the_only_two_is_a_split() {
     for seed in seeds() {
         let mut world = World::joined(2, seed);
         world.links = true;

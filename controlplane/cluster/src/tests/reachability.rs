@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn only_a_cut_that_events_did_not_cross_is_counted() {
+fn only_a_split_that_events_did_not_cross_is_counted() {
     let mut world = World::joined(14, 2);
     for reached in [vec![], vec![(id(1), life(1, 1))]] {
         world.reach(0, &reached);

@@ -1,12 +1,12 @@
 //! Converts between our messages and those of `raft`, field by field: protobuf never parses anything.
 
-use crate::roster::{Roster, SeatId};
+use crate::roster::{MemberId, Roster};
 use crate::values::NUMBER_MAX;
 use crate::wire::{Blob, Entry, Kind, Message};
 use raft::eraftpb::{self, ConfState, EntryType, MessageType};
 
 /// None for a message that no correct node sends.
-pub fn import(from: SeatId, message: Message) -> Option<eraftpb::Message> {
+pub fn import(from: MemberId, message: Message) -> Option<eraftpb::Message> {
     let Message { kind, to, term, index, log_term, commit, commit_term, rejection, context, entries } =
         message;
     let reject_hint = rejection.unwrap_or(0);
@@ -64,7 +64,13 @@ pub fn export_entries(entries: &[eraftpb::Entry]) -> Vec<Entry> {
 }
 
 pub fn import_roster(roster: &Roster) -> ConfState {
-    let ids = |votes| roster.seats.iter().filter(move |seat| seat.is_voter == votes).map(|seat| seat.id);
+    let ids = |votes| {
+        roster
+            .raft_members
+            .iter()
+            .filter(move |raft_member| raft_member.is_voter == votes)
+            .map(|raft_member| raft_member.id)
+    };
     ConfState::from((ids(true), ids(false)))
 }
 

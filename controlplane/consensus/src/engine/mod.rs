@@ -6,7 +6,7 @@ mod tikv;
 
 pub use tikv::start;
 
-use crate::roster::{Roster, SeatId};
+use crate::roster::{MemberId, Roster};
 use crate::wire::{Blob, Entry, Message};
 use serde::{Deserialize, Serialize};
 
@@ -20,27 +20,27 @@ pub trait Engine: Send {
     fn poll(&mut self) -> Option<Work>;
     fn position(&self) -> Position;
     /// The last index that a member has confirmed to this leader.
-    fn matched(&self, seat: SeatId) -> u64;
+    fn matched(&self, raft_member: MemberId) -> u64;
     fn entries_after(&self, index: u64) -> Vec<Entry>;
 }
 
 pub enum Input<'a> {
-    Message(SeatId, Message),
+    Message(MemberId, Message),
     Snapshot {
-        from: SeatId,
+        from: MemberId,
         term: u64,
         index: u64,
         log_term: u64,
         roster: &'a Roster,
     },
     /// The transfer of a snapshot to this member is over, with or without success.
-    SnapshotEnded(SeatId),
+    SnapshotEnded(MemberId),
     /// A heartbeat interval has passed on the leader.
     Tick,
     Campaign,
     /// Becomes a follower without a leader, free to vote.
     ForgetLeader,
-    Transfer(SeatId),
+    Transfer(MemberId),
     /// Checks with a majority that this node still leads. The number must be new in its term.
     Confirm(u64),
     /// The [`Work`] up to this number is durable.
@@ -61,7 +61,7 @@ pub struct Work {
     pub entries: Vec<Entry>,
     pub committed: Vec<Entry>,
     pub messages: Vec<Message>,
-    pub snapshots_wanted: Vec<SeatId>,
+    pub snapshots_wanted: Vec<MemberId>,
     /// Numbers of [`Input::Confirm`], each with the index that reads must wait for.
     pub confirmed: Vec<(u64, u64)>,
 }
@@ -69,14 +69,14 @@ pub struct Work {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct HardState {
     pub term: u64,
-    pub vote: SeatId,
+    pub vote: MemberId,
     pub commit: u64,
 }
 
 #[derive(Clone, Copy, Default)]
 pub struct Position {
     pub hard: HardState,
-    pub leader: Option<SeatId>,
+    pub leader: Option<MemberId>,
     pub is_candidate: bool,
     pub is_transferring: bool,
     pub last_index: u64,
@@ -84,7 +84,7 @@ pub struct Position {
 }
 
 pub struct Start<'a> {
-    pub seat: SeatId,
+    pub raft_member: MemberId,
     pub hard: HardState,
     pub roster: &'a Roster,
     pub snapshot_index: u64,

@@ -5,7 +5,7 @@
 use crate::engine::log::Log;
 use crate::engine::message::{export, export_entries, import, import_entry, import_roster};
 use crate::engine::{Engine, HardState, Input, Position, Start, Work};
-use crate::roster::{Roster, SeatId};
+use crate::roster::{MemberId, Roster};
 use crate::values::{NUMBER_MAX, PIECE_BYTES};
 use crate::wire::{Blob, Entry};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Message, MessageType};
@@ -18,7 +18,7 @@ pub fn start(start: Start<'_>) -> Box<dyn Engine> {
     initial.hard_state.vote = start.hard.vote;
     initial.hard_state.commit = start.hard.commit.clamp(base, base + start.entries.len() as u64);
     let config = Config {
-        id: start.seat,
+        id: start.raft_member,
         applied: base,
         heartbeat_tick: 1,
         election_tick: start.quorum_ticks.max(2),
@@ -89,10 +89,12 @@ impl Engine for Tikv {
                 self.step(message);
             }
             // After a success the member's reply has already ended the wait, and this changes nothing.
-            Input::SnapshotEnded(seat) => self.node.report_snapshot(seat, SnapshotStatus::Failure),
+            Input::SnapshotEnded(raft_member) => {
+                self.node.report_snapshot(raft_member, SnapshotStatus::Failure)
+            }
             Input::Tick if self.leads() => _ = self.node.tick(),
             Input::Campaign if self.may_win() => _ = self.node.campaign(),
-            Input::Transfer(seat) if self.leads() => self.node.transfer_leader(seat),
+            Input::Transfer(raft_member) if self.leads() => self.node.transfer_leader(raft_member),
             Input::Confirm(number) if self.leads() => self.node.read_index(number.to_le_bytes().to_vec()),
             Input::Tick | Input::Campaign | Input::Transfer(_) | Input::Confirm(_) => {}
             Input::ForgetLeader => {
@@ -130,11 +132,15 @@ impl Engine for Tikv {
 
     fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool {
         let change = |node_id, change_type| ConfChangeSingle { node_id, change_type, ..Default::default() };
-        let gone = old.seats.iter().filter(|seat| new.seat(seat.id).is_none());
-        let mut changes: Vec<_> = gone.map(|seat| change(seat.id, ConfChangeType::RemoveNode)).collect();
-        for seat in new.seats.iter().filter(|seat| !old.seats.contains(seat)) {
-            let kind = if seat.is_voter { ConfChangeType::AddNode } else { ConfChangeType::AddLearnerNode };
-            changes.push(change(seat.id, kind));
+        let gone = old.raft_members.iter().filter(|raft_member| new.raft_member(raft_member.id).is_none());
+        let mut changes: Vec<_> =
+            gone.map(|raft_member| change(raft_member.id, ConfChangeType::RemoveNode)).collect();
+        for raft_member in
+            new.raft_members.iter().filter(|raft_member| !old.raft_members.contains(raft_member))
+        {
+            let kind =
+                if raft_member.is_voter { ConfChangeType::AddNode } else { ConfChangeType::AddLearnerNode };
+            changes.push(change(raft_member.id, kind));
         }
         if changes.len() != 1 {
             return changes.is_empty();
@@ -186,8 +192,8 @@ impl Engine for Tikv {
         }
     }
 
-    fn matched(&self, seat: SeatId) -> u64 {
-        self.node.raft.prs().get(seat).map_or(0, |progress| progress.matched)
+    fn matched(&self, raft_member: MemberId) -> u64 {
+        self.node.raft.prs().get(raft_member).map_or(0, |progress| progress.matched)
     }
 
     fn entries_after(&self, index: u64) -> Vec<Entry> {

@@ -1,8 +1,8 @@
 //! [`Consensus`], the composition that runs on every node, inside the Raft group or outside.
 
+mod member_state;
 mod operations;
 mod routing;
-mod seating;
 mod view;
 
 use crate::bootstrap::Bootstrap;
@@ -28,7 +28,7 @@ pub struct Consensus<M> {
     bootstrap: Bootstrap,
     replica: Option<Replica>,
     requests: Requests,
-    seating: seating::Seating,
+    member_state: member_state::MemberState,
     routing: routing::Routing,
     has_work: bool,
 }
@@ -46,13 +46,13 @@ impl<M: StateMachine> Consensus<M> {
         let mut random = SmallRng::seed_from_u64(
             node.0.iter().fold(seed, |sum, byte| sum.wrapping_mul(257) ^ u64::from(*byte)),
         );
-        let [life, seat] = [(); 2].map(|()| random.random_range(1..=u64::MAX));
-        let (disk, found) = Disk::load(&stored, seat);
+        let [life, raft_member] = [(); 2].map(|()| random.random_range(1..=u64::MAX));
+        let (disk, found) = Disk::load(&stored, raft_member);
         let (peers, counters, outputs) = (Peers::default(), Counters::default(), VecDeque::new());
         let mut this = Self {
             empty_state: machine.snapshot().into(),
             machine,
-            seating: seating::Seating::new(disk.flushed()),
+            member_state: member_state::MemberState::new(disk.flushed()),
             context: Context {
                 now,
                 node,
@@ -109,7 +109,9 @@ impl<M: StateMachine> Consensus<M> {
             Some(Frame { mark, body: Body::Hello(greeting, report), .. }) => {
                 self.hello(from, mark, &greeting, *report)
             }
-            Some(Frame { core, mark, body }) if core.is_some() && core == self.context.core() => {
+            Some(Frame { raft_group, mark, body })
+                if raft_group.is_some() && raft_group == self.context.raft_group() =>
+            {
                 self.receive(from, mark, body);
             }
             _ => self.context.counters.frames_refused += 1,
@@ -121,19 +123,19 @@ impl<M: StateMachine> Consensus<M> {
             Body::Raft(message) => {
                 self.context.peers.witness(from, mark);
                 if let Some((replica, context)) = self.addressed(from, message.to)
-                    && let Err(defect) = replica.message(context, mark.seat, message)
+                    && let Err(defect) = replica.message(context, mark.raft_member, message)
                 {
                     self.discard(defect);
                 }
             }
             Body::Piece(piece) => {
                 if let Some((replica, context)) = self.addressed(from, piece.to) {
-                    replica.piece(context, from, mark.seat, &piece);
+                    replica.piece(context, from, mark.raft_member, &piece);
                 }
             }
             Body::PieceTaken { index, bytes } => {
                 if let Some(leadership) = self.replica.as_mut().and_then(Replica::leadership) {
-                    leadership.piece_taken(&mut self.context, mark.seat, index, bytes);
+                    leadership.piece_taken(&mut self.context, mark.raft_member, index, bytes);
                 }
             }
             request => self.serve(from, request),
@@ -235,7 +237,7 @@ impl<M: StateMachine> Consensus<M> {
         let Some(replica) = &mut self.replica else { return };
         if let Err(defect) = replica.advance(&mut self.context, &mut self.machine, &mut self.requests) {
             self.discard(defect);
-        } else if self.has_replica() && self.roster().seat(self.context.seat()).is_none() {
+        } else if self.has_replica() && self.roster().raft_member(self.context.raft_member()).is_none() {
             self.leave();
         }
     }

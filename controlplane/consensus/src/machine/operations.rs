@@ -2,9 +2,9 @@
 
 use crate::machine::Consensus;
 use crate::requests::Asker;
-use crate::roster::{Roster, Seat};
+use crate::roster::{RaftMember, Roster};
 use crate::values::{Failure, NUMBER_MAX, Operation, Output, StateMachine, Stored};
-use crate::wire::{Ask, Blob, CoreId, Order};
+use crate::wire::{Ask, Blob, Order, RaftGroupId};
 use std::time::Instant;
 
 impl<M: StateMachine> Consensus<M> {
@@ -32,27 +32,27 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     fn order_for(&mut self, operation: Operation) -> Result<Order, String> {
-        let seat =
-            |node| self.roster().seat_of(node).ok_or(format!("node {node} is not a member of the core"));
+        let raft_member =
+            |node| self.roster().member_of(node).ok_or(format!("node {node} is not a member of the core"));
         let heir = match operation {
-            Operation::Remove(node) => return Ok(Order::Remove(seat(node)?.id)),
+            Operation::Remove(node) => return Ok(Order::Remove(raft_member(node)?.id)),
             Operation::Transfer(None) => None,
-            Operation::Transfer(Some(node)) if seat(node)?.is_voter => Some(seat(node)?.id),
+            Operation::Transfer(Some(node)) if raft_member(node)?.is_voter => Some(raft_member(node)?.id),
             Operation::Transfer(Some(node)) => return Err(format!("node {node} is a standby, not a voter")),
             Operation::Recover { wall_ms } => {
                 self.check_recovery()?;
                 self.recover(wall_ms);
-                Some(self.context.seat())
+                Some(self.context.raft_member())
             }
         };
         Ok(Order::Succeed { term: self.term(), heir })
     }
 
     pub(super) fn finish_orders(&mut self) {
-        let Some(leader) = self.leader().and_then(|node| self.roster().seat_of(node)) else { return };
+        let Some(leader) = self.leader().and_then(|node| self.roster().member_of(node)) else { return };
         let done = self.requests.orders().filter(|(_, order)| match *order {
             Order::Succeed { term, heir } => heir.map_or(self.term() > term, |heir| heir == leader.id),
-            Order::Remove(seat) => self.roster().seat(seat).is_none(),
+            Order::Remove(raft_member) => self.roster().raft_member(raft_member).is_none(),
         });
         for (key, _) in done.collect::<Vec<_>>() {
             self.requests.finish(&mut self.context, key, Ok(Blob::default()));
@@ -61,11 +61,14 @@ impl<M: StateMachine> Consensus<M> {
 
     fn check_recovery(&self) -> Result<(), String> {
         let context = &self.context;
-        let is_there = |seat: &Seat| {
-            seat.id == context.seat() || context.replicas().any(|(_, report)| report.standing.seat == seat.id)
+        let is_there = |raft_member: &RaftMember| {
+            raft_member.id == context.raft_member()
+                || context.replicas().any(|(_, report)| report.standing.raft_member == raft_member.id)
         };
         let longest = context.replicas().max_by_key(|(_, report)| report.log_end);
-        if context.core().is_none() && context.disk.header().pledge.is_none() && self.seating.defect.is_none()
+        if context.raft_group().is_none()
+            && context.disk.header().pledge.is_none()
+            && self.member_state.defect.is_none()
         {
             Err("no core has formed yet, so there is none to recover".to_owned())
         } else if self.leader().is_some()
@@ -88,20 +91,24 @@ impl<M: StateMachine> Consensus<M> {
     /// The lost majority may have given out indexes that this node never saw. So the new log starts at a
     /// number taken from the clock, which runs faster than any log grows.
     fn recover(&mut self, wall_ms: u64) {
-        let (old, term) = (self.context.core(), self.term());
+        let (old, term) = (self.context.raft_group(), self.term());
         let mut snapshot = match self.replica.take() {
             Some(replica) => replica.salvage(&mut self.context, &mut self.machine),
             None => self.first_snapshot(Roster::default()),
         };
-        let known = snapshot.index.max(old.map_or(0, |core| core.base));
+        let known = snapshot.index.max(old.map_or(0, |raft_group| raft_group.base));
         let base = wall_ms.saturating_mul(INDEXES_PER_MS).min(NUMBER_MAX / 2).max(known + INDEX_LEAP);
-        let seat = Seat { id: self.context.draw_id(), node: self.context.node, is_voter: true };
+        let raft_member = RaftMember { id: self.context.draw_id(), node: self.context.node, is_voter: true };
         (snapshot.index, snapshot.term) = (base, term + TERM_LEAP);
         self.machine.recovered(snapshot.index, snapshot.term);
         snapshot.state = self.machine.snapshot().into();
-        snapshot.roster = Roster { index: base, seats: vec![seat], ..snapshot.roster };
-        self.context.disk.reseat(seat.id);
-        self.set_core(CoreId { lineage: old.map_or(seat.id, |core| core.lineage), base, founder: seat.id });
+        snapshot.roster = Roster { index: base, raft_members: vec![raft_member], ..snapshot.roster };
+        self.context.disk.reset_member(raft_member.id);
+        self.set_raft_group(RaftGroupId {
+            lineage: old.map_or(raft_member.id, |raft_group| raft_group.lineage),
+            base,
+            founder: raft_member.id,
+        });
         self.start_from(snapshot);
     }
 }

@@ -5,7 +5,7 @@ use crate::bootstrap::obstacle;
 use crate::engine::Position;
 use crate::machine::Consensus;
 use crate::replica::Replica;
-use crate::roster::{Roster, Seat};
+use crate::roster::{RaftMember, Roster};
 use crate::status::{MemberStatus, Role, Status};
 use crate::values::StateMachine;
 use crate::wire::Report;
@@ -19,14 +19,15 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub fn leader(&self) -> Option<NodeId> {
-        let seat = match self.contact_report() {
+        let raft_member = match self.contact_report() {
             // The contact may not know yet that this node has stepped down.
-            Some(report) => {
-                report.roster.seat(report.standing.leader?).filter(|seat| seat.node != self.context.node)
-            }
-            None => self.roster().seat(self.position().leader?),
+            Some(report) => report
+                .roster
+                .raft_member(report.standing.leader?)
+                .filter(|raft_member| raft_member.node != self.context.node),
+            None => self.roster().raft_member(self.position().leader?),
         };
-        seat.map(|seat| seat.node)
+        raft_member.map(|raft_member| raft_member.node)
     }
 
     pub fn term(&self) -> u64 {
@@ -34,9 +35,9 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub fn role(&self) -> Role {
-        match self.state().and_then(|state| state.roster.seat(self.context.seat())) {
-            Some(seat) if self.position().leader == Some(seat.id) => Role::Leader,
-            Some(seat) if seat.is_voter => Role::Voter,
+        match self.state().and_then(|state| state.roster.raft_member(self.context.raft_member())) {
+            Some(raft_member) if self.position().leader == Some(raft_member.id) => Role::Leader,
+            Some(raft_member) if raft_member.is_voter => Role::Voter,
             Some(_) => Role::Standby,
             None => Role::Client,
         }
@@ -58,11 +59,11 @@ impl<M: StateMachine> Consensus<M> {
 
     pub fn status(&self, now: Instant) -> Status {
         let (context, replica, position) = (&self.context, self.replica.as_ref(), self.position());
-        let member = |seat: &Seat| MemberStatus {
-            node: seat.node,
-            is_voter: seat.is_voter,
-            is_linked: seat.node == context.node || context.peers.is_linked(seat.node),
-            lag: replica.and_then(|replica| replica.lag_of(seat.id)),
+        let member = |raft_member: &RaftMember| MemberStatus {
+            node: raft_member.node,
+            is_voter: raft_member.is_voter,
+            is_linked: raft_member.node == context.node || context.peers.is_linked(raft_member.node),
+            lag: replica.and_then(|replica| replica.lag_of(raft_member.id)),
         };
         let heard_at = match self.role() {
             Role::Leader => Some(now),
@@ -72,7 +73,9 @@ impl<M: StateMachine> Consensus<M> {
         Status {
             role: self.role(),
             is_candidate: position.is_candidate,
-            core: context.core().map(|core| format!("{:016x}-{:x}", core.lineage, core.base)),
+            raft_group: context
+                .raft_group()
+                .map(|raft_group| format!("{:016x}-{:x}", raft_group.lineage, raft_group.base)),
             leader: self.leader(),
             term: self.term(),
             commit_index: position.hard.commit,
@@ -84,7 +87,7 @@ impl<M: StateMachine> Consensus<M> {
             last_contact: heard_at.map(|at| now.saturating_duration_since(at)),
             is_disk_failing: context.disk.is_failing(),
             problem: self.problem(),
-            members: self.roster().seats.iter().map(member).collect(),
+            members: self.roster().raft_members.iter().map(member).collect(),
             last_election: self.routing.last_election,
             counters: context.counters,
         }
@@ -96,19 +99,20 @@ impl<M: StateMachine> Consensus<M> {
                 "writes to the store fail or hang: this node does not vote until one succeeds".to_owned(),
             );
         }
-        if let Some(defect) = self.seating.defect.filter(|_| self.leader().is_none()) {
+        if let Some(defect) = self.member_state.defect.filter(|_| self.leader().is_none()) {
             return Some(format!("{defect}: it needs a leader to copy from, or a recovery"));
         }
-        let Some(own) = self.context.core() else { return obstacle(&self.context) };
-        let is_foreign =
-            |report: &Report| report.standing.core.is_some_and(|core| core.lineage != own.lineage);
+        let Some(own) = self.context.raft_group() else { return obstacle(&self.context) };
+        let is_foreign = |report: &Report| {
+            report.standing.raft_group.is_some_and(|raft_group| raft_group.lineage != own.lineage)
+        };
         if let Some((node, _)) = self.context.peers.reports().find(|(_, report)| is_foreign(report)) {
             return Some(format!(
                 "node {node} belongs to another core, which was formed apart from this one"
             ));
         }
         let sum = self.state().and_then(|state| state.checksum);
-        if let Some((index, node)) = self.seating.mismatch
+        if let Some((index, node)) = self.member_state.mismatch
             && let Some((own, other)) =
                 sum.zip(self.context.peers.report(node).and_then(|report| report.checksum))
             && (own.index, other.index) == (index, index)
@@ -138,7 +142,7 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub(super) fn roster(&self) -> &Roster {
-        static NOBODY: Roster = Roster { index: 0, seats: vec![], barred: vec![] };
+        static NOBODY: Roster = Roster { index: 0, raft_members: vec![], barred: vec![] };
         let own = self.state().map(|state| &state.roster);
         own.or_else(|| Some(&self.contact_report()?.roster)).unwrap_or(&NOBODY)
     }

@@ -16,7 +16,7 @@ use store::entry::Entry;
 impl Crdt {
     /// Keeps a new realm from seeing the data of a removed one of its name.
     pub(crate) fn require_purged(&self, around: &Surroundings, realm: &str) -> Result<(), Refusal> {
-        if around.has_core && self.removals().any(|(removed, _)| removed == realm) {
+        if around.has_consensus && self.removals().any(|(removed, _)| removed == realm) {
             let text = "the consensus core has yet to delete the data of a removed realm of this name";
             return Err(Refusal::new(UNAVAILABLE, text));
         }
@@ -24,7 +24,7 @@ impl Crdt {
     }
 
     pub(super) fn remove_realm(&mut self, cx: &Context, realm: &str) {
-        if cx.has_core {
+        if cx.has_consensus {
             let path = format!("{NOTES}{realm}");
             let stamp = self.clock.tick(cx.now, self.table.stamp(&path)).max(cx.state.ledger.stamp);
             self.commit(cx.now, path, Entry { stamp, end_ms: None, json: Some("null".into()) }, None);

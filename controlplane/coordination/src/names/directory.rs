@@ -108,7 +108,7 @@ impl Directory {
     pub fn register(&mut self, cx: &mut Context, holder: &Holder, grant: Grant) -> Outcome {
         let (id, scope) = (NameId::new(&holder.realm, &grant.name), grant.scope);
         if self.holder(scope, &id) != Some(holder) {
-            if cx.has_core && !cx.is_synced {
+            if cx.has_consensus && !cx.is_synced {
                 return Err(Refusal::new(
                     NOT_READY,
                     "this node has not learnt the strong names yet; try again",
@@ -173,7 +173,7 @@ impl Directory {
     pub fn settle(&mut self, cx: &mut Context, id: &NameId, end: End) {
         // A state that is still catching up shows owners of the past.
         if cx.is_synced {
-            self.follow_core(cx, id, end);
+            self.follow_consensus(cx, id, end);
         }
         if self.rival(cx, Scope::Eventual, id).is_some() {
             self.remove(cx, Scope::Eventual, id, End::Conflict);
@@ -192,11 +192,11 @@ impl Directory {
     /// The strongest scope in which another owner goes before this node's holder.
     fn rival(&self, cx: &Context, scope: Scope, id: &NameId) -> Option<Scope> {
         let holder = self.holder(scope, id)?;
-        let mut current = self.bindings(cx, id).filter(|it| cx.is_synced || !it.scope.needs_core());
+        let mut current = self.bindings(cx, id).filter(|it| cx.is_synced || !it.scope.needs_consensus());
         current.next().filter(|it| !it.is_of(holder)).map(|it| it.scope)
     }
 
-    fn follow_core(&mut self, cx: &mut Context, id: &NameId, end: End) {
+    fn follow_consensus(&mut self, cx: &mut Context, id: &NameId, end: End) {
         let entry = cx.state.names.active(id);
         let token = entry.map(|entry| entry.token);
         for scope in [Scope::Consistent, Scope::Strong] {
@@ -266,7 +266,7 @@ fn first<'a, T>(map: &'a BTreeMap<NameId, T>, from: Bound<&NameId>) -> Option<&'
 
 /// The size of a holding. The core has a quota of its own.
 fn bytes(scope: Scope, id: &NameId) -> usize {
-    if scope.needs_core() { 0 } else { HELD_BYTES + 3 * id.name.len() }
+    if scope.needs_consensus() { 0 } else { HELD_BYTES + 3 * id.name.len() }
 }
 
 const HELD_BYTES: usize = 200;

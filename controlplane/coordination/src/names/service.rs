@@ -186,14 +186,14 @@ impl Names {
             Scope::Strong => &["priority"],
         };
         call.refuse(others, "in this scope")?;
-        if !request.scope.needs_core() {
+        if !request.scope.needs_consensus() {
             let Request { name, scope, holder, .. } = request;
             let holder = holder.ok_or_else(|| Refusal::invalid(NO_SESSION))?;
             let priority = it.priority.unwrap_or(0);
             let grant = Grant { name, scope, token: None, priority, is_shadowed: false };
             return self.directory.register(cx, &holder, grant).map(Some);
         }
-        cx.require_core()?;
+        cx.require_consensus()?;
         let (ttl_ms, timeout_ms) = (it.ttl_ms, it.timeout_ms);
         if ttl_ms == Some(0) || timeout_ms == Some(0) {
             return Err(Refusal::invalid("ttl_ms and timeout_ms must be at least 1"));
@@ -215,10 +215,10 @@ impl Names {
         let mut request = request(call, cx.holder(call), &it.name, Scope::Local, it.token)?;
         request.scope = scope(it.scope)?.unwrap_or_else(|| self.held_scope(cx, &request));
         let (id, scope) = (request.id(), request.scope);
-        if request.holder.is_none() && (request.token.is_none() || !scope.needs_core()) {
+        if request.holder.is_none() && (request.token.is_none() || !scope.needs_consensus()) {
             return Err(Refusal::invalid("without a session, give the scope and token of the registration"));
         }
-        if scope.needs_core() {
+        if scope.needs_consensus() {
             return propose(cx, number, NameCommand::Unregister(request));
         }
         let is_own = self.directory.holder(scope, &id) == request.holder.as_ref();
@@ -243,8 +243,8 @@ impl Names {
         }
         let id = NameId::new(&call.realm, name(&it.name)?);
         let scope = match self.directory.lookup(cx, &id, None) {
-            Some(binding) if !binding.scope.needs_core() => binding.scope,
-            None if !cx.has_core => return Ok(Some(released(false))),
+            Some(binding) if !binding.scope.needs_consensus() => binding.scope,
+            None if !cx.has_consensus => return Ok(Some(released(false))),
             _ => return propose(cx, number, NameCommand::Free(id)),
         };
         let claims: Vec<_> = self.directory.claims(&id).collect();
@@ -263,7 +263,7 @@ impl Names {
         if freshness.is_local && freshness.revision_min == 0 {
             return self.answer(cx, &read).map(Some);
         }
-        cx.require_core()?;
+        cx.require_consensus()?;
         self.reads.insert(number, read);
         cx.read(number, freshness);
         Ok(None)
@@ -322,7 +322,7 @@ impl Wait {
 }
 
 fn propose(cx: &mut Context, number: u64, command: NameCommand) -> Started {
-    cx.require_core()?;
+    cx.require_consensus()?;
     cx.propose(number, Command::Name(command));
     Ok(None)
 }

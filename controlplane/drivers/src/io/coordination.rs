@@ -37,15 +37,15 @@ pub fn start(
     let (mut log, stored) = consensus_log::open(&config.data_dir.join(db::FOLDER))?;
     let (now, (boot, seed)) = (Instant::now(), uuid::Uuid::new_v4().as_u64_pair());
     let is_expected = config.consensus.bootstrap_expect > 0;
-    let core = (is_expected || cluster.is_some() || !stored.is_empty())
+    let raft_group = (is_expected || cluster.is_some() || !stored.is_empty())
         .then(|| Consensus::new(now, node, settings(config), seed, stored, State::default()));
-    if core.as_ref().is_some_and(|core| core.status(now).counters.replicas_discarded > 0) {
+    if raft_group.as_ref().is_some_and(|raft_group| raft_group.status(now).counters.replicas_discarded > 0) {
         log.set_aside();
     }
     let (sender, inputs) = mpsc::channel(INPUTS_MAX);
     let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
     let task = Task {
-        machine: Coordination::new(now, node, boot, core),
+        machine: Coordination::new(now, node, boot, raft_group),
         node,
         config: config.consensus.clone(),
         inputs,
@@ -117,7 +117,7 @@ impl Task {
                 event = next_event(&mut self.cluster) => self.on_cluster_event(event),
                 (write, is_flushed) = self.disk.written() => {
                     let now = Instant::now();
-                    self.machine.with_core(now, |core| core.written(now, write.number, is_flushed));
+                    self.machine.with_consensus(now, |raft| raft.written(now, write.number, is_flushed));
                 }
                 () = sleep_until(self.machine.deadline()) => {}
             }
@@ -186,14 +186,14 @@ impl Task {
     }
 
     fn publish_standing(&self) {
-        let Some(core) = self.machine.core() else { return };
-        let standing = Standing { role: core.role(), leader: core.leader() };
+        let Some(raft_group) = self.machine.raft_group() else { return };
+        let standing = Standing { role: raft_group.role(), leader: raft_group.leader() };
         if self.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing) {
             let leader = standing.leader.map_or_else(|| "none".to_owned(), |node| node.to_string());
             info!(
                 role = standing.role.as_str(),
                 leader,
-                term = core.term(),
+                term = raft_group.term(),
                 "the consensus core has changed"
             );
         }

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn one_silent_shard_is_found_within_two_seconds_and_runs_again_with_its_next_word() {
+    fn one_silent_shard_is_found_within_two_seconds_and_runs_again_with_its_next_message() {
         let start = Instant::now();
         let mut liveness = liveness(start);
         let (second, third) = (start + ms(1_000), start + ms(2_000));

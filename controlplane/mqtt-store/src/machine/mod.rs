@@ -127,9 +127,9 @@ impl Inbox {
         let Some(link) = self.peers.get_mut(from) else { return };
         match link.wire.receive(frame, self.settings.total_bytes_max) {
             Ok(None) => {}
-            Ok(Some(parcel)) => {
-                parcel.bodies.into_iter().for_each(|(id, body)| self.store.introduce(id, body));
-                parcel.notes.into_iter().for_each(|note| self.note(from, note));
+            Ok(Some(bundle)) => {
+                bundle.bodies.into_iter().for_each(|(id, body)| self.store.introduce(id, body));
+                bundle.notes.into_iter().for_each(|note| self.note(from, note));
             }
             Err(Unreadable) => {
                 self.counters.frames_refused += 1;

@@ -14,7 +14,7 @@ fn dynamic_auth_settings_are_inherited_cleared_and_removed() {
     assert_eq!((&shown["authenticator"], &shown["authorizer"]["roles"]), (&expected, &json!(["all"])));
     let generations = |node: &Node| {
         let realm = node.realm(REALM).unwrap().clone();
-        (realm.authenticator.unwrap().decider.generation, realm.authorizer.unwrap().decider.generation)
+        (realm.authenticator.unwrap().callback.generation, realm.authorizer.unwrap().callback.generation)
     };
     for cleared in [REALM, REALM, "proto"] {
         let before = generations(&node);

@@ -20,7 +20,7 @@ pub struct Link {
     pub queues: [VecDeque<(Instant, Channel, Bytes)>; 2],
     pub stalled_until: Option<Instant>,
     /// Nothing has passed since.
-    pub cut_since: Option<Instant>,
+    pub split_since: Option<Instant>,
 }
 
 #[derive(Default)]

@@ -541,8 +541,8 @@ impl World {
                 let sees = self.see_each_other(a, b);
                 match self.network.links.get_mut(&(a, b)) {
                     Some(link) => {
-                        link.cut_since = stalled.then(|| link.cut_since.unwrap_or(now));
-                        let dead = link.cut_since.is_some_and(|since| now > since + LINK_SILENCE_MAX);
+                        link.split_since = stalled.then(|| link.split_since.unwrap_or(now));
+                        let dead = link.split_since.is_some_and(|since| now > since + LINK_SILENCE_MAX);
                         if dead || !sees || !self.is_link_of_these(a, b) {
                             self.unlink((a, b));
                         }
@@ -606,7 +606,7 @@ impl World {
         let end = |at: usize| self.sites[at].process.as_ref().map(|process| (process.serial, process.node));
         let (Some(one), Some(other)) = (end(a), end(b)) else { return Ok(()) };
         let link =
-            Link { ends: [one, other], queues: Default::default(), stalled_until: None, cut_since: None };
+            Link { ends: [one, other], queues: Default::default(), stalled_until: None, split_since: None };
         self.network.links.insert((a, b), link);
         let (now, rtt) = (self.now, ms(self.rng.u64(1..50)));
         for (at, node) in [(a, other.1), (b, one.1)] {

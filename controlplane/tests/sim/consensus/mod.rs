@@ -3,6 +3,6 @@
 mod crdt;
 mod groups;
 mod names;
-mod raft_core;
+mod raft_group;
 mod services;
 mod whole;

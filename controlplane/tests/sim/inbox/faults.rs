@@ -14,7 +14,7 @@ fn one_node_survives_kills() {
 }
 
 #[test]
-fn one_copy_survives_kills_and_cuts() {
+fn one_copy_survives_kills_and_splits() {
     hunt(3, 1);
 }
 

@@ -7,8 +7,8 @@ use crate::broker::retained::reached_limit;
 use crate::broker::storing::Waiting;
 use crate::context::RouterError;
 use crate::context::{Clients, Context, Request, Tell};
-use crate::core::IdMap;
-use crate::core::nodes::NodeSet;
+use crate::env::IdMap;
+use crate::env::nodes::NodeSet;
 use crate::mesh::{Item, Owner};
 use foldhash::fast::RandomState;
 use model::metrics::Counter;
@@ -127,7 +127,7 @@ impl Broker {
         deposit: Deposited,
     ) -> bool {
         let (taken, refused) = if deposit == Deposited::Untimed { (NodeSet::EMPTY, None) } else { sent };
-        let owner = Owner { shard: cx.core.me, slot, session: self.subscriber(slot).session };
+        let owner = Owner { shard: cx.env.me, slot, session: self.subscriber(slot).session };
         if let Some(node) = refused {
             self.answer(cx, owner, request, Outcome::Unpublished(node, "cannot be handed the event"));
             return false;
@@ -139,14 +139,14 @@ impl Broker {
         // Deposits have a limit of their own.
         if self.acks.open.len() >= ACKS_MAX && deposit != Deposited::Untimed {
             if !taken.is_empty() {
-                cx.core.metrics.count(Counter::RelayAcksFailed);
+                cx.env.metrics.count(Counter::RelayAcksFailed);
             }
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             let text = "too many publications wait to be acknowledged";
             cx.refuse(slot, Request::Publish, request, RouterError::Unavailable, text);
             return false;
         }
-        let deadline = cx.core.now + ACK_TIME;
+        let deadline = cx.env.now + ACK_TIME;
         let ack =
             Ack { owner, request, missing: taken, awaits_store: is_retained, limit: None, deposit, deadline };
         self.acks.open.insert(publication, ack);
@@ -162,12 +162,12 @@ impl Broker {
         refusal: Option<&str>,
     ) {
         let Waiting { shard, publication } = waiting;
-        if shard != cx.core.me {
-            let batch = cx.core.mesh(shard);
+        if shard != cx.env.me {
+            let batch = cx.env.mesh(shard);
             let refusal = refusal.map(|refusal| batch.put(refusal.as_bytes()));
             return batch.push(Item::Stored { publication, refusal });
         }
-        self.acks.store_answered_at = Some(cx.core.now);
+        self.acks.store_answered_at = Some(cx.env.now);
         self.acks.is_store_failing = refusal.is_some_and(|refusal| reached_limit(refusal).is_none());
         let Some(ack) = self.acks.open.get_mut(&publication) else { return };
         (ack.awaits_store, ack.limit) = (false, refusal.and_then(reached_limit));
@@ -187,7 +187,7 @@ impl Broker {
         publication: u64,
         refusal: Option<&str>,
     ) {
-        self.acks.store_answered_at = Some(cx.core.now);
+        self.acks.store_answered_at = Some(cx.env.now);
         let Some(ack) = self.acks.open.get_mut(&publication) else { return };
         if let Some(reason) = refusal {
             let (owner, request) = (ack.owner, ack.request);
@@ -195,7 +195,7 @@ impl Broker {
             return self.undeposited(cx, owner, request, reason);
         }
         if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::Untimed {
-            ack.deadline = cx.core.now + ACK_TIME;
+            ack.deadline = cx.env.now + ACK_TIME;
             self.acks.next.get_or_insert(ack.deadline);
         }
         self.end_if_complete(cx, publication);
@@ -210,7 +210,7 @@ impl Broker {
 
     /// Tells the publisher, if its session still exists, that its event was not stored.
     fn unstored(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
-        cx.core.metrics.count(Counter::RetainedUnstored);
+        cx.env.metrics.count(Counter::RetainedUnstored);
         if self.subscriber_of(owner).is_some() {
             let text = format!("the event was published, and is not retained for certain: {reason}");
             let error = reached_limit(reason).map_or(RouterError::Unavailable, |_| RouterError::RetainLimit);
@@ -242,9 +242,9 @@ impl Broker {
                 }
             }
             Outcome::Unpublished(node, what) => {
-                cx.core.metrics.count(Counter::RelayAcksFailed);
+                cx.env.metrics.count(Counter::RelayAcksFailed);
                 if self.subscriber_of(owner).is_some() {
-                    let name = cx.core.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
+                    let name = cx.env.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
                     let text = format!("node {name} {what}; other subscribers may have it");
                     cx.refuse(owner.slot, Request::Publish, request, RouterError::Unavailable, &text);
                 }
@@ -273,17 +273,17 @@ impl Broker {
 
     /// Answers publishers that no longer wait, within the turn's budget.
     pub fn answer_ended_acks(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some((owner, request, outcome)) = self.acks.ended.pop_front()
         {
             self.answer(cx, owner, request, outcome);
-            cx.core.budget.spend(ANSWER_NS);
+            cx.env.budget.spend(ANSWER_NS);
         }
     }
 
     /// A lane lost its queued frames: fails publications that wait for its node, unless that is down.
     pub fn acks_lost(&mut self, cx: &mut Context<impl Clients>, node: u16, lane: usize) {
-        if !cx.core.nodes.live().contains(node) {
+        if !cx.env.nodes.live().contains(node) {
             return;
         }
         let is_lost =
@@ -294,7 +294,7 @@ impl Broker {
     }
 
     pub(crate) fn drop_acks_of_lost_nodes(&mut self, cx: &mut Context<impl Clients>) {
-        let live = cx.core.nodes.live();
+        let live = cx.env.nodes.live();
         let mut complete = Vec::new();
         for (publication, ack) in &mut self.acks.open {
             let missing = ack.missing;
@@ -308,7 +308,7 @@ impl Broker {
     }
 
     pub fn end_late_acks(&mut self, cx: &mut Context<impl Clients>) {
-        let (now, answered_at) = (cx.core.now, self.acks.store_answered_at);
+        let (now, answered_at) = (cx.env.now, self.acks.store_answered_at);
         if self.acks.next.is_none_or(|next| next > now) {
             return;
         }
@@ -338,7 +338,7 @@ mod tests {
         let mut shard = shard_with(now, 1, 2);
         lane(&mut shard, now);
         let (cx, broker) = (&mut shard.cx, &mut shard.broker);
-        let node = cx.core.nodes.live().iter().next().expect("a node");
+        let node = cx.env.nodes.live().iter().next().expect("a node");
         for slot in 0..4 {
             let owner = Owner { shard: ShardId(0), slot, session: 1 };
             let mut missing = NodeSet::default();
@@ -359,6 +359,6 @@ mod tests {
         let mut left: Vec<u64> = broker.acks.open.keys().copied().collect();
         left.sort_unstable();
         assert_eq!(left, [0, 2]);
-        assert_eq!(cx.core.metrics.get(Counter::RelayAcksFailed), 2);
+        assert_eq!(cx.env.metrics.get(Counter::RelayAcksFailed), 2);
     }
 }

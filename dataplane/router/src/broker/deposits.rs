@@ -7,8 +7,8 @@ use crate::broker::Broker;
 use crate::broker::publish::Publish;
 use crate::context::RouterError;
 use crate::context::{self, Clients, Context};
-use crate::core::Core;
-use crate::core::lines::Continuation;
+use crate::env::ShardEnv;
+use crate::env::lines::Continuation;
 use crate::values::Published;
 use crate::values::delivery::Qos;
 use crate::values::delivery::{Delivery, Source};
@@ -47,8 +47,8 @@ impl Broker {
         publish: &Publish<'_>,
         marked: &mut Vec<u8>,
     ) -> Deposited {
-        if !cx.routes.cache.at(at).has_lasting
-            && cx.core.lines.clients() == 0
+        if !cx.routes.cache.at(at).has_persistent
+            && cx.env.lines.clients() == 0
             && self.shared.deposits.is_empty()
         {
             return Deposited::No;
@@ -71,16 +71,16 @@ impl Broker {
             ..Published::new(topic, publication, extra, from, payload)
         };
         let delivery = published.delivery();
-        let (has_lasting, shares) =
-            (cx.routes.cache.at(at).has_lasting, std::mem::take(&mut self.shared.deposits));
-        let is_wanted = has_lasting && delivery.qos != Qos::Zero || !shares.is_empty();
-        let own = cx.core.lines.of_slot(slot).filter(|_| is_awaited);
+        let (has_persistent, shares) =
+            (cx.routes.cache.at(at).has_persistent, std::mem::take(&mut self.shared.deposits));
+        let is_wanted = has_persistent && delivery.qos != Qos::Zero || !shares.is_empty();
+        let own = cx.env.lines.of_slot(slot).filter(|_| is_awaited);
         let packet = own.filter(|_| delivery.qos == Qos::Two).map(|_| request as u16);
         if !is_wanted && packet.is_none() {
             return Deposited::No;
         }
-        if cx.core.lines.is_full() {
-            cx.core.metrics.count(Counter::LimitReached);
+        if cx.env.lines.is_full() {
+            cx.env.metrics.count(Counter::LimitReached);
             // A will cannot be retried, so at least the connected clients get it.
             if !is_awaited {
                 return Deposited::No;
@@ -94,35 +94,35 @@ impl Broker {
             _ => {
                 let stamped = std::mem::take(marked);
                 let live = if stamped.is_empty() { extra } else { &stamped };
-                with_delivery(live, &Delivery { is_deposited: has_lasting, ..delivery }, marked);
-                let deposit = deposit_of(&mut cx.core, cx.routes.realms[realm as usize].id, &published);
+                with_delivery(live, &Delivery { is_deposited: has_persistent, ..delivery }, marked);
+                let deposit = deposit_of(&mut cx.env, cx.routes.realms[realm as usize].id, &published);
                 Request::Deposit(Deposit {
-                    uri: has_lasting.then(|| topic.to_owned()),
+                    uri: has_persistent.then(|| topic.to_owned()),
                     shares,
                     packet,
                     ..deposit
                 })
             }
         };
-        let line = cx.core.lines.of_slot(slot).unwrap_or_else(|| cx.core.lines.common());
+        let line = cx.env.lines.of_slot(slot).unwrap_or_else(|| cx.env.lines.common());
         let continuation =
             if is_awaited { Continuation::Publication(publication) } else { Continuation::Nothing };
-        cx.core.lines.request(line, request, continuation);
-        if is_awaited && cx.core.lines.is_crowded() {
-            cx.core.crowded(INBOX);
+        cx.env.lines.request(line, request, continuation);
+        if is_awaited && cx.env.lines.is_crowded() {
+            cx.env.crowded(INBOX);
         }
         if delivery.source == Source::default() { Deposited::Timed } else { Deposited::Untimed }
     }
 }
 
 /// The deposit of a publication, still without receivers.
-pub(super) fn deposit_of(core: &mut Core, realm: RealmId, published: &Published<'_>) -> Deposit {
-    let (delivery, mut extra, mut buffer) = (published.delivery(), core.pool.buffer(), core.pool.buffer());
+pub(super) fn deposit_of(env: &mut ShardEnv, realm: RealmId, published: &Published<'_>) -> Deposit {
+    let (delivery, mut extra, mut buffer) = (published.delivery(), env.pool.buffer(), env.pool.buffer());
     with_delivery(published.extra, &Delivery { source: Source::default(), ..delivery }, &mut extra);
     let body = Published { extra: &extra, ..*published }.to_body(&mut buffer);
-    core.pool.put_back(buffer);
-    core.pool.put_back(extra);
-    core.budget.spend(DEPOSIT_NS + body.0.len());
+    env.pool.put_back(buffer);
+    env.pool.put_back(extra);
+    env.budget.spend(DEPOSIT_NS + body.0.len());
     let Delivery { qos, retain, expires_ms, .. } = delivery;
     let expires_ms = (expires_ms != 0).then_some(expires_ms);
     Deposit { realm, uri: None, shares: Vec::new(), qos: qos as u8, retain, expires_ms, packet: None, body }

@@ -74,7 +74,7 @@ impl Gathered {
         if self.may_overlap {
             self.receivers.sort_unstable_by_key(|receiver| receiver.slot);
         }
-        cx.clients.messages(&mut cx.core, run, &self.receivers, retained);
+        cx.clients.messages(&mut cx.env, run, &self.receivers, retained);
         self.receivers.clear();
     }
 }
@@ -91,7 +91,7 @@ impl Broker {
             })
         };
         let is_kept = resolved.needs_stamp || resolved.has_history;
-        let is_awaited = qos != Qos::Zero && (resolved.has_lasting || !resolved.nodes.is_empty());
+        let is_awaited = qos != Qos::Zero && (resolved.has_persistent || !resolved.nodes.is_empty());
         !is_kept
             && !is_awaited
             && resolved.nodes_down == 0
@@ -107,8 +107,8 @@ impl Broker {
         (realm, uri, at): (u32, &str, usize),
         run: &Run<'_>,
     ) {
-        cx.core.metrics.add(Counter::Publishes, run.payloads.len() as u64);
-        cx.core.metrics.add(Counter::RouteCacheHits, run.payloads.len() as u64 - 1);
+        cx.env.metrics.add(Counter::Publishes, run.payloads.len() as u64);
+        cx.env.metrics.add(Counter::RouteCacheHits, run.payloads.len() as u64 - 1);
         let resolved = cx.routes.cache.at(at);
         for topic in resolved.topics.iter().map(|index| &self.topics[*index as usize]) {
             topic
@@ -138,7 +138,7 @@ impl Broker {
         if !self.pages.is_empty()
             && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
         {
-            self.note_renewed(cx.core.now, index, published.topic);
+            self.note_renewed(cx.env.now, index, published.topic);
         }
         let topic = &self.topics[index as usize];
         if let Some(filtered) = topic.filtered.as_ref().filter(|_| is_for_all) {
@@ -152,7 +152,7 @@ impl Broker {
             }
         }
         if !self.gathered.others.is_empty() {
-            cx.clients.event(&mut cx.core, event, &self.gathered.others, u32::MAX);
+            cx.clients.event(&mut cx.env, event, &self.gathered.others, u32::MAX);
             self.gathered.others.clear();
         }
     }
@@ -168,18 +168,18 @@ impl Broker {
     ) {
         let Some(&Receiver { slot, .. }) = self.gathered.receivers.first() else { return };
         let space = cx.routes.realms[self.subscriber(slot).realm as usize].rules.space();
-        let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.core.pool.buffer());
+        let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.env.pool.buffer());
         if let Some(topic) = space.topic(published.topic, &mut name) {
             match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
                 Some(payload) => {
                     self.gathered.send(cx, &Run { topic, delivery, payloads: &[payload] }, retained)
                 }
-                None => cx.core.metrics.add(Counter::DroppedTranscode, self.gathered.receivers.len() as u64),
+                None => cx.env.metrics.add(Counter::DroppedTranscode, self.gathered.receivers.len() as u64),
             }
         }
         self.gathered.receivers.clear();
         self.gathered.topic = name;
-        cx.core.pool.put_back(bytes);
+        cx.env.pool.put_back(bytes);
     }
 
     /// The filters through which the client in `slot` may get a message on `uri`.
@@ -214,13 +214,13 @@ fn pass_run_on(
 ) {
     let remote = Remote::of(realm, cx.routes.cache.at(at));
     let format = cx.routes.realms[realm as usize].rules.space().format(topic);
-    let (mut extra, mut args) = (cx.core.pool.buffer(), cx.core.pool.buffer());
+    let (mut extra, mut args) = (cx.env.pool.buffer(), cx.env.pool.buffer());
     with_delivery(&[], run.delivery, &mut extra);
     for bytes in run.payloads {
-        let ((from, payload), publication) = (format.payload(bytes, &mut args), cx.core.global_id());
+        let ((from, payload), publication) = (format.payload(bytes, &mut args), cx.env.global_id());
         let published = Published::new(topic, publication, &extra, from, payload);
         remote.forward(cx, slot, &published, false);
     }
-    cx.core.pool.put_back(args);
-    cx.core.pool.put_back(extra);
+    cx.env.pool.put_back(args);
+    cx.env.pool.put_back(extra);
 }

@@ -136,9 +136,9 @@ impl Broker {
         let (kind, policy) = (RouteKind::Topic, Match::Wildcard);
         // No need to wait for acknowledgements: the session's later messages follow on the same path.
         if let Some(key) = begun {
-            let (token, uri) = (cx.core.token(), pattern(subscription, key));
+            let (token, uri) = (cx.env.token(), pattern(subscription, key));
             announce(
-                &mut cx.core,
+                &mut cx.env,
                 &mut cx.relay,
                 claim(realm_id, subscription, key),
                 (realm_id, kind, policy, &uri),
@@ -146,7 +146,7 @@ impl Broker {
             );
         }
         if let Some(key) = ended {
-            withdraw(&mut cx.core, &mut cx.relay, realm_id, kind, policy, &pattern(subscription, key));
+            withdraw(&mut cx.env, &mut cx.relay, realm_id, kind, policy, &pattern(subscription, key));
         }
         if begun.is_some() || ended.is_some() {
             cx.routes.changing(realm);

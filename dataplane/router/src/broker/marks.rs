@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
-use crate::core::Core;
+use crate::env::ShardEnv;
 use base::ids::{Match, RealmId, RouteKind};
 use model::mark;
 use model::uplink::Claim;
@@ -16,14 +16,14 @@ impl Broker {
     pub fn mark(&mut self, cx: &mut Context<impl Clients>, slot: u32, text: &str) {
         let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
         if self.marks.entry(slot).or_default().insert(uri.clone()) {
-            claim(&mut cx.core, realm, uri);
+            claim(&mut cx.env, realm, uri);
         }
     }
 
     pub fn unmark(&mut self, cx: &mut Context<impl Clients>, slot: u32, text: &str) {
         let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
         if self.marks.get_mut(&slot).is_some_and(|marks| marks.remove(&uri)) {
-            release(&mut cx.core, realm, uri);
+            release(&mut cx.env, realm, uri);
         }
     }
 
@@ -31,8 +31,8 @@ impl Broker {
     pub(super) fn unmark_all(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
         let Some(marks) = self.marks.remove(&slot) else { return };
         let realm = self.realm_of(cx, slot);
-        marks.into_iter().for_each(|uri| release(&mut cx.core, realm, uri));
-        self.memberships.end(&mut cx.core, realm, slot);
+        marks.into_iter().for_each(|uri| release(&mut cx.env, realm, uri));
+        self.memberships.end(&mut cx.env, realm, slot);
     }
 
     /// The claims for the marks and memberships of a session.
@@ -46,15 +46,15 @@ impl Broker {
     }
 }
 
-pub(super) fn claim(core: &mut Core, realm: RealmId, uri: String) {
-    core.budget.spend(CLAIM_NS);
-    core.claims.push(routed(realm, uri), &mut core.metrics);
+pub(super) fn claim(env: &mut ShardEnv, realm: RealmId, uri: String) {
+    env.budget.spend(CLAIM_NS);
+    env.claims.push(routed(realm, uri), &mut env.metrics);
 }
 
-pub(super) fn release(core: &mut Core, realm: RealmId, uri: String) {
-    core.budget.spend(CLAIM_NS);
+pub(super) fn release(env: &mut ShardEnv, realm: RealmId, uri: String) {
+    env.budget.spend(CLAIM_NS);
     let claim = Claim::Unrouted { realm, kind: RouteKind::Topic, policy: Match::Exact, uri };
-    core.claims.push(claim, &mut core.metrics);
+    env.claims.push(claim, &mut env.metrics);
 }
 
 fn routed(realm: RealmId, uri: String) -> Claim {

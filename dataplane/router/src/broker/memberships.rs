@@ -7,8 +7,8 @@
 use crate::broker::Broker;
 use crate::broker::marks::{claim, release};
 use crate::context::{Clients, Context};
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::values::Published;
 use crate::values::extra::FOR_MEMBERS;
 use base::ids::RealmId;
@@ -45,19 +45,19 @@ impl Memberships {
     }
 
     /// Ends all memberships of a session.
-    pub(super) fn end(&mut self, core: &mut Core, realm: RealmId, slot: u32) {
+    pub(super) fn end(&mut self, env: &mut ShardEnv, realm: RealmId, slot: u32) {
         for (group, joins) in self.joins.remove(&slot).unwrap_or_default() {
             self.total -= joins as usize;
-            self.shrink(core, realm, group);
+            self.shrink(env, realm, group);
         }
     }
 
-    fn shrink(&mut self, core: &mut Core, realm: RealmId, group: Box<str>) {
+    fn shrink(&mut self, env: &mut ShardEnv, realm: RealmId, group: Box<str>) {
         let Entry::Occupied(mut size) = self.sizes.entry((realm, group)) else { return };
         *size.get_mut() -= 1;
         if *size.get() == 0 {
             let ((_, group), _) = size.remove_entry();
-            release(core, realm, route(&group));
+            release(env, realm, route(&group));
         }
     }
 }
@@ -75,7 +75,7 @@ impl Broker {
             let size = sizes.entry((realm, group.into())).or_default();
             *size += 1;
             if *size == 1 {
-                claim(&mut cx.core, realm, route(group));
+                claim(&mut cx.env, realm, route(group));
             }
         }
         self.mark(cx, slot, &mark::join(group, nth));
@@ -91,7 +91,7 @@ impl Broker {
         let remaining = *joins;
         if remaining == 0 {
             groups.remove(group);
-            self.memberships.shrink(&mut cx.core, realm, group.into());
+            self.memberships.shrink(&mut cx.env, realm, group.into());
         }
         self.memberships.total -= 1;
         self.unmark(cx, slot, &mark::join(group, remaining + 1));
@@ -107,8 +107,8 @@ impl Broker {
         is_local: bool,
         (from, payload): (Serializer, Payload<'_>),
     ) -> u64 {
-        let (realm, topic, publication) = (self.subscriber(slot).realm, &topic(group), cx.core.global_id());
-        cx.core.metrics.count(Counter::Publishes);
+        let (realm, topic, publication) = (self.subscriber(slot).realm, &topic(group), cx.env.global_id());
+        cx.env.metrics.count(Counter::Publishes);
         if let Some(at) = cx.routes.subscribed_router_topic(realm, topic) {
             let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_with(realm, &route(group)) };
             let nodes = nodes.intersection(cx.routes.cache.get(at).nodes);

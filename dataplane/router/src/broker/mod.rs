@@ -21,8 +21,8 @@ pub(crate) mod storing;
 pub mod subscribe;
 
 use crate::context::About;
-use crate::core::slots::Slots;
-use crate::core::{Core, IdMap};
+use crate::env::slots::Slots;
+use crate::env::{IdMap, ShardEnv};
 use crate::mesh::Owner;
 use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
@@ -143,8 +143,8 @@ pub struct Topic {
 }
 
 impl Broker {
-    pub fn new(core: &Core) -> Self {
-        let hasher = core.hasher.clone();
+    pub fn new(env: &ShardEnv) -> Self {
+        let hasher = env.hasher.clone();
         Self {
             subscribers: Slots::default(),
             topics: Slab::new(),

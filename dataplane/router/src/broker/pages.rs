@@ -97,18 +97,18 @@ impl Broker {
         index: u32,
         request: Option<u64>,
     ) {
-        self.pages.expire(cx.core.now);
+        self.pages.expire(cx.env.now);
         self.end_pages(cx, slot, index);
         let topic = &self.topics[index as usize];
         let homes = match topic.policy {
             Match::Exact => {
                 ShardSet::EMPTY.with(cx.routes.home(topic.realm, RouteKind::Topic, Match::Exact, &topic.uri))
             }
-            Match::Prefix | Match::Wildcard => cx.core.others().with(cx.core.me),
+            Match::Prefix | Match::Wildcard => cx.env.others().with(cx.env.me),
         };
         self.pages.readers.insert((index, slot), Reader { request, homes, ..Reader::default() });
         self.pages.lines.entry(slot).or_default().topics.push_back(index);
-        cx.clients.expect_pages(&mut cx.core, slot, true);
+        cx.clients.expect_pages(&mut cx.env, slot, true);
         self.resume_pages(cx, slot);
         if self.pages.readers.get(&(index, slot)).is_some_and(|reader| reader.token == 0) {
             self.confirm(cx, slot, index);
@@ -130,7 +130,7 @@ impl Broker {
 
     fn end_line(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
         self.pages.lines.remove(&slot);
-        cx.clients.expect_pages(&mut cx.core, slot, false);
+        cx.clients.expect_pages(&mut cx.env, slot, false);
     }
 
     /// Forgets the line of a session that has ended.
@@ -165,16 +165,16 @@ impl Broker {
             return;
         };
         let (topic, who, session) = (&self.topics[index as usize], &subscriber.who, subscriber.session);
-        reader.token = cx.core.token();
+        reader.token = cx.env.token();
         let (owner, token, subscription) =
-            (Owner { shard: cx.core.me, slot, session }, reader.token, topic.id);
-        if home == cx.core.me {
+            (Owner { shard: cx.env.me, slot, session }, reader.token, topic.id);
+        if home == cx.env.me {
             let to = Recipient { session, user: who.name(), authrole: &who.authrole };
             let scan = Scan::new((topic.realm, topic.policy, &topic.uri), &to).page(&reader.after);
             return self.retained.scans.push_back(((owner, token, subscription), scan));
         }
         let (realm, policy) = (cx.routes.realms[topic.realm as usize].id, topic.policy);
-        let batch = cx.core.mesh(home);
+        let batch = cx.env.mesh(home);
         let [uri, authid, authrole, after] = [&*topic.uri, &*who.authid, &*who.authrole, &*reader.after]
             .map(|text| batch.put(text.as_bytes()));
         let page = Some(after);
@@ -222,11 +222,11 @@ impl Broker {
     /// Ends a page as its home shard. `after` is the last topic checked, or empty if no page follows.
     pub(super) fn finish_page(&mut self, cx: &mut Context<impl Clients>, id: ReplayId, after: &str) {
         let (owner, token, subscription) = id;
-        self.pages.asked_until = Some(cx.core.now + LATE_TIME);
-        if owner.shard == cx.core.me {
+        self.pages.asked_until = Some(cx.env.now + LATE_TIME);
+        if owner.shard == cx.env.me {
             return self.page_ended(cx, id, owner.shard, after);
         }
-        let batch = cx.core.mesh(owner.shard);
+        let batch = cx.env.mesh(owner.shard);
         let after = batch.put(after.as_bytes());
         batch.push(Item::PageEnd { owner, token, subscription, after });
     }
@@ -250,14 +250,14 @@ impl Broker {
             }
             if reader.homes.is_empty() {
                 line.topics.pop_front();
-                let time = if cx.core.nodes.live().is_empty() { Duration::ZERO } else { LATE_TIME };
-                self.pages.lingering.insert(*reader.until.insert(cx.core.now + time), (index, slot));
+                let time = if cx.env.nodes.live().is_empty() { Duration::ZERO } else { LATE_TIME };
+                self.pages.lingering.insert(*reader.until.insert(cx.env.now + time), (index, slot));
             } else if after.is_empty() && line.round_bytes < ROUND_BYTES {
                 line.is_asking = true;
                 return self.ask_page(cx, slot, index);
             }
             self.confirm(cx, slot, index);
-            self.pages.expire(cx.core.now);
+            self.pages.expire(cx.env.now);
         }
         self.resume_pages(cx, slot);
     }
@@ -283,14 +283,14 @@ impl Broker {
         realm: u32,
         published: &Published<'_>,
     ) {
-        let Some(at) = cx.routes.any_topic(&mut cx.core, realm, published.topic) else { return };
+        let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic) else { return };
         for shard in cx.routes.cache.get(at).shards.iter() {
-            let (realm, batch) = (cx.routes.realms[realm as usize].id, cx.core.mesh(shard));
+            let (realm, batch) = (cx.routes.realms[realm as usize].id, cx.env.mesh(shard));
             let (topic, extra) = (batch.put(published.topic.as_bytes()), batch.put(published.extra));
             let payload = batch.put_payload(published.from, published.payload);
             batch.push(Item::RetainedLate { realm, topic, extra, payload });
         }
-        self.take_late(cx, (realm, cx.core.me), published);
+        self.take_late(cx, (realm, cx.env.me), published);
     }
 
     /// Sends a late value to the recent subscribers whose pages are past its topic.
@@ -305,7 +305,7 @@ impl Broker {
         }
         let lacks = |reader: &Reader| {
             let is_past = reader.homes.iter().next() == Some(home) && *published.topic <= *reader.after;
-            (is_past || !reader.homes.contains(home)) && reader.until.is_none_or(|until| cx.core.now < until)
+            (is_past || !reader.homes.contains(home)) && reader.until.is_none_or(|until| cx.env.now < until)
         };
         let mut lacking = Vec::new();
         cx.routes.realms[realm as usize].topics.for_each_match(published.topic, |_, _, &index| {

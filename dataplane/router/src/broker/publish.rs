@@ -4,8 +4,8 @@ use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
 use crate::context::RouterError;
 use crate::context::{Clients, Context, Request};
-use crate::core::nodes::NodeSet;
-use crate::core::text::shorten;
+use crate::env::nodes::NodeSet;
+use crate::env::text::shorten;
 use crate::mesh::Item;
 use crate::routes::resolve::Resolved;
 use crate::values::address::Address;
@@ -43,21 +43,21 @@ impl Broker {
         guess: &mut u32,
     ) {
         let Publish { realm, topic, extra, from, payload, acknowledge, exclude_me, retain } = *publish;
-        let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else {
+        let Some(at) = cx.routes.topic_near(&mut cx.env, realm, topic, guess) else {
             if acknowledge {
                 let text = format!("topic {:?} cannot be published to", shorten(topic));
                 cx.refuse(slot, Request::Publish, request, RouterError::InvalidUri, &text);
             }
             return;
         };
-        cx.core.metrics.count(Counter::Publishes);
-        let publication = cx.core.global_id();
+        cx.env.metrics.count(Counter::Publishes);
+        let publication = cx.env.global_id();
         let resolved = cx.routes.cache.get(at);
         let remote = Remote::of(realm, resolved);
         if resolved.nodes_down > 0 {
-            cx.core.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
+            cx.env.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
         }
-        let mut stamped = if resolved.needs_stamp { self.stamp(&cx.core, extra) } else { Vec::new() };
+        let mut stamped = if resolved.needs_stamp { self.stamp(&cx.env, extra) } else { Vec::new() };
         let has_groups = !resolved.groups.is_empty();
         if has_groups {
             self.share(cx, slot, (at, publication), publish);
@@ -105,7 +105,7 @@ impl Broker {
         burst: &mut [Plain<'_>],
         guess: &mut u32,
     ) -> bool {
-        let Some(at) = cx.routes.topic_near(&mut cx.core, realm, topic, guess) else { return false };
+        let Some(at) = cx.routes.topic_near(&mut cx.env, realm, topic, guess) else { return false };
         let resolved = cx.routes.cache.get(at);
         if resolved.needs_stamp
             || resolved.has_history
@@ -119,12 +119,12 @@ impl Broker {
         let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
         let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
         let only = only.filter(|it| it.filtered.is_none());
-        cx.core.metrics.add(Counter::Publishes, burst.len() as u64);
-        cx.core.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
-        burst.iter_mut().for_each(|plain| plain.id = cx.core.global_id());
+        cx.env.metrics.add(Counter::Publishes, burst.len() as u64);
+        cx.env.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
+        burst.iter_mut().for_each(|plain| plain.id = cx.env.global_id());
         let is_delivered = only.is_some();
         if let Some(only) = only {
-            cx.clients.events(&mut cx.core, (only.id, from), burst, &only.subscribers, slot);
+            cx.clients.events(&mut cx.env, (only.id, from), burst, &only.subscribers, slot);
         }
         if is_delivered && remote.shards.is_empty() && remote.nodes.is_empty() {
             return true;
@@ -149,7 +149,7 @@ impl Broker {
         let (topics, has_history) = (std::mem::take(&mut resolved.topics), resolved.has_history);
         let extra = if published.extra.is_empty() { None } else { Extra::parse(published.extra) };
         if let Some(stamp) = extra.as_ref().and_then(|extra| extra.stamp) {
-            self.stamps.follow(stamp, cx.core.unix_ms());
+            self.stamps.follow(stamp, cx.env.unix_ms());
         }
         for topic in &topics {
             self.deliver_to(cx, *topic, published, extra.as_ref(), except);
@@ -158,7 +158,7 @@ impl Broker {
             self.send_gathered(cx, published, &published.delivery(), false);
         }
         if has_history {
-            self.keep(&mut cx.core, &topics, published);
+            self.keep(&mut cx.env, &topics, published);
         }
         cx.routes.cache.get(at).topics = topics;
     }
@@ -190,10 +190,10 @@ impl Broker {
             return self.gather(cx, index, (published, &event), is_for_all, except);
         }
         if is_for_all {
-            return cx.clients.event(&mut cx.core, &event, &topic.subscribers, except);
+            return cx.clients.event(&mut cx.env, &event, &topic.subscribers, except);
         }
         let slots = self.receivers(cx, index, published, extra, except);
-        cx.clients.event(&mut cx.core, &event, &slots, u32::MAX);
+        cx.clients.event(&mut cx.env, &event, &slots, u32::MAX);
     }
 
     /// The subscribers of a topic that get a restricted event, or one that some of them hold back.
@@ -240,7 +240,7 @@ impl Broker {
     ) {
         if let Some((address, published)) = Address::split(published) {
             self.receive_shared(cx, realm, address, &published);
-        } else if let Some(at) = cx.routes.any_topic(&mut cx.core, realm, published.topic) {
+        } else if let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic) {
             self.deliver(cx, at, published, u32::MAX);
         }
     }
@@ -256,9 +256,9 @@ impl Broker {
     ) {
         let version = cx.routes.version(realm);
         if cx.routes.cache.is_at(*guess, realm, RouteKind::Topic, frame.uri, version) {
-            cx.core.metrics.count(Counter::RouteCacheHits);
+            cx.env.metrics.count(Counter::RouteCacheHits);
         } else {
-            let Some(at) = cx.routes.any_topic(&mut cx.core, realm, frame.uri) else { return };
+            let Some(at) = cx.routes.any_topic(&mut cx.env, realm, frame.uri) else { return };
             *guess = at as u32;
         }
         let at = *guess as usize;
@@ -286,7 +286,7 @@ impl Broker {
     ) {
         let mut topics = Vec::new();
         cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
-        let plain = Plain { id: cx.core.global_id(), payload: Payload { args: Some(args), kwargs: None } };
+        let plain = Plain { id: cx.env.global_id(), payload: Payload { args: Some(args), kwargs: None } };
         for index in topics {
             let topic = &self.topics[index as usize];
             let named = (topic.policy != Match::Exact).then_some(uri);
@@ -294,7 +294,7 @@ impl Broker {
             let is_own =
                 self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
             if is_own && self.wanted(slot, index).is_none() && self.may_get(cx, slot, index, uri) {
-                cx.clients.event(&mut cx.core, &event, &[slot], u32::MAX);
+                cx.clients.event(&mut cx.env, &event, &[slot], u32::MAX);
             }
         }
     }
@@ -314,8 +314,8 @@ impl Broker {
         let args = OwnedValue::List(args).to_bytes(from);
         let kwargs = named.map(|entry| OwnedValue::dict([entry]).to_bytes(from));
         let payload = Payload { args: Some(&args), kwargs: kwargs.as_deref() };
-        cx.core.metrics.count(Counter::MetaEvents);
-        let publication = cx.core.global_id();
+        cx.env.metrics.count(Counter::MetaEvents);
+        let publication = cx.env.global_id();
         let nodes = cx.routes.cache.get(at).nodes;
         let published = Published::new(topic, publication, extra, from, payload);
         self.spread(cx, slot, (realm, at), nodes, &published);
@@ -365,7 +365,7 @@ impl Remote {
         }
         let realm = cx.routes.realms[self.realm as usize].id;
         let event = Publication { realm, subscription: self.subscription, published, wants_ack };
-        cx.relay.publish(&mut cx.core, slot, self.nodes, &event)
+        cx.relay.publish(&mut cx.env, slot, self.nodes, &event)
     }
 }
 
@@ -379,7 +379,7 @@ pub(super) fn pass_to_shards(
     let realm = cx.routes.realms[realm as usize].id;
     let Published { publication, from, payload, is_acknowledged, .. } = *published;
     for shard in shards.iter() {
-        let batch = cx.core.mesh(shard);
+        let batch = cx.env.mesh(shard);
         let topic = batch.put(published.topic.as_bytes());
         let extra = batch.put(published.extra);
         let (event, payload) = match published.encoded {

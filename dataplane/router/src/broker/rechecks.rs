@@ -98,7 +98,7 @@ impl Broker {
     }
 
     pub fn continue_rechecks(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent() {
+        while !cx.env.budget.is_spent() {
             let Some(mut check) = self.rechecks.current.take().or_else(|| self.next_check(cx)) else {
                 if self.has_rechecks() {
                     continue;
@@ -113,7 +113,7 @@ impl Broker {
 
     /// The next topic to check, if the next place has one.
     fn next_check(&mut self, cx: &mut Context<impl Clients>) -> Option<TopicCheck> {
-        cx.core.budget.spend(TOPIC_NS);
+        cx.env.budget.spend(TOPIC_NS);
         let index = self.rechecks.topics.next(self.topics.capacity())?;
         let topic = self.topics.get_mut(index as usize)?;
         let version = cx.routes.realms[topic.realm as usize].rights.version;
@@ -145,11 +145,11 @@ impl Broker {
                 topic.checked_at = if check.is_outdated { UNCHECKED } else { version };
                 return true;
             }
-            if cx.core.budget.is_spent() {
+            if cx.env.budget.is_spent() {
                 return false;
             }
             check.left -= 1;
-            cx.core.budget.spend(SUBSCRIBER_NS);
+            cx.env.budget.spend(SUBSCRIBER_NS);
             let slot = topic.subscribers[check.left];
             let (subscription, pattern) = (topic.id, (topic.policy, &*topic.uri));
             match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {

@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::broker::kept::{Kept, Recipient};
 use crate::broker::scans::{ReplayId, Scan};
 use crate::context::{Clients, Context, Tell};
-use crate::core::IdMap;
+use crate::env::IdMap;
 use crate::mesh::{Item, Owner};
 use crate::values::extra::Extra;
 use crate::values::{Event, Published};
@@ -92,7 +92,7 @@ impl Held {
 impl Broker {
     /// Delivers the retained events of a topic to a session that was just sent SUBSCRIBED.
     pub(super) fn replay_retained(&mut self, cx: &mut Context<impl Clients>, slot: u32, index: u32) {
-        let (me, others) = (cx.core.me, cx.core.others());
+        let (me, others) = (cx.env.me, cx.env.others());
         let topic = &self.topics[index as usize];
         let (subscription, realm, policy, uri) = (topic.id, topic.realm, topic.policy, topic.uri.clone());
         let homes = match policy {
@@ -122,7 +122,7 @@ impl Broker {
         if missing.is_empty() {
             return;
         }
-        let token = cx.core.token();
+        let token = cx.env.token();
         let held = &mut self.subscriber(slot).held;
         let is_new = !held.holds.contains_key(&subscription);
         let hold = held.holds.entry(subscription).or_default();
@@ -140,7 +140,7 @@ impl Broker {
         }
         let realm = cx.routes.realms[realm as usize].id;
         for shard in others.iter() {
-            let batch = cx.core.mesh(shard);
+            let batch = cx.env.mesh(shard);
             let uri = batch.put(uri.as_bytes());
             let authid = batch.put(who.authid.as_bytes());
             let authrole = batch.put(who.authrole.as_bytes());
@@ -175,7 +175,7 @@ impl Broker {
             hold.retained.push(HeldEvent::of(published));
             subscriber.held.bytes += hold_bytes(published);
         } else {
-            cx.core.metrics.count(Counter::DroppedSlow);
+            cx.env.metrics.count(Counter::DroppedSlow);
             cx.tell(owner.slot, Tell::Missed(1));
         }
     }
@@ -187,7 +187,7 @@ impl Broker {
         (owner, token, subscription): ReplayId,
         from: ShardId,
     ) {
-        let others = cx.core.others();
+        let others = cx.env.others();
         let Some(subscriber) = self.subscriber_of(owner) else { return };
         let Some(hold) = subscriber.held.get(subscription, token) else { return };
         hold.missing = hold.missing.without(from);
@@ -197,7 +197,7 @@ impl Broker {
         if !hold.is_syncing && !others.is_empty() {
             (hold.missing, hold.is_syncing) = (others, true);
             for shard in others.iter() {
-                cx.core.mesh(shard).push(Item::RetainedSync { owner, token, subscription });
+                cx.env.mesh(shard).push(Item::RetainedSync { owner, token, subscription });
             }
             return;
         }
@@ -221,7 +221,7 @@ impl Broker {
 
     /// Remembers events delivered as retained ones, since live copies may still arrive from other nodes.
     fn remember_replayed(&mut self, cx: &Context<impl Clients>, slot: u32, index: u32, replayed: Vec<u64>) {
-        if replayed.is_empty() || cx.core.nodes.live().is_empty() {
+        if replayed.is_empty() || cx.env.nodes.live().is_empty() {
             return;
         }
         let subscription = self.topics[index as usize].id;
@@ -231,7 +231,7 @@ impl Broker {
             return;
         }
         held.bytes += bytes;
-        let recent = Some((cx.core.now + LATE_COPY_TIME, replayed));
+        let recent = Some((cx.env.now + LATE_COPY_TIME, replayed));
         held.holds.insert(subscription, Hold { recent, ..Hold::default() });
         self.topics[index as usize].holding += 1;
     }
@@ -261,7 +261,7 @@ impl Broker {
             payload: kept.payload(),
             encoded: None,
         };
-        cx.clients.event(&mut cx.core, &event, &[slot], u32::MAX);
+        cx.clients.event(&mut cx.env, &event, &[slot], u32::MAX);
     }
 
     /// Holds an event back if the subscriber still waits for retained ones, or drops it if it was among them.
@@ -278,7 +278,7 @@ impl Broker {
         let held = &mut self.subscriber(slot).held;
         let Some(hold) = held.holds.get_mut(&subscription) else { return false };
         if let Some((until, replayed)) = &hold.recent {
-            if *until > cx.core.now {
+            if *until > cx.env.now {
                 return replayed.contains(&published.publication);
             }
             held.remove(subscription);
@@ -289,7 +289,7 @@ impl Broker {
             hold.events.push(HeldEvent::of(published));
             held.bytes += hold_bytes(published);
         } else {
-            cx.core.metrics.count(Counter::DroppedSlow);
+            cx.env.metrics.count(Counter::DroppedSlow);
             cx.tell(slot, Tell::Missed(1));
         }
         true

@@ -16,8 +16,8 @@ use crate::broker::levels::{Levels, skip_to};
 use crate::broker::pieces::{PACKED_BYTES_MAX, Pieces};
 use crate::broker::scans::{ReplayId, Scan};
 use crate::broker::storing::{Key, Storing, TopicUpdate, Waiting};
-use crate::core::Core;
-use crate::core::timers::TICK;
+use crate::env::ShardEnv;
+use crate::env::timers::TICK;
 use base::ids::{Match, ShardId};
 use base::limits::RETAINED_BYTES_MAX;
 use base::pattern::literal_head;
@@ -75,8 +75,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    fn of(core: &Core) -> Self {
-        let (limits, shards) = (&core.config.limits, core.config.shards);
+    fn of(env: &ShardEnv) -> Self {
+        let (limits, shards) = (&env.config.limits, env.config.shards);
         Self {
             topics: share_of(limits.retained_max as usize, shards),
             bytes: limits.retained_memory_max as usize / shards,
@@ -260,6 +260,12 @@ impl Retained {
     /// Whether updates wait for the store to confirm pieces.
     pub fn is_writing(&self) -> bool {
         self.pieces.is_writing()
+    }
+
+    /// Whether an update may be due. Each turn asks this.
+    #[inline]
+    pub(crate) fn has_updates(&self) -> bool {
+        !self.pieces.outbox.is_empty() || self.storing.has_pending()
     }
 
     /// Starts resending the changes that the control plane has not confirmed.

@@ -81,14 +81,14 @@ impl Broker {
         let what = (scan.realm, scan.policy, &*scan.uri);
         let mut found = Found::new();
         let (mut looked_at, mut slice_bytes, mut stopped_at) = (0, 0, None);
-        for (topic, kept) in self.retained.matching(what, scan.after.as_deref(), &who, cx.core.now) {
+        for (topic, kept) in self.retained.matching(what, scan.after.as_deref(), &who, cx.env.now) {
             looked_at += 1;
             if let Some(kept) = kept {
                 let bytes = kept.payload().bytes_len();
                 slice_bytes += bytes + topic.len() + kept.extra.len();
                 (scan.events, scan.bytes) = (scan.events + 1, scan.bytes + bytes);
                 if !scan.is_page && (scan.events > REPLAY_EVENTS_MAX || scan.bytes > REPLAY_BYTES_MAX) {
-                    cx.core.metrics.count(Counter::LimitReached);
+                    cx.env.metrics.count(Counter::LimitReached);
                     return (found, true);
                 }
                 found.push((topic.to_owned(), kept.clone()));
@@ -99,7 +99,7 @@ impl Broker {
                 break;
             }
         }
-        cx.core.budget.spend((1 + looked_at) * TOPIC_NS + slice_bytes / BYTES_PER_NS);
+        cx.env.budget.spend((1 + looked_at) * TOPIC_NS + slice_bytes / BYTES_PER_NS);
         let done = stopped_at.is_none();
         scan.after = stopped_at;
         (found, done)
@@ -128,19 +128,19 @@ impl Broker {
             return self.retained.scans.push_back((replay, scan));
         }
         if !done {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
         }
         let (owner, token, subscription) = replay;
-        if owner.shard == cx.core.me {
-            self.retained_answered(cx, replay, cx.core.me);
+        if owner.shard == cx.env.me {
+            self.retained_answered(cx, replay, cx.env.me);
         } else {
-            cx.core.mesh(owner.shard).push(Item::RetainedEnd { owner, token, subscription });
+            cx.env.mesh(owner.shard).push(Item::RetainedEnd { owner, token, subscription });
         }
     }
 
     /// Continues queued searches within the turn's budget.
     pub fn scan_retained(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some((replay, scan)) = self.retained.scans.pop_front()
         {
             self.send_retained(cx, replay, scan);
@@ -155,11 +155,11 @@ impl Broker {
     ) {
         let (owner, token, subscription) = replay;
         for (topic, kept) in found {
-            if owner.shard == cx.core.me {
+            if owner.shard == cx.env.me {
                 self.receive_retained(cx, replay, &published(topic, kept));
                 continue;
             }
-            let batch = cx.core.mesh(owner.shard);
+            let batch = cx.env.mesh(owner.shard);
             let topic = batch.put(topic.as_bytes());
             let extra = batch.put(&kept.extra);
             let payload = batch.put_payload(kept.serializer, kept.payload());

@@ -8,7 +8,7 @@ use crate::broker::shared::members::Joining;
 use crate::broker::{Asked, Broker, Subscribed, Subscriber, Topic};
 use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
-use crate::core::text::shorten;
+use crate::env::text::shorten;
 use crate::mesh::Owner;
 use crate::rights::forbidden;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw};
@@ -65,7 +65,7 @@ impl Broker {
         let subscriber = self.subscriber(slot);
         let subscriptions_max = subscriber.subscriptions_max;
         if !replaces && subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             let text = format!("this session may hold {subscriptions_max} subscriptions");
             return refuse(cx, RouterError::Unavailable, &text);
         }
@@ -77,12 +77,12 @@ impl Broker {
         let id = self.topics[topic as usize].id;
         let subscriber = self.subscriber(slot);
         if subscriber.subscriptions.get(&id).is_some_and(|held| held.topic != topic) {
-            cx.core.metrics.count(Counter::IdCollisions);
+            cx.env.metrics.count(Counter::IdCollisions);
             self.drop_topic_if_unused(cx, topic);
             let text = "its subscription id belongs to another subscription of this session";
             return refuse(cx, RouterError::Unavailable, text);
         }
-        let owner = Owner { shard: cx.core.me, slot, session: subscriber.session };
+        let owner = Owner { shard: cx.env.me, slot, session: subscriber.session };
         let waiting = Waiting { owner, request };
         if get_retained || node_key.is_some() || options.is_some() {
             subscriber.asked.push(Asked { request, get_retained, node_key, options });
@@ -97,7 +97,7 @@ impl Broker {
         self.subscriber(slot).pending += 1;
         let route_acks = &mut self.topics[topic as usize].route_acks;
         if asks {
-            route_acks.missing = route_acks.missing.with(cx.core.me);
+            route_acks.missing = route_acks.missing.with(cx.env.me);
         }
         if route_acks.missing.is_empty() && !awaits_nodes {
             self.subscribed(cx, topic, waiting);
@@ -126,7 +126,7 @@ impl Broker {
         cx.routes.changing(realm).topics.insert(policy, uri, index);
         let claim = Claim::Routed { realm: realm_id, kind: RouteKind::Topic, policy, uri: uri.to_owned() };
         announce(
-            &mut cx.core,
+            &mut cx.env,
             &mut cx.relay,
             claim,
             (realm_id, RouteKind::Topic, policy, uri),
@@ -143,13 +143,13 @@ impl Broker {
         id: u64,
         (policy, uri): (Match, &str),
     ) -> u32 {
-        let token = cx.core.token();
+        let token = cx.env.token();
         let topic = Topic {
             id,
             realm,
             policy,
             uri: uri.into(),
-            created_ms: cx.core.unix_ms(),
+            created_ms: cx.env.unix_ms(),
             is_first: true,
             kept: false,
             keys: Keys::default(),
@@ -159,12 +159,12 @@ impl Broker {
             holding: 0,
             checked_at: cx.routes.realms[realm as usize].rights.version,
             cut: BTreeSet::new(),
-            route_acks: RouteAcks { missing: cx.core.others(), token, waiting: Vec::new() },
+            route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
             deferred: 0,
         };
         let index = self.topics.insert(topic) as u32;
         self.ids.insert(id, index);
-        if !cx.core.others().is_empty() {
+        if !cx.env.others().is_empty() {
             self.awaited.insert(token, index);
         }
         index
@@ -187,7 +187,7 @@ impl Broker {
         }
         while let Some(&(_, slot, session)) = self.confirming.first().filter(|(first, ..)| *first == token) {
             self.confirming.pop_first();
-            if self.subscriber_of(Owner { shard: cx.core.me, slot, session }).is_some() {
+            if self.subscriber_of(Owner { shard: cx.env.me, slot, session }).is_some() {
                 cx.tell(slot, Tell::Subscribed { request: 0, subscription: 0 });
             }
         }
@@ -261,7 +261,7 @@ impl Broker {
         let key = asked.and_then(|asked| asked.node_key);
         if key.is_some_and(|key| state.keys.is_full_for(key)) {
             // The topic stays: other subscribers hold it with their keys.
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             let text = format!("a subscription may have {NODE_KEYS_MAX} node keys on each shard");
             return cx.refuse(slot, Request::Subscribe, request, RouterError::Unavailable, &text);
         }
@@ -320,7 +320,7 @@ impl Broker {
         subscription: u64,
     ) {
         let subscriber = self.subscriber(slot);
-        let owner = Owner { shard: cx.core.me, slot, session: subscriber.session };
+        let owner = Owner { shard: cx.env.me, slot, session: subscriber.session };
         match subscriber.subscriptions.remove(&subscription) {
             Some(held) => {
                 let notify = cx.routes.is_any_heard(subscriber.realm, endings(RouteKind::Topic));
@@ -345,7 +345,7 @@ impl Broker {
         let Some(held) = subscriber.subscriptions.remove(&subscription) else { return false };
         let notify = cx.routes.is_any_heard(subscriber.realm, endings(RouteKind::Topic));
         self.remove_subscriber(cx, held, None, notify);
-        cx.core.metrics.count(Counter::SubscriptionsRevoked);
+        cx.env.metrics.count(Counter::SubscriptionsRevoked);
         cx.tell(slot, Tell::Unsubscribed { subscription, reason });
         true
     }
@@ -407,7 +407,7 @@ impl Broker {
         }
         cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
         let realm = cx.routes.realms[state.realm as usize].id;
-        withdraw(&mut cx.core, &mut cx.relay, realm, RouteKind::Topic, state.policy, &state.uri);
+        withdraw(&mut cx.env, &mut cx.relay, realm, RouteKind::Topic, state.policy, &state.uri);
     }
 
     /// Ends a session and removes subscriptions within the turn's budget. `silent`: no meta events.
@@ -431,7 +431,7 @@ impl Broker {
     }
 
     pub fn continue_leaving(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some((slot, mut subscriptions)) = self.leaving.pop_front()
         {
             self.give_up(cx, slot, &mut subscriptions, false);
@@ -457,13 +457,13 @@ impl Broker {
     fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: u32, left: &mut Vec<u64>, all: bool) {
         // Ask once: each removed topic invalidates the cached routes of the realm.
         let notify = cx.routes.is_any_heard(self.subscriber(slot).realm, endings(RouteKind::Topic));
-        while (all || !cx.core.budget.is_spent())
+        while (all || !cx.env.budget.is_spent())
             && let Some(subscription) = left.pop()
         {
             if let Some(held) = self.subscriber(slot).subscriptions.remove(&subscription) {
                 self.remove_subscriber(cx, held, None, notify);
             }
-            cx.core.budget.spend(GIVE_UP_NS);
+            cx.env.budget.spend(GIVE_UP_NS);
         }
     }
 }

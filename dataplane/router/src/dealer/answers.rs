@@ -60,7 +60,7 @@ impl Dealer {
         let Some(open) = party.invocations.remove(&request) else {
             return party.late_answer(name, request).map(|()| None);
         };
-        if open.caller.owner.shard != cx.core.me {
+        if open.caller.owner.shard != cx.env.me {
             self.foreign.remove(&open.caller);
         }
         Ok(Some(open.caller))
@@ -70,7 +70,7 @@ impl Dealer {
     pub fn answer_error(&mut self, cx: &mut Context<impl Clients>, caller: Caller, uri: &str, text: &str) {
         // The chosen callee cannot take the call, but another one may.
         let uri = if is_shared(caller) && uri == wamp::UNAVAILABLE { wamp::NO_AVAILABLE_CALLEE } else { uri };
-        cx.core.metrics.count(Counter::CallsFailed);
+        cx.env.metrics.count(Counter::CallsFailed);
         let mut args = Vec::new();
         let from = Serializer::MsgPack;
         OwnedValue::List(vec![OwnedValue::Str(text.to_owned())]).encode(from, &mut args);
@@ -81,11 +81,11 @@ impl Dealer {
     /// Passes an answer on to the caller's shard.
     #[inline]
     pub fn answer(&mut self, cx: &mut Context<impl Clients>, caller: Caller, answering: &Answering<'_>) {
-        if caller.owner.shard == cx.core.me {
+        if caller.owner.shard == cx.env.me {
             return self.answer_here(cx, caller, answering);
         }
-        let feeder = cx.core.feeder;
-        let batch = cx.core.mesh(caller.owner.shard);
+        let feeder = cx.env.feeder;
+        let batch = cx.env.mesh(caller.owner.shard);
         let ppt = batch.put(answering.ppt);
         let payload = batch.put_payload(answering.from, *answering.payload);
         let item = match answering.kind {
@@ -114,7 +114,7 @@ impl Dealer {
             if is_own(caller) {
                 return self.own.answered(request, answering);
             }
-            return cx.relay.answer(&mut cx.core, caller, answering);
+            return cx.relay.answer(&mut cx.env, caller, answering);
         };
         let progress = answering.kind == Answer::Progress;
         if progress {
@@ -125,13 +125,13 @@ impl Dealer {
                 return;
             }
             // Each progressive result restarts the timeout.
-            self.move_deadline(slot, request, |(_, time)| (cx.core.now + time, time));
+            self.move_deadline(slot, request, |(_, time)| (cx.env.now + time, time));
         } else {
             let Some(call) = party.calls.remove(&request) else { return };
             self.call_ended(slot, request, &call);
         }
-        cx.core.metrics.count(Counter::Results);
-        let (uri, text) = match cx.clients.answer(&mut cx.core, slot, request, answering) {
+        cx.env.metrics.count(Counter::Results);
+        let (uri, text) = match cx.clients.answer(&mut cx.env, slot, request, answering) {
             Sent::Yes | Sent::Full => return,
             Sent::TooLong(bytes_max) => {
                 let text = format!("the answer is longer than the {bytes_max} bytes that this client takes");
@@ -167,7 +167,7 @@ impl Dealer {
 
     /// The route that a call took, wherever its caller is; `None` if it is no longer open.
     pub(crate) fn route_of(&mut self, cx: &Context<impl Clients>, caller: Caller) -> Option<Route> {
-        if caller.owner.shard != cx.core.me {
+        if caller.owner.shard != cx.env.me {
             return self.foreign.get(&caller).copied();
         }
         match self.party_of(caller.owner) {
@@ -180,7 +180,7 @@ impl Dealer {
 
     /// Sets the route of a call that was held, or that the router itself answers.
     pub fn set_route(&mut self, cx: &mut Context<impl Clients>, caller: Caller, route: Route) {
-        if caller.owner.shard != cx.core.me {
+        if caller.owner.shard != cx.env.me {
             return;
         }
         match self.party_of(caller.owner) {

@@ -21,13 +21,11 @@ impl Dealer {
         burst: &mut [Plain<'_>],
         guess: &mut u32,
     ) -> bool {
-        if !cx.core.config.limits.call_timeout.is_zero()
-            || uri.starts_with(ROUTER)
-            || is_order(cx, realm, uri)
+        if !cx.env.config.limits.call_timeout.is_zero() || uri.starts_with(ROUTER) || is_order(cx, realm, uri)
         {
             return false;
         }
-        let Some(Callee::Local(index)) = cx.routes.callee_near(&mut cx.core, realm, uri, guess) else {
+        let Some(Callee::Local(index)) = cx.routes.callee_near(&mut cx.env, realm, uri, guess) else {
             return false;
         };
         let procedure = &self.procedures[index as usize];
@@ -43,10 +41,10 @@ impl Dealer {
             && caller.calls.len() + burst.len() <= caller.abilities.calls_max as usize
             && burst.is_sorted_by(|one, next| one.id < next.id)
             && burst.iter().all(|plain| caller.calls.get(&plain.id).is_none());
-        if !is_usual || !cx.clients.takes_burst(&cx.core, procedure.callee, from, burst) {
+        if !is_usual || !cx.clients.takes_burst(&cx.env, procedure.callee, from, burst) {
             return false;
         }
-        let owner = Owner { shard: cx.core.me, slot, session: caller.session };
+        let owner = Owner { shard: cx.env.me, slot, session: caller.session };
         let (terms, registration) = (Terms { session: owner.session, ..Terms::default() }, procedure.id);
         for (plain, invocation) in burst.iter_mut().zip(callee.last_invocation + 1..) {
             let request = std::mem::replace(&mut plain.id, invocation);
@@ -62,9 +60,9 @@ impl Dealer {
         let count = burst.len() as u64;
         callee.last_invocation += count;
         self.open += count;
-        cx.core.metrics.add(Counter::Calls, count);
-        cx.core.metrics.add(Counter::RouteCacheHits, count - 1);
-        cx.clients.send_burst(&mut cx.core, procedure.callee, Some(registration), burst);
+        cx.env.metrics.add(Counter::Calls, count);
+        cx.env.metrics.add(Counter::RouteCacheHits, count - 1);
+        cx.clients.send_burst(&mut cx.env, procedure.callee, Some(registration), burst);
         true
     }
 
@@ -97,13 +95,13 @@ impl Dealer {
         burst: &mut [Plain<'_>],
     ) -> usize {
         let first = burst.first().and_then(|first| self.party(slot).invocations.get(&first.id));
-        let Some(owner) = first.map(|open| open.caller.owner).filter(|it| it.shard == cx.core.me) else {
+        let Some(owner) = first.map(|open| open.caller.owner).filter(|it| it.shard == cx.env.me) else {
             return 0;
         };
         let Some([caller, callee]) = self.parties.get_both([owner.slot, slot]) else { return 0 };
         if caller.session != owner.session
             || caller.has_ended
-            || !cx.clients.takes_burst(&cx.core, owner.slot, from, burst)
+            || !cx.clients.takes_burst(&cx.env, owner.slot, from, burst)
         {
             return 0;
         }
@@ -121,8 +119,8 @@ impl Dealer {
         }
         if count > 0 {
             self.open -= count as u64;
-            cx.core.metrics.add(Counter::Results, count as u64);
-            cx.clients.send_burst(&mut cx.core, owner.slot, None, &burst[..count]);
+            cx.env.metrics.add(Counter::Results, count as u64);
+            cx.clients.send_burst(&mut cx.env, owner.slot, None, &burst[..count]);
         }
         count
     }

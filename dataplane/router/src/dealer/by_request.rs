@@ -3,7 +3,7 @@
 //! Such an id needs no hash: its low bits are its place. One that finds its place taken goes to a hash map,
 //! so a client gains nothing by choosing its ids.
 
-use crate::core::IdMap;
+use crate::env::IdMap;
 
 #[derive(Debug)]
 pub(super) struct ByRequest<V> {

@@ -1,12 +1,12 @@
 //! Calls on their way from callers to callees. [`super::answers`] is the way back.
 
 use crate::context::{Clients, Context, Invocation, Sent, Tell, Violation};
-use crate::core::text::shorten;
 use crate::dealer::own::is_own;
 use crate::dealer::rechecks::Stream;
 use crate::dealer::shared::kept::CallCopy;
 use crate::dealer::shared::{NO_GROUP, is_shared};
 use crate::dealer::{Call, Dealer, Invoked};
+use crate::env::text::shorten;
 use crate::mesh::{Caller, Item, Terms};
 use crate::relay::lanes::Queued;
 use crate::routes::resolve::Callee;
@@ -99,7 +99,7 @@ impl Dealer {
         }
         let calls_max = party.abilities.calls_max;
         if party.calls.len() >= calls_max as usize {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             let text = format!("{calls_max} calls of this session wait for an answer already");
             self.refuse_new_call(cx, slot, (request, in_parts), wamp::UNAVAILABLE, &text);
             return Ok(Called::Done);
@@ -110,7 +110,7 @@ impl Dealer {
             return Ok(Called::Done);
         }
         let named = if in_parts { self.hasher.hash_one(procedure) } else { 0 };
-        let deadline = self.new_deadline(&mut cx.core, calling.caller, terms.timeout_ms);
+        let deadline = self.new_deadline(&mut cx.env, calling.caller, terms.timeout_ms);
         let call = Call { route: Route::Nowhere, terms, deadline, timed_by_callee: false, procedure: named };
         self.party(slot).calls.insert(request, call);
         if terms.is(Terms::RECEIVE_PROGRESS) {
@@ -118,7 +118,7 @@ impl Dealer {
             self.streams.insert((calling.caller.owner.session, request), stream);
         }
         self.open += 1;
-        cx.core.metrics.count(Counter::Calls);
+        cx.env.metrics.count(Counter::Calls);
         if procedure.starts_with(ROUTER) || is_order(cx, realm, procedure) {
             if is_name_procedure(procedure) {
                 self.call_name(cx, realm, procedure, calling);
@@ -126,7 +126,7 @@ impl Dealer {
             }
             return Ok(Called::Router);
         }
-        let callee = cx.routes.callee_near(&mut cx.core, realm, procedure, guess);
+        let callee = cx.routes.callee_near(&mut cx.env, realm, procedure, guess);
         // In realms without rules, a client's registration comes before the router's procedure.
         if matches!(callee, Some(Callee::Nobody)) && Procedure::of(procedure).is_some() {
             return Ok(Called::Router);
@@ -194,14 +194,14 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let realm = cx.routes.realms[realm as usize].id;
-        let outcome = cx.relay.call(&mut cx.core, node, realm, procedure, calling);
+        let outcome = cx.relay.call(&mut cx.env, node, realm, procedure, calling);
         outcome.map_err(|outcome| self.refuse_unsent(cx, calling.caller, outcome)).ok()
     }
 
     /// Answers a call that could not be sent to another node.
     #[cold]
     fn refuse_unsent(&mut self, cx: &mut Context<impl Clients>, caller: Caller, outcome: Queued) {
-        cx.core.metrics.count(Counter::RelayCallsRefused);
+        cx.env.metrics.count(Counter::RelayCallsRefused);
         let text = match outcome {
             Queued::Full => "the queue to the callee's node is full",
             _ => "the callee's node cannot be reached",
@@ -292,7 +292,7 @@ impl Dealer {
         let more = terms.is(Terms::PROGRESS);
         let details = (!is_plain).then(|| self.details(slot, index, uri, progress, calling));
         let invocation = Invocation { request, registration, details, more, from, payload };
-        let sent = cx.clients.invocation(&mut cx.core, slot, &invocation);
+        let sent = cx.clients.invocation(&mut cx.env, slot, &invocation);
         if !self.was_sent(cx, sent, caller) {
             return None;
         }
@@ -301,7 +301,7 @@ impl Dealer {
         party.last_invocation = request;
         party.invocations.insert(request, Invoked { caller, registration, progress, parts });
         let route = Route::Here { slot, invocation: request };
-        if caller.owner.shard != cx.core.me {
+        if caller.owner.shard != cx.env.me {
             self.foreign.insert(caller, route);
         }
         if details.is_some_and(|details| details.timeout_ms > 0) && terms.is(Terms::CEDES_TIME) {
@@ -335,8 +335,8 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let owner = calling.caller.owner;
-        let callee = cx.routes.callee(&mut cx.core, realm, uri).map(|(callee, _)| callee);
-        if owner.shard == cx.core.me && (is_own(calling.caller) || self.party_of(owner).is_some()) {
+        let callee = cx.routes.callee(&mut cx.env, realm, uri).map(|(callee, _)| callee);
+        if owner.shard == cx.env.me && (is_own(calling.caller) || self.party_of(owner).is_some()) {
             return self.call_callee(cx, realm, uri, callee, calling);
         }
         self.call_from_elsewhere(cx, callee, realm, uri, calling, Via::Shard)
@@ -352,7 +352,7 @@ impl Dealer {
             let text = "the callee has lost its connection and may come back";
             return self.answer_error(cx, caller, uri, text);
         }
-        cx.core.metrics.count(Counter::LimitReached);
+        cx.env.metrics.count(Counter::LimitReached);
         let text = format!("the callee has {} invocations to answer already", abilities.invocations_max);
         self.answer_error(cx, caller, wamp::UNAVAILABLE, &text);
     }
@@ -372,13 +372,13 @@ impl Dealer {
         let bytes = call.bytes();
         let held = self.held(route).filter(|held| held.len() < HELD_CALLS_MAX && bytes <= bytes_left);
         let Some(held) = held else {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             self.answer_error(cx, caller, wamp::UNAVAILABLE, "the callee is still being registered");
             return None;
         };
         held.push((caller, call));
         self.held_bytes += bytes;
-        if caller.owner.shard != cx.core.me {
+        if caller.owner.shard != cx.env.me {
             self.foreign.insert(caller, route);
         }
         Some(route)
@@ -522,7 +522,7 @@ impl Dealer {
                 let Some(parts) = open.parts.take() else { return };
                 let (details, from, payload) = (Some(parts.details()), calling.from, calling.payload);
                 let invocation = Invocation { request, registration, details, more, from, payload };
-                let sent = cx.clients.invocation(&mut cx.core, slot, &invocation);
+                let sent = cx.clients.invocation(&mut cx.env, slot, &invocation);
                 if more && let Some(open) = self.party(slot).invocations.get_mut(&request) {
                     open.parts = Some(parts);
                 }
@@ -537,13 +537,13 @@ impl Dealer {
             Route::Shared(at) => self.continue_shared(cx, at, calling),
             Route::Shard(shard) => {
                 let Calling { caller, terms, key, ppt, from, payload, .. } = *calling;
-                let batch = cx.core.mesh(shard);
+                let batch = cx.env.mesh(shard);
                 let ppt = batch.put_attributes(terms, key, ppt);
                 let payload = batch.put_payload(from, *payload);
                 batch.push(Item::CallMore { caller, terms, ppt, payload });
             }
             Route::Lane { at, id } => {
-                if let Err(outcome) = cx.relay.continue_call(&mut cx.core, at, id, calling) {
+                if let Err(outcome) = cx.relay.continue_call(&mut cx.env, at, id, calling) {
                     self.refuse_unsent(cx, calling.caller, outcome);
                 }
             }
@@ -563,7 +563,7 @@ pub fn repeated_call(request: u64) -> Violation {
 }
 
 pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str, text: &str) {
-    cx.core.metrics.count(Counter::CallsFailed);
+    cx.env.metrics.count(Counter::CallsFailed);
     cx.tell(slot, Tell::CallFailed { request, uri, text });
 }
 
@@ -577,7 +577,7 @@ fn pass_call(
 ) -> Route {
     let Calling { caller, terms, key, who, ppt, from, payload } = *calling;
     let realm = cx.routes.realms[realm as usize].id;
-    let batch = cx.core.mesh(shard);
+    let batch = cx.env.mesh(shard);
     let procedure = batch.put(procedure.as_bytes());
     let who = batch.put(who);
     let ppt = batch.put_attributes(terms, key, ppt);

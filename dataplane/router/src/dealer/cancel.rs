@@ -4,10 +4,10 @@
 //! The caller's shard decides and answers. The callee's shard, found by the call's route, informs the callee.
 
 use crate::context::{Change, Clients, Context, Tell};
-use crate::core::Core;
 use crate::dealer::Dealer;
 use crate::dealer::calls::refuse_call;
 use crate::dealer::shared::is_shared;
+use crate::env::ShardEnv;
 use crate::mesh::{Caller, CancelMode, Item, Owner};
 use crate::values::Route;
 use base::uri::wamp;
@@ -52,7 +52,7 @@ impl Dealer {
         text: &str,
     ) {
         let party = self.party(slot);
-        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        let owner = Owner { shard: cx.env.me, slot, session: party.session };
         let Some(call) = party.calls.remove(&request) else { return };
         self.call_ended(slot, request, &call);
         refuse_call(cx, slot, request, uri, text);
@@ -97,8 +97,8 @@ impl Dealer {
                 self.held_bytes -= held.map(|(_, call)| call.bytes()).sum::<usize>();
             }
             Route::Shared(at) => return self.cancel_shared(cx, at, cancel),
-            Route::Shard(shard) => return cx.core.mesh(shard).push(Item::Cancel { caller, mode, timeout }),
-            Route::Lane { at, id } => return cx.relay.cancel(&mut cx.core, at, id, mode, timeout),
+            Route::Shard(shard) => return cx.env.mesh(shard).push(Item::Cancel { caller, mode, timeout }),
+            Route::Lane { at, id } => return cx.relay.cancel(&mut cx.env, at, id, mode, timeout),
             Route::Asked(token) => cx.changes.push_back(Change::QueryCancelled(token)),
             Route::Coordination(number) => cx.coordination.cancel(number),
             Route::Nowhere => return,
@@ -131,18 +131,18 @@ impl Dealer {
     #[inline]
     pub(super) fn new_deadline(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         caller: Caller,
         timeout_ms: u32,
     ) -> Option<(Instant, u64)> {
-        let limits = &core.config.limits;
+        let limits = &env.config.limits;
         if timeout_ms == 0 && limits.call_timeout.is_zero() {
             return None;
         }
         let wanted = Duration::from_millis(timeout_ms.into());
         let wanted = if timeout_ms == 0 { limits.call_timeout } else { wanted };
         let time = wanted.min(limits.call_timeout_max);
-        let deadline = (core.now + time, core.token());
+        let deadline = (env.now + time, env.token());
         self.deadlines.insert_with(deadline.0, deadline.1, (caller, time));
         Some(deadline)
     }
@@ -151,8 +151,8 @@ impl Dealer {
     /// Timeouts"), at the caller's shard. It no longer does if the call went to another callee.
     pub(crate) fn cede_time(&mut self, cx: &mut Context<impl Clients>, caller: Caller, to_callee: bool) {
         let shard = caller.owner.shard;
-        if shard != cx.core.me {
-            return cx.core.mesh(shard).push(Item::TimeCeded { caller, to_callee });
+        if shard != cx.env.me {
+            return cx.env.mesh(shard).push(Item::TimeCeded { caller, to_callee });
         }
         if is_shared(caller) {
             let Some(call) = self.shared.get(caller) else { return };
@@ -161,7 +161,7 @@ impl Dealer {
             return self.cede_time(cx, caller, to_callee);
         }
         let Some(party) = self.party_of(caller.owner) else {
-            return cx.relay.cede_time(&mut cx.core, caller, to_callee);
+            return cx.relay.cede_time(&mut cx.env, caller, to_callee);
         };
         let Some(call) =
             party.calls.get_mut(&caller.request).filter(|call| call.timed_by_callee != to_callee)
@@ -197,13 +197,13 @@ impl Dealer {
     }
 
     pub fn end_late_calls(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent() {
-            cx.core.budget.spend(END_CALL_NS);
-            let Some((_, (caller, _))) = self.deadlines.pop_due(cx.core.now) else { return };
+        while !cx.env.budget.is_spent() {
+            cx.env.budget.spend(END_CALL_NS);
+            let Some((_, (caller, _))) = self.deadlines.pop_due(cx.env.now) else { return };
             if self.party_of(caller.owner).is_none() {
                 continue;
             }
-            cx.core.metrics.count(Counter::CallsTimedOut);
+            cx.env.metrics.count(Counter::CallsTimedOut);
             let (slot, request) = (caller.owner.slot, caller.request);
             let text = "the call took longer than it may";
             self.give_up_call(cx, slot, request, CancelMode::KillNoWait, wamp::TIMEOUT, text);

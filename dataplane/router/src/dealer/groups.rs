@@ -10,10 +10,10 @@
 //! Invariants: a registration has one callee that is called directly, or a group with at least one member.
 
 use crate::context::{About, Change, Clients, Context};
-use crate::core::nodes::NodeSet;
 use crate::dealer::members::{CALLEES_MAX, Members};
 use crate::dealer::register::{Awaited, Registration};
 use crate::dealer::{Asker, Dealer, Group, Home};
+use crate::env::nodes::NodeSet;
 use crate::mesh::{Item, Lost, Owner, Wish};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, announce, announce_share, withdraw_confirmed};
@@ -43,7 +43,7 @@ impl Dealer {
         let refused = held.is_none() && !wish.force && !are_stale(cx, wanted, rivals(cx, wanted, wish));
         match held {
             None if !refused => {
-                let grant = cx.core.token();
+                let grant = cx.env.token();
                 if wish.is_direct() {
                     self.home(realm).insert(policy, uri, Home::Callee { owner, grant });
                     self.answer_request(cx, asker, grant, true);
@@ -60,8 +60,8 @@ impl Dealer {
     /// other callee.
     pub fn answer_request(&mut self, cx: &mut Context<impl Clients>, asker: Asker, grant: u64, first: bool) {
         let Asker { shard, token } = asker;
-        if shard != cx.core.me {
-            cx.core.mesh(shard).push(Item::RegisterAnswer { token, grant, first });
+        if shard != cx.env.me {
+            cx.env.mesh(shard).push(Item::RegisterAnswer { token, grant, first });
         } else if let Some(Awaited::Grant(wanted)) = self.awaited.remove(&token) {
             self.granted(cx, wanted, grant, first);
         }
@@ -79,7 +79,7 @@ impl Dealer {
         let (realm, policy, uri) = wanted;
         let realm_id = cx.routes.realms[realm as usize].id;
         let id = route_id(realm_id, RouteKind::Procedure, policy, uri);
-        let token = cx.core.token();
+        let token = cx.env.token();
         let mut members = Members::new(wish.invoke);
         members.follow(latest_elsewhere(cx, wanted));
         members.insert(asked.1, owner, wish.concurrency);
@@ -93,7 +93,7 @@ impl Dealer {
             forced: wish.force || replaces_stale(cx, wanted, wish),
             is_first: wish.force || cx.routes.holders(realm, policy, uri).is_empty(),
             prefer_local: wish.prefer_local && may_prefer_local(wish.invoke),
-            route_acks: RouteAcks { missing: cx.core.others(), token, waiting: Vec::new() },
+            route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
             asks_holders,
             asked: vec![asked],
             held: Vec::new(),
@@ -103,7 +103,7 @@ impl Dealer {
         self.home(realm).insert(policy, uri, Home::Group(index));
         cx.routes.changing(realm).procedures.insert(policy, uri, Callee::Group(index));
         self.awaited.insert(token, Awaited::Group(index));
-        announce(&mut cx.core, &mut cx.relay, claim, (realm_id, RouteKind::Procedure, policy, uri), token);
+        announce(&mut cx.env, &mut cx.relay, claim, (realm_id, RouteKind::Procedure, policy, uri), token);
         if asks_holders {
             let about = About { kind: RouteKind::Procedure, realm, id, policy, uri: uri.into() };
             cx.changes.push_back(Change::Begun { about, token });
@@ -119,12 +119,12 @@ impl Dealer {
         owner: Owner,
         wish: Wish,
     ) {
-        let grant = cx.core.token();
+        let grant = cx.env.token();
         let group = &mut self.groups[index as usize];
         let fits = wish.invoke == group.members.invoke && wish.invoke != Invoke::Single;
         if !fits || group.members.len() >= CALLEES_MAX {
             if fits {
-                cx.core.metrics.count(Counter::LimitReached);
+                cx.env.metrics.count(Counter::LimitReached);
             }
             return self.answer_request(cx, asker, 0, false);
         }
@@ -142,7 +142,7 @@ impl Dealer {
         if !is_known {
             return self.claim_share(cx, index, None);
         }
-        let token = cx.core.token();
+        let token = cx.env.token();
         (group.route_acks.token, group.is_first) = (token, false);
         self.awaited.insert(token, Awaited::Group(index));
         self.claim_share(cx, index, Some(token));
@@ -153,18 +153,18 @@ impl Dealer {
     fn claim_share(&mut self, cx: &mut Context<impl Clients>, index: u32, token: Option<u64>) {
         let group = &self.groups[index as usize];
         let claim = group.claim(cx.routes.realms[group.realm as usize].id);
-        announce_share(&mut cx.core, &mut cx.relay, claim, token);
+        announce_share(&mut cx.env, &mut cx.relay, claim, token);
     }
 
     /// Once all shards and nodes route here, answers the waiting callees and releases held calls.
     pub(super) fn answer_group(&mut self, cx: &mut Context<impl Clients>, index: u32) {
         let group = &mut self.groups[index as usize];
         let RouteAcks { ref mut missing, token, .. } = group.route_acks;
-        if !missing.without(cx.core.me).is_empty() {
+        if !missing.without(cx.env.me).is_empty() {
             return;
         }
         if group.asks_holders || !cx.relay.is_confirmed(token) {
-            *missing = ShardSet::one(cx.core.me);
+            *missing = ShardSet::one(cx.env.me);
             return;
         }
         *missing = ShardSet::EMPTY;
@@ -271,8 +271,8 @@ impl Dealer {
         grant: u64,
         lost: Lost,
     ) {
-        if callee.shard != cx.core.me {
-            return cx.core.mesh(callee.shard).push(Item::Evict { callee, registration, grant, lost });
+        if callee.shard != cx.env.me {
+            return cx.env.mesh(callee.shard).push(Item::Evict { callee, registration, grant, lost });
         }
         let party = self.parties.get(callee.slot).filter(|party| party.session == callee.session);
         let held = party.and_then(|party| party.registrations.get(&registration)).copied();
@@ -289,7 +289,7 @@ impl Dealer {
         self.fail_held(cx, std::mem::take(&mut group.held));
         let realm = cx.routes.realms[group.realm as usize].id;
         let route = (realm, RouteKind::Procedure, group.policy, &*group.uri);
-        withdraw_confirmed(&mut cx.core, &mut cx.relay, route, token);
+        withdraw_confirmed(&mut cx.env, &mut cx.relay, route, token);
         group
     }
 }

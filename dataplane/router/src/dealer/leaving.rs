@@ -34,7 +34,7 @@ impl Dealer {
         let Some(party) = self.parties.get_mut(slot) else { return };
         (party.has_ended, party.silent) = (true, silent);
         self.names.leave(slot);
-        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        let owner = Owner { shard: cx.env.me, slot, session: party.session };
         let invocations: Vec<_> = party.invocations.drain().map(|(_, open)| open.caller).collect();
         let calls: Vec<_> = party.calls.drain().collect();
         for (request, _) in calls.iter().filter(|(_, call)| call.terms.is(Terms::RECEIVE_PROGRESS)) {
@@ -64,7 +64,7 @@ impl Dealer {
     }
 
     pub fn continue_leaving(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some((slot, mut registrations)) = self.leaving.here.pop_front()
         {
             self.give_up(cx, slot, &mut registrations, false);
@@ -93,14 +93,14 @@ impl Dealer {
 
     /// Removes registrations: `all` of those `left`, or as many as the budget allows.
     fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: u32, left: &mut Vec<u64>, all: bool) {
-        while (all || !cx.core.budget.is_spent())
+        while (all || !cx.env.budget.is_spent())
             && let Some(registration) = left.pop()
         {
             // Another session may have taken it over meanwhile.
             if let Some(procedure) = self.party(slot).registrations.remove(&registration) {
                 self.remove_procedure(cx, procedure, None, false);
             }
-            cx.core.budget.spend(GIVE_UP_NS);
+            cx.env.budget.spend(GIVE_UP_NS);
         }
     }
 
@@ -114,7 +114,7 @@ impl Dealer {
     }
 
     pub(super) fn has_ended(&mut self, cx: &Context<impl Clients>, owner: Owner) -> bool {
-        if owner.shard == cx.core.me {
+        if owner.shard == cx.env.me {
             self.party_of(owner).is_none()
         } else {
             self.leaving.elsewhere.contains(&owner.session)
@@ -125,7 +125,7 @@ impl Dealer {
 /// Tells the other shards that a session has ended, or that its last registration is gone (`over`). Any of
 /// them may be the home of its registrations.
 fn tell_leaving(cx: &mut Context<impl Clients>, session: u64, over: bool) {
-    for shard in cx.core.others().iter() {
-        cx.core.mesh(shard).push(Item::Leaving { session, over });
+    for shard in cx.env.others().iter() {
+        cx.env.mesh(shard).push(Item::Leaving { session, over });
     }
 }

@@ -53,11 +53,11 @@ impl Dealer {
 
     /// Returns true if no call is left.
     fn end_calls(&mut self, cx: &mut Context<impl Clients>, left: &mut LostCalls) -> bool {
-        while !cx.core.budget.is_spent() {
+        while !cx.env.budget.is_spent() {
             if !self.end_next(cx, left) {
                 return true;
             }
-            cx.core.budget.spend(END_NS);
+            cx.env.budget.spend(END_NS);
         }
         false
     }

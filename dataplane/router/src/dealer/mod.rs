@@ -21,8 +21,8 @@ pub mod register;
 pub mod shared;
 
 use crate::context::About;
-use crate::core::slots::Slots;
-use crate::core::{Core, IdMap};
+use crate::env::slots::Slots;
+use crate::env::{IdMap, ShardEnv};
 use crate::mesh::{Caller, Owner, Terms};
 use crate::rights::rechecks::Rechecks;
 use crate::routes::ids::RouteIds;
@@ -190,8 +190,8 @@ pub struct Asker {
 }
 
 impl Dealer {
-    pub fn new(core: &Core) -> Self {
-        let hasher = core.hasher.clone();
+    pub fn new(env: &ShardEnv) -> Self {
+        let hasher = env.hasher.clone();
         Self {
             parties: Slots::default(),
             procedures: Slab::new(),

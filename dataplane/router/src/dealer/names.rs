@@ -96,7 +96,7 @@ impl Dealer {
         uri: &str,
         calling: &Calling<'_>,
     ) {
-        let mut find = |uri: &str| cx.routes.callee(&mut cx.core, realm, uri).map(|(callee, _)| callee);
+        let mut find = |uri: &str| cx.routes.callee(&mut cx.env, realm, uri).map(|(callee, _)| callee);
         let callee = find(uri);
         let name = uri.strip_prefix(PROCEDURES).filter(|_| callee == Some(Callee::Nobody));
         let local = name.map(|name| Scope::Local.procedure(name));

@@ -101,7 +101,7 @@ impl Dealer {
 }
 
 fn own_caller(cx: &Context<impl Clients>, token: u64) -> Caller {
-    Caller { owner: Owner { shard: cx.core.me, slot: OWN_SLOT, session: OWN_SESSION }, request: token }
+    Caller { owner: Owner { shard: cx.env.me, slot: OWN_SLOT, session: OWN_SESSION }, request: token }
 }
 
 pub(super) fn is_own(caller: Caller) -> bool {

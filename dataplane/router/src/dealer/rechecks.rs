@@ -42,10 +42,10 @@ impl Dealer {
     }
 
     pub fn continue_rechecks(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some(index) = self.rechecks.next(self.procedures.capacity())
         {
-            cx.core.budget.spend(CHECK_NS);
+            cx.env.budget.spend(CHECK_NS);
             let Some(procedure) = self.procedures.get(index as usize) else { continue };
             let is_shadowed = self.names.is_shadowed(procedure.callee, &procedure.uri);
             if !self.is_leaving(procedure.callee) && !is_shadowed && !self.may_serve(cx, index) {

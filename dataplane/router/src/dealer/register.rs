@@ -9,11 +9,11 @@
 
 use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
-use crate::core::text::shorten;
 use crate::dealer::calls::is_order;
 use crate::dealer::groups::replaces_stale;
 use crate::dealer::names::{NOT_OWNER, is_of_name};
 use crate::dealer::{Asker, Dealer, Procedure};
+use crate::env::text::shorten;
 use crate::mesh::{Item, Lost, Owner};
 use crate::rights::{UNCHECKED, forbidden};
 use crate::routes::resolve::Callee;
@@ -94,7 +94,7 @@ impl Dealer {
         let party = self.party(slot);
         let registrations_max = party.abilities.registrations_max;
         if party.registrations.len() + party.pending >= registrations_max as usize {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             let text = format!("this session may hold {registrations_max} registrations");
             return refuse(cx, RouterError::Unavailable, &text);
         }
@@ -110,16 +110,16 @@ impl Dealer {
         options.wish.force |= is_name;
         let party = self.party(slot);
         party.pending += 1;
-        let owner = Owner { shard: cx.core.me, slot, session: party.session };
-        let (wish, token, waiting) = (options.wish, cx.core.token(), Waiting { owner, request });
+        let owner = Owner { shard: cx.env.me, slot, session: party.session };
+        let (wish, token, waiting) = (options.wish, cx.env.token(), Waiting { owner, request });
         let wanted = PendingRegister { waiting, realm, policy, uri: uri.into(), options, lost: false };
         self.awaited.insert(token, Awaited::Grant(wanted));
         let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
-        if home == cx.core.me {
+        if home == cx.env.me {
             return self.grant(cx, (realm, policy, uri), Asker { shard: home, token }, owner, wish);
         }
         let realm = cx.routes.realms[realm as usize].id;
-        let batch = cx.core.mesh(home);
+        let batch = cx.env.mesh(home);
         let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
         batch.push(Item::RegisterAsk { route, token, owner, wish });
     }
@@ -164,20 +164,20 @@ impl Dealer {
             if self.procedures[other as usize].uri == uri {
                 return already_registered(cx, slot, waiting.request, &uri);
             }
-            cx.core.metrics.count(Counter::IdCollisions);
+            cx.env.metrics.count(Counter::IdCollisions);
             let text = "its registration id belongs to another registration of this session";
             return cx.refuse(slot, Request::Register, waiting.request, RouterError::Unavailable, text);
         }
         let is_direct = options.wish.is_direct();
         options.wish.force |= is_direct && replaces_stale(cx, (realm, policy, &uri), options.wish);
-        let missing = if is_direct { cx.core.others() } else { ShardSet::EMPTY };
-        let token = cx.core.token();
+        let missing = if is_direct { cx.env.others() } else { ShardSet::EMPTY };
+        let token = cx.env.token();
         let procedure = Procedure {
             id: registration,
             realm,
             policy,
             uri: uri.clone(),
-            created_ms: cx.core.unix_ms(),
+            created_ms: cx.env.unix_ms(),
             is_first: first,
             callee: slot,
             options,
@@ -204,7 +204,7 @@ impl Dealer {
             }
             cx.routes.changing(realm).procedures.insert(policy, &uri, Callee::Local(index));
             announce(
-                &mut cx.core,
+                &mut cx.env,
                 &mut cx.relay,
                 claim,
                 (realm_id, RouteKind::Procedure, policy, &uri),
@@ -222,13 +222,13 @@ impl Dealer {
         let slot = procedure.callee;
         let party = self.parties.get_mut(slot).expect("a callee has a party");
         let RouteAcks { ref mut missing, token, ref waiting } = procedure.route_acks;
-        if !missing.without(cx.core.me).is_empty() || party.has_ended {
+        if !missing.without(cx.env.me).is_empty() || party.has_ended {
             return;
         }
         if !cx.relay.is_confirmed(token)
             || waiting.iter().any(|it| cx.clients.defers(slot, it.request, token))
         {
-            *missing = ShardSet::one(cx.core.me);
+            *missing = ShardSet::one(cx.env.me);
             return;
         }
         *missing = ShardSet::EMPTY;
@@ -255,7 +255,7 @@ impl Dealer {
             Some(Awaited::Procedure(index)) => &mut self.procedures[*index as usize].route_acks,
             Some(Awaited::Group(index)) => {
                 let group = &mut self.groups[*index as usize];
-                group.asks_holders &= from != cx.core.me;
+                group.asks_holders &= from != cx.env.me;
                 &mut group.route_acks
             }
             Some(Awaited::Grant(_) | Awaited::Release(..) | Awaited::Withdrawal { .. }) | None => return,
@@ -287,7 +287,7 @@ impl Dealer {
         };
         let party = self.party(slot);
         party.registrations.remove(&registration);
-        let owner = Owner { shard: cx.core.me, slot, session: party.session };
+        let owner = Owner { shard: cx.env.me, slot, session: party.session };
         self.remove_procedure(cx, index, Some(Waiting { owner, request }), false);
     }
 
@@ -305,12 +305,12 @@ impl Dealer {
         self.ids.remove(procedure.id, index);
         self.awaited.remove(&procedure.route_acks.token);
         self.fail_held(cx, std::mem::take(&mut procedure.held));
-        let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.core.token());
+        let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.env.token());
         if !procedure.is_shared() {
             cx.routes.changing(procedure.realm).procedures.remove(procedure.policy, &procedure.uri);
             let realm = cx.routes.realms[procedure.realm as usize].id;
             let route = (realm, RouteKind::Procedure, procedure.policy, &*procedure.uri);
-            withdraw_confirmed(&mut cx.core, &mut cx.relay, route, withdrawal);
+            withdraw_confirmed(&mut cx.env, &mut cx.relay, route, withdrawal);
         }
         let slot = procedure.callee;
         let notify = notify && procedure.route_acks.missing.is_empty();
@@ -324,7 +324,7 @@ impl Dealer {
         }
         let mut token = 0;
         if gone.is_some() || waiting.is_some() {
-            token = withdrawal.unwrap_or_else(|| cx.core.token());
+            token = withdrawal.unwrap_or_else(|| cx.env.token());
             self.awaited.insert(token, Awaited::Release(gone, waiting));
         }
         self.release(cx, (procedure.realm, procedure.policy, &procedure.uri), procedure.grant, token);
@@ -342,11 +342,11 @@ impl Dealer {
         let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
         // Meta events must not wait. Their queries to all nodes precede the answer instead.
         let awaits_nodes = matches!(self.awaited.get(&token), Some(Awaited::Release(None, Some(_))));
-        if home == cx.core.me {
+        if home == cx.env.me {
             return self.release_for(cx, registration, grant, Asker { shard: home, token }, awaits_nodes);
         }
         let realm = cx.routes.realms[realm as usize].id;
-        let batch = cx.core.mesh(home);
+        let batch = cx.env.mesh(home);
         let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
         batch.push(Item::Unregister { route, grant, token, awaits_nodes });
     }
@@ -361,7 +361,7 @@ impl Dealer {
         asker: Asker,
         awaits_nodes: bool,
     ) {
-        let token = awaits_nodes.then(|| cx.core.token());
+        let token = awaits_nodes.then(|| cx.env.token());
         let last = self.release_grant(cx, registration, grant, token);
         match token.filter(|token| !cx.relay.is_confirmed(*token)) {
             Some(token) => _ = self.awaited.insert(token, Awaited::Withdrawal { asker, last }),
@@ -370,10 +370,10 @@ impl Dealer {
     }
 
     fn answer_release(&mut self, cx: &mut Context<impl Clients>, Asker { shard, token }: Asker, last: bool) {
-        if shard == cx.core.me {
+        if shard == cx.env.me {
             self.released(cx, token, last);
         } else if token != 0 {
-            cx.core.mesh(shard).push(Item::UnregisterAck { token, last });
+            cx.env.mesh(shard).push(Item::UnregisterAck { token, last });
         }
     }
 
@@ -395,7 +395,7 @@ impl Dealer {
         party.registrations.remove(&registration);
         if !party.has_ended {
             party.pending -= waiting.len();
-            cx.core.metrics.count(Counter::RegistrationsRevoked);
+            cx.env.metrics.count(Counter::RegistrationsRevoked);
             if waiting.is_empty() {
                 cx.tell(slot, Tell::Unregistered { registration, reason, message });
             }
@@ -454,7 +454,7 @@ impl Dealer {
         let Some(Awaited::Release(gone, waiting)) = self.awaited.remove(&token) else { return };
         if !cx.relay.is_confirmed(token) {
             // `token` also stands for the withdrawal of a single callee.
-            let asker = Asker { shard: cx.core.me, token: cx.core.token() };
+            let asker = Asker { shard: cx.env.me, token: cx.env.token() };
             self.awaited.insert(asker.token, Awaited::Release(gone, waiting));
             self.awaited.insert(token, Awaited::Withdrawal { asker, last });
         } else if let Some(gone) = gone {

@@ -156,7 +156,7 @@ impl Dealer {
     ) -> Option<Route> {
         let caller = calling.caller;
         self.shared.last_serial += 1;
-        let owner = Owner { shard: cx.core.me, slot: SHARED_SLOT, session: self.shared.last_serial };
+        let owner = Owner { shard: cx.env.me, slot: SHARED_SLOT, session: self.shared.last_serial };
         let at = self.shared.calls.vacant_key();
         let proxy = Caller { owner, request: at as u64 };
         self.shared.calls.insert(SharedCall {
@@ -177,7 +177,7 @@ impl Dealer {
             return None;
         }
         let route = Route::Shared(at as u32);
-        if caller.owner.shard != cx.core.me {
+        if caller.owner.shard != cx.env.me {
             self.foreign.insert(caller, route);
         }
         Some(route)
@@ -256,19 +256,19 @@ impl Dealer {
         if stays {
             return None;
         }
-        let (sharers, turn) = cx.routes.sharers_of(&mut cx.core, realm, uri);
+        let (sharers, turn) = cx.routes.sharers_of(&mut cx.env, realm, uri);
         let mut hosts: Vec<Host> = sharers.iter().map(|sharer| self.host(cx, sharer)).collect();
         let invoke = here.map(|(share, _)| share).or(hosts.first().map(|host| host.share))?.invoke;
         hosts.retain(|host| host.share.invoke == invoke);
         let candidates = members + hosts.len();
         if let Some((share, _)) = here {
-            hosts.push(Host { node: None, epoch: cx.core.config.epoch.0, share });
+            hosts.push(Host { node: None, epoch: cx.env.config.epoch.0, share });
         }
         if !bound {
             hosts.retain(|host| !host.node.is_some_and(|node| tried.contains(&Target::Node(node).number())));
         }
         loop {
-            let place = node_choice::choose(invoke, key, &hosts, turn, &mut cx.core.rng)?;
+            let place = node_choice::choose(invoke, key, &hosts, turn, &mut cx.env.rng)?;
             let target = match hosts[place].node {
                 Some(node) if tried.contains(&Target::Node(node).number()) => None,
                 Some(node) => Some(Target::Node(node)),
@@ -290,13 +290,13 @@ impl Dealer {
         tried: &[u64],
     ) -> Option<Target> {
         let members = &mut self.groups.get_mut(group as usize)?.members;
-        let picked = members.pick(key, tried, &mut cx.core.rng)?;
+        let picked = members.pick(key, tried, &mut cx.env.rng)?;
         members.take(picked);
         Some(Target::Member(picked))
     }
 
     fn host(&self, cx: &mut Context<impl Clients>, sharer: &Sharer) -> Host {
-        let epoch = cx.core.nodes.get(sharer.node).map_or(0, |node| node.epoch.0);
+        let epoch = cx.env.nodes.get(sharer.node).map_or(0, |node| node.epoch.0);
         Host { node: Some(sharer.node), epoch, share: sharer.share }
     }
 
@@ -309,7 +309,7 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let callee = picked.owner;
-        if callee.shard == cx.core.me {
+        if callee.shard == cx.env.me {
             let index = self.registered(callee, registration, picked.procedure);
             if let Some(index) = index.filter(|index| *index != picked.procedure) {
                 self.groups[group as usize].members.learn(picked, index);
@@ -317,7 +317,7 @@ impl Dealer {
             return self.invoke_registered(cx, index, uri, calling);
         }
         let Calling { caller, terms, key, who, ppt, from, payload } = *calling;
-        let batch = cx.core.mesh(callee.shard);
+        let batch = cx.env.mesh(callee.shard);
         let procedure = batch.put(uri.as_bytes());
         let who = batch.put(who);
         let ppt = batch.put_attributes(terms, key, ppt);
@@ -391,7 +391,7 @@ impl Dealer {
         }
         let Some(call) = self.end_shared(cx, proxy.request as u32) else { return };
         let (uri, text) = if !call.is_refused {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             (wamp::UNAVAILABLE, "every callee has as many calls as it takes")
         } else {
             (wamp::NO_AVAILABLE_CALLEE, "no callee could take the call")
@@ -404,7 +404,7 @@ impl Dealer {
         self.shared.drop_kept(at);
         let call = self.shared.calls.try_remove(at as usize)?;
         self.release_member(call.group, call.with);
-        if call.caller.owner.shard != cx.core.me {
+        if call.caller.owner.shard != cx.env.me {
             self.foreign.remove(&call.caller);
         }
         Some(call)
@@ -429,7 +429,7 @@ impl Dealer {
             Answer::Error(uri) if call.kept.is_some() && call.with.may_reroute(uri) => {
                 call.is_refused |= uri == wamp::NO_AVAILABLE_CALLEE;
                 let Some(kept) = call.kept.take() else { return };
-                cx.core.metrics.count(Counter::CallsRerouted);
+                cx.env.metrics.count(Counter::CallsRerouted);
                 self.next_callee(cx, proxy);
                 let mut payload = Payload::default();
                 let (uri, calling) = kept.calling(caller, &mut payload);

@@ -1,7 +1,7 @@
 //! Reports sessions, topics and procedures of this shard to the control plane.
 
-use crate::core::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::dispatch::Router;
+use crate::env::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::sessions::SessionTable;
 use crate::uplink::FeedUp;
 use model::metrics::Counter;
@@ -10,15 +10,15 @@ use std::ops::Range;
 
 impl<C: SessionTable> Router<C> {
     pub fn take_feed(&mut self) -> Option<FeedUp> {
-        if let Some(up) = self.cx.core.reports.pop_front() {
+        if let Some(up) = self.cx.env.reports.pop_front() {
             return Some(up);
         }
-        if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.core) {
+        if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.env) {
             return Some(up);
         }
-        let up = if self.cx.core.claims.has_reports() { self.take_claims() } else { None };
-        let up = up.or_else(|| self.cx.coordination.take_batch(self.cx.core.me));
-        let up = up.or_else(|| self.cx.core.lines.channel.take_feed(self.cx.core.me));
+        let up = if self.cx.env.claims.has_reports() { self.take_claims() } else { None };
+        let up = up.or_else(|| self.cx.coordination.take_batch(self.cx.env.me));
+        let up = up.or_else(|| self.cx.env.lines.channel.take_feed(self.cx.env.me));
         if up.is_some() || !self.broker.retained.has_updates() {
             return up;
         }
@@ -28,14 +28,14 @@ impl<C: SessionTable> Router<C> {
     /// The next frame of claims. New claims go before those of a resync, which therefore only has to be
     /// idempotent: a claim about something not listed yet is repeated or harmless.
     fn take_claims(&mut self) -> Option<FeedUp> {
-        let shard = self.cx.core.me;
-        if self.cx.core.claims.resync == Resync::Due {
-            self.cx.core.metrics.count(Counter::ClaimsResyncs);
-            self.cx.core.claims.resync = Resync::Sessions(0);
+        let shard = self.cx.env.me;
+        if self.cx.env.claims.resync == Resync::Due {
+            self.cx.env.metrics.count(Counter::ClaimsResyncs);
+            self.cx.env.claims.resync = Resync::Sessions(0);
             return Some(FeedUp::ClaimsReset { shard });
         }
-        let first_seq = self.cx.core.claims.last_seq + 1 - self.cx.core.claims.waiting.len() as u64;
-        let claims = self.cx.core.claims.take();
+        let first_seq = self.cx.env.claims.last_seq + 1 - self.cx.env.claims.waiting.len() as u64;
+        let claims = self.cx.env.claims.take();
         if !claims.is_empty() {
             return Some(FeedUp::Claims { shard, first_seq, claims });
         }
@@ -43,7 +43,7 @@ impl<C: SessionTable> Router<C> {
         let realms = &self.cx.routes.realms;
         let realm = |realm: u32| realms[realm as usize].id;
         while claims.is_empty() {
-            self.cx.core.claims.resync = match self.cx.core.claims.resync {
+            self.cx.env.claims.resync = match self.cx.env.claims.resync {
                 Resync::Idle | Resync::Due => return None,
                 Resync::Sessions(from) => {
                     let clients = &self.cx.clients;
@@ -78,8 +78,8 @@ impl<C: SessionTable> Router<C> {
                     let claim = |at| groups.get(at).map(|group| group.claim(realm(group.realm)));
                     let next = list(&mut claims, from..groups.capacity(), claim);
                     if next.is_none() && claims.is_empty() {
-                        self.cx.core.claims.resync = Resync::Idle;
-                        return Some(FeedUp::ClaimsEnd { shard, seq: self.cx.core.claims.last_seq });
+                        self.cx.env.claims.resync = Resync::Idle;
+                        return Some(FeedUp::ClaimsEnd { shard, seq: self.cx.env.claims.last_seq });
                     }
                     Resync::Groups(next.unwrap_or(usize::MAX))
                 }

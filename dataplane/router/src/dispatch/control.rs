@@ -8,20 +8,20 @@ use model::uplink::{Peer, RouteChange};
 
 impl<C: Clients> Router<C> {
     pub fn take_peers(&mut self, peers: &[Peer]) {
-        self.cx.core.nodes.replace(peers);
+        self.cx.env.nodes.replace(peers);
         self.forget_reused();
-        self.cx.routes.folded.live = self.cx.core.nodes.live();
+        self.cx.routes.folded.live = self.cx.env.nodes.live();
         self.cx.routes.generation += 1;
         self.review_provisional(None);
-        self.cx.relay.follow_nodes(&mut self.cx.core);
+        self.cx.relay.follow_nodes(&mut self.cx.env);
         self.broker.drop_acks_of_lost_nodes(&mut self.cx);
     }
 
     /// Applies a new list of nodes that are down but stay connected.
     pub fn take_watched(&mut self, peers: &[Peer]) {
-        self.cx.core.nodes.watch(peers);
+        self.cx.env.nodes.watch(peers);
         self.forget_reused();
-        self.cx.relay.follow_nodes(&mut self.cx.core);
+        self.cx.relay.follow_nodes(&mut self.cx.env);
         self.broker.drop_acks_of_lost_nodes(&mut self.cx);
     }
 
@@ -29,7 +29,7 @@ impl<C: Clients> Router<C> {
     pub fn take_routes(&mut self, first_seq: u64, changes: &[RouteChange]) {
         self.cx.routes.changes.expect(first_seq);
         for (seq, change) in (first_seq..).zip(changes) {
-            let index = self.cx.core.nodes.index(change.node);
+            let index = self.cx.env.nodes.index(change.node);
             self.forget_reused();
             let seq = self.cx.routes.changes.number(seq);
             // A node without an index is not live.
@@ -51,7 +51,7 @@ impl<C: Clients> Router<C> {
 
     /// Discards the state of nodes whose index has been reused.
     fn forget_reused(&mut self) {
-        for index in self.cx.core.nodes.take_reused() {
+        for index in self.cx.env.nodes.take_reused() {
             self.cx.routes.folded.index_reused(index, self.cx.routes.changes.span().1);
             self.cx.routes.generation += 1;
         }
@@ -68,7 +68,7 @@ impl<C: Clients> Router<C> {
     pub fn take_unroute(&mut self, seq: u64, node: NodeId) -> bool {
         self.cx.routes.changes.expect(seq);
         let seq = self.cx.routes.changes.number(seq);
-        let Some(node) = self.cx.core.nodes.known(node) else { return false };
+        let Some(node) = self.cx.env.nodes.known(node) else { return false };
         self.cx.routes.folded.end(node, seq);
         self.cx.routes.generation += 1;
         true
@@ -77,8 +77,8 @@ impl<C: Clients> Router<C> {
     /// Prepares to report everything again, to a new control plane.
     pub fn restart_reports(&mut self) {
         self.cx.routes.changes.begin();
-        self.cx.core.claims.start_resync();
+        self.cx.env.claims.start_resync();
         self.broker.retained.resend_unconfirmed();
-        self.cx.relay.restart_reach_reports(&mut self.cx.core);
+        self.cx.relay.restart_reach_reports(&mut self.cx.env);
     }
 }

@@ -9,9 +9,9 @@ pub(crate) mod shards;
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
 use crate::coordination::Channel;
-use crate::core::Core;
-use crate::core::config::RouterConfig;
 use crate::dealer::Dealer;
+use crate::env::ShardEnv;
+use crate::env::config::RouterConfig;
 use crate::relay::tls::TlsConfig;
 use crate::relay::{Relay, RelayConfig};
 use crate::routes::Routes;
@@ -31,25 +31,25 @@ pub struct Router<C> {
 
 impl<C: Clients> Router<C> {
     pub fn new(config: RouterConfig, relay: Option<RelayConfig>, clients: C, now: Instant) -> Self {
-        let core = Core::new(config, now);
+        let env = ShardEnv::new(config, now);
         Self {
-            broker: Broker::new(&core),
-            dealer: Dealer::new(&core),
+            broker: Broker::new(&env),
+            dealer: Dealer::new(&env),
             cx: Context {
                 coordination: Channel::default(),
                 clients,
-                routes: Routes::new(&core),
-                relay: Relay::new(relay, core.config.memory_max, &core.hasher),
+                routes: Routes::new(&env),
+                relay: Relay::new(relay, env.config.memory_max, &env.hasher),
                 changes: VecDeque::new(),
                 left: Vec::new(),
-                core,
+                env,
             },
         }
     }
 
     /// Handles the acknowledgement of the route that `token` stands for.
     pub fn acknowledged(&mut self, token: u64, from: ShardId) {
-        if !self.cx.relay.route_applied(&mut self.cx.core, token, from)
+        if !self.cx.relay.route_applied(&mut self.cx.env, token, from)
             && !self.broker.acknowledged(&mut self.cx, token, from)
         {
             self.dealer.acknowledged(&mut self.cx, token, from);
@@ -57,24 +57,24 @@ impl<C: Clients> Router<C> {
     }
 
     pub fn has_late_calls(&self) -> bool {
-        self.dealer.deadline().is_some_and(|at| at <= self.cx.core.now)
+        self.dealer.deadline().is_some_and(|at| at <= self.cx.env.now)
     }
 
     /// Closes the connections to other nodes once a draining shard has no clients left.
     pub fn finish_drain(&mut self, has_clients: bool) {
-        if self.cx.core.draining
+        if self.cx.env.draining
             && !has_clients
             && self.dealer.lost.is_empty()
             && !self.broker.has_ended_acks()
         {
-            self.cx.relay.finish(&mut self.cx.core);
+            self.cx.relay.finish(&mut self.cx.env);
         }
     }
 
     /// Sends the metrics to the uplink thread; `others` are gauges of other parts.
     pub fn report(&mut self, others: &[(Gauge, u64)]) {
         let Self { cx, broker, dealer } = self;
-        cx.relay.report(&mut cx.core);
+        cx.relay.report(&mut cx.env);
         let overlay: usize = cx.routes.realms.iter().map(|realm| realm.overlay.len()).sum();
         let gauges = [
             (Gauge::Subscriptions, broker.subscriptions),
@@ -88,17 +88,17 @@ impl<C: Clients> Router<C> {
             (Gauge::HeldCallBytes, dealer.kept_bytes() as u64),
             (Gauge::OverlayRoutes, overlay as u64),
             (Gauge::SnapshotRoutes, cx.routes.folded.len() as u64),
-            (Gauge::MeshBacklogBytes, cx.core.neighbours.bytes_len() as u64),
+            (Gauge::MeshBacklogBytes, cx.env.neighbours.bytes_len() as u64),
         ];
-        cx.core.report(gauges.iter().chain(others));
+        cx.env.report(gauges.iter().chain(others));
     }
 
     /// Applies a reloaded configuration, with the keys and certificates for other nodes.
     pub fn renew(&mut self, config: RouterConfig, secrets: Option<(&ClusterKeys, Option<&TlsConfig>)>) {
-        let [old, new] = [&self.cx.core.config.limits, &config.limits]
+        let [old, new] = [&self.cx.env.config.limits, &config.limits]
             .map(|it| (Bounds::of(it), it.address_message_rate_max));
         self.cx.relay.renew(secrets, config.memory_max);
-        self.cx.core.config = config;
+        self.cx.env.config = config;
         if old != new {
             self.cx.routes.realms.iter_mut().for_each(|realm| realm.rules.renew());
         }

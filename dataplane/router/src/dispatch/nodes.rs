@@ -46,15 +46,15 @@ impl<C: Clients> Router<C> {
                 self.cx.relay.route_confirmed(at, frame.id);
                 self.answer_confirmed();
             }
-            (Kind::Ping, _) => self.cx.relay.circuit_pong(&mut self.cx.core, circuit.slot, frame.id),
-            (Kind::Pong, _) => self.cx.relay.circuit_ponged(&mut self.cx.core, circuit.slot, frame.id),
+            (Kind::Ping, _) => self.cx.relay.circuit_pong(&mut self.cx.env, circuit.slot, frame.id),
+            (Kind::Pong, _) => self.cx.relay.circuit_ponged(&mut self.cx.env, circuit.slot, frame.id),
             (kind, _) => return Err(BadFrame::Direction(kind)),
         }
         Ok(())
     }
 
     pub fn abandon_guest(&mut self, slot: u32, circuit: u64, calls: IntoIter<Option<(u64, Route)>>) {
-        let owner = Owner { shard: self.cx.core.me, slot, session: circuit };
+        let owner = Owner { shard: self.cx.env.me, slot, session: circuit };
         self.dealer.lose_calls(&mut self.cx, LostCalls::Guest(owner, calls));
     }
 
@@ -68,7 +68,7 @@ impl<C: Clients> Router<C> {
             self.broker.publish_from_node(&mut self.cx, realm, frame, &mut circuit.guess.topic);
         }
         if frame.wants_ack {
-            self.cx.relay.acknowledge(&mut self.cx.core, circuit.slot, frame.id);
+            self.cx.relay.acknowledge(&mut self.cx.env, circuit.slot, frame.id);
         }
         Ok(())
     }
@@ -86,7 +86,7 @@ impl<C: Clients> Router<C> {
     }
 
     fn guest_caller(&self, circuit: &Frames, request: u64) -> Caller {
-        Caller { owner: Owner { shard: self.cx.core.me, slot: circuit.slot, session: circuit.id }, request }
+        Caller { owner: Owner { shard: self.cx.env.me, slot: circuit.slot, session: circuit.id }, request }
     }
 
     #[inline]
@@ -102,7 +102,7 @@ impl<C: Clients> Router<C> {
             return Ok(());
         };
         let guess = &mut circuit.guess.procedure;
-        let callee = self.cx.routes.callee_near(&mut self.cx.core, realm, frame.uri, guess);
+        let callee = self.cx.routes.callee_near(&mut self.cx.env, realm, frame.uri, guess);
         if let Some(route) =
             self.dealer.call_from_elsewhere(&mut self.cx, callee, realm, frame.uri, &calling, Via::Node)
         {
@@ -141,8 +141,8 @@ impl<C: Clients> Router<C> {
         };
         let (ppt, from, payload) = (frame.extra, frame.serializer, &frame.payload);
         let feeder = match frame.realm.0 {
-            0 => self.cx.core.feeder,
-            name => Feeder::There { shard: self.cx.core.me, lane: at as u32, name },
+            0 => self.cx.env.feeder,
+            name => Feeder::There { shard: self.cx.env.me, lane: at as u32, name },
         };
         self.answer(caller, feeder, &Answering { kind, ppt, from, payload });
         Ok(())
@@ -151,8 +151,8 @@ impl<C: Clients> Router<C> {
     /// Answers a call with what `feeder` sent, which is held back if the caller is too slow.
     #[inline]
     pub(super) fn answer(&mut self, caller: Caller, feeder: Feeder, answering: &Answering<'_>) {
-        self.cx.core.feeder = feeder;
+        self.cx.env.feeder = feeder;
         self.dealer.answer_here(&mut self.cx, caller, answering);
-        self.cx.core.feeder = Feeder::Nobody;
+        self.cx.env.feeder = Feeder::Nobody;
     }
 }

@@ -16,15 +16,15 @@ impl<C: Clients> Router<C> {
         let update = RouteUpdate::unpack(packed).ok_or(BadFrame::Extra)?;
         let cx = &mut self.cx;
         let source = cx.relay.route_source(guest.slot, frame.id).ok_or(BadFrame::Extra)?;
-        let token = cx.core.token();
-        for shard in cx.core.others().iter() {
-            let batch = cx.core.mesh(shard);
+        let token = cx.env.token();
+        for shard in cx.env.others().iter() {
+            let batch = cx.env.mesh(shard);
             let update = batch.put(packed);
             batch.push(Item::NodeRoute { source, realm: frame.realm, update, token });
         }
-        cx.routes.take_provisional(&mut cx.core, source, frame.realm, &update);
+        cx.routes.take_provisional(&mut cx.env, source, frame.realm, &update);
         if update.wants_ack {
-            cx.relay.confirm_route(&mut cx.core, guest, frame.id, token);
+            cx.relay.confirm_route(&mut cx.env, guest, frame.id, token);
         }
         self.schedule_sweep();
         Ok(())
@@ -40,9 +40,9 @@ impl<C: Clients> Router<C> {
         packed: &[u8],
     ) {
         let update = RouteUpdate::unpack(packed).expect("the guest's shard has checked it");
-        self.cx.routes.take_provisional(&mut self.cx.core, source, realm, &update);
+        self.cx.routes.take_provisional(&mut self.cx.env, source, realm, &update);
         if update.wants_ack {
-            self.cx.core.mesh(from).push(Item::RouteAck { token });
+            self.cx.env.mesh(from).push(Item::RouteAck { token });
         }
         self.schedule_sweep();
     }
@@ -50,25 +50,25 @@ impl<C: Clients> Router<C> {
     /// Has all shards drop the provisional routes of `source`, since updates of it were lost.
     #[cold]
     pub fn void_routes(&mut self, source: RouteSource) {
-        for shard in self.cx.core.others().iter() {
-            self.cx.core.mesh(shard).push(Item::NodeRoutesVoid { source });
+        for shard in self.cx.env.others().iter() {
+            self.cx.env.mesh(shard).push(Item::NodeRoutesVoid { source });
         }
         self.review_provisional(Some(source));
     }
 
     #[cold]
     pub(super) fn review_provisional(&mut self, void: Option<RouteSource>) {
-        self.cx.routes.review_provisional(self.cx.core.now, void);
-        self.cx.routes.sweep_provisional(&mut self.cx.core);
+        self.cx.routes.review_provisional(self.cx.env.now, void);
+        self.cx.routes.sweep_provisional(&mut self.cx.env);
         self.schedule_sweep();
     }
 
     /// Handles the timers of the relay, which include those of these routes.
     pub fn relay_timeout(&mut self) {
-        if self.cx.relay.deadline().is_some_and(|at| at <= self.cx.core.now) {
-            self.cx.relay.timeout(&mut self.cx.core);
+        if self.cx.relay.deadline().is_some_and(|at| at <= self.cx.env.now) {
+            self.cx.relay.timeout(&mut self.cx.env);
             self.answer_confirmed();
-            self.cx.routes.sweep_provisional(&mut self.cx.core);
+            self.cx.routes.sweep_provisional(&mut self.cx.env);
             self.schedule_sweep();
         }
     }
@@ -81,11 +81,11 @@ impl<C: Clients> Router<C> {
             self.broker.confirmed(&mut self.cx, token);
             self.dealer.confirmed(&mut self.cx, token);
         }
-        self.cx.relay.schedule(self.cx.core.now);
+        self.cx.relay.schedule(self.cx.env.now);
     }
 
     fn schedule_sweep(&mut self) {
-        if let Some(at) = self.cx.routes.provisional_deadline(self.cx.core.now) {
+        if let Some(at) = self.cx.routes.provisional_deadline(self.cx.env.now) {
             self.cx.relay.schedule(at);
         }
     }

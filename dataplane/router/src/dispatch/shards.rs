@@ -51,12 +51,12 @@ impl<C: Clients> Router<C> {
                 let calling = Calling { caller, terms, key, who, ppt, from, payload };
                 let via = if forwarded { Via::Forwarded } else { Via::Shard };
                 let procedure = batch.text(procedure);
-                let callee = cx.routes.callee(&mut cx.core, realm, procedure).map(|(callee, _)| callee);
+                let callee = cx.routes.callee(&mut cx.env, realm, procedure).map(|(callee, _)| callee);
                 self.dealer.call_from_elsewhere(cx, callee, realm, procedure, &calling, via);
             }
             Item::Invoke { registration, callee, procedure, caller, terms, who, ppt, payload } => {
                 let (slot, session) = batch.callee(callee);
-                let callee = Owner { shard: cx.core.me, slot, session };
+                let callee = Owner { shard: cx.env.me, slot, session };
                 let (from, payload) = (payload.serializer, &batch.payload(payload));
                 let ((key, ppt), who) = (batch.attributes(terms, ppt), batch.bytes(who));
                 let calling = Calling { caller, terms, key, who, ppt, from, payload };
@@ -86,7 +86,7 @@ impl<C: Clients> Router<C> {
             }
             Item::RouteAdd { route, seq, token } => {
                 self.apply_route(from, batch, route, true, seq);
-                self.cx.core.mesh(from).push(Item::RouteAck { token });
+                self.cx.env.mesh(from).push(Item::RouteAck { token });
             }
             Item::RouteRemove { route, seq } => self.apply_route(from, batch, route, false, seq),
             Item::RouteAck { token } => self.acknowledged(token, from),
@@ -100,7 +100,7 @@ impl<C: Clients> Router<C> {
                 self.dealer.grant(cx, (realm, route.policy, batch.text(route.uri)), asker, owner, wish);
             }
             Item::RegisterAnswer { token, grant, first } => {
-                self.dealer.answer_request(cx, Asker { shard: cx.core.me, token }, grant, first);
+                self.dealer.answer_request(cx, Asker { shard: cx.env.me, token }, grant, first);
             }
             Item::Evict { callee, registration, grant, lost } => {
                 self.dealer.evict_one(cx, callee, registration, grant, lost);
@@ -112,27 +112,27 @@ impl<C: Clients> Router<C> {
             }
             Item::UnregisterAck { token, last } => self.dealer.released(cx, token, last),
             Item::Succeed { lane, attempt, token } => {
-                cx.relay.succeeds(&mut cx.core, from, lane, attempt, token);
+                cx.relay.succeeds(&mut cx.env, from, lane, attempt, token);
             }
             Item::Succeeded { token, barriers } => {
-                cx.relay.succeeded(&mut cx.core, token, from, barriers);
+                cx.relay.succeeded(&mut cx.env, token, from, barriers);
             }
             Item::Barrier { origin, token } => {
                 // All earlier messages of the sender have been handled.
-                cx.core.mesh(origin).push(Item::BarrierPassed { token });
+                cx.env.mesh(origin).push(Item::BarrierPassed { token });
             }
-            Item::BarrierPassed { token } => cx.relay.barrier_passed(&mut cx.core, token),
+            Item::BarrierPassed { token } => cx.relay.barrier_passed(&mut cx.env, token),
             // Handled by other parts of the shard.
             Item::Hold { .. }
             | Item::Ask { .. }
             | Item::Tell { .. }
             | Item::ClientIds { .. }
-            | Item::ToSeat { .. }
+            | Item::ToSession { .. }
             | Item::ToPort { .. }
             | Item::TransportRequest { .. }
             | Item::TransportAnswer { .. } => {}
             Item::Memory { short } => {
-                let shards = &mut cx.core.neighbours.short;
+                let shards = &mut cx.env.neighbours.short;
                 *shards = if short { shards.with(from) } else { shards.without(from) };
             }
         }
@@ -168,7 +168,7 @@ impl<C: Clients> Router<C> {
                 self.broker.retain_here(cx, realm, &published, except, ttl_ms, (origin, is_awaited));
             }
             Item::Stored { publication, refusal } => {
-                let waiting = Waiting { shard: cx.core.me, publication };
+                let waiting = Waiting { shard: cx.env.me, publication };
                 self.broker.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
             }
             Item::RetainedAsk {
@@ -207,7 +207,7 @@ impl<C: Clients> Router<C> {
                 self.broker.receive_retained(cx, (owner, token, subscription), &published);
             }
             Item::RetainedSync { owner, token, subscription } => {
-                cx.core.mesh(from).push(Item::RetainedEnd { owner, token, subscription });
+                cx.env.mesh(from).push(Item::RetainedEnd { owner, token, subscription });
             }
             Item::RetainedEnd { owner, token, subscription } => {
                 self.broker.retained_answered(cx, (owner, token, subscription), from);

@@ -4,11 +4,11 @@ use crate::broker::Broker;
 use crate::broker::publish::Publish;
 use crate::broker::subscribe::Subscribe;
 use crate::context::{Clients, Context, Invocation, Sent, Tell};
-use crate::core::Core;
-use crate::core::config::RouterConfig;
 use crate::dealer::Dealer;
 use crate::dealer::register::Register;
 use crate::dispatch::Router;
+use crate::env::ShardEnv;
+use crate::env::config::RouterConfig;
 use crate::mesh::{Caller, Owner, Terms};
 use crate::rights::RealmRights;
 use crate::values::options::RegisterOptions;
@@ -26,17 +26,17 @@ use std::time::{Duration, Instant};
 pub(crate) struct Lines(Vec<String>);
 
 impl Clients for Lines {
-    fn event(&mut self, _: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
+    fn event(&mut self, _: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
         let receivers = slots.iter().filter(|slot| **slot != except);
         self.0.extend(receivers.map(|slot| format!("{slot}: event {}", text(&event.payload))));
     }
 
-    fn invocation(&mut self, _: &mut Core, slot: u32, call: &Invocation<'_>) -> Sent {
+    fn invocation(&mut self, _: &mut ShardEnv, slot: u32, call: &Invocation<'_>) -> Sent {
         self.0.push(format!("{slot}: call {} {}", call.request, text(call.payload)));
         Sent::Yes
     }
 
-    fn answer(&mut self, _: &mut Core, slot: u32, request: u64, answer: &Answering<'_>) -> Sent {
+    fn answer(&mut self, _: &mut ShardEnv, slot: u32, request: u64, answer: &Answering<'_>) -> Sent {
         self.0.push(match answer.kind {
             Answer::Error(uri) => format!("{slot}: refused {request} {uri}"),
             _ => format!("{slot}: answer to {request} {}", text(answer.payload)),
@@ -44,7 +44,7 @@ impl Clients for Lines {
         Sent::Yes
     }
 
-    fn tell(&mut self, _: &mut Core, slot: u32, message: Tell<'_>) {
+    fn tell(&mut self, _: &mut ShardEnv, slot: u32, message: Tell<'_>) {
         let text = match message {
             Tell::Subscribed { request, .. } | Tell::Registered { request, .. } => format!("done {request}"),
             Tell::CallFailed { request, uri, .. } => format!("refused {request} {uri}"),

@@ -32,7 +32,7 @@ impl CancelMode {
 /// From a connection to the session it carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum ToSeat {
+pub enum ToSession {
     /// The client asks for the session; the bytes are a packed `Ask`.
     Ask = 0,
     Message = 1,
@@ -60,7 +60,7 @@ pub enum ToPort {
     End = 4,
 }
 
-impl ToSeat {
+impl ToSession {
     pub fn from_number(number: u8) -> Option<Self> {
         let all = [Self::Ask, Self::Message, Self::Taken, Self::Gone, Self::Broken];
         all.into_iter().find(|op| *op as u8 == number)

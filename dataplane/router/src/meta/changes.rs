@@ -91,7 +91,7 @@ impl Meta {
     /// A query token that maps to the same relay lanes as the publications of the session in a slot.
     fn token_for_lane_of(&mut self, router: &mut Router<impl SessionTable>, slot: u32) -> u64 {
         loop {
-            let token = router.cx.core.token();
+            let token = router.cx.env.token();
             if router.cx.relay.lane_of(0, token as u32) == router.cx.relay.lane_of(0, slot) {
                 return token;
             }
@@ -113,7 +113,7 @@ impl Meta {
                 let is_first = !is_held && !self.queries.endings.contains_key(&about.key());
                 router.broker.set_first(token, is_first);
                 router.dealer.set_first(token, is_first);
-                router.acknowledged(token, router.cx.core.me);
+                router.acknowledged(token, router.cx.env.me);
             }
             PendingChange::End { gone, waiting, .. } => {
                 if !decides || is_held || self.holds(router, &gone.about) {

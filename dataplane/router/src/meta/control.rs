@@ -71,5 +71,5 @@ impl Meta {
 }
 
 fn tell(router: &mut Router<impl SessionTable>, number: u64, reply: Reply) {
-    router.cx.core.reports.push_back(FeedUp::Told { number, reply: Box::new(reply) });
+    router.cx.env.reports.push_back(FeedUp::Told { number, reply: Box::new(reply) });
 }

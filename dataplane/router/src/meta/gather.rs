@@ -7,9 +7,9 @@
 //! Queries of other nodes have a shorter time limit than local ones, so that a slow shard there costs only
 //! its own part.
 
-use crate::core::IdMap;
-use crate::core::nodes::NodeSet;
 use crate::dispatch::Router;
+use crate::env::IdMap;
+use crate::env::nodes::NodeSet;
 use crate::mesh::{Caller, Item};
 use crate::meta::changes::PendingChange;
 use crate::meta::query::{Op, Part, Query};
@@ -139,30 +139,30 @@ impl Meta {
         query: Query,
     ) -> Option<u64> {
         if !self.queries.has_room(asker, &query) {
-            router.cx.core.metrics.count(Counter::LimitReached);
+            router.cx.env.metrics.count(Counter::LimitReached);
             self.finish(router, asker, &query, None);
             return None;
         }
-        let token = if let Asker::Change(token) = asker { token } else { router.cx.core.token() };
-        let own = self.answer_here(router, realm, &query, (router.cx.core.me, token));
+        let token = if let Asker::Change(token) = asker { token } else { router.cx.env.token() };
+        let own = self.answer_here(router, realm, &query, (router.cx.env.me, token));
         let comes_later = own.is_none();
         let mut part = own.unwrap_or_default();
         let settled = query.op.has_one_answer() && part.count > 0;
         let (mut shards, mut nodes) = (ShardSet::EMPTY, NodeSet::EMPTY);
         if !settled {
-            shards = router.cx.core.others();
+            shards = router.cx.env.others();
             let (expected, partial) = self.send_query(router, asker, realm, token, &query);
             (nodes, part.partial) = (expected, part.partial || partial);
         }
         if comes_later {
-            shards = shards.with(router.cx.core.me);
+            shards = shards.with(router.cx.env.me);
         }
         if shards.is_empty() && nodes.is_empty() {
             self.finish(router, asker, &query, Some(part));
             return None;
         }
         let time = if matches!(asker, Asker::Node { .. }) { GUEST_QUERY_TIME } else { QUERY_TIME };
-        let deadline = router.cx.core.now + if query.op.ends_many() { time + ENDING_TIME } else { time };
+        let deadline = router.cx.env.now + if query.op.ends_many() { time + ENDING_TIME } else { time };
         self.queries.deadlines.insert(deadline, token);
         self.queries.light += usize::from(asker.is_light(&query));
         self.queries.open.insert(token, OpenQuery { asker, query, part, shards, nodes, deadline });
@@ -181,15 +181,15 @@ impl Meta {
     ) -> (NodeSet, bool) {
         let packed = query.pack();
         let realm = router.cx.routes.realms[realm as usize].id;
-        for shard in router.cx.core.others().iter() {
-            let batch = router.cx.core.mesh(shard);
+        for shard in router.cx.env.others().iter() {
+            let batch = router.cx.env.mesh(shard);
             let query = batch.put(&packed);
             batch.push(Item::Ask { realm, token, query });
         }
         let (mut nodes, mut partial) = (NodeSet::EMPTY, false);
         if !matches!(asker, Asker::Node { .. }) {
-            for node in router.cx.core.nodes.live().iter() {
-                if router.cx.relay.ask(&mut router.cx.core, node, realm, token, &packed) {
+            for node in router.cx.env.nodes.live().iter() {
+                if router.cx.relay.ask(&mut router.cx.env, node, realm, token, &packed) {
                     nodes.insert(node);
                 } else {
                     partial = true;
@@ -225,11 +225,11 @@ impl Meta {
         token: u64,
         part: Part,
     ) {
-        if to == router.cx.core.me {
+        if to == router.cx.env.me {
             return self.receive_part(router, to, token, Some(part));
         }
         let packed = part.pack();
-        let batch = router.cx.core.mesh(to);
+        let batch = router.cx.env.mesh(to);
         let part = batch.put(&packed);
         batch.push(Item::Tell { token, part });
     }
@@ -332,7 +332,7 @@ impl Meta {
 
     /// Answers queries whose time is up with the parts that have arrived.
     pub fn end_late_queries(&mut self, router: &mut Router<impl SessionTable>) {
-        while let Some(&token) = self.queries.deadlines.peek_due(router.cx.core.now) {
+        while let Some(&token) = self.queries.deadlines.peek_due(router.cx.env.now) {
             if let Some(open) = self.queries.open.get_mut(&token) {
                 open.part.partial = true;
             }
@@ -355,7 +355,7 @@ impl Meta {
                 if query.op == Op::Survey {
                     part.details.get_or_insert(OwnedValue::Dict(Vec::new()));
                 }
-                router.cx.relay.tell(&mut router.cx.core, slot, circuit, token, &part.pack());
+                router.cx.relay.tell(&mut router.cx.env, slot, circuit, token, &part.pack());
             }
             Asker::Control(number) => Self::tell_control(router, number, query, part),
             Asker::Change(number) => {

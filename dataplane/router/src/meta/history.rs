@@ -11,8 +11,8 @@ use crate::broker::history::Key;
 use crate::broker::history::event::Event;
 use crate::broker::history::log::{Filter, Selection};
 use crate::broker::history::stamp::{first_of, last_of, ms_of};
-use crate::core::clock::{iso_8601, rfc_3339};
 use crate::dispatch::Router;
+use crate::env::clock::{iso_8601, rfc_3339};
 use crate::mesh::Caller;
 use crate::meta::Meta;
 use crate::meta::gather::Asker;
@@ -231,8 +231,7 @@ impl Meta {
             part.events = ids.filter_map(|publication| log?.find(publication)).collect();
         } else {
             let bounds = (query.limit.min(EVENTS_MAX), EVENTS_BYTES_MAX);
-            selection =
-                router.broker.select_events(&router.cx.core, (realm, query.id), wanted.filter, bounds);
+            selection = router.broker.select_events(&router.cx.env, (realm, query.id), wanted.filter, bounds);
         }
         (part, selection)
     }
@@ -326,7 +325,7 @@ impl Meta {
             .iter()
             .filter_map(|event| answer_event(event, to, wants_trust_level, is_exact))
             .collect();
-        router.cx.core.metrics.add(Counter::DroppedTranscode, (part.events.len() - events.len()) as u64);
+        router.cx.env.metrics.add(Counter::DroppedTranscode, (part.events.len() - events.len()) as u64);
         let mut args = Vec::new();
         let fields: Vec<_> = events.iter().map(|event| event.fields(query.id)).collect();
         encode::list_of_dicts(to, &mut args, &fields);
@@ -504,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn events_beyond_a_cut_are_left_out() {
+    fn events_beyond_a_truncation_are_left_out() {
         let mut mine = vec![event(1, 1, "a"), event(2, 2, "a")];
         let theirs = vec![event(1, 1, "a"), event(5, 5, "a")];
         assert!(merge(&mut mine, theirs, [true, false], 10, false));

@@ -150,7 +150,7 @@ impl Meta {
         }
         let bytes = OwnedValue::Dict(details.clone()).to_bytes(Serializer::MsgPack).len();
         if bytes > DETAILS_BYTES_MAX {
-            router.cx.core.metrics.count(Counter::LimitReached);
+            router.cx.env.metrics.count(Counter::LimitReached);
             return Part { count: 1, more: true, ..Part::default() };
         }
         router.cx.clients.set_details(slot, details);

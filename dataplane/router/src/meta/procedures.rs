@@ -4,8 +4,8 @@
 //! Beyond the specification, lists take the keywords `limit` and `after` (an id) for paging. In results,
 //! `more` means that a list was truncated, and `partial` that a node or shard did not answer in time.
 
-use crate::core::clock::iso_8601;
 use crate::dispatch::Router;
+use crate::env::clock::iso_8601;
 use crate::mesh::Caller;
 use crate::meta::Meta;
 use crate::meta::look::FIXED_DETAILS;

@@ -56,13 +56,13 @@ impl Meta {
         asker: (ShardId, u64),
         (place, part): (Place, Part),
     ) -> Option<Part> {
-        let until = router.cx.core.now + SEARCH_TIME;
+        let until = router.cx.env.now + SEARCH_TIME;
         let mut search = Search { realm, query: query.clone(), asker, until, place, part };
         if self.searches.is_empty() && self.search_slice(router, &mut search) {
             return Some(search.part);
         }
         if self.searches.len() >= SEARCHES_MAX {
-            router.cx.core.metrics.count(Counter::LimitReached);
+            router.cx.env.metrics.count(Counter::LimitReached);
             search.part.partial = true;
             if query.op == Op::GetEvents {
                 // It is unknown whether this shard keeps the history.
@@ -77,12 +77,11 @@ impl Meta {
 
     /// Continues waiting searches within the turn's budget.
     pub fn continue_searches(&mut self, router: &mut Router<impl SessionTable>) {
-        while !router.cx.core.budget.is_spent()
+        while !router.cx.env.budget.is_spent()
             && let Some(mut search) = self.searches.pop_front()
         {
             let (shard, token) = search.asker;
-            if search.until <= router.cx.core.now
-                || shard == router.cx.core.me && !self.queries.is_open(token)
+            if search.until <= router.cx.env.now || shard == router.cx.env.me && !self.queries.is_open(token)
             {
                 continue;
             }
@@ -96,7 +95,7 @@ impl Meta {
 
     /// Runs one slice. Returns whether the search is finished.
     fn search_slice(&mut self, router: &mut Router<impl SessionTable>, search: &mut Search) -> bool {
-        let steps = router.cx.core.budget.steps(CHECK_NS);
+        let steps = router.cx.env.budget.steps(CHECK_NS);
         let mut checks = steps;
         let done = match search.place {
             Place::Sessions(_) => self.search_sessions(router, search, &mut checks),
@@ -107,7 +106,7 @@ impl Meta {
             search.part.count += (steps - checks) as u64;
         }
         // A slice without anything to check has a cost too.
-        router.cx.core.budget.spend((steps - checks + 1) * CHECK_NS);
+        router.cx.env.budget.spend((steps - checks + 1) * CHECK_NS);
         done
     }
 

@@ -193,16 +193,16 @@ impl<'a> Survey<'a> {
 
     /// This shard's counters since its start.
     pub fn shard(self, router: &Router<impl SessionTable>) -> Part {
-        let (mut part, core) = (Part::default(), &router.cx.core);
+        let (mut part, env) = (Part::default(), &router.cx.env);
         let row = OwnedValue::dict([
             ("node", node(router)),
             ("sessions", router.cx.clients.count().into()),
-            ("draining", core.draining.into()),
-            ("busy_us", core.metrics.get(Counter::BusyMicros).into()),
-            ("idle_us", core.metrics.get(Counter::IdleMicros).into()),
-            ("received", core.metrics.get(Counter::MessagesReceived).into()),
-            ("sent", core.metrics.get(Counter::MessagesSent).into()),
-            ("at_ms", core.unix_ms().into()),
+            ("draining", env.draining.into()),
+            ("busy_us", env.metrics.get(Counter::BusyMicros).into()),
+            ("idle_us", env.metrics.get(Counter::IdleMicros).into()),
+            ("received", env.metrics.get(Counter::MessagesReceived).into()),
+            ("sent", env.metrics.get(Counter::MessagesSent).into()),
+            ("at_ms", env.unix_ms().into()),
         ]);
         self.offer(shard_key(router), row, &mut part);
         part
@@ -228,11 +228,11 @@ impl<'a> Survey<'a> {
 
 /// Rows name their node by the epoch of its data plane, which `/cluster` shows.
 fn node(router: &Router<impl SessionTable>) -> OwnedValue {
-    format!("{:016x}", router.cx.core.config.epoch.0).into()
+    format!("{:016x}", router.cx.env.config.epoch.0).into()
 }
 
 fn shard_key(router: &Router<impl SessionTable>) -> String {
-    format!("{:016x}-{:03}", router.cx.core.config.epoch.0, router.cx.core.me.0)
+    format!("{:016x}-{:03}", router.cx.env.config.epoch.0, router.cx.env.me.0)
 }
 
 /// Limit on the rows of a page. So many of the longest fit a packed part.

@@ -113,7 +113,7 @@ impl Traces {
         self.0.push(Trace {
             realm: router.cx.routes.realms[realm as usize].id,
             session,
-            until: Some(router.cx.core.now + Duration::from_secs(query.id.clamp(1, SECONDS_MAX))),
+            until: Some(router.cx.env.now + Duration::from_secs(query.id.clamp(1, SECONDS_MAX))),
             total: 0,
             messages: VecDeque::new(),
         });
@@ -140,7 +140,7 @@ impl Traces {
 impl Trace {
     fn time_left(&self, router: &Router<impl SessionTable>) -> Duration {
         let until = self.until.filter(|_| router.cx.clients.ids().contains_key(&self.session));
-        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(router.cx.core.now))
+        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(router.cx.env.now))
     }
 
     #[cold]
@@ -152,7 +152,7 @@ impl Trace {
         let uri = uri.map(|uri| uri.chars().take(URI_CHARS_MAX).collect());
         self.total += 1;
         self.messages.truncate(MESSAGES_MAX - 1);
-        let (number, at_ms) = (self.total, router.cx.core.unix_ms());
+        let (number, at_ms) = (self.total, router.cx.env.unix_ms());
         self.messages.push_front(Sent { number, at_ms, kind, uri, bytes });
     }
 }

@@ -1,6 +1,6 @@
 //! Calls to callees on other nodes, and calls from other nodes.
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::mesh::{Caller, CancelMode, Owner, Terms};
 use crate::relay::Relay;
 use crate::relay::circuit::Circuit;
@@ -66,7 +66,7 @@ impl Relay {
     /// It cannot be sent.
     pub fn call(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         node: u16,
         realm: RealmId,
         procedure: &str,
@@ -75,24 +75,24 @@ impl Relay {
         let at = self.lane_of(node, calling.caller.owner.slot);
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return Err(Queued::Down) };
         let Some(id) = lane.calls.insert(calling.caller) else {
-            core.metrics.count(Counter::LimitReached);
+            env.metrics.count(Counter::LimitReached);
             return Err(Queued::Full);
         };
-        let outcome = self.send_call(core, at, Kind::Call, (realm, id), procedure, calling);
+        let outcome = self.send_call(env, at, Kind::Call, (realm, id), procedure, calling);
         if outcome != Queued::Yes {
             if let Some(Some(lane)) = self.lanes.get_mut(at) {
                 lane.calls.remove(id);
             }
             return Err(outcome);
         }
-        core.metrics.count(Counter::RelayHops);
+        env.metrics.count(Counter::RelayHops);
         Ok(Route::Lane { at, id })
     }
 
     #[inline]
     fn send_call(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         at: usize,
         kind: Kind,
         (realm, id): (RealmId, u64),
@@ -104,7 +104,7 @@ impl Relay {
         let key = if calling.terms.is(Terms::KEYED) { &key[..] } else { &[] };
         let extra = &[&terms, key, who, ppt];
         let frame = Content { kind, realm, id, uri, extra, progress: false, serializer, payload: *payload };
-        self.lane_send(core, at, frame.bytes(), 0, |out| frame.put(out))
+        self.lane_send(env, at, frame.bytes(), 0, |out| frame.put(out))
     }
 
     /// Sends a continuation of a call over the lane of that call.
@@ -113,7 +113,7 @@ impl Relay {
     /// It cannot be sent; the call was canceled at the other node.
     pub(crate) fn continue_call(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         at: usize,
         id: u64,
         calling: &Calling<'_>,
@@ -121,10 +121,10 @@ impl Relay {
         if self.caller_of(at, id) != Some(calling.caller) {
             return Ok(());
         }
-        match self.send_call(core, at, Kind::CallMore, (RealmId(0), id), "", calling) {
+        match self.send_call(env, at, Kind::CallMore, (RealmId(0), id), "", calling) {
             Queued::Yes => Ok(()),
             outcome => {
-                self.cancel(core, at, id, CancelMode::KillNoWait, false);
+                self.cancel(env, at, id, CancelMode::KillNoWait, false);
                 Err(outcome)
             }
         }
@@ -135,14 +135,14 @@ impl Relay {
         self.lanes.get(at).and_then(Option::as_ref)?.calls.get(id)
     }
 
-    pub fn cancel(&mut self, core: &mut Core, at: usize, id: u64, mode: CancelMode, timeout: bool) {
+    pub fn cancel(&mut self, env: &mut ShardEnv, at: usize, id: u64, mode: CancelMode, timeout: bool) {
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return };
         if mode != CancelMode::Kill && lane.calls.remove(id).is_none() {
             return;
         }
         let extra = [mode as u8, timeout.into()];
         // If this fails, the callee works in vain, and its answer is dropped.
-        let _ = self.lane_send(core, at, BARE_BYTES + extra.len(), 0, |out| {
+        let _ = self.lane_send(env, at, BARE_BYTES + extra.len(), 0, |out| {
             put_with_extra(out, Kind::Cancel, id, &extra);
         });
     }
@@ -159,9 +159,9 @@ impl Relay {
     }
 
     /// Tells a guest whether the callee enforces the timeout of its call, if the call asks for that.
-    pub(crate) fn cede_time(&mut self, core: &mut Core, caller: Caller, to_callee: bool) {
+    pub(crate) fn cede_time(&mut self, env: &mut ShardEnv, caller: Caller, to_callee: bool) {
         if self.route_of(caller).is_some() {
-            self.circuit_reply(core, caller.owner.slot, |out| {
+            self.circuit_reply(env, caller.owner.slot, |out| {
                 put_with_extra(out, Kind::TimeCeded, caller.request, &[to_callee.into()]);
             });
         }
@@ -197,7 +197,7 @@ impl Relay {
     }
 
     /// Sends an answer to the guest that called, if it is still there.
-    pub fn answer(&mut self, core: &mut Core, caller: Caller, answering: &Answering<'_>) {
+    pub fn answer(&mut self, env: &mut ShardEnv, caller: Caller, answering: &Answering<'_>) {
         let slot = caller.owner.slot;
         let Some(guest) = self.guest(caller.owner) else { return };
         let progress = answering.kind == Answer::Progress;
@@ -219,7 +219,7 @@ impl Relay {
         };
         let content = Content {
             kind,
-            realm: RealmId(core.feeder.name()),
+            realm: RealmId(env.feeder.name()),
             id: caller.request,
             uri,
             extra: &[answering.ppt],
@@ -227,9 +227,9 @@ impl Relay {
             serializer: answering.from,
             payload: *answering.payload,
         };
-        self.circuit_reply(core, slot, |out| content.put(out));
+        self.circuit_reply(env, slot, |out| content.put(out));
         if self.queue_state(slot).is_some_and(|(_, bytes, bytes_max)| bytes > bytes_max) {
-            core.crowded(slot);
+            env.crowded(slot);
         }
     }
 }

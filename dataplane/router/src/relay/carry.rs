@@ -4,8 +4,8 @@
 //! For a session, the id of a frame is the port number of the connection at its node; the extra is one byte,
 //! the operation.
 
-use crate::core::Core;
-use crate::mesh::{ToPort, ToSeat};
+use crate::env::ShardEnv;
+use crate::mesh::{ToPort, ToSession};
 use crate::relay::Relay;
 use crate::relay::circuit::Phase;
 use crate::relay::frames::BadFrame;
@@ -31,16 +31,16 @@ pub fn unpack<'a, T>(frame: &Frame<'a>, op: fn(u8) -> Option<T>) -> Result<(T, &
 
 impl Relay {
     /// Sends a query to one shard of a node. Returns false if that is impossible.
-    pub fn ask(&mut self, core: &mut Core, node: u16, realm: RealmId, token: u64, packed: &[u8]) -> bool {
+    pub fn ask(&mut self, env: &mut ShardEnv, node: u16, realm: RealmId, token: u64, packed: &[u8]) -> bool {
         let (at, bytes) = (self.lane_of(node, token as u32), BARE_BYTES + packed.len());
-        self.lane_send(core, at, bytes, 0, |out| put(Kind::Ask, (realm, token), &[], packed, out))
+        self.lane_send(env, at, bytes, 0, |out| put(Kind::Ask, (realm, token), &[], packed, out))
             == Queued::Yes
     }
 
     /// Answers a query of another node if its circuit still exists.
-    pub fn tell(&mut self, core: &mut Core, slot: u32, circuit: u64, token: u64, packed: &[u8]) {
+    pub fn tell(&mut self, env: &mut ShardEnv, slot: u32, circuit: u64, token: u64, packed: &[u8]) {
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
-            self.circuit_reply(core, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
+            self.circuit_reply(env, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
         }
     }
 
@@ -54,29 +54,29 @@ impl Relay {
     }
 
     /// Sends client ids to a node, if it is connected now and knows MQTT.
-    pub fn send_client_ids(&mut self, core: &mut Core, node: u16, token: u64, packed: &[u8]) -> Queued {
+    pub fn send_client_ids(&mut self, env: &mut ShardEnv, node: u16, token: u64, packed: &[u8]) -> Queued {
         let at = self.lane_of(node, 0);
         if self.open_version(at).is_none_or(|version| version < MQTT_VERSION) {
             return Queued::Down;
         }
         let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
-        self.lane_send(core, at, BARE_BYTES + packed.len(), 0, put)
+        self.lane_send(env, at, BARE_BYTES + packed.len(), 0, put)
     }
 
     /// Answers the client ids of another node if its circuit still exists.
     pub fn answer_client_ids(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         (slot, circuit, token): (u32, u64, u64),
         packed: &[u8],
     ) {
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
-            self.circuit_reply(core, slot, |out| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out));
+            self.circuit_reply(env, slot, |out| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out));
         }
     }
 
     /// Asks another node to hold a connection back or release it, if its version supports that.
-    pub fn hold(&mut self, core: &mut Core, lane: u32, name: u64, on: bool) {
+    pub fn hold(&mut self, env: &mut ShardEnv, lane: u32, name: u64, on: bool) {
         let Some(Some(lane)) = self.lanes.get(lane as usize) else { return };
         let LaneState::Linked { slot, open: true } = lane.state else { return };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
@@ -84,23 +84,30 @@ impl Relay {
             return;
         }
         let bytes =
-            circuit.out.append(&mut core.pool, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
+            circuit.out.append(&mut env.pool, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
         self.queued_bytes += bytes;
         self.mark_dirty(slot);
     }
 
     /// Sends an operation to a session of another node. Returns false if that is impossible.
-    pub fn send_to_seat(&mut self, core: &mut Core, at: usize, port: u64, op: ToSeat, bytes: &[u8]) -> bool {
+    pub fn send_to_session(
+        &mut self,
+        env: &mut ShardEnv,
+        at: usize,
+        port: u64,
+        op: ToSession,
+        bytes: &[u8],
+    ) -> bool {
         // `Gone` is never refused: its session must learn that the connection is lost.
-        let bytes_max = if op == ToSeat::Gone { 0 } else { BARE_BYTES + 1 + bytes.len() };
-        let put = |out: &mut Vec<u8>| put(Kind::ToSeat, (RealmId(0), port), &[op as u8], bytes, out);
-        self.lane_send(core, at, bytes_max, 0, put) == Queued::Yes
+        let bytes_max = if op == ToSession::Gone { 0 } else { BARE_BYTES + 1 + bytes.len() };
+        let put = |out: &mut Vec<u8>| put(Kind::ToSession, (RealmId(0), port), &[op as u8], bytes, out);
+        self.lane_send(env, at, bytes_max, 0, put) == Queued::Yes
     }
 
     /// Sends an operation to a connection of another node, by circuit and port. False: that is impossible.
     pub fn send_to_port(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         (slot, circuit, port): (u32, u64, u64),
         op: ToPort,
         bytes: &[u8],
@@ -111,7 +118,7 @@ impl Relay {
         if op == ToPort::Frames && waits > 0 && waits + bytes.len() > queue_max / CARRIED_QUEUE_PART {
             return false;
         }
-        self.circuit_reply(core, slot, |out| put(Kind::ToPort, (RealmId(0), port), &[op as u8], bytes, out));
+        self.circuit_reply(env, slot, |out| put(Kind::ToPort, (RealmId(0), port), &[op as u8], bytes, out));
         true
     }
 }

@@ -1,6 +1,6 @@
 //! One TCP connection between two shards.
 
-use crate::core::queue::SendQueue;
+use crate::env::queue::SendQueue;
 use crate::mesh::{LaneName, RouteSource};
 use crate::relay::frames::Guess;
 use crate::relay::open::Routes;

@@ -1,7 +1,7 @@
 //! Events to other nodes.
 
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::relay::lanes::Queued;
 use crate::relay::{Relay, SCRATCH_KEEP_BYTES_MAX};
 use crate::values::extra::Extra;
@@ -18,7 +18,7 @@ impl Relay {
     /// did not.
     pub fn publish(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         slot: u32,
         nodes: NodeSet,
         event: &Publication<'_>,
@@ -36,16 +36,16 @@ impl Relay {
             payload,
         };
         let one = nodes.only().filter(|_| payload.bytes_len() < SHARE_BYTES_MIN);
-        let Some(node) = one else { return self.publish_to_many(core, slot, nodes, &frame) };
+        let Some(node) = one else { return self.publish_to_many(env, slot, nodes, &frame) };
         let at = self.lane_of(node, slot);
-        let outcome = self.lane_send(core, at, frame.bytes_max(), 1, |out| frame.put(out));
-        if count_outcome(core, outcome) { (nodes, None) } else { (NodeSet::EMPTY, Some(node)) }
+        let outcome = self.lane_send(env, at, frame.bytes_max(), 1, |out| frame.put(out));
+        if count_outcome(env, outcome) { (nodes, None) } else { (NodeSet::EMPTY, Some(node)) }
     }
 
     /// Encodes an event once and sends it to several nodes.
     fn publish_to_many(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         slot: u32,
         nodes: NodeSet,
         frame: &Publish<'_>,
@@ -58,10 +58,10 @@ impl Relay {
         for node in nodes.iter() {
             let at = self.lane_of(node, slot);
             let outcome = match &shared {
-                Some(frame) => self.lane_share(core, at, frame, 1),
-                None => self.lane_send(core, at, scratch.len(), 1, |out| out.extend_from_slice(&scratch)),
+                Some(frame) => self.lane_share(env, at, frame, 1),
+                None => self.lane_send(env, at, scratch.len(), 1, |out| out.extend_from_slice(&scratch)),
             };
-            if count_outcome(core, outcome) {
+            if count_outcome(env, outcome) {
                 taken.insert(node);
             } else {
                 refused = Some(node);
@@ -72,15 +72,15 @@ impl Relay {
         (taken, refused)
     }
 
-    pub fn acknowledge(&mut self, core: &mut Core, slot: u32, publication: u64) {
-        self.circuit_reply(core, slot, |out| put_bare(out, Kind::PublishAck, publication));
+    pub fn acknowledge(&mut self, env: &mut ShardEnv, slot: u32, publication: u64) {
+        self.circuit_reply(env, slot, |out| put_bare(out, Kind::PublishAck, publication));
     }
 }
 
 /// Counts the result of sending an event. Returns whether it was sent.
 #[inline]
-fn count_outcome(core: &mut Core, outcome: Queued) -> bool {
-    core.metrics.count(match outcome {
+fn count_outcome(env: &mut ShardEnv, outcome: Queued) -> bool {
+    env.metrics.count(match outcome {
         Queued::Yes => Counter::RelayHops,
         Queued::Full => Counter::DroppedRelayFull,
         Queued::Down => Counter::DroppedRelayDown,

@@ -3,8 +3,8 @@
 //! A node that restarts or has just died is unreachable for a moment. So the failure of a lane is logged
 //! after [`FAULT_TIME`], and again every [`LOG_INTERVAL`] while it lasts.
 
-use crate::core::Core;
-use crate::core::text::shown;
+use crate::env::ShardEnv;
+use crate::env::text::shown;
 use crate::relay::Relay;
 use crate::relay::circuit::Role;
 use std::fmt;
@@ -25,13 +25,13 @@ pub struct Fault {
 impl Relay {
     /// Records why a circuit fails before it is open.
     #[cold]
-    pub(crate) fn circuit_fault(&mut self, core: &mut Core, slot: u32, reason: &dyn fmt::Display) {
+    pub(crate) fn circuit_fault(&mut self, env: &mut ShardEnv, slot: u32, reason: &dyn fmt::Display) {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         let from = circuit.origin;
         match circuit.role {
             Role::Lane(at) => self.lane_fault(at, reason),
             Role::Guest => {
-                if let Some(untold) = self.refusals.admit(core.now, 0) {
+                if let Some(untold) = self.refusals.admit(env.now, 0) {
                     let untold = Some(untold).filter(|untold| *untold > 0);
                     let (from, reason) = (from.to_string(), shown(&reason.to_string()));
                     tracing::warn!(from, %reason, untold, "refused a relay connection");
@@ -50,15 +50,15 @@ impl Relay {
     }
 
     /// Ends a failed attempt, with the recorded reason or else `otherwise`, and logs it if it is time.
-    pub(crate) fn log_fault(&mut self, core: &mut Core, at: usize, otherwise: &str) {
-        let (now, shard) = (core.now, core.me.0);
+    pub(crate) fn log_fault(&mut self, env: &mut ShardEnv, at: usize, otherwise: &str) {
+        let (now, shard) = (env.now, env.me.0);
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return };
         lane.fault.last = lane.fault.current.take().unwrap_or_else(|| otherwise.to_owned());
         // A node that is down is not expected to answer.
         let lasts = lane.is_used && now >= lane.down_since + FAULT_TIME;
         if lasts && lane.fault.logged_at.is_none_or(|logged_at| now >= logged_at + LOG_INTERVAL) {
             lane.fault.logged_at = Some(now);
-            let node = core.nodes.get(lane.node).map(|node| node.id.to_string());
+            let node = env.nodes.get(lane.node).map(|node| node.id.to_string());
             let (address, reason) = (lane.address, &lane.fault.last);
             tracing::warn!(
                 node, %address, shard, reason,
@@ -68,11 +68,11 @@ impl Relay {
     }
 
     /// Resets the failures of a lane that is connected again.
-    pub(crate) fn end_fault(&mut self, core: &mut Core, at: usize) {
+    pub(crate) fn end_fault(&mut self, env: &mut ShardEnv, at: usize) {
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return };
         if std::mem::take(&mut lane.fault).logged_at.is_some() {
-            let node = core.nodes.get(lane.node).map(|node| node.id.to_string());
-            tracing::info!(node, address = %lane.address, shard = core.me.0, "reconnected to another node");
+            let node = env.nodes.get(lane.node).map(|node| node.id.to_string());
+            tracing::info!(node, address = %lane.address, shard = env.me.0, "reconnected to another node");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Splits received bytes into frames, and defines which errors end a circuit.
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::relay::Relay;
 use crate::relay::circuit::{Phase, Role};
 use base::ids::RealmId;
@@ -114,11 +114,11 @@ impl Relay {
 
     /// Returns the state after the frames were handled. Closes the circuit after an error.
     #[inline]
-    pub fn put_frames(&mut self, core: &mut Core, frames: Frames, done: Result<(), BadFrame>) {
+    pub fn put_frames(&mut self, env: &mut ShardEnv, frames: Frames, done: Result<(), BadFrame>) {
         if let Err(bad) = done {
-            core.metrics.count(Counter::RelayBadFrames);
+            env.metrics.count(Counter::RelayBadFrames);
             tracing::warn!(%bad, "closing a relay connection");
-            self.drop_circuit(core, frames.slot);
+            self.drop_circuit(env, frames.slot);
         } else if let Some(circuit) = self.circuits.get_mut(frames.slot) {
             circuit.input = frames.input;
             circuit.guess = frames.guess;
@@ -126,15 +126,15 @@ impl Relay {
     }
 
     /// Answers a ping unless much is queued: then those bytes show the other end that this node is alive.
-    pub(crate) fn circuit_pong(&mut self, core: &mut Core, slot: u32, id: u64) {
+    pub(crate) fn circuit_pong(&mut self, env: &mut ShardEnv, slot: u32, id: u64) {
         let waits = self.circuits.get(slot).map_or(0, |circuit| circuit.queued_bytes());
         if waits <= PONG_QUEUE_BYTES_MAX {
-            self.circuit_reply(core, slot, |out| put_bare(out, Kind::Pong, id));
+            self.circuit_reply(env, slot, |out| put_bare(out, Kind::Pong, id));
         }
     }
 
     /// Queues a frame that must not be dropped. Closes the circuit if the other end lets too many pile up.
-    pub(crate) fn circuit_reply(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn circuit_reply(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
         // Allow one more answer of any length after the queue is full: that is when callees are held back.
         let queue_max = self.config.as_ref().map_or(0, |config| config.queue_max + FRAME_BYTES_MAX);
         let queue_max = queue_max.max(self.memory_max / 2);
@@ -143,13 +143,13 @@ impl Relay {
             return;
         }
         if circuit.queued_bytes() > queue_max {
-            core.metrics.count(Counter::RelaySlow);
-            let now = core.now;
-            self.queued_bytes -= circuit.out.clear(&mut core.pool);
+            env.metrics.count(Counter::RelaySlow);
+            let now = env.now;
+            self.queued_bytes -= circuit.out.clear(&mut env.pool);
             return self.close(slot, now);
         }
-        self.queued_bytes += circuit.out.append(&mut core.pool, write);
-        core.metrics.count(Counter::RelayFramesSent);
+        self.queued_bytes += circuit.out.append(&mut env.pool, write);
+        env.metrics.count(Counter::RelayFramesSent);
         self.mark_dirty(slot);
     }
 }

@@ -1,7 +1,7 @@
 //! The handshake of a circuit: both ends prove that they hold a key of the cluster, and exchange their
 //! epochs.
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::relay::circuit::{Phase, Role};
 use crate::relay::tls::Tls;
 use crate::relay::{FINISH_TIME, PING_INTERVAL, Relay};
@@ -39,11 +39,11 @@ enum HandshakeStep {
 
 impl Relay {
     /// Starts the handshake of a new circuit, or TLS before it. Returns false if the circuit does not exist.
-    pub fn begin(&mut self, core: &mut Core, slot: u32) -> bool {
+    pub fn begin(&mut self, env: &mut ShardEnv, slot: u32) -> bool {
         let Some(circuit) = self.circuits.get_mut(slot) else { return false };
         let Some(config) = &self.config else { return false };
         let Some(tls) = &config.tls else {
-            self.begin_handshake(core, slot, &[]);
+            self.begin_handshake(env, slot, &[]);
             return true;
         };
         let tls = if circuit.role == Role::Guest { Tls::server(tls) } else { Tls::client(tls) };
@@ -54,14 +54,14 @@ impl Relay {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot start TLS");
-                self.close(slot, core.now);
+                self.close(slot, env.now);
             }
         }
         true
     }
 
     /// Decrypts the bytes received on a circuit with TLS.
-    pub(crate) fn unseal(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn unseal(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> Vec<u8> {
         let Some(circuit) = self.circuits.get_mut(slot) else { return Vec::new() };
         let Some(tls) = &mut circuit.tls else { return Vec::new() };
         let mut plain = Vec::new();
@@ -72,21 +72,21 @@ impl Relay {
         };
         if let Err(error) = opened {
             if !circuit.greeted {
-                self.circuit_fault(core, slot, &format_args!("TLS: {error}"));
+                self.circuit_fault(env, slot, &format_args!("TLS: {error}"));
             }
             // The other end gets the alert that is queued.
-            self.close(slot, core.now + FINISH_TIME);
+            self.close(slot, env.now + FINISH_TIME);
             return Vec::new();
         }
         if let Some(binding) = binding {
-            self.begin_handshake(core, slot, &binding);
+            self.begin_handshake(env, slot, &binding);
         }
         self.mark_dirty(slot);
         plain
     }
 
     /// Starts the handshake, bound to the TLS channel by `binding`.
-    fn begin_handshake(&mut self, core: &mut Core, slot: u32, binding: &[u8]) {
+    fn begin_handshake(&mut self, env: &mut ShardEnv, slot: u32, binding: &[u8]) {
         let Some(config) = &mut self.config else { return };
         let (connections, terms, entropy) = (config.connections, config.terms.clone(), config.entropy.draw());
         let Some(role) = self.circuits.get(slot).map(|circuit| circuit.role) else { return };
@@ -95,27 +95,27 @@ impl Relay {
             Role::Guest => Handshake::responder_in(terms, binding, entropy),
             Role::Lane(at) => {
                 let Some(lane) = self.lanes[at].as_ref() else { return };
-                let hello = self.hello(core, lane.epoch, at % connections, lane.attempt);
+                let hello = self.hello(env, lane.epoch, at % connections, lane.attempt);
                 Handshake::initiator_in(terms, binding, entropy, &hello.bytes(), &mut first)
             }
         };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.phase = Phase::Greeting(Box::new(handshake));
-        self.queued_bytes += circuit.out.append(&mut core.pool, |out| out.extend_from_slice(&first));
+        self.queued_bytes += circuit.out.append(&mut env.pool, |out| out.extend_from_slice(&first));
         self.mark_dirty(slot);
     }
 
     /// Handles bytes received before a circuit is open. Returns how many of the last ones are frames.
-    pub fn greet(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) -> usize {
+    pub fn greet(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> usize {
         let Some(circuit) = self.circuits.get_mut(slot) else { return 0 };
         let role = circuit.role;
         let Phase::Greeting(handshake) = std::mem::replace(&mut circuit.phase, Phase::Closing) else {
             return 0;
         };
         let mut out = Vec::new();
-        let greeted = self.run_handshake(core, role, handshake, bytes, &mut out);
+        let greeted = self.run_handshake(env, role, handshake, bytes, &mut out);
         let Some(circuit) = self.circuits.get_mut(slot) else { return 0 };
-        self.queued_bytes += circuit.out.append(&mut core.pool, |queue| queue.extend_from_slice(&out));
+        self.queued_bytes += circuit.out.append(&mut env.pool, |queue| queue.extend_from_slice(&out));
         match greeted {
             Ok(HandshakeStep::Incomplete(handshake)) => {
                 circuit.phase = Phase::Greeting(handshake);
@@ -123,40 +123,40 @@ impl Relay {
             }
             Ok(HandshakeStep::HelloAccepted(handshake, hello, answer)) => {
                 circuit.phase = Phase::Greeting(handshake);
-                self.succeed(core, slot, &hello, answer);
+                self.succeed(env, slot, &hello, answer);
             }
             Ok(HandshakeStep::Done(rest, version)) => {
                 circuit.version = version;
-                self.open(core, slot);
+                self.open(env, slot);
                 return rest;
             }
             Err(HandshakeFailure { refusal, reason }) => {
                 if let Some(refusal) = refusal {
                     let queue = |out: &mut Vec<u8>| out.extend_from_slice(&refusal.bytes());
-                    self.queued_bytes += circuit.out.append(&mut core.pool, queue);
+                    self.queued_bytes += circuit.out.append(&mut env.pool, queue);
                 }
                 // Do not log guests that expect the previous epoch of this data plane.
                 if role != Role::Guest || refusal != Some(Refusal::Identity) {
-                    self.circuit_fault(core, slot, &reason);
+                    self.circuit_fault(env, slot, &reason);
                 }
-                self.close(slot, core.now + FINISH_TIME);
+                self.close(slot, env.now + FINISH_TIME);
             }
         }
         0
     }
 
-    pub(crate) fn guest_answer(&mut self, core: &mut Core, slot: u32, hello: &Hello) {
+    pub(crate) fn guest_answer(&mut self, env: &mut ShardEnv, slot: u32, hello: &Hello) {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         let Phase::Greeting(handshake) = &mut circuit.phase else { return };
         let mut answer = Vec::new();
         handshake.answer(&hello.bytes(), &mut answer);
-        self.queued_bytes += circuit.out.append(&mut core.pool, |out| out.extend_from_slice(&answer));
+        self.queued_bytes += circuit.out.append(&mut env.pool, |out| out.extend_from_slice(&answer));
         self.mark_dirty(slot);
     }
 
     fn run_handshake(
         &self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         role: Role,
         mut handshake: Box<Handshake>,
         mut bytes: &[u8],
@@ -170,13 +170,13 @@ impl Relay {
                     Hello::parse(&hello).ok_or_else(|| HandshakeFailure::new("its hello is malformed"))?;
                 match role {
                     Role::Guest if bytes.is_empty() => {
-                        let answer = self.answer_to(core, &hello)?;
+                        let answer = self.answer_to(env, &hello)?;
                         Ok(HandshakeStep::HelloAccepted(handshake, hello, answer))
                     }
                     // Nothing may follow a hello that is not answered.
                     Role::Guest => Err(HandshakeFailure::new("it sent data before the answer to its hello")),
                     Role::Lane(at) => {
-                        self.check_answer(core, at, &hello)?;
+                        self.check_answer(env, at, &hello)?;
                         handshake.confirm(out);
                         Ok(HandshakeStep::Done(bytes.len(), hello.versions.1))
                     }
@@ -190,14 +190,14 @@ impl Relay {
     }
 
     /// The first message of a lane, given by its index among those to the same data plane.
-    pub fn hello(&self, core: &mut Core, to: BootEpoch, lane: usize, attempt: u64) -> Hello {
-        let (from, shard) = (core.config.epoch, core.me.0);
+    pub fn hello(&self, env: &mut ShardEnv, to: BootEpoch, lane: usize, attempt: u64) -> Hello {
+        let (from, shard) = (env.config.epoch, env.me.0);
         Hello { versions: VERSIONS, from, to, shard, lane: lane as u8, attempt }
     }
 
-    fn answer_to(&self, core: &mut Core, hello: &Hello) -> Result<Hello, Refusal> {
+    fn answer_to(&self, env: &mut ShardEnv, hello: &Hello) -> Result<Hello, Refusal> {
         let version = hello.common_version().ok_or(Refusal::Version)?;
-        let epoch = core.config.epoch;
+        let epoch = env.config.epoch;
         if hello.to != epoch || hello.from == epoch {
             return Err(Refusal::Identity);
         }
@@ -205,17 +205,17 @@ impl Relay {
         Ok(Hello { versions, from: epoch, to: hello.from, shard: 0, lane: 0, attempt: 0 })
     }
 
-    fn check_answer(&self, core: &mut Core, at: usize, hello: &Hello) -> Result<(), HandshakeFailure> {
+    fn check_answer(&self, env: &mut ShardEnv, at: usize, hello: &Hello) -> Result<(), HandshakeFailure> {
         let expected = self.lanes[at].as_ref().map(|lane| lane.epoch);
         let fits = hello.common_version() == Some(hello.versions.1)
             && Some(hello.from) == expected
-            && hello.to == core.config.epoch;
+            && hello.to == env.config.epoch;
         if fits { Ok(()) } else { Err(HandshakeFailure::new("another data plane answers at this address")) }
     }
 
-    fn open(&mut self, core: &mut Core, slot: u32) {
-        core.metrics.count(Counter::RelayHandshakes);
-        let ping_at = core.now + PING_INTERVAL;
+    fn open(&mut self, env: &mut ShardEnv, slot: u32) {
+        env.metrics.count(Counter::RelayHandshakes);
+        let ping_at = env.now + PING_INTERVAL;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.phase = Phase::Open;
         circuit.greeted = true;
@@ -224,7 +224,7 @@ impl Relay {
         self.schedule(ping_at);
         match role {
             Role::Guest => self.unauthenticated -= 1,
-            Role::Lane(at) => self.lane_ready(core, at, slot),
+            Role::Lane(at) => self.lane_ready(env, at, slot),
         }
         self.mark_dirty(slot);
     }

@@ -1,8 +1,8 @@
 //! Lanes: the connections that this shard keeps to other nodes, and their queues.
 
-use crate::core::Core;
-use crate::core::pool::Pool;
-use crate::core::queue::SendQueue;
+use crate::env::ShardEnv;
+use crate::env::pool::Pool;
+use crate::env::queue::SendQueue;
 use crate::relay::circuit::{Circuit, Phase, Role};
 use crate::relay::faults::Fault;
 use crate::relay::open::Callers;
@@ -90,26 +90,26 @@ impl Relay {
     }
 
     /// Updates the lanes for a new list of nodes. A node that restarts gets new ones.
-    pub(crate) fn follow_nodes(&mut self, core: &mut Core) {
+    pub(crate) fn follow_nodes(&mut self, env: &mut ShardEnv) {
         let Some(config) = &self.config else { return };
         let connections = config.connections;
         if self.finishing {
             return;
         }
-        let (live, connected) = (core.nodes.live(), core.nodes.connected());
+        let (live, connected) = (env.nodes.live(), env.nodes.connected());
         for at in 0..self.lanes.len() {
             let Some(lane) = &mut self.lanes[at] else { continue };
-            let node = core.nodes.get(lane.node).filter(|_| connected.contains(lane.node));
+            let node = env.nodes.get(lane.node).filter(|_| connected.contains(lane.node));
             let was_used = std::mem::replace(&mut lane.is_used, live.contains(lane.node));
             // Connect at once to a node that is back, whatever the back-off of its lane.
             let pauses = lane.is_used && !was_used && !lane.is_reachable;
             let stays = node.is_some_and(|node| node.epoch == lane.epoch && node.relay == Some(lane.address));
             if !stays || pauses {
-                self.lane_remove(core, at, false);
+                self.lane_remove(env, at, false);
             }
         }
         for index in connected.iter() {
-            let Some(node) = core.nodes.get(index) else { continue };
+            let Some(node) = env.nodes.get(index) else { continue };
             let (epoch, Some(address)) = (node.epoch, node.relay) else { continue };
             let first = usize::from(index) * connections;
             if self.lanes.len() < first + connections {
@@ -121,33 +121,33 @@ impl Relay {
                         node: index,
                         address,
                         epoch,
-                        state: LaneState::Waiting { until: core.now },
+                        state: LaneState::Waiting { until: env.now },
                         attempt: 0,
                         failures: 0,
-                        down_since: core.now,
-                        holds_until: core.now + FIRST_HOLD_TIME,
+                        down_since: env.now,
+                        holds_until: env.now + FIRST_HOLD_TIME,
                         is_new: true,
                         has_ended: false,
                         fault: Fault::default(),
-                        is_used: core.nodes.live().contains(index),
+                        is_used: env.nodes.live().contains(index),
                         is_reachable: false,
                         held: SendQueue::default(),
                         held_events: 0,
                         calls: Callers::default(),
                     }));
-                    self.lane_dial(core, at);
+                    self.lane_dial(env, at);
                 }
             }
         }
     }
 
-    pub(crate) fn lane_dial(&mut self, core: &mut Core, at: usize) {
+    pub(crate) fn lane_dial(&mut self, env: &mut ShardEnv, at: usize) {
         self.last_dial += 1;
         let dial = Dial(self.last_dial);
         let Some(lane) = self.lanes.get_mut(at).and_then(Option::as_mut) else { return };
         lane.state = LaneState::Dialing(dial);
         let address = lane.address;
-        core.metrics.count(Counter::RelayDials);
+        env.metrics.count(Counter::RelayDials);
         self.outputs.push_back(Output::Connect { dial, address });
     }
 
@@ -156,27 +156,27 @@ impl Relay {
         lanes.position(|lane| lane.as_ref().is_some_and(|lane| lane.state == LaneState::Dialing(dial)))
     }
 
-    pub fn lane_connected(&mut self, core: &mut Core, dial: Dial, conn: ConnId) -> bool {
+    pub fn lane_connected(&mut self, env: &mut ShardEnv, dial: Dial, conn: ConnId) -> bool {
         let Some(at) = self.dialing(dial) else { return false };
         let Some(lane) = self.lanes[at].as_mut() else { return false };
         lane.state = LaneState::Linked { slot: conn.slot, open: false };
         lane.attempt = dial.0;
-        let deadline = core.now + HANDSHAKE_TIME_MAX;
+        let deadline = env.now + HANDSHAKE_TIME_MAX;
         let role = (Role::Lane(at), lane.address.ip().into());
         let id = self.circuit_id();
-        self.circuits.insert(conn.slot, Circuit::new(conn.generation, id, role, core.now, deadline));
+        self.circuits.insert(conn.slot, Circuit::new(conn.generation, id, role, env.now, deadline));
         self.schedule(deadline);
-        self.begin(core, conn.slot)
+        self.begin(env, conn.slot)
     }
 
-    pub fn lane_dial_failed(&mut self, core: &mut Core, dial: Dial, error: &io::Error) {
+    pub fn lane_dial_failed(&mut self, env: &mut ShardEnv, dial: Dial, error: &io::Error) {
         if let Some(at) = self.dialing(dial) {
             self.set_lane_reachable(at, false);
             if let Some(lane) = &mut self.lanes[at] {
                 lane.has_ended |= !lane.is_new && error.kind() == io::ErrorKind::ConnectionRefused;
             }
             self.lane_fault(at, error);
-            self.lane_back_off(core, at, "");
+            self.lane_back_off(env, at, "");
         }
     }
 
@@ -194,20 +194,20 @@ impl Relay {
     }
 
     /// Schedules the next attempt to connect. `reason` applies if none was recorded.
-    fn lane_back_off(&mut self, core: &mut Core, at: usize, reason: &str) {
-        self.log_fault(core, at, reason);
+    fn lane_back_off(&mut self, env: &mut ShardEnv, at: usize, reason: &str) {
+        self.log_fault(env, at, reason);
         let Some(lane) = self.lanes[at].as_mut() else { return };
-        let pause_max = if lane.is_new && lane.holds(core.now) { FIRST_PAUSE_MAX } else { BACKOFF_MAX };
+        let pause_max = if lane.is_new && lane.holds(env.now) { FIRST_PAUSE_MAX } else { BACKOFF_MAX };
         let pause = Backoff { first: BACKOFF_MIN, max: pause_max }.pause(lane.failures);
-        let until = core.now + pause + pause.mul_f64(core.rng.f64() / 2.0);
+        let until = env.now + pause + pause.mul_f64(env.rng.f64() / 2.0);
         lane.failures += 1;
         lane.state = LaneState::Waiting { until };
         self.schedule(until);
     }
 
     /// Uses a circuit that has opened, and sends what was queued.
-    pub(crate) fn lane_ready(&mut self, core: &mut Core, at: usize, slot: u32) {
-        self.end_fault(core, at);
+    pub(crate) fn lane_ready(&mut self, env: &mut ShardEnv, at: usize, slot: u32) {
+        self.end_fault(env, at);
         let Some(lane) = self.lanes[at].as_mut() else { return };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         lane.state = LaneState::Linked { slot, open: true };
@@ -219,42 +219,42 @@ impl Relay {
     }
 
     /// Handles the loss of a lane's circuit: frames under way are lost, and open calls get an error.
-    pub(crate) fn lane_lost(&mut self, core: &mut Core, at: usize) {
-        let now = core.now;
+    pub(crate) fn lane_lost(&mut self, env: &mut ShardEnv, at: usize) {
+        let now = env.now;
         let Some(lane) = self.lanes[at].as_mut() else { return };
         let was_open = matches!(lane.state, LaneState::Linked { open: true, .. });
         if was_open {
             (lane.down_since, lane.holds_until) = (now, now + HOLD_TIME);
             self.schedule(now + HOLD_TIME);
-            self.lane_fail(core, at, wamp::CANCELED, "the connection to the callee's node was lost");
+            self.lane_fail(env, at, wamp::CANCELED, "the connection to the callee's node was lost");
         } else {
             self.set_lane_reachable(at, false);
         }
         let reason = if was_open { "the connection was lost" } else { "the other end closed the connection" };
-        self.lane_back_off(core, at, reason);
+        self.lane_back_off(env, at, reason);
     }
 
     /// Drops queued frames, and fails the calls that wait for an answer.
-    fn lane_fail(&mut self, core: &mut Core, at: usize, uri: &'static str, text: &'static str) {
+    fn lane_fail(&mut self, env: &mut ShardEnv, at: usize, uri: &'static str, text: &'static str) {
         let Some(lane) = self.lanes[at].as_mut() else { return };
-        self.queued_bytes -= lane.held.clear(&mut core.pool);
-        core.metrics.add(Counter::DroppedRelayDown, std::mem::take(&mut lane.held_events));
+        self.queued_bytes -= lane.held.clear(&mut env.pool);
+        env.metrics.add(Counter::DroppedRelayDown, std::mem::take(&mut lane.held_events));
         let node = lane.node;
         let calls = lane.calls.drain();
-        core.metrics.add(Counter::RelayCallsLost, calls.len() as u64);
+        env.metrics.add(Counter::RelayCallsLost, calls.len() as u64);
         self.routes_lost(node, at);
         self.losses.push(Loss::Lane { node, at, calls, uri, text });
     }
 
     /// Removes a lane. `flush`: queued frames are still sent.
-    pub(crate) fn lane_remove(&mut self, core: &mut Core, at: usize, flush: bool) {
+    pub(crate) fn lane_remove(&mut self, env: &mut ShardEnv, at: usize, flush: bool) {
         let Some(lane) = self.lanes.get(at).and_then(Option::as_ref) else { return };
         let state = lane.state;
-        self.lane_fail(core, at, wamp::CANCELED, "the callee's node is gone");
+        self.lane_fail(env, at, wamp::CANCELED, "the callee's node is gone");
         self.set_lane_reachable(at, false);
         self.lanes[at] = None;
         if let (LaneState::Linked { slot, .. }, false) = (state, flush) {
-            self.drop_circuit(core, slot);
+            self.drop_circuit(env, slot);
         }
     }
 
@@ -263,13 +263,13 @@ impl Relay {
     #[inline]
     pub(crate) fn lane_send(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         at: usize,
         bytes_max: usize,
         events: u64,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Queued {
-        self.lane_append(core, at, bytes_max, events, |out, pool| {
+        self.lane_append(env, at, bytes_max, events, |out, pool| {
             out.append(pool, |out| {
                 out.reserve(bytes_max);
                 write(out);
@@ -278,8 +278,8 @@ impl Relay {
     }
 
     /// Queues a frame whose bytes several lanes share.
-    pub(crate) fn lane_share(&mut self, core: &mut Core, at: usize, frame: &Bytes, events: u64) -> Queued {
-        self.lane_append(core, at, frame.len(), events, |out, pool| {
+    pub(crate) fn lane_share(&mut self, env: &mut ShardEnv, at: usize, frame: &Bytes, events: u64) -> Queued {
+        self.lane_append(env, at, frame.len(), events, |out, pool| {
             out.append_shared(pool, frame.clone());
             frame.len()
         })
@@ -289,7 +289,7 @@ impl Relay {
     #[inline]
     fn lane_append(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         at: usize,
         bytes_max: usize,
         events: u64,
@@ -312,7 +312,7 @@ impl Relay {
                 let queued = circuit.queued_bytes();
                 (&mut circuit.out, &mut circuit.events_queued, queued, Some((slot, &mut circuit.dirty)))
             }
-            None if lane.holds(core.now) => {
+            None if lane.holds(env.now) => {
                 let queued = lane.held.bytes();
                 (&mut lane.held, &mut lane.held_events, queued, None)
             }
@@ -321,13 +321,13 @@ impl Relay {
         // An empty queue accepts a frame of any length. `bytes_max` is 0 if it must not be refused.
         if (queued + bytes_max > queue_max && queued > 0 || !fits) && bytes_max > 0 {
             if is_crowded {
-                core.metrics.count(Counter::RelayMemoryFull);
+                env.metrics.count(Counter::RelayMemoryFull);
             }
             return Queued::Full;
         }
-        self.queued_bytes += append(out, &mut core.pool);
+        self.queued_bytes += append(out, &mut env.pool);
         *count += events;
-        core.metrics.count(Counter::RelayFramesSent);
+        env.metrics.count(Counter::RelayFramesSent);
         match flush {
             Some((_, true)) => {}
             Some((slot, dirty)) => {
@@ -343,21 +343,21 @@ impl Relay {
     }
 
     /// Handles the expired timers of a lane. Returns when to call this again.
-    pub(crate) fn lane_timeout(&mut self, core: &mut Core, at: usize) -> Option<Instant> {
-        let now = core.now;
+    pub(crate) fn lane_timeout(&mut self, env: &mut ShardEnv, at: usize) -> Option<Instant> {
+        let now = env.now;
         let lane = self.lanes[at].as_ref()?;
         let open = matches!(lane.state, LaneState::Linked { open: true, .. });
         let idle = lane.held.is_empty() && lane.calls.is_empty() && !lane.is_reachable;
         if !open && !idle && !lane.holds(now) {
             // It has held its frames for too long.
             self.set_lane_reachable(at, false);
-            self.lane_fail(core, at, wamp::UNAVAILABLE, "the callee's node cannot be reached");
+            self.lane_fail(env, at, wamp::UNAVAILABLE, "the callee's node cannot be reached");
         }
         let lane = self.lanes[at].as_ref()?;
         let hold = (!open && lane.holds(now)).then_some(lane.holds_until);
         match lane.state {
             LaneState::Waiting { until } if until <= now => {
-                self.lane_dial(core, at);
+                self.lane_dial(env, at);
                 hold
             }
             LaneState::Waiting { until } => Some(hold.map_or(until, |hold| hold.min(until))),

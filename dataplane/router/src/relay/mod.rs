@@ -32,10 +32,10 @@ pub mod tls;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::core::Core;
-use crate::core::IdMap;
-use crate::core::nodes::NodeSet;
-use crate::core::pool::{Segment, SendBuf};
+use crate::env::IdMap;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
+use crate::env::pool::{Segment, SendBuf};
 use crate::mesh::{Caller, RouteSource};
 use crate::relay::output::Output;
 use crate::relay::tls::TlsConfig;
@@ -286,40 +286,40 @@ impl Relay {
     }
 
     /// Accepts a connection on the relay's listener. Returns false to refuse it.
-    pub fn accept(&mut self, core: &mut Core, conn: ConnId, from: Origin) -> bool {
+    pub fn accept(&mut self, env: &mut ShardEnv, conn: ConnId, from: Origin) -> bool {
         let unauthenticated_max =
-            core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32) as usize;
+            env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32) as usize;
         let full = self.unauthenticated >= unauthenticated_max || self.guests >= GUESTS_MAX;
-        if self.config.is_none() || full || core.draining {
-            core.metrics.count(Counter::ConnectionsRefused);
+        if self.config.is_none() || full || env.draining {
+            env.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        let deadline = core.now + core.config.login_timeout;
+        let deadline = env.now + env.config.login_timeout;
         let id = self.circuit_id();
         self.circuits
-            .insert(conn.slot, Circuit::new(conn.generation, id, (Role::Guest, from), core.now, deadline));
+            .insert(conn.slot, Circuit::new(conn.generation, id, (Role::Guest, from), env.now, deadline));
         self.unauthenticated += 1;
         self.guests += 1;
         self.schedule(deadline);
-        self.begin(core, conn.slot)
+        self.begin(env, conn.slot)
     }
 
     /// Handles bytes of a connection to another node. Returns those that are frames.
     #[inline]
-    pub fn receive<'b>(&mut self, core: &mut Core, conn: ConnId, bytes: &'b [u8]) -> Cow<'b, [u8]> {
-        let now = core.now;
+    pub fn receive<'b>(&mut self, env: &mut ShardEnv, conn: ConnId, bytes: &'b [u8]) -> Cow<'b, [u8]> {
+        let now = env.now;
         let Some(circuit) = self.circuit_mut(conn) else { return Cow::Borrowed(&[]) };
         circuit.received_at = now;
         let is_sealed = circuit.tls.is_some();
-        core.metrics.add(Counter::RelayBytesReceived, bytes.len() as u64);
+        env.metrics.add(Counter::RelayBytesReceived, bytes.len() as u64);
         let plain = match is_sealed {
-            true => Cow::Owned(self.unseal(core, conn.slot, bytes)),
+            true => Cow::Owned(self.unseal(env, conn.slot, bytes)),
             false => Cow::Borrowed(bytes),
         };
         match self.circuits.get(conn.slot).map(|circuit| &circuit.phase) {
             Some(Phase::Open) => plain,
             Some(Phase::Greeting(_)) if !plain.is_empty() => {
-                let frames = self.greet(core, conn.slot, &plain);
+                let frames = self.greet(env, conn.slot, &plain);
                 Cow::Owned(plain[plain.len() - frames..].to_vec())
             }
             _ => Cow::Borrowed(&[]),
@@ -327,14 +327,14 @@ impl Relay {
     }
 
     /// Counts the bytes of a circuit's incomplete frame against the same limit as those of clients.
-    pub fn hold_partial(&mut self, core: &mut Core, conn: ConnId) {
+    pub fn hold_partial(&mut self, env: &mut ShardEnv, conn: ConnId) {
         let Some(circuit) = self.circuit_mut(conn) else { return };
         let held = circuit.input.len();
         let before = std::mem::replace(&mut circuit.partial_bytes, held);
-        core.partial_bytes = core.partial_bytes + held - before;
-        if held > before && core.partial_bytes as u64 > core.config.memory_max / 2 {
-            core.metrics.count(Counter::LimitReached);
-            self.drop_circuit(core, conn.slot);
+        env.partial_bytes = env.partial_bytes + held - before;
+        if held > before && env.partial_bytes as u64 > env.config.memory_max / 2 {
+            env.metrics.count(Counter::LimitReached);
+            self.drop_circuit(env, conn.slot);
         }
     }
 
@@ -345,35 +345,35 @@ impl Relay {
     }
 
     #[inline]
-    pub fn closed(&mut self, core: &mut Core, conn: ConnId) {
+    pub fn closed(&mut self, env: &mut ShardEnv, conn: ConnId) {
         if self.circuit_mut(conn).is_some() {
-            self.drop_circuit(core, conn.slot);
+            self.drop_circuit(env, conn.slot);
         }
     }
 
-    pub fn take_send(&mut self, core: &mut Core, conn: ConnId) -> SendBuf {
+    pub fn take_send(&mut self, env: &mut ShardEnv, conn: ConnId) -> SendBuf {
         let Some(circuit) = self.circuit_mut(conn) else { return SendBuf::default() };
         circuit.sending_bytes = circuit.out.bytes();
         circuit.events_sent += std::mem::take(&mut circuit.events_queued);
-        let mut buf = circuit.out.take(&mut core.pool);
+        let mut buf = circuit.out.take(&mut env.pool);
         if let Some(tls) = &mut circuit.tls {
             buf.segments.iter().for_each(|segment| tls.write(segment.as_slice()));
-            core.pool.recycle(buf);
+            env.pool.recycle(buf);
             buf = SendBuf { segments: vec![Segment::Owned(tls.take())] };
         }
         let bytes: usize = buf.segments.iter().map(|segment| segment.as_slice().len()).sum();
-        core.metrics.add(Counter::RelayBytesSent, bytes as u64);
+        env.metrics.add(Counter::RelayBytesSent, bytes as u64);
         buf
     }
 
-    pub fn sent(&mut self, core: &mut Core, conn: ConnId, ok: bool) {
+    pub fn sent(&mut self, env: &mut ShardEnv, conn: ConnId, ok: bool) {
         let Some(circuit) = self.circuit_mut(conn) else { return };
         circuit.sending = false;
         let sent = std::mem::take(&mut circuit.sending_bytes);
         let more = circuit.has_output() || matches!(circuit.phase, Phase::Closing);
         self.queued_bytes -= sent;
         if !ok {
-            self.drop_circuit(core, conn.slot);
+            self.drop_circuit(env, conn.slot);
         } else if more {
             self.mark_dirty(conn.slot);
         }
@@ -381,7 +381,7 @@ impl Relay {
 
     /// The next output for a circuit.
     #[inline]
-    pub fn poll(&mut self, core: &mut Core) -> Option<Output> {
+    pub fn poll(&mut self, env: &mut ShardEnv) -> Option<Output> {
         if let Some(output) = self.outputs.pop_front() {
             return Some(output);
         }
@@ -396,7 +396,7 @@ impl Relay {
                 return Some(Output::Send(ConnId { slot, generation: circuit.generation }));
             }
             if matches!(circuit.phase, Phase::Closing) {
-                self.drop_circuit(core, slot);
+                self.drop_circuit(env, slot);
                 return self.outputs.pop_front();
             }
         }
@@ -404,11 +404,11 @@ impl Relay {
     }
 
     /// Removes a circuit, closes its socket and reports the resulting losses.
-    fn drop_circuit(&mut self, core: &mut Core, slot: u32) {
+    fn drop_circuit(&mut self, env: &mut ShardEnv, slot: u32) {
         let Some(mut circuit) = self.circuits.remove(slot) else { return };
-        self.queued_bytes -= circuit.out.clear(&mut core.pool) + circuit.sending_bytes;
-        core.partial_bytes -= circuit.partial_bytes;
-        core.metrics.count(if circuit.greeted { Counter::RelayLost } else { Counter::RelayHandshakesFailed });
+        self.queued_bytes -= circuit.out.clear(&mut env.pool) + circuit.sending_bytes;
+        env.partial_bytes -= circuit.partial_bytes;
+        env.metrics.count(if circuit.greeted { Counter::RelayLost } else { Counter::RelayHandshakesFailed });
         self.outputs.push_back(Output::Close(ConnId { slot, generation: circuit.generation }));
         match circuit.role {
             Role::Guest => {
@@ -419,22 +419,22 @@ impl Relay {
                 self.losses.extend(circuit.route_source().map(Loss::Routes));
             }
             Role::Lane(at) => {
-                core.metrics.add(Counter::DroppedRelayLost, circuit.events_queued);
+                env.metrics.add(Counter::DroppedRelayLost, circuit.events_queued);
                 self.losses.push(Loss::Circuit { slot });
-                self.lane_lost(core, at);
+                self.lane_lost(env, at);
             }
         }
     }
 
     /// Closes all circuits once their queued bytes are sent: the last session is gone.
-    pub fn finish(&mut self, core: &mut Core) {
+    pub fn finish(&mut self, env: &mut ShardEnv) {
         if std::mem::replace(&mut self.finishing, true) {
             return;
         }
         for at in 0..self.lanes.len() {
-            self.lane_remove(core, at, true);
+            self.lane_remove(env, at, true);
         }
-        let deadline = core.now + FINISH_TIME;
+        let deadline = env.now + FINISH_TIME;
         for slot in self.circuits.slots() {
             self.close(slot, deadline);
         }
@@ -449,13 +449,13 @@ impl Relay {
         self.mark_dirty(slot);
     }
 
-    pub fn report(&self, core: &mut Core) {
+    pub fn report(&self, env: &mut ShardEnv) {
         let open = self.circuits.iter().filter(|(_, circuit)| matches!(circuit.phase, Phase::Open)).count();
         let missing = self.lanes.iter().flatten().filter(|lane| lane.is_used && !lane.is_open()).count();
         let [(_, calls), (_, of_guests), ..] = self.remains();
-        core.metrics.set(Gauge::RelayConnections, open as u64);
-        core.metrics.set(Gauge::RelayConnectionsMissing, missing as u64);
-        core.metrics.set(Gauge::RelayQueuedBytes, self.queued_bytes as u64);
-        core.metrics.set(Gauge::RelayCallsPending, (calls + of_guests) as u64);
+        env.metrics.set(Gauge::RelayConnections, open as u64);
+        env.metrics.set(Gauge::RelayConnectionsMissing, missing as u64);
+        env.metrics.set(Gauge::RelayQueuedBytes, self.queued_bytes as u64);
+        env.metrics.set(Gauge::RelayCallsPending, (calls + of_guests) as u64);
     }
 }

@@ -9,27 +9,27 @@
 //!        └───────────────────────┴──▶ unreachable ── open ──▶ reachable
 //! ```
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::relay::Relay;
 use crate::uplink::FeedUp;
 
 impl Relay {
     /// Starts over with a new circuit to the control plane, which will send a new list of nodes to watch.
-    pub(crate) fn restart_reach_reports(&mut self, core: &mut Core) {
-        core.nodes.watch(&[]);
+    pub(crate) fn restart_reach_reports(&mut self, env: &mut ShardEnv) {
+        env.nodes.watch(&[]);
         self.reach_changed = self.config.is_some();
     }
 
     /// The reachable data planes, if they have changed.
-    pub(crate) fn next_reach_report(&mut self, core: &mut Core) -> Option<FeedUp> {
+    pub(crate) fn next_reach_report(&mut self, env: &mut ShardEnv) -> Option<FeedUp> {
         if !std::mem::take(&mut self.reach_changed) {
             return None;
         }
         let lanes = self.lanes.iter().flatten().filter(|lane| lane.is_reachable);
         let mut nodes: Vec<_> =
-            lanes.filter_map(|lane| Some((core.nodes.get(lane.node)?.id, lane.epoch))).collect();
+            lanes.filter_map(|lane| Some((env.nodes.get(lane.node)?.id, lane.epoch))).collect();
         // The lanes to a node are adjacent.
         nodes.dedup();
-        Some(FeedUp::Reached { shard: core.me, nodes })
+        Some(FeedUp::Reached { shard: env.me, nodes })
     }
 }

@@ -11,8 +11,8 @@
 //! Invariants: a shard's updates take one lane to each node, so they arrive in order, or that node learns
 //! that some are missing. Routes are confirmed in the order of their tokens.
 
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::mesh::RouteSource;
 use crate::relay::Relay;
 use crate::relay::carry::put;
@@ -61,12 +61,12 @@ impl Relay {
     /// [`Relay::next_confirmed`] returns it.
     pub(crate) fn send_route(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         realm: RealmId,
         update: &RouteUpdate<'_>,
         token: u64,
     ) {
-        let nodes = core.nodes.connected();
+        let nodes = env.nodes.connected();
         if nodes.is_empty() {
             return;
         }
@@ -75,32 +75,32 @@ impl Relay {
         let mut missing = NodeSet::EMPTY;
         for node in nodes.iter() {
             // A node that is taken for dead may still use earlier routes, so it gets all updates.
-            if self.send_route_to(core, node, (realm, id), &packed) && core.nodes.live().contains(node) {
+            if self.send_route_to(env, node, (realm, id), &packed) && env.nodes.live().contains(node) {
                 missing.insert(node);
             }
         }
         let missing = missing.minus(self.routes.late);
         if update.wants_ack && !missing.is_empty() {
-            let deadline = core.now + CONFIRM_TIME;
+            let deadline = env.now + CONFIRM_TIME;
             self.routes.sent.insert(token, Sent { id, missing, deadline });
             self.routes.tokens.insert(id, token);
             self.schedule(deadline);
         }
     }
 
-    fn send_route_to(&mut self, core: &mut Core, node: u16, head: (RealmId, u64), packed: &[u8]) -> bool {
+    fn send_route_to(&mut self, env: &mut ShardEnv, node: u16, head: (RealmId, u64), packed: &[u8]) -> bool {
         let at = self.lane_of(node, 0);
         if self.open_version(at).is_none_or(|version| version < ROUTES_VERSION) {
             return false;
         }
         let write = |out: &mut Vec<u8>| put(Kind::Route, head, &[], packed, out);
-        if self.lane_send(core, at, BARE_BYTES + packed.len(), 0, write) == Queued::Yes {
+        if self.lane_send(env, at, BARE_BYTES + packed.len(), 0, write) == Queued::Yes {
             self.routes.voided.remove(node);
             return true;
         }
         if !self.routes.voided.contains(node) {
             self.routes.voided.insert(node);
-            self.lane_send(core, at, 0, 0, |out| put_bare(out, Kind::RoutesVoid, head.1));
+            self.lane_send(env, at, 0, 0, |out| put_bare(out, Kind::RoutesVoid, head.1));
         }
         false
     }
@@ -136,18 +136,18 @@ impl Relay {
     }
 
     /// Stops waiting for nodes that are late. Returns when to call this and [`Relay::next_confirmed`] again.
-    pub(super) fn routes_timeout(&mut self, core: &mut Core) -> Option<Instant> {
+    pub(super) fn routes_timeout(&mut self, env: &mut ShardEnv) -> Option<Instant> {
         let routes = &mut self.routes;
         let Sent { missing, deadline, .. } = *routes.sent.first_key_value()?.1;
-        if !missing.is_empty() && core.now < deadline {
+        if !missing.is_empty() && env.now < deadline {
             return Some(deadline);
         }
         for node in missing.iter() {
             routes.late.insert(node);
             routes.sent.values_mut().for_each(|sent| sent.missing.remove(node));
-            core.metrics.count(Counter::RelayRoutesLate);
-            if let Some(node) = core.nodes.get(node)
-                && routes.log_limiter.admit(core.now, 0).is_some()
+            env.metrics.count(Counter::RelayRoutesLate);
+            if let Some(node) = env.nodes.get(node)
+                && routes.log_limiter.admit(env.now, 0).is_some()
             {
                 tracing::warn!(
                     node = %node.id,
@@ -156,7 +156,7 @@ impl Relay {
                 );
             }
         }
-        Some(core.now)
+        Some(env.now)
     }
 
     /// Notes that a guest has sent the route frame `id`. Returns the shard that it speaks for.
@@ -167,21 +167,21 @@ impl Relay {
     }
 
     /// Acknowledges a guest's route once the other shards have acknowledged `token`.
-    pub(crate) fn confirm_route(&mut self, core: &mut Core, guest: &Frames, id: u64, token: u64) {
-        let received = Received { slot: guest.slot, circuit: guest.id, id, missing: core.others() };
+    pub(crate) fn confirm_route(&mut self, env: &mut ShardEnv, guest: &Frames, id: u64, token: u64) {
+        let received = Received { slot: guest.slot, circuit: guest.id, id, missing: env.others() };
         self.routes.received.insert(token, received);
-        self.route_applied(core, token, core.me);
+        self.route_applied(env, token, env.me);
     }
 
     /// A shard has applied the route of another node. Returns false if `token` stands for none.
-    pub(crate) fn route_applied(&mut self, core: &mut Core, token: u64, shard: ShardId) -> bool {
+    pub(crate) fn route_applied(&mut self, env: &mut ShardEnv, token: u64, shard: ShardId) -> bool {
         let Some(received) = self.routes.received.get_mut(&token) else { return false };
         received.missing = received.missing.without(shard);
         if received.missing.is_empty()
             && let Some(Received { slot, circuit, id, .. }) = self.routes.received.remove(&token)
             && self.circuits.get(slot).is_some_and(|guest| guest.id == circuit)
         {
-            self.circuit_reply(core, slot, |out| put_bare(out, Kind::RouteAck, id));
+            self.circuit_reply(env, slot, |out| put_bare(out, Kind::RouteAck, id));
         }
         true
     }

@@ -9,7 +9,7 @@
 //!                          └ the one that had it ─ Barrier ▶ the others ─ BarrierPassed ▶ new guest
 //! ```
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::mesh::{Item, LaneName};
 use crate::relay::Relay;
 use crate::relay::circuit::Role;
@@ -29,79 +29,79 @@ pub(crate) struct Succession {
 
 impl Relay {
     /// Handles a guest's hello. `answer` is sent once the lane's previous connection is closed everywhere.
-    pub(crate) fn succeed(&mut self, core: &mut Core, slot: u32, hello: &Hello, answer: Hello) {
+    pub(crate) fn succeed(&mut self, env: &mut ShardEnv, slot: u32, hello: &Hello, answer: Hello) {
         let lane = LaneName { epoch: hello.from, shard: hello.shard, lane: hello.lane };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.lane = Some((lane, hello.attempt));
         let id = circuit.id;
-        self.give_up(core, lane, hello.attempt);
-        let others = core.others();
+        self.give_up(env, lane, hello.attempt);
+        let others = env.others();
         if others.is_empty() {
-            return self.guest_answer(core, slot, &answer);
+            return self.guest_answer(env, slot, &answer);
         }
-        let token = core.token();
+        let token = env.token();
         self.successions
             .insert(token, Succession { slot, circuit: id, answer, missing: others, barriers: 0 });
         for shard in others.iter() {
-            core.mesh(shard).push(Item::Succeed { lane, attempt: hello.attempt, token });
+            env.mesh(shard).push(Item::Succeed { lane, attempt: hello.attempt, token });
         }
     }
 
     /// Closes older connections of a lane on this shard. Returns whether there was one.
-    fn give_up(&mut self, core: &mut Core, lane: LaneName, attempt: u64) -> bool {
+    fn give_up(&mut self, env: &mut ShardEnv, lane: LaneName, attempt: u64) -> bool {
         let circuits = self.circuits.iter();
         let older = circuits.filter(|(_, circuit)| {
             circuit.role == Role::Guest
                 && circuit.lane.is_some_and(|(name, number)| name == lane && number < attempt)
         });
         let older: Vec<u32> = older.map(|(slot, _)| slot).collect();
-        older.iter().for_each(|slot| self.drop_circuit(core, *slot));
+        older.iter().for_each(|slot| self.drop_circuit(env, *slot));
         !older.is_empty()
     }
 
     /// Shard `from` has a new connection of a lane.
     pub(crate) fn succeeds(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         from: ShardId,
         lane: LaneName,
         attempt: u64,
         token: u64,
     ) {
-        let had = self.give_up(core, lane, attempt);
+        let had = self.give_up(env, lane, attempt);
         let mut barriers = 0;
         if had {
-            for shard in core.others().without(from).iter() {
-                core.mesh(shard).push(Item::Barrier { origin: from, token });
+            for shard in env.others().without(from).iter() {
+                env.mesh(shard).push(Item::Barrier { origin: from, token });
                 barriers += 1;
             }
         }
-        core.mesh(from).push(Item::Succeeded { token, barriers });
+        env.mesh(from).push(Item::Succeeded { token, barriers });
     }
 
-    pub(crate) fn succeeded(&mut self, core: &mut Core, token: u64, from: ShardId, barriers: u8) {
+    pub(crate) fn succeeded(&mut self, env: &mut ShardEnv, token: u64, from: ShardId, barriers: u8) {
         if let Some(waits) = self.successions.get_mut(&token) {
             waits.missing = waits.missing.without(from);
             waits.barriers += i32::from(barriers);
-            self.succession_ends(core, token);
+            self.succession_ends(env, token);
         }
     }
 
-    pub(crate) fn barrier_passed(&mut self, core: &mut Core, token: u64) {
+    pub(crate) fn barrier_passed(&mut self, env: &mut ShardEnv, token: u64) {
         if let Some(waits) = self.successions.get_mut(&token) {
             waits.barriers -= 1;
-            self.succession_ends(core, token);
+            self.succession_ends(env, token);
         }
     }
 
-    fn succession_ends(&mut self, core: &mut Core, token: u64) {
+    fn succession_ends(&mut self, env: &mut ShardEnv, token: u64) {
         let ready = |waits: &Succession| waits.missing.is_empty() && waits.barriers == 0;
         if !self.successions.get(&token).is_some_and(ready) {
             return;
         }
         let Some(waits) = self.successions.remove(&token) else { return };
         if self.circuits.get(waits.slot).is_some_and(|circuit| circuit.id == waits.circuit) {
-            self.guest_answer(core, waits.slot, &waits.answer);
+            self.guest_answer(env, waits.slot, &waits.answer);
         }
     }
 }

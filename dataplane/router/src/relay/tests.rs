@@ -1,8 +1,8 @@
 //! Tests of one shard's lanes and circuits, without a peer.
 
-use crate::core::config::RouterConfig;
 use crate::dispatch::Router;
 use crate::dispatch::tests::{Lines, config};
+use crate::env::config::RouterConfig;
 use crate::mesh::{Item, LaneName};
 use crate::relay::lanes::Queued;
 use crate::relay::output::Dial;
@@ -23,24 +23,24 @@ const CONN: ConnId = ConnId { slot: 5, generation: 1 };
 pub(crate) type Shard = Router<Lines>;
 
 impl Shard {
-    fn at<T>(&mut self, now: Instant, act: impl FnOnce(&mut Relay, &mut Core) -> T) -> T {
-        self.cx.core.set_now(now);
-        act(&mut self.cx.relay, &mut self.cx.core)
+    fn at<T>(&mut self, now: Instant, act: impl FnOnce(&mut Relay, &mut ShardEnv) -> T) -> T {
+        self.cx.env.set_now(now);
+        act(&mut self.cx.relay, &mut self.cx.env)
     }
 
     fn timeout(&mut self, now: Instant) {
-        self.cx.core.set_now(now);
+        self.cx.env.set_now(now);
         self.relay_timeout();
     }
 
     /// Takes bytes that complete no frame.
     fn receive(&mut self, now: Instant, conn: ConnId, bytes: &[u8]) {
-        self.at(now, |relay, core| {
-            let bytes = relay.receive(core, conn, bytes);
+        self.at(now, |relay, env| {
+            let bytes = relay.receive(env, conn, bytes);
             let mut frames = relay.take_frames(conn.slot).expect("a circuit");
             let done = frames.each(&bytes, |_, _| unreachable!("no frame is complete"));
-            relay.put_frames(core, frames, done);
-            relay.hold_partial(core, conn);
+            relay.put_frames(env, frames, done);
+            relay.hold_partial(env, conn);
         });
     }
 }
@@ -67,13 +67,13 @@ fn peer() -> Peer {
 
 /// The first lane to a live node.
 pub(crate) fn lane(shard: &mut Shard, now: Instant) -> usize {
-    shard.cx.core.set_now(now);
+    shard.cx.env.set_now(now);
     shard.take_peers(&[peer()]);
-    shard.cx.relay.lane_of(shard.cx.core.nodes.live().iter().next().expect("a node"), 0)
+    shard.cx.relay.lane_of(shard.cx.env.nodes.live().iter().next().expect("a node"), 0)
 }
 
 fn dialled(shard: &mut Shard) -> Option<Dial> {
-    std::iter::from_fn(|| shard.cx.relay.poll(&mut shard.cx.core)).find_map(|output| match output {
+    std::iter::from_fn(|| shard.cx.relay.poll(&mut shard.cx.env)).find_map(|output| match output {
         Output::Connect { dial, .. } => Some(dial),
         _ => None,
     })
@@ -81,7 +81,7 @@ fn dialled(shard: &mut Shard) -> Option<Dial> {
 
 /// Accepts a connection of another node and completes its handshake.
 fn guest(shard: &mut Shard, now: Instant) {
-    assert!(shard.at(now, |relay, core| relay.accept(core, CONN, Origin::Hidden)));
+    assert!(shard.at(now, |relay, env| relay.accept(env, CONN, Origin::Hidden)));
     let circuit = shard.cx.relay.circuit_mut(CONN).expect("a link");
     circuit.phase = Phase::Open;
 }
@@ -97,8 +97,8 @@ fn lanes_reconnect_with_limited_pauses() {
     lane(&mut shard, now);
     let mut dial = dialled(&mut shard).expect("it connects");
     for _ in 0..12 {
-        shard.at(now, |relay, core| {
-            relay.lane_dial_failed(core, dial, &io::ErrorKind::ConnectionRefused.into())
+        shard.at(now, |relay, env| {
+            relay.lane_dial_failed(env, dial, &io::ErrorKind::ConnectionRefused.into())
         });
         let failed = now;
         dial = (0..100)
@@ -119,7 +119,7 @@ fn frames_without_a_circuit_are_held_within_limits() {
     let mut shard = shard(now, 1);
     let at = lane(&mut shard, now);
     let send = |shard: &mut Shard| {
-        shard.cx.relay.lane_send(&mut shard.cx.core, at, 1_000, 1, |out| out.extend_from_slice(&[0; 1_000]))
+        shard.cx.relay.lane_send(&mut shard.cx.env, at, 1_000, 1, |out| out.extend_from_slice(&[0; 1_000]))
     };
     for _ in 0..QUEUE_MAX / 1_000 {
         assert_eq!(send(&mut shard), Queued::Yes);
@@ -130,7 +130,7 @@ fn frames_without_a_circuit_are_held_within_limits() {
     shard.timeout(now);
     assert_eq!(send(&mut shard), Queued::Down);
     assert_eq!(shard.cx.relay.queued_bytes, 0);
-    assert_eq!(shard.cx.core.metrics.get(Counter::DroppedRelayDown), (QUEUE_MAX / 1_000) as u64);
+    assert_eq!(shard.cx.env.metrics.get(Counter::DroppedRelayDown), (QUEUE_MAX / 1_000) as u64);
 }
 
 #[test]
@@ -142,12 +142,12 @@ fn a_circuit_with_too_long_a_frame_is_closed() {
     shard.receive(now, CONN, &frame_bytes.to_le_bytes());
     let mut received = LENGTH_BYTES;
     while is_linked(&mut shard) {
-        assert_eq!(shard.cx.core.partial_bytes, received);
+        assert_eq!(shard.cx.env.partial_bytes, received);
         assert!(received <= MEMORY_MAX as usize / 2, "{received}");
-        received += shard.cx.core.config.memory_max as usize / 16;
+        received += shard.cx.env.config.memory_max as usize / 16;
         shard.receive(now, CONN, &vec![0; MEMORY_MAX as usize / 16]);
     }
-    assert_eq!(shard.cx.core.partial_bytes, 0);
+    assert_eq!(shard.cx.env.partial_bytes, 0);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_paused_circuit_does_not_time_out() {
     for _ in 0..10 {
         assert!(pass(&mut shard));
     }
-    let at = shard.cx.core.now;
+    let at = shard.cx.env.now;
     assert!(shard.cx.relay.unpause(CONN, at));
     assert!(pass(&mut shard), "reading has just resumed");
     let silent = (0..10).find(|_| !pass(&mut shard));
@@ -180,8 +180,8 @@ fn closing_an_older_connection_sends_barriers() {
     let lane = LaneName { epoch: BootEpoch(2), shard: 0, lane: 0 };
     shard.cx.relay.circuit_mut(CONN).expect("a link").lane = Some((lane, 7));
     for (attempt, gives_up) in [(7, false), (8, true), (9, false)] {
-        shard.cx.relay.succeeds(&mut shard.cx.core, ShardId(1), lane, attempt, attempt * 10);
-        let mut sent_to = |to| shard.cx.core.neighbours.take(ShardId(to)).items().to_vec();
+        shard.cx.relay.succeeds(&mut shard.cx.env, ShardId(1), lane, attempt, attempt * 10);
+        let mut sent_to = |to| shard.cx.env.neighbours.take(ShardId(to)).items().to_vec();
         let (new, other) = (sent_to(1), sent_to(2));
         let [Item::Succeeded { token, barriers }] = new[..] else { panic!("{new:?}") };
         assert_eq!((token, barriers), (attempt * 10, u8::from(gives_up)));
@@ -193,7 +193,7 @@ fn closing_an_older_connection_sends_barriers() {
 
 /// The number of data planes reported as reachable, if there is a report.
 fn reported_reach(shard: &mut Shard) -> Option<usize> {
-    std::iter::from_fn(|| shard.cx.relay.next_reach_report(&mut shard.cx.core)).find_map(|up| match up {
+    std::iter::from_fn(|| shard.cx.relay.next_reach_report(&mut shard.cx.env)).find_map(|up| match up {
         FeedUp::Reached { nodes, .. } => Some(nodes.len()),
         _ => None,
     })
@@ -202,11 +202,11 @@ fn reported_reach(shard: &mut Shard) -> Option<usize> {
 /// Connects the lane at `at` and completes its handshake.
 fn open(shard: &mut Shard, now: Instant, at: usize) {
     let dial = dialled(shard).expect("it connects");
-    assert!(shard.at(now, |relay, core| relay.lane_connected(core, dial, CONN)));
+    assert!(shard.at(now, |relay, env| relay.lane_connected(env, dial, CONN)));
     let circuit = shard.cx.relay.circuit_mut(CONN).expect("a link");
     (circuit.phase, circuit.ping_at) = (Phase::Open, now + PING_INTERVAL);
     shard.cx.relay.schedule(now + PING_INTERVAL);
-    shard.cx.relay.lane_ready(&mut shard.cx.core, at, CONN.slot);
+    shard.cx.relay.lane_ready(&mut shard.cx.env, at, CONN.slot);
 }
 
 #[test]
@@ -219,17 +219,17 @@ fn a_data_plane_is_reachable_until_its_loss_shows() {
     open(&mut shard, now, at);
     assert_eq!((reported_reach(&mut shard), reported_reach(&mut shard)), (Some(1), None), "reported once");
     // The connection breaks and is there again.
-    shard.at(now, |relay, core| relay.closed(core, CONN));
+    shard.at(now, |relay, env| relay.closed(env, CONN));
     now += BACKOFF_MIN * 2;
     shard.timeout(now);
     open(&mut shard, now, at);
     assert_eq!(reported_reach(&mut shard), None, "nothing has changed");
     // The process has died: the next connection is refused.
-    shard.at(now, |relay, core| relay.closed(core, CONN));
+    shard.at(now, |relay, env| relay.closed(env, CONN));
     now += BACKOFF_MIN * 2;
     shard.timeout(now);
     let dial = dialled(&mut shard).expect("it connects again");
-    shard.at(now, |relay, core| relay.lane_dial_failed(core, dial, &io::ErrorKind::ConnectionRefused.into()));
+    shard.at(now, |relay, env| relay.lane_dial_failed(env, dial, &io::ErrorKind::ConnectionRefused.into()));
     assert_eq!(reported_reach(&mut shard), Some(0));
     // The network has died: the other end falls silent.
     now += BACKOFF_MAX;
@@ -248,27 +248,25 @@ fn a_data_plane_is_reachable_until_its_loss_shows() {
 fn watched_nodes_are_connected_but_not_live() {
     let mut now = Instant::now();
     let mut shard = shard(now, 1);
-    shard.cx.core.set_now(now);
+    shard.cx.env.set_now(now);
     shard.take_watched(&[peer()]);
     let failed = dialled(&mut shard).expect("it connects");
-    shard.at(now, |relay, core| {
-        relay.lane_dial_failed(core, failed, &io::ErrorKind::ConnectionRefused.into())
-    });
-    assert!(shard.cx.core.nodes.live().is_empty() && dialled(&mut shard).is_none());
+    shard.at(now, |relay, env| relay.lane_dial_failed(env, failed, &io::ErrorKind::ConnectionRefused.into()));
+    assert!(shard.cx.env.nodes.live().is_empty() && dialled(&mut shard).is_none());
     // It is live again, so the lane connects without a pause.
     let at = lane(&mut shard, now);
     open(&mut shard, now, at);
     assert_eq!(reported_reach(&mut shard), Some(1));
     // It is down again, but its data plane is not: the connection stays as long as the node is watched.
     now += PING_INTERVAL;
-    shard.cx.core.set_now(now);
+    shard.cx.env.set_now(now);
     shard.take_peers(&[]);
-    assert!(is_linked(&mut shard) && shard.cx.core.nodes.live().is_empty());
+    assert!(is_linked(&mut shard) && shard.cx.env.nodes.live().is_empty());
     lane(&mut shard, now);
-    shard.cx.core.set_now(now);
+    shard.cx.env.set_now(now);
     shard.take_watched(&[]);
     assert!(is_linked(&mut shard));
-    shard.cx.core.set_now(now);
+    shard.cx.env.set_now(now);
     shard.take_peers(&[]);
     assert!(!is_linked(&mut shard));
     assert_eq!(reported_reach(&mut shard), Some(0));
@@ -282,13 +280,13 @@ fn unacknowledged_events_of_a_silent_node_count_as_lost() {
     open(&mut shard, now, at);
     let send = |shard: &mut Shard, now| {
         assert_eq!(
-            shard.cx.relay.lane_send(&mut shard.cx.core, at, 10, 1, |out| out.extend_from_slice(&[0; 10])),
+            shard.cx.relay.lane_send(&mut shard.cx.env, at, 10, 1, |out| out.extend_from_slice(&[0; 10])),
             Queued::Yes
         );
-        while let Some(output) = shard.cx.relay.poll(&mut shard.cx.core) {
+        while let Some(output) = shard.cx.relay.poll(&mut shard.cx.env) {
             if let Output::Send(conn) = output {
-                let _sent = shard.cx.relay.take_send(&mut shard.cx.core, conn);
-                shard.at(now, |relay, core| relay.sent(core, conn, true));
+                let _sent = shard.cx.relay.take_send(&mut shard.cx.env, conn);
+                shard.at(now, |relay, env| relay.sent(env, conn, true));
             }
         }
     };
@@ -298,11 +296,11 @@ fn unacknowledged_events_of_a_silent_node_count_as_lost() {
     shard.timeout(now);
     let ping = shard.cx.relay.last_ping;
     send(&mut shard, now);
-    shard.cx.relay.circuit_ponged(&mut shard.cx.core, CONN.slot, ping);
+    shard.cx.relay.circuit_ponged(&mut shard.cx.env, CONN.slot, ping);
     (0..2).for_each(|_| send(&mut shard, now));
     while shard.cx.relay.circuit_mut(CONN).is_some() {
         now = shard.cx.relay.deadline().expect("a timer is set").max(now);
         shard.timeout(now);
     }
-    assert_eq!(shard.cx.core.metrics.get(Counter::DroppedRelayLost), 3);
+    assert_eq!(shard.cx.env.metrics.get(Counter::DroppedRelayLost), 3);
 }

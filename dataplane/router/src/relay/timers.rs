@@ -2,7 +2,7 @@
 //!
 //! They are few, and pings are sent every second, so all of them are checked at the earliest deadline of any.
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::relay::STALL_MIN;
 use crate::relay::circuit::{Phase, Role};
 use crate::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
@@ -11,11 +11,11 @@ use model::relay::{Kind, put_bare};
 use std::time::Instant;
 
 impl Relay {
-    pub fn timeout(&mut self, core: &mut Core) {
-        let Some(due) = self.next.filter(|due| *due <= core.now) else { return };
-        let late = core.now - due;
+    pub fn timeout(&mut self, env: &mut ShardEnv) {
+        let Some(due) = self.next.filter(|due| *due <= env.now) else { return };
+        let late = env.now - due;
         if late > STALL_MIN {
-            self.stall = self.stalled_since(core.now).map(|since| (since, core.now));
+            self.stall = self.stalled_since(env.now).map(|since| (since, env.now));
         }
         if late > SUSPENSION_MIN {
             // The process was suspended, so it could not receive from its peers.
@@ -28,12 +28,12 @@ impl Relay {
         let mut next: Option<Instant> = None;
         let mut earliest = |at: Option<Instant>| next = [next, at].into_iter().flatten().min();
         for at in 0..self.lanes.len() {
-            earliest(self.lane_timeout(core, at));
+            earliest(self.lane_timeout(env, at));
         }
         for slot in self.circuits.slots() {
-            earliest(self.circuit_timeout(core, slot));
+            earliest(self.circuit_timeout(env, slot));
         }
-        earliest(self.routes_timeout(core));
+        earliest(self.routes_timeout(env));
         if let Some(next) = next {
             self.schedule(next);
         }
@@ -48,8 +48,8 @@ impl Relay {
     }
 
     /// Handles the expired timers of a circuit. Returns when to call this again.
-    fn circuit_timeout(&mut self, core: &mut Core, slot: u32) -> Option<Instant> {
-        let now = core.now;
+    fn circuit_timeout(&mut self, env: &mut ShardEnv, slot: u32) -> Option<Instant> {
+        let now = env.now;
         let circuit = self.circuits.get_mut(slot)?;
         let silent_at = if circuit.paused { now + SILENCE_MAX } else { circuit.received_at + SILENCE_MAX };
         let ends_at = if matches!(circuit.phase, Phase::Open) { silent_at } else { circuit.deadline };
@@ -61,9 +61,9 @@ impl Relay {
                 self.set_lane_reachable(at, false);
             }
             if is_greeting {
-                self.circuit_fault(core, slot, &"the other end has not answered the handshake in time");
+                self.circuit_fault(env, slot, &"the other end has not answered the handshake in time");
             }
-            self.drop_circuit(core, slot);
+            self.drop_circuit(env, slot);
             return None;
         }
         if !matches!(circuit.phase, Phase::Open) {
@@ -72,15 +72,15 @@ impl Relay {
         if circuit.ping_at <= now {
             circuit.ping_at = now + PING_INTERVAL;
             let ping_at = circuit.ping_at;
-            self.circuit_ping(core, slot);
+            self.circuit_ping(env, slot);
             return Some(ends_at.min(ping_at));
         }
         Some(ends_at.min(circuit.ping_at))
     }
 
     /// Pings the other end, and so measures the round trip. Only one ping is under way at a time.
-    fn circuit_ping(&mut self, core: &mut Core, slot: u32) {
-        let now = core.now;
+    fn circuit_ping(&mut self, env: &mut ShardEnv, slot: u32) {
+        let now = env.now;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         if circuit.sending {
             // Queued bytes will show the other end that this node is alive.
@@ -90,20 +90,20 @@ impl Relay {
         let id = self.last_ping;
         circuit.pinged = Some((id, now));
         circuit.events_pinged = circuit.events_sent + circuit.events_queued;
-        self.queued_bytes += circuit.out.append(&mut core.pool, |out| put_bare(out, Kind::Ping, id));
-        core.metrics.count(Counter::RelayFramesSent);
+        self.queued_bytes += circuit.out.append(&mut env.pool, |out| put_bare(out, Kind::Ping, id));
+        env.metrics.count(Counter::RelayFramesSent);
         self.mark_dirty(slot);
     }
 
-    pub(crate) fn circuit_ponged(&mut self, core: &mut Core, slot: u32, id: u64) {
-        let now = core.now;
+    pub(crate) fn circuit_ponged(&mut self, env: &mut ShardEnv, slot: u32, id: u64) {
+        let now = env.now;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         if let Some((_, since)) = circuit.pinged.take_if(|(pinged, _)| *pinged == id) {
             // Everything sent before the ping has arrived.
             circuit.events_sent =
                 circuit.events_sent.saturating_sub(std::mem::take(&mut circuit.events_pinged));
-            core.metrics.count(Counter::RelayRoundTrips);
-            core.metrics.add(Counter::RelayRoundTripMicros, (now - since).as_micros() as u64);
+            env.metrics.count(Counter::RelayRoundTrips);
+            env.metrics.add(Counter::RelayRoundTripMicros, (now - since).as_micros() as u64);
         }
     }
 }

@@ -11,7 +11,7 @@ pub struct Approvals {
     /// The permissions of the PUBLISH or CALL that is being handled, and of no other.
     pub passing: PermissionSet,
     /// Of subscriptions, registrations, testaments and progressive calls, which are checked again later.
-    lasting: BTreeMap<Permission, PatternMap<Approval>>,
+    persistent: BTreeMap<Permission, PatternMap<Approval>>,
 }
 
 #[derive(Debug)]
@@ -36,34 +36,34 @@ impl Approvals {
         // The authoriser has seen the options of a testament.
         let permission =
             if permission == Permission::DisclosePublisher { Permission::Publish } else { permission };
-        if let Some(lasting) = self.lasting.get(&permission) {
-            lasting.for_each_cover(policy, uri, |_| is_covered = true);
+        if let Some(persistent) = self.persistent.get(&permission) {
+            persistent.for_each_cover(policy, uri, |_| is_covered = true);
         }
         is_covered
     }
 
     pub fn insert(&mut self, Action { permission, policy, uri, options }: Action, at: Instant) {
-        self.lasting.entry(permission).or_default().insert(policy, &uri, Approval { options, at });
+        self.persistent.entry(permission).or_default().insert(policy, &uri, Approval { options, at });
     }
 
     pub fn remove(&mut self, action: &Action) {
-        self.lasting.entry(action.permission).or_default().remove(action.policy, &action.uri);
+        self.persistent.entry(action.permission).or_default().remove(action.policy, &action.uri);
     }
 
     /// `keep` also gets the time at which each was given.
     pub fn retain(&mut self, keep: impl Fn(Permission, Match, &str, Instant) -> bool) {
-        for (permission, lasting) in &mut self.lasting {
-            lasting.retain(|policy, uri, approval| keep(*permission, policy, uri, approval.at));
+        for (permission, persistent) in &mut self.persistent {
+            persistent.retain(|policy, uri, approval| keep(*permission, policy, uri, approval.at));
         }
     }
 
     pub fn len(&self) -> usize {
-        self.lasting.values().map(PatternMap::len).sum()
+        self.persistent.values().map(PatternMap::len).sum()
     }
 
     pub fn actions(&self) -> impl Iterator<Item = Action> {
-        self.lasting.iter().flat_map(|(&permission, lasting)| {
-            lasting.iter().map(move |(policy, uri, it)| Action {
+        self.persistent.iter().flat_map(|(&permission, persistent)| {
+            persistent.iter().map(move |(policy, uri, it)| Action {
                 permission,
                 policy,
                 uri: uri.to_owned(),

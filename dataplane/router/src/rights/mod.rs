@@ -10,7 +10,7 @@ pub mod approvals;
 pub mod rechecks;
 pub mod router;
 
-use crate::core::text::shorten;
+use crate::env::text::shorten;
 use approvals::Approvals;
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
@@ -92,12 +92,13 @@ impl RealmRights {
     /// procedures themselves take a grant.
     pub fn may_approve(&self, permission: Permission, policy: Match, uri: &str) -> bool {
         let Some(security) = self.policy.as_ref().map(Policy::security) else { return false };
-        let authenticator = security.authenticator.iter().map(|it| &it.decider);
-        let mut deciders = authenticator.chain(security.authorizer.iter().map(|it| &it.decider));
+        let authenticator = security.authenticator.iter().map(|it| &it.callback);
+        let mut auth_callbacks = authenticator.chain(security.authorizer.iter().map(|it| &it.callback));
         let is_reserved = matches!(permission, Permission::Call | Permission::Register)
             && (router::is_control(uri)
                 || order_name(uri).is_some()
-                || deciders.any(|it| it.realm == security.realm && matches(uri, policy, &it.procedure)));
+                || auth_callbacks
+                    .any(|it| it.realm == security.realm && matches(uri, policy, &it.procedure)));
         !is_reserved && uri.len() <= URI_BYTES_MAX
     }
 

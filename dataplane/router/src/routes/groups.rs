@@ -7,7 +7,7 @@
 //! ```
 //! Invariant: a group exists while it has a member or a queue.
 
-use crate::core::nodes::NodeSet;
+use crate::env::nodes::NodeSet;
 use crate::routes::Routes;
 use crate::routes::overlay::Source;
 use crate::routes::resolve::holders;

@@ -8,25 +8,25 @@ pub(crate) mod cache;
 pub(crate) mod changes;
 pub mod groups;
 pub(crate) mod ids;
-pub mod lasting;
 pub mod overlay;
+pub mod persistent;
 pub(crate) mod precedence;
 pub(crate) mod provisional;
 pub mod realm;
 pub mod resolve;
 pub mod spread;
 
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::routes::changes::Changes;
 use base::ids::{Match, RealmId, RouteKind, ShardId, route_id};
 use base::uri::{UriRule, is_reserved, is_valid};
 use cache::Cache;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use lasting::Interests;
 use model::coordination::TOPICS;
 use model::metrics::Counter;
+use persistent::Interests;
 use provisional::Sweeper;
 use realm::Realm;
 use resolve::{
@@ -69,18 +69,18 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub fn new(core: &Core) -> Self {
+    pub fn new(env: &ShardEnv) -> Self {
         Self {
-            me: core.me,
-            shards: core.config.shards,
+            me: env.me,
+            shards: env.config.shards,
             realms: Vec::new(),
-            index: HashMap::with_hasher(core.hasher.clone()),
+            index: HashMap::with_hasher(env.hasher.clone()),
             folded: Folded::default(),
             changes: Changes::default(),
             generation: 0,
             interests: Interests::default(),
             sweeper: Sweeper::default(),
-            cache: Cache::new(core.hasher.clone()),
+            cache: Cache::new(env.hasher.clone()),
         }
     }
 
@@ -140,25 +140,31 @@ impl Routes {
 
     /// The cached route of a topic, or `None` if sessions cannot publish to it.
     #[inline]
-    pub fn topic(&mut self, core: &mut Core, realm: u32, topic: &str) -> Option<usize> {
-        self.find_or_resolve(core, (realm, RouteKind::Topic, topic), resolve_topic)
+    pub fn topic(&mut self, env: &mut ShardEnv, realm: u32, topic: &str) -> Option<usize> {
+        self.find_or_resolve(env, (realm, RouteKind::Topic, topic), resolve_topic)
     }
 
     /// Like [`Routes::topic`], but checks the index `guess` first.
     #[inline(always)]
-    pub fn topic_near(&mut self, core: &mut Core, realm: u32, topic: &str, guess: &mut u32) -> Option<usize> {
+    pub fn topic_near(
+        &mut self,
+        env: &mut ShardEnv,
+        realm: u32,
+        topic: &str,
+        guess: &mut u32,
+    ) -> Option<usize> {
         if self.cache.is_at(*guess, realm, RouteKind::Topic, topic, self.version(realm)) {
-            core.metrics.count(Counter::RouteCacheHits);
+            env.metrics.count(Counter::RouteCacheHits);
         } else {
-            *guess = self.topic(core, realm, topic)? as u32;
+            *guess = self.topic(env, realm, topic)? as u32;
         }
         Some(*guess as usize)
     }
 
     /// Like [`Routes::topic`], but includes the router's own topics.
     #[inline]
-    pub(crate) fn any_topic(&mut self, core: &mut Core, realm: u32, topic: &str) -> Option<usize> {
-        self.topic(core, realm, topic).or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
+    pub(crate) fn any_topic(&mut self, env: &mut ShardEnv, realm: u32, topic: &str) -> Option<usize> {
+        self.topic(env, realm, topic).or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
     }
 
     /// The cached route of one of the router's own topics.
@@ -220,8 +226,8 @@ impl Routes {
 
     /// The callee of a procedure and the index of its cached route, or `None` if the URI is invalid.
     #[inline]
-    pub fn callee(&mut self, core: &mut Core, realm: u32, procedure: &str) -> Option<(Callee, usize)> {
-        let at = self.find_or_resolve(core, (realm, RouteKind::Procedure, procedure), resolve_procedure)?;
+    pub fn callee(&mut self, env: &mut ShardEnv, realm: u32, procedure: &str) -> Option<(Callee, usize)> {
+        let at = self.find_or_resolve(env, (realm, RouteKind::Procedure, procedure), resolve_procedure)?;
         Some((self.cache.get(at).callee, at))
     }
 
@@ -229,23 +235,28 @@ impl Routes {
     #[inline]
     pub(crate) fn callee_near(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         realm: u32,
         uri: &str,
         guess: &mut u32,
     ) -> Option<Callee> {
         if self.cache.is_at(*guess, realm, RouteKind::Procedure, uri, self.version(realm)) {
-            core.metrics.count(Counter::RouteCacheHits);
+            env.metrics.count(Counter::RouteCacheHits);
             return Some(self.cache.get(*guess as usize).callee);
         }
-        let (callee, at) = self.callee(core, realm, uri)?;
+        let (callee, at) = self.callee(env, realm, uri)?;
         *guess = at as u32;
         Some(callee)
     }
 
     /// The other nodes whose callees share a procedure, and the number of earlier requests for them.
-    pub(crate) fn sharers_of(&mut self, core: &mut Core, realm: u32, procedure: &str) -> (Vec<Sharer>, u32) {
-        let Some((_, at)) = self.callee(core, realm, procedure) else { return (Vec::new(), 0) };
+    pub(crate) fn sharers_of(
+        &mut self,
+        env: &mut ShardEnv,
+        realm: u32,
+        procedure: &str,
+    ) -> (Vec<Sharer>, u32) {
+        let Some((_, at)) = self.callee(env, realm, procedure) else { return (Vec::new(), 0) };
         let resolved = self.cache.get(at);
         resolved.turn = resolved.turn.wrapping_add(1);
         (resolved.sharers.clone(), resolved.turn)
@@ -254,22 +265,22 @@ impl Routes {
     #[inline]
     fn find_or_resolve(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         (realm, kind, uri): (u32, RouteKind, &str),
         resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
     ) -> Option<usize> {
         let version = self.version(realm);
         if let Some(at) = self.cache.find(realm, kind, uri, version) {
-            core.metrics.count(Counter::RouteCacheHits);
+            env.metrics.count(Counter::RouteCacheHits);
             return Some(at);
         }
-        self.resolve_anew(core, (realm, kind, uri), resolve)
+        self.resolve_anew(env, (realm, kind, uri), resolve)
     }
 
     #[inline(never)]
     fn resolve_anew(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         (realm, kind, uri): (u32, RouteKind, &str),
         resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
     ) -> Option<usize> {
@@ -279,7 +290,7 @@ impl Routes {
         {
             return None;
         }
-        core.metrics.count(Counter::RouteCacheMisses);
+        env.metrics.count(Counter::RouteCacheMisses);
         let resolved = resolve(&self.realms[realm as usize], &self.folded, self.me, uri);
         self.cache.fit(self.folded.len());
         Some(self.cache.put(realm, kind, uri, self.version(realm), resolved))

@@ -4,7 +4,7 @@
 //!
 //! Invariant: a route has at most one update of each source, the latest.
 
-use crate::core::nodes::NodeSet;
+use crate::env::nodes::NodeSet;
 use crate::routes::resolve::Folded;
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use base::pattern::{PatternMap, SweepCursor};
@@ -13,7 +13,7 @@ use model::share::Share;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     Shard(ShardId),
-    /// By index of [`crate::core::nodes::Nodes`].
+    /// By index of [`crate::env::nodes::Nodes`].
     Node(u16),
 }
 

@@ -8,8 +8,8 @@
 //! Invariants: a route has at most one entry of each remote shard. An entry whose removal may have been lost
 //! is removed by a sweep that starts at once.
 
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::mesh::RouteSource;
 use crate::routes::Routes;
 use crate::routes::resolve::listed_holders;
@@ -114,14 +114,14 @@ impl Routes {
     /// Applies an update from a shard of another node. Only the control plane can introduce a node.
     pub(crate) fn take_provisional(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         source: RouteSource,
         realm: RealmId,
         update: &RouteUpdate<'_>,
     ) {
         let RouteUpdate { kind, policy, uri, wanted, share, .. } = *update;
-        let is_source = |node: &u16| core.nodes.get(*node).is_some_and(|node| node.epoch == source.epoch);
-        let node = core.nodes.live().iter().find(is_source);
+        let is_source = |node: &u16| env.nodes.get(*node).is_some_and(|node| node.epoch == source.epoch);
+        let node = env.nodes.live().iter().find(is_source);
         let realm = self.realm_of(realm);
         let routes = &mut self.realms[realm as usize].provisional.routes[kind as usize];
         let mut entries = routes.remove(policy, uri).unwrap_or_default();
@@ -135,14 +135,14 @@ impl Routes {
         let node = node.filter(|node| wanted || is_last(*node));
         self.sweeper.entries -= before - entries.len();
         if node.is_some() && self.sweeper.entries >= ENTRIES_MAX {
-            core.metrics.count(Counter::LimitReached);
+            env.metrics.count(Counter::LimitReached);
         } else if let Some(node) = node {
             entries.reserve_exact(1);
             let state = if wanted { State::Wanted } else { State::Withdrawn };
-            entries.push(Entry { node, source, since: core.now, share: share.map(Box::new), state });
+            entries.push(Entry { node, source, since: env.now, share: share.map(Box::new), state });
             self.sweeper.entries += 1;
             self.sweeper.tables.insert((realm, kind));
-            self.sweeper.next.get_or_insert(core.now + LIFETIME_MIN);
+            self.sweeper.next.get_or_insert(env.now + LIFETIME_MIN);
         }
         let has_changed = before > 0 || !entries.is_empty();
         if !entries.is_empty() {
@@ -171,10 +171,10 @@ impl Routes {
     }
 
     /// Does one slice of the sweep, if one is due.
-    pub(crate) fn sweep_provisional(&mut self, core: &mut Core) {
+    pub(crate) fn sweep_provisional(&mut self, env: &mut ShardEnv) {
         let sweeper = &mut self.sweeper;
-        if sweeper.sweep.is_none() && sweeper.next.take_if(|next| *next <= core.now).is_some() {
-            let live = core.nodes.live().iter().filter_map(|node| core.nodes.get(node));
+        if sweeper.sweep.is_none() && sweeper.next.take_if(|next| *next <= env.now).is_some() {
+            let live = env.nodes.live().iter().filter_map(|node| env.nodes.get(node));
             let epochs: BTreeSet<_> = live.map(|node| node.epoch).collect();
             sweeper.void.retain(|(epoch, _), _| epochs.contains(epoch));
             let tables = sweeper.tables.iter().copied().collect();
@@ -185,7 +185,7 @@ impl Routes {
         while left > 0
             && let Some(&table) = sweep.tables.last()
         {
-            left = left.saturating_sub(self.sweep_table(core, table, &mut sweep.cursor, left).max(1));
+            left = left.saturating_sub(self.sweep_table(env, table, &mut sweep.cursor, left).max(1));
             if sweep.cursor.is_done() {
                 sweep.tables.pop();
                 sweep.cursor = SweepCursor::default();
@@ -194,14 +194,14 @@ impl Routes {
         if !sweep.tables.is_empty() {
             self.sweeper.sweep = Some(sweep);
         } else if self.sweeper.entries > 0 {
-            self.sweeper.next.get_or_insert(core.now + LIFETIME_MIN);
+            self.sweeper.next.get_or_insert(env.now + LIFETIME_MIN);
         }
     }
 
     /// Checks up to `budget` routes of a table. Returns how many.
     fn sweep_table(
         &mut self,
-        core: &Core,
+        env: &ShardEnv,
         (index, kind): (u32, RouteKind),
         cursor: &mut SweepCursor,
         budget: usize,
@@ -209,7 +209,7 @@ impl Routes {
         let (realm, folded) = (&mut self.realms[index as usize], &self.folded);
         let is_valid = |&Entry { node, source: RouteSource { epoch, shard, id }, .. }: &Entry| {
             folded.live.contains(node)
-                && core.nodes.get(node).is_some_and(|node| node.epoch == epoch)
+                && env.nodes.get(node).is_some_and(|node| node.epoch == epoch)
                 && self.sweeper.void.get(&(epoch, shard)).is_none_or(|void| id > *void)
         };
         let (routes, mut changed) = (&mut realm.provisional.routes[kind as usize], Vec::new());
@@ -224,7 +224,7 @@ impl Routes {
                     State::Withdrawn => listed.contains(entry.node),
                     State::Reported => false,
                 };
-                is_valid(entry) && (core.now < entry.since + LIFETIME_MIN || is_needed)
+                is_valid(entry) && (env.now < entry.since + LIFETIME_MIN || is_needed)
             });
             self.sweeper.entries -= before - entries.len();
             if has_effect && entries.len() < before {

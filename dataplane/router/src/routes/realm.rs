@@ -38,8 +38,8 @@ pub struct Realm {
     pub topics: PatternMap<u32>,
     /// Topics whose history this shard keeps.
     pub kept: Vec<u32>,
-    /// Filters of persistent MQTT sessions; see [`super::lasting`].
-    pub lasting: PatternMap<u32>,
+    /// Filters of persistent MQTT sessions; see [`super::persistent`].
+    pub persistent: PatternMap<u32>,
     /// Procedures whose calls come to this shard: [`Callee::Local`] or [`Callee::Group`].
     pub procedures: PatternMap<Callee>,
     pub overlay: Overlay,
@@ -60,7 +60,7 @@ impl Realm {
             version: 1,
             topics: PatternMap::default(),
             kept: Vec::new(),
-            lasting: PatternMap::default(),
+            persistent: PatternMap::default(),
             procedures: PatternMap::default(),
             overlay: Overlay::default(),
             provisional: Provisional::default(),

@@ -9,7 +9,7 @@
 //! Invariants: this shard's own routes come only from its local tables; an overlay update is ignored only if
 //! the snapshot in use covers its claim or change; only live nodes are returned.
 
-use crate::core::nodes::{NodeSet, Nodes};
+use crate::env::nodes::{NodeSet, Nodes};
 use crate::routes::groups::GroupId;
 use crate::routes::overlay::{Overlay, Source, Sources, Updates};
 use crate::routes::precedence::{Precedence, precedence};
@@ -208,7 +208,7 @@ pub struct Resolved {
     /// Some shard keeps the event in a history, so it needs a stamp.
     pub(crate) needs_stamp: bool,
     /// Some persistent MQTT session wants its messages of QoS 1 and 2 stored.
-    pub(crate) has_lasting: bool,
+    pub(crate) has_persistent: bool,
     pub shards: ShardSet,
     /// Other live nodes with subscribers.
     pub nodes: NodeSet,
@@ -230,7 +230,7 @@ impl Resolved {
         !self.topics.is_empty()
             || !self.shards.is_empty()
             || !self.nodes.is_empty()
-            || self.has_lasting
+            || self.has_persistent
             || !self.groups.is_empty()
     }
 }
@@ -257,13 +257,13 @@ pub(crate) fn resolve_topic(realm: &Realm, folded: &Folded, me: ShardId, uri: &s
     let has_history = topics.iter().any(|topic| realm.kept.contains(topic));
     let mut histories = realm.settings.iter().flat_map(|settings| &settings.histories);
     let needs_stamp = histories.any(|history| matches(&history.uri, history.policy, uri));
-    let mut has_lasting = false;
-    if !realm.lasting.is_empty() {
-        realm.lasting.for_each_match(uri, |_, _, _| has_lasting = true);
+    let mut has_persistent = false;
+    if !realm.persistent.is_empty() {
+        realm.persistent.for_each_match(uri, |_, _, _| has_persistent = true);
     }
     Resolved {
         topics,
-        has_lasting,
+        has_persistent,
         has_history,
         needs_stamp,
         shards: shards.without(me),

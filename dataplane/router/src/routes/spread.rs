@@ -1,6 +1,6 @@
 //! Announcing this shard's routes to the other shards, the other nodes and the control plane.
 
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::mesh::{Item, Owner};
 use crate::relay::Relay;
 use base::ids::{Match, RealmId, RouteKind, ShardSet};
@@ -28,44 +28,44 @@ pub struct Waiting {
 /// Announces a route to the control plane, and to the other shards and nodes, which acknowledge it with
 /// `token`.
 pub(crate) fn announce(
-    core: &mut Core,
+    env: &mut ShardEnv,
     relay: &mut Relay,
     claim: Claim,
     (realm, kind, policy, uri): (RealmId, RouteKind, Match, &str),
     token: u64,
 ) {
-    tell_nodes(core, relay, &claim, Some(token));
-    let seq = core.claims.push(claim, &mut core.metrics);
-    for shard in core.others().iter() {
-        let batch = core.mesh(shard);
+    tell_nodes(env, relay, &claim, Some(token));
+    let seq = env.claims.push(claim, &mut env.metrics);
+    for shard in env.others().iter() {
+        let batch = env.mesh(shard);
         let route = batch.put_route(realm, kind, policy, uri);
         batch.push(Item::RouteAdd { route, seq, token });
     }
 }
 
 pub(crate) fn withdraw(
-    core: &mut Core,
+    env: &mut ShardEnv,
     relay: &mut Relay,
     realm: RealmId,
     kind: RouteKind,
     policy: Match,
     uri: &str,
 ) {
-    withdraw_confirmed(core, relay, (realm, kind, policy, uri), None);
+    withdraw_confirmed(env, relay, (realm, kind, policy, uri), None);
 }
 
 /// As [`withdraw`]. Nodes acknowledge it if there is a `token`.
 pub(crate) fn withdraw_confirmed(
-    core: &mut Core,
+    env: &mut ShardEnv,
     relay: &mut Relay,
     (realm, kind, policy, uri): (RealmId, RouteKind, Match, &str),
     token: Option<u64>,
 ) {
     let claim = Claim::Unrouted { realm, kind, policy, uri: uri.to_owned() };
-    tell_nodes(core, relay, &claim, token);
-    let seq = core.claims.push(claim, &mut core.metrics);
-    for shard in core.others().iter() {
-        let batch = core.mesh(shard);
+    tell_nodes(env, relay, &claim, token);
+    let seq = env.claims.push(claim, &mut env.metrics);
+    for shard in env.others().iter() {
+        let batch = env.mesh(shard);
         let route = batch.put_route(realm, kind, policy, uri);
         batch.push(Item::RouteRemove { route, seq });
     }
@@ -73,12 +73,12 @@ pub(crate) fn withdraw_confirmed(
 
 /// Announces that the callees of a shared registration have changed. Nodes acknowledge it if there is a
 /// `token`.
-pub(crate) fn announce_share(core: &mut Core, relay: &mut Relay, claim: Claim, token: Option<u64>) {
-    tell_nodes(core, relay, &claim, token);
-    core.claims.push(claim, &mut core.metrics);
+pub(crate) fn announce_share(env: &mut ShardEnv, relay: &mut Relay, claim: Claim, token: Option<u64>) {
+    tell_nodes(env, relay, &claim, token);
+    env.claims.push(claim, &mut env.metrics);
 }
 
-fn tell_nodes(core: &mut Core, relay: &mut Relay, claim: &Claim, token: Option<u64>) {
+fn tell_nodes(env: &mut ShardEnv, relay: &mut Relay, claim: &Claim, token: Option<u64>) {
     let (realm, kind, policy, uri, share) = match *claim {
         Claim::Routed { realm, kind, policy, ref uri } | Claim::Unrouted { realm, kind, policy, ref uri } => {
             (realm, kind, policy, uri, None)
@@ -91,6 +91,6 @@ fn tell_nodes(core: &mut Core, relay: &mut Relay, claim: &Claim, token: Option<u
     if !uri.starts_with(LOCAL_PROCEDURES) {
         let wanted = !matches!(claim, Claim::Unrouted { .. });
         let update = RouteUpdate { kind, policy, uri, wanted, share, wants_ack: token.is_some() };
-        relay.send_route(core, realm, &update, token.unwrap_or_default());
+        relay.send_route(env, realm, &update, token.unwrap_or_default());
     }
 }

@@ -5,7 +5,7 @@ use crate::conn::conns::Conns;
 use crate::usage::{Place, Subject};
 use identity::Origin;
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 use std::collections::BTreeMap;
 
 /// The connections that count against a limit of their address, by slot.
@@ -20,14 +20,14 @@ pub(crate) struct Addresses {
 impl Conns {
     /// Whether a connection that was just accepted may stay. Behind a proxy, the client's address is counted
     /// when it comes with the first bytes.
-    pub(crate) fn admit_peer(&mut self, core: &mut Core, conn: &Conn) -> bool {
+    pub(crate) fn admit_peer(&mut self, env: &mut ShardEnv, conn: &Conn) -> bool {
         let listener = &self.config.listeners[usize::from(conn.listener)];
         match conn.origin {
             origin if !listener.proxy_protocol && super::forwarded::is_proxy(listener, origin) => true,
-            origin if !listener.proxy_protocol => self.admit_address(core, conn.id.slot, origin),
+            origin if !listener.proxy_protocol => self.admit_address(env, conn.id.slot, origin),
             Origin::Ip(address) if !listener.trusts_proxy(address) => {
-                core.metrics.count(Counter::ProxyHeadersRefused);
-                self.log_refusal(core, conn.origin, &"it is not in listener.proxy_from");
+                env.metrics.count(Counter::ProxyHeadersRefused);
+                self.log_refusal(env, conn.origin, &"it is not in listener.proxy_from");
                 false
             }
             _ => true,
@@ -35,11 +35,11 @@ impl Conns {
     }
 
     /// Counts a new connection. Returns false if its address has too many, and logs that.
-    pub(crate) fn admit_address(&mut self, core: &mut Core, slot: u32, origin: Origin) -> bool {
+    pub(crate) fn admit_address(&mut self, env: &mut ShardEnv, slot: u32, origin: Origin) -> bool {
         let Some(network) = origin.network() else { return true };
-        let limits = &core.config.limits;
+        let limits = &env.config.limits;
         let take = |subject, max: u32, refusal| {
-            let place = (max > 0).then(|| self.config.usage.take(core.now, subject));
+            let place = (max > 0).then(|| self.config.usage.take(env.now, subject));
             if place.as_ref().is_some_and(|place| place.exceeds(max)) { Err(refusal) } else { Ok(place) }
         };
         let connection = take(
@@ -59,9 +59,9 @@ impl Conns {
                 true
             }
             (Err((counter, reason)), _) | (_, Err((counter, reason))) => {
-                core.metrics.count(counter);
-                core.metrics.count(Counter::ConnectionsRefused);
-                self.log_refusal(core, origin, &reason);
+                env.metrics.count(counter);
+                env.metrics.count(Counter::ConnectionsRefused);
+                self.log_refusal(env, origin, &reason);
                 false
             }
         }

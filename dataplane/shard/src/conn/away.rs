@@ -11,9 +11,9 @@ use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
 use identity::ConnId;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
-use router::core::Core;
-use router::core::pool::SendBuf;
-use router::core::timers::Tick;
+use router::env::ShardEnv;
+use router::env::pool::SendBuf;
+use router::env::timers::Tick;
 
 /// The connection that carries a session: its tunnel, numbered by the shard that accepted it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -83,7 +83,7 @@ impl Queues<'_> {
     /// Bytes of events that can be kept for a session, in addition to `queued` bytes.
     pub fn kept_room(&self, queued: usize) -> usize {
         let own = self.config.resume.buffer_max.saturating_sub(queued);
-        own.min(self.core.kept_bytes_max().saturating_sub(*self.kept_bytes))
+        own.min(self.env.kept_bytes_max().saturating_sub(*self.kept_bytes))
     }
 
     /// Keeps an event for a detached session. Drops the oldest events to make room, or this one if that
@@ -100,16 +100,16 @@ impl Queues<'_> {
             self.drop_kept(conn, bytes_max.saturating_sub(bytes));
         }
         if self.kept_room(conn.out.bytes()) < bytes {
-            self.core.metrics.count(Counter::DroppedDetached);
+            self.env.metrics.count(Counter::DroppedDetached);
             conn.add_losses(1);
             return Queued::Full;
         }
         let (framing, serializer) = (conn.framing, conn.serializer);
         *self.queued_bytes +=
-            conn.out.append(&mut self.core.pool, |out| write_message(framing, serializer, message, out));
+            conn.out.append(&mut self.env.pool, |out| write_message(framing, serializer, message, out));
         conn.out.note_event();
         self.count_kept(conn);
-        self.core.metrics.count(Counter::MessagesSent);
+        self.env.metrics.count(Counter::MessagesSent);
         Queued::Yes
     }
 
@@ -118,22 +118,22 @@ impl Queues<'_> {
         let before = conn.out.bytes();
         let dropped = conn.drop_oldest(bytes_max);
         *self.queued_bytes = *self.queued_bytes + conn.out.bytes() - before;
-        self.core.metrics.add(Counter::DroppedDetached, dropped.events);
+        self.env.metrics.add(Counter::DroppedDetached, dropped.events);
         self.count_kept(conn);
     }
 }
 
 impl Conns {
     /// Separates a session from its slot's own connection, which is closed once `last` has been sent.
-    pub fn release_socket(&mut self, core: &mut Core, slot: u32, last: Outbound) {
-        _ = self.end_long_batch(core, slot);
+    pub fn release_socket(&mut self, env: &mut ShardEnv, slot: u32, last: Outbound) {
+        _ = self.end_long_batch(env, slot);
         let conn = self.slots[slot as usize].as_mut().expect("the slot is occupied");
         let (id, sending, framing) = (conn.id, conn.sending, conn.framing);
         let before = conn.out.bytes() + std::mem::take(&mut conn.sending_bytes) as usize;
         let codecs = &mut self.scratch.codecs;
-        conn.out.reframe(&mut core.pool, (framing, conn.serializer), |payload| codecs.decompress(payload));
+        conn.out.reframe(&mut env.pool, (framing, conn.serializer), |payload| codecs.decompress(payload));
         self.queued_bytes = self.queued_bytes + conn.out.bytes() + last.bytes() - before;
-        core.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
+        env.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
         self.context_bytes -= conn.context_bytes();
         self.by_listener[usize::from(conn.listener)] -= 1;
         self.addresses.closed(slot);
@@ -150,7 +150,7 @@ impl Conns {
             in_flight: false,
             unacked: 0,
             counted: 0,
-            until: core.tick,
+            until: env.tick,
             framing,
             close_code: TAKEN_OVER_CODE,
             token_before: None,
@@ -161,49 +161,49 @@ impl Conns {
         match (sending, says) {
             (true, _) => {}
             (false, true) => self.outputs.push_back(Output::Send(id)),
-            (false, false) => self.park(core, slot),
+            (false, false) => self.park(env, slot),
         }
     }
 
     /// Tells the driver to close the slot's own connection but to keep the slot.
-    pub fn park(&mut self, core: &mut Core, slot: u32) {
+    pub fn park(&mut self, env: &mut ShardEnv, slot: u32) {
         let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
         let id = conn.id;
         let Some(away) = conn.away.as_mut().filter(|away| !away.parked) else { return };
         conn.tls = None;
         (away.parked, away.sending) = (true, false);
         self.queued_bytes -=
-            away.last.clear(&mut core.pool) + std::mem::take(&mut conn.sending_bytes) as usize;
+            away.last.clear(&mut env.pool) + std::mem::take(&mut conn.sending_bytes) as usize;
         self.outputs.retain(|output| *output != Output::Send(id));
         self.outputs.push_back(Output::Park(id));
     }
 
     /// `Shard::take_send` for a connection that its session has left.
     #[cold]
-    pub(crate) fn take_last(&mut self, core: &mut Core, conn: ConnId) -> SendBuf {
+    pub(crate) fn take_last(&mut self, env: &mut ShardEnv, conn: ConnId) -> SendBuf {
         let state = self.at(conn.slot);
         let Some(away) = &mut state.away else { return SendBuf::default() };
         let queued = away.last.bytes();
-        let mut buf = away.last.take(&mut core.pool);
+        let mut buf = away.last.take(&mut env.pool);
         if let Some(tls) = &mut state.tls {
-            buf = seal(tls, core, buf);
+            buf = seal(tls, env, buf);
         }
         state.sending_bytes = buf.bytes() as u32;
         self.queued_bytes = self.queued_bytes + buf.bytes() - queued;
-        core.metrics.add(Counter::BytesSent, buf.bytes() as u64);
+        env.metrics.add(Counter::BytesSent, buf.bytes() as u64);
         buf
     }
 
     /// `Shard::sent` for a connection that its session has left.
     #[cold]
-    pub(crate) fn last_sent(&mut self, core: &mut Core, conn: ConnId, ok: bool) {
+    pub(crate) fn last_sent(&mut self, env: &mut ShardEnv, conn: ConnId, ok: bool) {
         let state = self.at(conn.slot);
         let says = state.away.as_ref().is_some_and(|away| !away.last.is_empty());
         self.queued_bytes -= std::mem::take(&mut state.sending_bytes) as usize;
         if ok && says {
             self.outputs.push_back(Output::Send(conn));
         } else {
-            self.park(core, conn.slot);
+            self.park(env, conn.slot);
         }
     }
 

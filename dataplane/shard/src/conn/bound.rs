@@ -4,7 +4,7 @@ use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::transport::Framer;
-use router::core::Core;
+use router::env::ShardEnv;
 
 /// Limits that hold for a connection from now on.
 #[derive(Clone, Copy, Debug)]
@@ -24,10 +24,10 @@ impl MessageBound {
 
 impl Conns {
     /// Ends a successful login: the connection begins to serve its client.
-    pub(crate) fn logged_in(&mut self, core: &Core, slot: u32, phase: Phase) {
+    pub(crate) fn logged_in(&mut self, env: &ShardEnv, slot: u32, phase: Phase) {
         self.at(slot).phase = phase;
         self.uncount_login(slot);
-        self.set_deadline(core, slot, self.config.timeouts.ping_interval);
+        self.set_deadline(env, slot, self.config.timeouts.ping_interval);
         self.bound_messages(slot);
     }
 

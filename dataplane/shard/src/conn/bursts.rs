@@ -7,8 +7,8 @@ use codec::transport::{Framing, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Plain, Serializer};
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::pool::Segment;
+use router::env::ShardEnv;
+use router::env::pool::Segment;
 use router::values::Event;
 
 /// Upper bounds for the frames of a burst, in bytes.
@@ -29,10 +29,10 @@ impl Size {
 impl Conn {
     /// Whether it has room for a whole burst, and takes its messages as they are.
     #[inline]
-    pub fn takes_burst(&self, core: &Core, from: Serializer, size: Size) -> bool {
+    pub fn takes_burst(&self, env: &ShardEnv, from: Serializer, size: Size) -> bool {
         self.serializer == from
             && size.longest <= self.peer_message_max as usize
-            && self.out.bytes() + size.total <= core.config.slow_receiver.queue_max as usize
+            && self.out.bytes() + size.total <= env.config.slow_receiver.queue_max as usize
     }
 
     #[inline]
@@ -44,18 +44,18 @@ impl Conn {
 
 impl Conns {
     /// Queues a burst to a connection that [takes it](Conn::takes_burst).
-    pub(crate) fn push_burst(&mut self, core: &mut Core, slot: u32, burst: &Burst<'_>) {
+    pub(crate) fn push_burst(&mut self, env: &mut ShardEnv, slot: u32, burst: &Burst<'_>) {
         let conn = self.at(slot);
-        let bytes = conn.out.append(&mut core.pool, |out| write(conn.framing, burst, out));
+        let bytes = conn.out.append(&mut env.pool, |out| write(conn.framing, burst, out));
         self.queued_bytes += bytes;
-        core.metrics.add(Counter::MessagesSent, burst.messages.len() as u64);
+        env.metrics.add(Counter::MessagesSent, burst.messages.len() as u64);
         self.mark_dirty(slot);
     }
 
     /// Queues the events of one subscription to each of these sessions except the one in slot `except`.
     pub(crate) fn deliver_burst(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         of @ (subscription, serializer): (u64, Serializer),
         messages: &[Plain<'_>],
         slots: &[u32],
@@ -67,11 +67,11 @@ impl Conns {
         let (mut frames, mut receivers) = ([None, None], 0);
         for &slot in slots.iter().filter(|slot| **slot != except) {
             let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { continue };
-            if !conn.takes_plain_events() || !conn.takes_burst(core, serializer, size) {
+            if !conn.takes_plain_events() || !conn.takes_burst(env, serializer, size) {
                 stragglers.push(slot);
                 continue;
             }
-            let (framing, pool) = (conn.framing, &mut core.pool);
+            let (framing, pool) = (conn.framing, &mut env.pool);
             let encode = || {
                 let mut frames = pool.buffer();
                 write(framing, burst, &mut frames);
@@ -95,14 +95,14 @@ impl Conns {
             self.mark_dirty(slot);
             receivers += 1;
         }
-        frames.into_iter().flatten().for_each(|frames| core.pool.put_segment_back(frames));
-        core.metrics.add(Counter::Events, (receivers * messages.len()) as u64);
-        core.metrics.add(Counter::MessagesSent, (receivers * messages.len()) as u64);
-        core.budget.spend((receivers + messages.len()) * RECEIVER_NS);
+        frames.into_iter().flatten().for_each(|frames| env.pool.put_segment_back(frames));
+        env.metrics.add(Counter::Events, (receivers * messages.len()) as u64);
+        env.metrics.add(Counter::MessagesSent, (receivers * messages.len()) as u64);
+        env.budget.spend((receivers + messages.len()) * RECEIVER_NS);
         if !stragglers.is_empty() {
             messages
                 .iter()
-                .for_each(|plain| self.deliver(core, &Event::plain(of, plain), &stragglers, except));
+                .for_each(|plain| self.deliver(env, &Event::plain(of, plain), &stragglers, except));
             stragglers.clear();
         }
         self.stragglers = stragglers;

@@ -11,8 +11,8 @@ use codec::transport::deflate::{self, DEFLATER_BYTES_MAX, Deflater, INFLATER_BYT
 use codec::transport::{FrameError, batch};
 use model::config::Compression;
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::pool::{Pool, SendBuf};
+use router::env::ShardEnv;
+use router::env::pool::{Pool, SendBuf};
 
 /// Fraction of a shard's memory available to compression contexts; further connections get none.
 const CONTEXT_MEMORY_PART: u64 = 8;
@@ -157,29 +157,29 @@ impl Conn {
 
 impl Conns {
     /// Compression that a listener can currently accept.
-    pub(crate) fn deflate_accepts(&self, core: &Core, listener: usize) -> Option<deflate::Accepts> {
+    pub(crate) fn deflate_accepts(&self, env: &ShardEnv, listener: usize) -> Option<deflate::Accepts> {
         let context_takeover = match self.config.listeners[listener].compression {
             Compression::Off => return None,
             Compression::NoTakeover => false,
-            Compression::Takeover => self.has_room_for_context(core),
+            Compression::Takeover => self.has_room_for_context(env),
         };
         Some(deflate::Accepts { context_takeover })
     }
 
-    fn has_room_for_context(&self, core: &Core) -> bool {
+    fn has_room_for_context(&self, env: &ShardEnv) -> bool {
         let needed = self.context_bytes + DEFLATER_BYTES_MAX + INFLATER_BYTES_MAX;
-        needed as u64 <= core.config.memory_max / CONTEXT_MEMORY_PART
+        needed as u64 <= env.config.memory_max / CONTEXT_MEMORY_PART
     }
 
     /// Sets up the compression that the upgrade negotiated. The connection must have its framing already.
-    pub(crate) fn set_up_compression(&mut self, core: &mut Core, slot: u32, params: Option<Params>) {
+    pub(crate) fn set_up_compression(&mut self, env: &mut ShardEnv, slot: u32, params: Option<Params>) {
         let Some(params) = params else { return };
         let listener = usize::from(self.at(slot).listener);
         let listener = &self.config.listeners[listener];
         let (level, window_bits) = (listener.compression_level, params.server_window_bits());
         let key = Key { level, window_bits, is_thorough: listener.echo };
-        if listener.compression == Compression::Takeover && !self.has_room_for_context(core) {
-            core.metrics.count(Counter::ContextsRefused);
+        if listener.compression == Compression::Takeover && !self.has_room_for_context(env) {
+            env.metrics.count(Counter::ContextsRefused);
         }
         self.context_bytes += context_bytes(params);
         let conn = self.at(slot);

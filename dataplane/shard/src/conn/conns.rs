@@ -23,9 +23,9 @@ use codec::wamp::{OwnedValue, Payload, Serializer, encode};
 use identity::ConnId;
 use model::config::Listener;
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::pool::SendBuf;
-use router::core::timers::{Tick, Timers, ticks};
+use router::env::ShardEnv;
+use router::env::pool::SendBuf;
+use router::env::timers::{Tick, Timers, ticks};
 use router::mesh::Owner;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -189,10 +189,10 @@ impl Conns {
     #[inline]
     pub fn queues<'a>(
         &'a mut self,
-        core: &'a mut Core,
+        env: &'a mut ShardEnv,
     ) -> (&'a mut [Option<Box<Conn>>], &'a mut Scratch, Queues<'a>) {
         let queues = Queues {
-            core,
+            env,
             config: &self.config,
             ready: &mut self.ready,
             overflowed: &mut self.overflowed,
@@ -205,64 +205,72 @@ impl Conns {
     /// Queues a message that `write` encodes with the connection's serializer.
     pub fn push(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         slot: u32,
         class: Class,
         write: impl FnOnce(Serializer, &mut Vec<u8>),
     ) -> Queued {
-        let (conns, _, mut queues) = self.queues(core);
+        let (conns, _, mut queues) = self.queues(env);
         let conn = conns[slot as usize].as_mut().expect("the slot is occupied");
         let queued = queues.push_with(conn, class, write);
-        if class == Class::Reply && queued == Queued::Yes && conn.out.bytes() > core.replies_max() {
-            core.crowded(slot);
+        if class == Class::Reply && queued == Queued::Yes && conn.out.bytes() > env.replies_max() {
+            env.crowded(slot);
         }
         queued
     }
 
     #[inline]
-    pub fn reply(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
-        self.push(core, slot, Class::Reply, write);
+    pub fn reply(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
+        self.push(env, slot, Class::Reply, write);
     }
 
     /// Queues a control frame of the transport; the limit is that of replies.
-    pub fn push_control(&mut self, core: &mut Core, slot: u32, kind: FrameKind, payload: &[u8]) {
-        let bytes_max = core.replies_max().max(core.kept_bytes_max());
+    pub fn push_control(&mut self, env: &mut ShardEnv, slot: u32, kind: FrameKind, payload: &[u8]) {
+        let bytes_max = env.replies_max().max(env.kept_bytes_max());
         let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
         if conn.out.bytes() + payload.len() + HEADER_BYTES_MAX > bytes_max {
             return self.overflowed.push(conn.id);
         }
         let mut queue = std::mem::take(&mut conn.out);
-        self.queued_bytes += queue.append(&mut core.pool, |out| conn.write_control(kind, payload, out));
+        self.queued_bytes += queue.append(&mut env.pool, |out| conn.write_control(kind, payload, out));
         conn.out = queue;
         self.mark_dirty(slot);
     }
 
     /// Queues the answer to a transport handshake.
-    pub fn push_bytes(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) {
+    pub fn push_bytes(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) {
         let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
-        self.queued_bytes += conn.out.append_unframed(&mut core.pool, bytes);
+        self.queued_bytes += conn.out.append_unframed(&mut env.pool, bytes);
         self.mark_dirty(slot);
     }
 
     /// Queues a part of an HTTP response.
-    pub fn push_unframed(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
-        self.queued_bytes += self.at(slot).out.write_unframed(&mut core.pool, write);
+    pub fn push_unframed(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+        self.queued_bytes += self.at(slot).out.write_unframed(&mut env.pool, write);
         self.mark_dirty(slot);
     }
 
     /// Queues an ERROR for a request, with `message` as its argument unless that is too long for the client.
-    pub fn error(&mut self, core: &mut Core, slot: u32, kind: u64, request: u64, uri: &str, message: &str) {
+    pub fn error(
+        &mut self,
+        env: &mut ShardEnv,
+        slot: u32,
+        kind: u64,
+        request: u64,
+        uri: &str,
+        message: &str,
+    ) {
         if self.pipelines.keeps_refusal(slot, (kind, request), uri, message) {
             return;
         }
-        let queued = self.push(core, slot, Class::Reply, |serializer, out| {
+        let queued = self.push(env, slot, Class::Reply, |serializer, out| {
             let mut args = Vec::new();
             OwnedValue::List(vec![OwnedValue::Str(message.to_owned())]).encode(serializer, &mut args);
             let payload = Payload { args: Some(&args), kwargs: None };
             encode::error(serializer, out, kind, request, &[], uri, payload);
         });
         if queued == Queued::TooLarge {
-            self.reply(core, slot, |serializer, out| {
+            self.reply(env, slot, |serializer, out| {
                 encode::error(serializer, out, kind, request, &[], uri, Payload::default());
             });
         }
@@ -274,8 +282,8 @@ impl Conns {
     }
 
     /// Sets when to check a connection next.
-    pub fn set_deadline(&mut self, core: &Core, slot: u32, after: Duration) {
-        let deadline = core.tick + ticks(after);
+    pub fn set_deadline(&mut self, env: &ShardEnv, slot: u32, after: Duration) {
+        let deadline = env.tick + ticks(after);
         let conn = self.at(slot);
         conn.deadline = deadline;
         if deadline < conn.scheduled {
@@ -290,7 +298,7 @@ impl Conns {
     }
 
     /// Puts a new connection into its slot.
-    pub fn insert(&mut self, core: &Core, conn: Conn) {
+    pub fn insert(&mut self, env: &ShardEnv, conn: Conn) {
         let slot = conn.id.slot;
         if self.slots.len() <= slot as usize {
             self.slots.resize_with(slot as usize + 1, || None);
@@ -301,25 +309,25 @@ impl Conns {
         *place = Some(Box::new(conn));
         self.len += 1;
         self.logins += 1;
-        self.set_deadline(core, slot, self.config.timeouts.login);
+        self.set_deadline(env, slot, self.config.timeouts.login);
     }
 
     /// Takes everything queued to a connection for the driver. `None` if no client has this slot.
     #[inline]
-    pub fn take_queue(&mut self, core: &mut Core, id: ConnId) -> Option<SendBuf> {
+    pub fn take_queue(&mut self, env: &mut ShardEnv, id: ConnId) -> Option<SendBuf> {
         let conn = self.slots.get_mut(id.slot as usize)?.as_mut()?;
         if conn.away.is_some() {
-            return Some(self.take_last(core, id));
+            return Some(self.take_last(env, id));
         }
         let mut bytes = conn.out.bytes();
         let buf = if conn.is_rewritten() {
             let rest = conn.tls.as_ref().and_then(|_| conn.out.split(SEAL_BYTES));
             let queued = conn.out.bytes();
-            let buf = conn.pack(&mut self.scratch.codecs, &mut core.pool);
+            let buf = conn.pack(&mut self.scratch.codecs, &mut env.pool);
             if conn.deflate.is_some() {
-                core.metrics.add(Counter::DeflatedBytes, queued.saturating_sub(buf.bytes()) as u64);
+                env.metrics.add(Counter::DeflatedBytes, queued.saturating_sub(buf.bytes()) as u64);
             }
-            let buf = conn.seal(core, buf);
+            let buf = conn.seal(env, buf);
             if let Some(rest) = rest {
                 conn.out = rest;
             }
@@ -327,10 +335,10 @@ impl Conns {
             self.queued_bytes = self.queued_bytes + bytes - queued;
             buf
         } else {
-            conn.out.take(&mut core.pool)
+            conn.out.take(&mut env.pool)
         };
         conn.sending_bytes = bytes as u32;
-        core.metrics.add(Counter::BytesSent, bytes as u64);
+        env.metrics.add(Counter::BytesSent, bytes as u64);
         Some(buf)
     }
 }

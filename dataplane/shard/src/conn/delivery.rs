@@ -14,8 +14,8 @@ use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
 use codec::wamp::encode::{self, Field, Fields};
 use codec::wamp::{Payload, Serializer, transcode};
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::pool::Pool;
+use router::env::ShardEnv;
+use router::env::pool::Pool;
 use router::values::Event;
 use router::values::TRUST;
 use router::values::extra::Extra;
@@ -235,24 +235,24 @@ impl Scratch {
 impl Conns {
     /// Queues an event to each of these sessions except the one in slot `except`.
     #[inline]
-    pub(crate) fn deliver(&mut self, core: &mut Core, event: &Event<'_>, slots: &[u32], except: u32) {
+    pub(crate) fn deliver(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
         if event.extra.is_none() && !event.retained {
-            return self.deliver_with(core, event, &[], slots, except);
+            return self.deliver_with(env, event, &[], slots, except);
         }
         let mut details = event.extra.map(Extra::details).unwrap_or_default();
         details.extend(event.retained.then_some(("retained", Field::Bool(true))));
-        self.deliver_with(core, event, &details, slots, except);
+        self.deliver_with(env, event, &details, slots, except);
     }
 
     fn deliver_with(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         event: &Event<'_>,
         details: Fields<'_>,
         slots: &[u32],
         except: u32,
     ) {
-        let (conns, scratch, mut queues) = self.queues(core);
+        let (conns, scratch, mut queues) = self.queues(env);
         scratch.begin(event.publication);
         let (receivers, room) = (slots.len(), room_for(event.payload.bytes_len()));
         let delivery = Delivery { event, details, receivers, room };
@@ -261,15 +261,15 @@ impl Conns {
             let Some(Some(conn)) = conns.get_mut(*slot as usize) else { continue };
             match queues.queue_event(scratch, &delivery, conn) {
                 Queued::Yes => events += 1,
-                Queued::TooLarge => queues.core.metrics.count(Counter::DroppedTooLarge),
-                Queued::Untranslatable => queues.core.metrics.count(Counter::DroppedTranscode),
+                Queued::TooLarge => queues.env.metrics.count(Counter::DroppedTooLarge),
+                Queued::Untranslatable => queues.env.metrics.count(Counter::DroppedTranscode),
                 Queued::Full | Queued::Overflow => {}
             }
         }
         let transcoding = scratch.take_cost();
         let counter = if event.retained { Counter::EventsReplayed } else { Counter::Events };
-        core.metrics.add(counter, events);
-        core.budget.spend(events as usize * RECEIVER_NS + transcoding);
+        env.metrics.add(counter, events);
+        env.budget.spend(events as usize * RECEIVER_NS + transcoding);
     }
 }
 
@@ -304,7 +304,7 @@ impl Queues<'_> {
         if message.len() < (if is_alone { DEFLATE_BYTES_MIN } else { SHARE_BYTES_MIN }) {
             return self.push(conn, Class::Event, message);
         }
-        let (bytes, frame) = (message.len(), scratch.shared(&mut self.core.pool, conn));
+        let (bytes, frame) = (message.len(), scratch.shared(&mut self.env.pool, conn));
         self.push_shared(conn, frame, bytes)
     }
 

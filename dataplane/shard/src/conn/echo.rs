@@ -7,12 +7,12 @@ use crate::conn::queues::Class;
 use codec::transport::{Frame, FrameKind};
 use codec::wamp::Serializer;
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 
 impl Conns {
     /// Starts echoing after the upgrade.
-    pub(crate) fn begin_echo(&mut self, core: &Core, slot: u32) {
-        self.logged_in(core, slot, Phase::Echo);
+    pub(crate) fn begin_echo(&mut self, env: &ShardEnv, slot: u32) {
+        self.logged_in(env, slot, Phase::Echo);
         if let Some(framer) = &mut self.at(slot).framer {
             framer.accept_any_type();
         }
@@ -20,7 +20,7 @@ impl Conns {
 
     /// Echoes the messages in received bytes.
     #[cold]
-    pub(crate) fn echo(&mut self, core: &mut Core, slot: u32, mut chunk: &mut [u8]) {
+    pub(crate) fn echo(&mut self, env: &mut ShardEnv, slot: u32, mut chunk: &mut [u8]) {
         let Some(mut framer) = self.at(slot).framer.take() else { return };
         let id = self.at(slot).id;
         loop {
@@ -29,19 +29,19 @@ impl Conns {
                 Ok(Some(Frame::Message(payload))) => (payload.to_vec(), false),
                 Ok(Some(Frame::Compressed(payload))) => (payload.to_vec(), true),
                 Ok(Some(Frame::Ping(payload))) => {
-                    self.push_control(core, slot, FrameKind::Pong, payload);
+                    self.push_control(env, slot, FrameKind::Pong, payload);
                     continue;
                 }
                 Ok(Some(Frame::Pong(_))) => continue,
                 // Only reported after `Framer::skip_too_large`.
-                Ok(Some(Frame::TooLarge(_))) => return self.close(core, slot, 1009),
+                Ok(Some(Frame::TooLarge(_))) => return self.close(env, slot, 1009),
                 Ok(Some(Frame::Close { code })) => {
-                    return self.close(core, slot, if code == 1005 { 1000 } else { code });
+                    return self.close(env, slot, if code == 1005 { 1000 } else { code });
                 }
                 Ok(None) => break,
-                Err(error) => return self.close(core, slot, error.close_code()),
+                Err(error) => return self.close(env, slot, error.close_code()),
             };
-            core.metrics.count(Counter::MessagesReceived);
+            env.metrics.count(Counter::MessagesReceived);
             let message_max = self.listener(slot).message_max as usize;
             let conn = self.at(slot);
             // The serializer determines whether messages are text or binary.
@@ -49,10 +49,10 @@ impl Conns {
             if is_compressed {
                 let payload = std::mem::take(&mut message);
                 if let Err(error) = self.inflate(slot, &payload, message_max, &mut message) {
-                    return self.close(core, slot, error.close_code());
+                    return self.close(env, slot, error.close_code());
                 }
             }
-            self.push(core, slot, Class::Reply, |_, out| out.extend_from_slice(&message));
+            self.push(env, slot, Class::Reply, |_, out| out.extend_from_slice(&message));
             if !self.is_read(id) {
                 return;
             }

@@ -7,8 +7,8 @@ use crate::output::Output;
 use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
 use identity::ConnId;
-use router::core::Core;
-use router::core::pool::{Segment, SendBuf};
+use router::env::ShardEnv;
+use router::env::pool::{Segment, SendBuf};
 use std::time::Duration;
 
 /// Output that is encrypted at once; the rest follows when this was sent.
@@ -50,22 +50,22 @@ impl Conn {
     }
 
     /// Encrypts output if the connection has TLS.
-    pub fn seal(&mut self, core: &mut Core, buf: SendBuf) -> SendBuf {
+    pub fn seal(&mut self, env: &mut ShardEnv, buf: SendBuf) -> SendBuf {
         match &mut self.tls {
-            Some(tls) => seal(tls, core, buf),
+            Some(tls) => seal(tls, env, buf),
             None => buf,
         }
     }
 }
 
-pub(crate) fn seal(tls: &mut ClientTls, core: &mut Core, buf: SendBuf) -> SendBuf {
+pub(crate) fn seal(tls: &mut ClientTls, env: &mut ShardEnv, buf: SendBuf) -> SendBuf {
     if tls.is_offloaded() && tls.passes(buf.bytes()) {
         return buf;
     }
-    let mut sealed = core.pool.buffer();
+    let mut sealed = env.pool.buffer();
     tls.seal(buf.segments.iter().map(Segment::as_slice), &mut sealed);
-    core.pool.recycle(buf);
-    let mut buf = core.pool.send_buf();
+    env.pool.recycle(buf);
+    let mut buf = env.pool.send_buf();
     buf.segments.push(Segment::Owned(sealed));
     buf
 }
@@ -76,7 +76,7 @@ impl Conns {
     }
 
     /// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
-    pub(crate) fn begin_tls(&mut self, core: &Core, conn: &mut Conn) -> bool {
+    pub(crate) fn begin_tls(&mut self, env: &ShardEnv, conn: &mut Conn) -> bool {
         let Some(config) = self.config.tls.of(usize::from(conn.listener)) else { return true };
         let for_kernel = self.config.listeners[usize::from(conn.listener)].tls_kernel;
         let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
@@ -86,7 +86,7 @@ impl Conns {
                 true
             }
             Err(error) => {
-                self.log_refusal(core, conn.origin, &error);
+                self.log_refusal(env, conn.origin, &error);
                 false
             }
         }
@@ -96,7 +96,7 @@ impl Conns {
     /// after its handshake.
     pub(crate) fn decrypt(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         id: ConnId,
         bytes: &mut [u8],
         plain: &mut Vec<u8>,
@@ -107,7 +107,7 @@ impl Conns {
             return true;
         }
         let bytes = match !conn.proxy_header_read && self.listener(slot).proxy_protocol {
-            true => match self.read_proxy_header(core, slot, bytes) {
+            true => match self.read_proxy_header(env, slot, bytes) {
                 Some(rest) => rest,
                 None => return true,
             },
@@ -119,12 +119,12 @@ impl Conns {
         let received = tls.receive(bytes, plain);
         let is_ended = tls.is_ended();
         if was_greeting && tls.wants_send(false) {
-            core.budget.spend(GREETING_NS);
+            env.budget.spend(GREETING_NS);
         }
         match received {
             Ok(()) => {}
             Err(refusal) if was_greeting => {
-                self.refuse_tls(core, slot, &refusal, bytes);
+                self.refuse_tls(env, slot, &refusal, bytes);
                 return true;
             }
             Err(_) => return false,
@@ -133,7 +133,7 @@ impl Conns {
         // Bytes after the last record must not extend the deadline.
         if is_ended && !was_ended {
             conn.end_tls();
-            self.set_deadline(core, slot, END_TIME);
+            self.set_deadline(env, slot, END_TIME);
         }
         if wants_offload {
             self.outputs.push_back(Output::OffloadTls(id));
@@ -145,26 +145,26 @@ impl Conns {
     }
 
     #[cold]
-    fn refuse_tls(&mut self, core: &mut Core, slot: u32, refusal: &TlsRefusal, bytes: &[u8]) {
-        self.refused(core, slot, refusal);
+    fn refuse_tls(&mut self, env: &mut ShardEnv, slot: u32, refusal: &TlsRefusal, bytes: &[u8]) {
+        self.refused(env, slot, refusal);
         if *refusal == TlsRefusal::NoTls {
             self.at(slot).tls = None;
             if !matches!(bytes.first(), Some(&(rawsocket::MAGIC | mqtt::CONNECT))) {
-                self.push_bytes(core, slot, NO_TLS);
+                self.push_bytes(env, slot, NO_TLS);
             }
         }
-        self.close(core, slot, 1002);
+        self.close(env, slot, 1002);
     }
 
     /// Refuses a client that speaks TLS to a listener without it. Returns false if it does not.
     #[inline]
-    pub(crate) fn refuses_hello(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) -> bool {
+    pub(crate) fn refuses_hello(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> bool {
         let conn = self.at(slot);
         let is_hello = bytes.first() == Some(&HELLO) && conn.handshake.is_empty() && conn.tls.is_none();
         if is_hello {
-            self.refused(core, slot, &"it speaks TLS, which this listener does not: set tls_certificate");
-            self.push_bytes(core, slot, &ALERT);
-            self.close(core, slot, 1002);
+            self.refused(env, slot, &"it speaks TLS, which this listener does not: set tls_certificate");
+            self.push_bytes(env, slot, &ALERT);
+            self.close(env, slot, 1002);
         }
         is_hello
     }

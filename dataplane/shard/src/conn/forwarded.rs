@@ -9,7 +9,7 @@ use codec::transport::proxy::Source;
 use identity::Origin;
 use model::config::Listener;
 use model::security::Network;
-use router::core::Core;
+use router::env::ShardEnv;
 use std::net::{IpAddr, Ipv4Addr};
 
 impl Conns {
@@ -36,10 +36,10 @@ impl Conns {
     }
 
     /// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
-    pub(crate) fn admit_forwarded(&mut self, core: &mut Core, slot: u32, head: &[u8]) -> bool {
+    pub(crate) fn admit_forwarded(&mut self, env: &mut ShardEnv, slot: u32, head: &[u8]) -> bool {
         let is_forwarded = self.follow_proxy(slot, head);
         let origin = self.at(slot).origin;
-        !is_forwarded || self.admit_address(core, slot, origin)
+        !is_forwarded || self.admit_address(env, slot, origin)
     }
 
     /// Makes a connection its proxy's again.
@@ -50,10 +50,10 @@ impl Conns {
     }
 
     /// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
-    pub(crate) fn admit_unless_proxy(&mut self, core: &mut Core, slot: u32) -> bool {
+    pub(crate) fn admit_unless_proxy(&mut self, env: &mut ShardEnv, slot: u32) -> bool {
         let conn = self.at(slot);
         let origin = conn.origin;
-        is_proxy(self.listener(slot), origin) || self.admit_address(core, slot, origin)
+        is_proxy(self.listener(slot), origin) || self.admit_address(env, slot, origin)
     }
 }
 

@@ -12,8 +12,8 @@ use codec::wamp::Serializer;
 use identity::Origin;
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::text::shorten;
+use router::env::ShardEnv;
+use router::env::text::shorten;
 use std::borrow::Cow;
 
 /// A head up to this length is parsed whenever a piece of it arrives.
@@ -35,62 +35,62 @@ pub(crate) enum Opened<'b> {
 
 impl Conns {
     /// Handles bytes received before the transport handshake is complete.
-    pub(crate) fn open<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    pub(crate) fn open<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
         let &Listener { transport, proxy_protocol, mqtt, .. } = self.listener(slot);
         let conn = self.at(slot);
         let bytes = match proxy_protocol && !conn.proxy_header_read {
-            true => match self.read_proxy_header(core, slot, bytes) {
+            true => match self.read_proxy_header(env, slot, bytes) {
                 Some(rest) => rest,
                 None => return Opened::Nothing,
             },
             false => bytes,
         };
-        if self.refuses_hello(core, slot, bytes) {
+        if self.refuses_hello(env, slot, bytes) {
             return Opened::Nothing;
         }
         let takes_mqtt = transport == Transport::Mqtt || transport == Transport::Auto && mqtt;
         if !takes_mqtt && is_mqtt_connect(bytes) && self.at(slot).handshake.is_empty() {
             self.refused(
-                core,
+                env,
                 slot,
                 &"it speaks MQTT over TCP, which needs a listener with the transport mqtt",
             );
-            self.close(core, slot, 1002);
+            self.close(env, slot, 1002);
             return Opened::Nothing;
         }
         match transport {
-            Transport::RawSocket => self.open_rawsocket(core, slot, bytes),
-            Transport::WebSocket => self.open_websocket(core, slot, bytes),
+            Transport::RawSocket => self.open_rawsocket(env, slot, bytes),
+            Transport::WebSocket => self.open_websocket(env, slot, bytes),
             Transport::Mqtt => self.open_mqtt(slot, bytes),
             Transport::Http => Opened::Http(Cow::Borrowed(bytes)),
             Transport::Auto => match self.at(slot).handshake.first().or(bytes.first()) {
-                Some(&rawsocket::MAGIC) => self.open_rawsocket(core, slot, bytes),
+                Some(&rawsocket::MAGIC) => self.open_rawsocket(env, slot, bytes),
                 Some(&CONNECT) if mqtt => self.open_mqtt(slot, bytes),
-                Some(_) => self.open_websocket(core, slot, bytes),
+                Some(_) => self.open_websocket(env, slot, bytes),
                 None => Opened::Nothing,
             },
         }
     }
 
     /// Lets a connection of the gateway begin a transport handshake; proxies reuse connections for any path.
-    pub(crate) fn reopen(&mut self, core: &mut Core, slot: u32) {
+    pub(crate) fn reopen(&mut self, env: &mut ShardEnv, slot: u32) {
         let conn = self.at(slot);
         (conn.phase, conn.http) = (Phase::Opening, None);
         self.forget_forwarded(slot);
         self.logins += 1;
-        self.set_deadline(core, slot, self.config.timeouts.login);
+        self.set_deadline(env, slot, self.config.timeouts.login);
         self.addresses.closed(slot);
-        if self.logins > core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32)
-            || !self.admit_unless_proxy(core, slot)
+        if self.logins > env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32)
+            || !self.admit_unless_proxy(env, slot)
         {
-            self.close(core, slot, 1008);
+            self.close(env, slot, 1008);
         }
     }
 
     /// Reads the PROXY header. Returns the bytes after it once it is complete and valid.
     pub(super) fn read_proxy_header<'b>(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         slot: u32,
         bytes: &'b mut [u8],
     ) -> Option<&'b mut [u8]> {
@@ -107,17 +107,17 @@ impl Conns {
                     Source::Hidden => conn.origin = Origin::Hidden,
                     Source::Proxy => {}
                 }
-                if !self.admit_unless_proxy(core, slot) {
-                    self.close(core, slot, 1008);
+                if !self.admit_unless_proxy(env, slot) {
+                    self.close(env, slot, 1008);
                     return None;
                 }
                 // The header ends within `bytes`, because the bytes held before did not complete it.
                 Some(&mut bytes[header_bytes - held..])
             }
             Err(error) => {
-                core.metrics.count(Counter::ProxyHeadersRefused);
-                self.refused(core, slot, &error);
-                self.close(core, slot, 1002);
+                env.metrics.count(Counter::ProxyHeadersRefused);
+                self.refused(env, slot, &error);
+                self.close(env, slot, 1002);
                 None
             }
         }
@@ -128,7 +128,7 @@ impl Conns {
         Opened::Rest(bytes)
     }
 
-    fn open_rawsocket<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    fn open_rawsocket<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
         let message_bytes_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
         let taken = (4 - conn.handshake.len()).min(bytes.len());
@@ -143,16 +143,16 @@ impl Conns {
         conn.handshake = Vec::new();
         match rawsocket::parse_request(octets) {
             Err(error) => {
-                self.refused(core, slot, &error);
+                self.refused(env, slot, &error);
                 if let Some(answer) = error.answer() {
-                    self.push_bytes(core, slot, &answer);
+                    self.push_bytes(env, slot, &answer);
                 }
-                self.close(core, slot, 1002);
+                self.close(env, slot, 1002);
                 Opened::Nothing
             }
             Ok(request) => {
                 let answer = rawsocket::Handshake { serializer: request.serializer, message_bytes_max };
-                self.push_bytes(core, slot, &rawsocket::write(answer));
+                self.push_bytes(env, slot, &rawsocket::write(answer));
                 self.at(slot).peer_message_max = request.message_bytes_max as u32;
                 self.set_framing(slot, Framing::RawSocket, request.serializer);
                 Opened::Rest(&mut bytes[taken..])
@@ -160,11 +160,11 @@ impl Conns {
         }
     }
 
-    fn open_websocket<'b>(&mut self, core: &mut Core, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    fn open_websocket<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
         let conn = self.at(slot);
         let listener = usize::from(conn.listener);
         let held = conn.handshake.len();
-        let bytes_max = core.config.limits.http_head_max as usize;
+        let bytes_max = env.config.limits.http_head_max as usize;
         let taken = bytes.len().min(bytes_max.saturating_sub(held));
         conn.handshake.extend_from_slice(&bytes[..taken]);
         // Parsing a long head again for each small piece would take quadratic time.
@@ -173,7 +173,7 @@ impl Conns {
         }
         let head = std::mem::take(&mut conn.handshake);
         if head.get(..EMPTY_LINES_BYTES_MAX).is_some_and(|start| start.trim_ascii().is_empty()) {
-            self.refuse_upgrade(core, slot, upgrade::UpgradeError::Malformed("too many empty lines"), &[]);
+            self.refuse_upgrade(env, slot, upgrade::UpgradeError::Malformed("too many empty lines"), &[]);
             return Opened::Nothing;
         }
         if is_for_gateway(self, &self.config.listeners[listener], &head) {
@@ -189,24 +189,24 @@ impl Conns {
                 Some(true) => return Opened::Http([&head, &bytes[taken..]].concat().into()),
             }
         }
-        let deflate = self.deflate_accepts(core, listener);
+        let deflate = self.deflate_accepts(env, listener);
         let Listener { path, echo, origins, mqtt, .. } = &self.config.listeners[listener];
         let accepts =
             upgrade::Accepts { path, is_echo: *echo, has_mqtt: *mqtt, deflate, origins: Some(origins) };
         match upgrade::parse_request(&head, accepts) {
             Ok(None) if head.len() >= bytes_max => {
-                self.refuse_upgrade(core, slot, upgrade::UpgradeError::TooLarge, &head);
+                self.refuse_upgrade(env, slot, upgrade::UpgradeError::TooLarge, &head);
             }
             Ok(None) => self.at(slot).handshake = head,
             Err(error) => {
                 self.follow_proxy(slot, &head);
-                self.refuse_upgrade(core, slot, error, &head);
+                self.refuse_upgrade(env, slot, error, &head);
             }
-            Ok(Some(_)) if !self.admit_forwarded(core, slot, &head) => self.close(core, slot, 1008),
+            Ok(Some(_)) if !self.admit_forwarded(env, slot, &head) => self.close(env, slot, 1008),
             Ok(Some(request)) => {
                 let mut answer = Vec::new();
                 upgrade::write_accept(&request, &mut answer);
-                self.push_bytes(core, slot, &answer);
+                self.push_bytes(env, slot, &answer);
                 let rest = request.head_bytes.saturating_sub(held).min(bytes.len());
                 let conn = self.at(slot);
                 conn.origin = conn.origin.for_page(request.is_foreign_page);
@@ -217,9 +217,9 @@ impl Conns {
                 self.keep_credentials(slot, request.credentials);
                 let spoken = request.subprotocol.unwrap_or(Serializer::Json.into());
                 self.set_framing(slot, spoken.framing(), spoken.serializer);
-                self.set_up_compression(core, slot, request.deflate);
+                self.set_up_compression(env, slot, request.deflate);
                 if request.subprotocol.is_none() {
-                    self.begin_echo(core, slot);
+                    self.begin_echo(env, slot);
                 }
                 return Opened::Rest(&mut bytes[rest..]);
             }
@@ -235,15 +235,15 @@ impl Conns {
         }
     }
 
-    fn refuse_upgrade(&mut self, core: &mut Core, slot: u32, error: upgrade::UpgradeError, head: &[u8]) {
+    fn refuse_upgrade(&mut self, env: &mut ShardEnv, slot: u32, error: upgrade::UpgradeError, head: &[u8]) {
         match origin_of(head).filter(|_| error == upgrade::UpgradeError::Origin) {
-            Some(origin) => self.refused(core, slot, &format_args!("{error}: {}", shorten(origin))),
-            None => self.refused(core, slot, &error),
+            Some(origin) => self.refused(env, slot, &format_args!("{error}: {}", shorten(origin))),
+            None => self.refused(env, slot, &error),
         }
         let mut answer = Vec::new();
-        upgrade::write_refusal(error, http::Date::at(core.unix_ms()).as_str(), &mut answer);
-        self.push_bytes(core, slot, &answer);
-        self.close(core, slot, 1002);
+        upgrade::write_refusal(error, http::Date::at(env.unix_ms()).as_str(), &mut answer);
+        self.push_bytes(env, slot, &answer);
+        self.close(env, slot, 1002);
     }
 
     /// Sets up framing after the handshake. Until login only short messages are accepted.

@@ -3,28 +3,28 @@
 use crate::conn::conns::Conns;
 use base::limits::BEGINNING_BYTES_MAX;
 use codec::transport::{BatchPart, FrameError, LongBatch};
-use router::core::Core;
+use router::env::ShardEnv;
 
 impl Conns {
     /// The next message that ends in `piece`. What is buffered counts as an incomplete message.
     pub(crate) fn split_long_batch(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         slot: u32,
         piece: &mut &[u8],
     ) -> Option<BatchPart> {
         let conn = self.at(slot);
         let new = LongBatch::new(conn.serializer, self.listener(slot).message_max as usize);
         let batch = self.long_batches.entry(slot).or_insert(new);
-        core.partial_bytes -= batch.buffered_bytes();
+        env.partial_bytes -= batch.buffered_bytes();
         let part = batch.next(piece);
-        core.partial_bytes += batch.buffered_bytes();
+        env.partial_bytes += batch.buffered_bytes();
         part
     }
 
     /// Whether the shard has the memory for what a batch has buffered.
-    pub(crate) fn long_batch_fits(&self, core: &Core, slot: u32) -> bool {
-        core.partial_bytes as u64 <= core.config.memory_max / 2
+    pub(crate) fn long_batch_fits(&self, env: &ShardEnv, slot: u32) -> bool {
+        env.partial_bytes as u64 <= env.config.memory_max / 2
             || self.long_batches.get(&slot).is_none_or(|batch| batch.buffered_bytes() <= BEGINNING_BYTES_MAX)
     }
 
@@ -32,9 +32,9 @@ impl Conns {
     ///
     /// # Errors
     /// The batch has ended inside a message.
-    pub(crate) fn end_long_batch(&mut self, core: &mut Core, slot: u32) -> Result<(), FrameError> {
+    pub(crate) fn end_long_batch(&mut self, env: &mut ShardEnv, slot: u32) -> Result<(), FrameError> {
         let Some(batch) = self.long_batches.remove(&slot) else { return Ok(()) };
-        core.partial_bytes -= batch.buffered_bytes();
+        env.partial_bytes -= batch.buffered_bytes();
         batch.finish()
     }
 }

@@ -37,7 +37,7 @@ use codec::transport::{FrameKind, Framer, Framing, write_header};
 use codec::wamp::Serializer;
 use identity::ConnId;
 use identity::Origin;
-use router::core::timers::Tick;
+use router::env::timers::Tick;
 
 /// Where a connection is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,8 +8,8 @@ use crate::conn::dropping::{
 };
 use bytes::{Buf, Bytes};
 use codec::transport::{Framing, batch, is_compressed, walk_own_frame, write_message};
-use router::core::pool::{Pool, Segment, SendBuf};
-use router::core::queue::SendQueue;
+use router::env::pool::{Pool, Segment, SendBuf};
+use router::env::queue::SendQueue;
 
 /// Bytes queued for one connection.
 #[derive(Debug, Default)]

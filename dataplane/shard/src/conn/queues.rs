@@ -12,7 +12,7 @@ use codec::wamp::Serializer;
 use identity::ConnId;
 use model::config::SlowPolicy;
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 use std::time::Duration;
 
 /// How long a closing connection may take to read what is queued, and then to close its end.
@@ -46,7 +46,7 @@ pub(crate) enum Queued {
 
 /// The state that queuing changes, borrowed separately from the connections.
 pub(crate) struct Queues<'a> {
-    pub core: &'a mut Core,
+    pub env: &'a mut ShardEnv,
     pub config: &'a ShardConfig,
     pub ready: &'a mut Ready,
     pub overflowed: &'a mut Vec<ConnId>,
@@ -58,7 +58,7 @@ impl Queues<'_> {
     /// The length up to which a queue takes everything.
     #[inline]
     pub fn queue_max(&self) -> usize {
-        self.core.config.slow_receiver.queue_max as usize
+        self.env.config.slow_receiver.queue_max as usize
     }
 
     /// Queues an encoded message.
@@ -70,7 +70,7 @@ impl Queues<'_> {
             refused => return refused,
         }
         let (framing, serializer) = (conn.framing, conn.serializer);
-        let queued = conn.out.append(&mut self.core.pool, |out| {
+        let queued = conn.out.append(&mut self.env.pool, |out| {
             out.reserve(bytes);
             write_message(framing, serializer, message, out);
         });
@@ -89,7 +89,7 @@ impl Queues<'_> {
         let message_max = conn.peer_message_max as usize;
         let room = self.queue_max().saturating_sub(conn.out.bytes());
         let mut refused = None;
-        let queued = conn.out.append(&mut self.core.pool, |out| {
+        let queued = conn.out.append(&mut self.env.pool, |out| {
             let start = out.len();
             out.extend_from_slice(&[0; HEADER_ROOM]);
             write(serializer, out);
@@ -114,7 +114,7 @@ impl Queues<'_> {
             Queued::Yes => {}
             refused => return refused,
         }
-        conn.out.append_shared(&mut self.core.pool, frame);
+        conn.out.append_shared(&mut self.env.pool, frame);
         self.queued(conn, Class::Event, bytes)
     }
 
@@ -124,7 +124,7 @@ impl Queues<'_> {
         if class == Class::Event {
             conn.out.note_event();
         }
-        self.core.metrics.count(Counter::MessagesSent);
+        self.env.metrics.count(Counter::MessagesSent);
         if !conn.dirty {
             conn.dirty = true;
             self.ready.push(conn.id.slot);
@@ -148,10 +148,10 @@ impl Queues<'_> {
     #[cold]
     fn handle_full_queue(&mut self, conn: &mut Conn, class: Class, bytes: usize) -> Queued {
         let queue_max = self.queue_max();
-        let queued = match (class, self.core.config.slow_receiver.policy) {
+        let queued = match (class, self.env.config.slow_receiver.policy) {
             (Class::Reply, _) => {
-                let own = self.core.replies_max();
-                let most = if conn.is_detached() { own } else { own.max(self.core.kept_bytes_max()) };
+                let own = self.env.replies_max();
+                let most = if conn.is_detached() { own } else { own.max(self.env.kept_bytes_max()) };
                 if conn.out.bytes() + bytes > most { Queued::Overflow } else { Queued::Yes }
             }
             (Class::Invocation, _) => Queued::Full,
@@ -162,7 +162,7 @@ impl Queues<'_> {
                 let dropped = conn.drop_oldest(keep);
                 *self.queued_bytes = *self.queued_bytes + conn.out.bytes() - before;
                 let fits = conn.out.bytes() + bytes <= queue_max;
-                self.core.metrics.add(Counter::DroppedSlow, dropped.events + u64::from(!fits));
+                self.env.metrics.add(Counter::DroppedSlow, dropped.events + u64::from(!fits));
                 conn.add_losses(u64::from(!fits));
                 if fits { Queued::Yes } else { Queued::Full }
             }
@@ -176,47 +176,47 @@ impl Queues<'_> {
 
 impl Conns {
     /// Closes a connection without a session after its queue has been sent.
-    pub(crate) fn close(&mut self, core: &mut Core, slot: u32, close_code: u16) {
+    pub(crate) fn close(&mut self, env: &mut ShardEnv, slot: u32, close_code: u16) {
         let conn = self.at(slot);
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
         }
         conn.note_close(close_code);
-        self.login_failed(core, slot);
+        self.login_failed(env, slot);
         let conn = self.at(slot);
         let closes = conn.framing.is_websocket() && conn.phase != Phase::Opening;
         conn.phase = Phase::Flushing;
         conn.handshake = Vec::new();
         if closes {
             let code = close_code.to_be_bytes();
-            self.push_control(core, slot, FrameKind::Close, &code);
+            self.push_control(env, slot, FrameKind::Close, &code);
         }
-        self.set_deadline(core, slot, FLUSH_TIME);
+        self.set_deadline(env, slot, FLUSH_TIME);
         self.mark_dirty(slot);
     }
 
     /// Counts a pending login that ends without a session.
-    pub(crate) fn login_failed(&mut self, core: &mut Core, slot: u32) {
+    pub(crate) fn login_failed(&mut self, env: &mut ShardEnv, slot: u32) {
         let conn = self.at(slot);
         if conn.phase.is_login() {
-            core.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
+            env.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
             self.uncount_login(slot);
         }
     }
 
     /// Gives the peer a moment to close its end first, after everything was sent.
-    pub(crate) fn linger(&mut self, core: &Core, slot: u32) {
+    pub(crate) fn linger(&mut self, env: &ShardEnv, slot: u32) {
         self.at(slot).phase = Phase::Lingering;
-        self.set_deadline(core, slot, LINGER_TIME);
+        self.set_deadline(env, slot, LINGER_TIME);
     }
 
     /// Frees the slot of a connection and closes its socket.
-    pub fn remove(&mut self, core: &mut Core, slot: u32) {
-        self.login_failed(core, slot);
+    pub fn remove(&mut self, env: &mut ShardEnv, slot: u32) {
+        self.login_failed(env, slot);
         let conn = self.slots[slot as usize].take().expect("the slot is occupied");
         self.len -= 1;
         self.watches.remove(&slot);
-        _ = self.end_long_batch(core, slot);
+        _ = self.end_long_batch(env, slot);
         self.addresses.closed(slot);
         if conn.away.is_none() {
             self.by_listener[usize::from(conn.listener)] -= u32::from(!conn.is_hosted());
@@ -224,7 +224,7 @@ impl Conns {
             self.holders -= 1;
         }
         self.queued_bytes -= conn.held_bytes();
-        core.partial_bytes -= conn.partial_bytes as usize;
+        env.partial_bytes -= conn.partial_bytes as usize;
         self.login_places -= u32::from(conn.login_places);
         self.context_bytes -= conn.context_bytes();
         if conn.transport_kind().is_none() && !conn.is_hosted() {
@@ -237,7 +237,7 @@ impl Conns {
     /// Pausing does not help against too many of them, since none could complete. So beyond half of the
     /// memory this returns false, and the caller must refuse the connection.
     #[inline]
-    pub(crate) fn hold_partial(&mut self, core: &mut Core, id: ConnId, http: usize) -> bool {
+    pub(crate) fn hold_partial(&mut self, env: &mut ShardEnv, id: ConnId, http: usize) -> bool {
         let Some(conn) = self.get(id) else { return true };
         let framed = match &conn.framer {
             Some(framer) => framer.buffered_bytes(),
@@ -249,9 +249,9 @@ impl Conns {
             return true;
         }
         let is_crowded = held > LOGIN_PLACE_BYTES && conn.phase.is_login() || conn.login_places > 0;
-        core.partial_bytes = core.partial_bytes + held - before;
-        let has_place = !is_crowded || self.take_login_places(core, id.slot, held);
-        let fits = core.partial_bytes as u64 <= core.config.memory_max / 2;
+        env.partial_bytes = env.partial_bytes + held - before;
+        let has_place = !is_crowded || self.take_login_places(env, id.slot, held);
+        let fits = env.partial_bytes as u64 <= env.config.memory_max / 2;
         has_place && (held <= before || fits)
     }
 
@@ -259,24 +259,24 @@ impl Conns {
     /// clients before login never use more memory in total than the limit on logins allows. Half of the
     /// places stay reserved for the others. Returns false if not enough places are left.
     #[cold]
-    fn take_login_places(&mut self, core: &Core, slot: u32, held: usize) -> bool {
+    fn take_login_places(&mut self, env: &ShardEnv, slot: u32, held: usize) -> bool {
         let conn = self.at(slot);
         let wanted = if conn.phase.is_login() { held.saturating_sub(1) / LOGIN_PLACE_BYTES } else { 0 };
         let before = std::mem::replace(&mut conn.login_places, wanted as u16);
         self.login_places = self.login_places + wanted as u32 - u32::from(before);
-        let room = core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32);
+        let room = env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32);
         let is_more = wanted > usize::from(before);
         !is_more || self.login_places <= room / 2 && self.logins + self.login_places <= room
     }
 
     /// Why this shard can accept no further connection on a listener, if one of its limits is reached.
-    pub fn has_no_room(&self, core: &Core, listener: usize) -> Option<&'static str> {
-        let share = |max: u32| max.div_ceil(core.config.shards as u32);
+    pub fn has_no_room(&self, env: &ShardEnv, listener: usize) -> Option<&'static str> {
+        let share = |max: u32| max.div_ceil(env.config.shards as u32);
         if self.by_listener.iter().sum::<u32>() >= share(self.config.descriptors) {
             Some("the process has reached its limit of open files: raise it (ulimit -n, LimitNOFILE=)")
         } else if self.by_listener[listener] >= share(self.config.listeners[listener].connections_max) {
             Some("the listener has reached its limit of connections")
-        } else if self.logins + self.login_places >= share(core.config.limits.logins_pending_max) {
+        } else if self.logins + self.login_places >= share(env.config.limits.logins_pending_max) {
             Some("too many logins are pending")
         } else {
             None

@@ -8,9 +8,9 @@ use base::log_limiter::LogLimiter;
 use codec::http::Problem;
 use codec::transport::upgrade::UpgradeError;
 use identity::Origin;
-use router::core::Core;
-use router::core::text::shorten;
-use router::core::text::shown;
+use router::env::ShardEnv;
+use router::env::text::shorten;
+use router::env::text::shown;
 use router::sessions::Claimed;
 use router::sessions::Refusal;
 use std::collections::VecDeque;
@@ -34,14 +34,14 @@ impl Refusals {
     /// `mqtt_id` is only logged: many clients choose a new one for each attempt.
     fn add(
         &mut self,
-        core: &Core,
+        env: &ShardEnv,
         client: Origin,
         claimed: Claimed,
         mqtt_id: Option<String>,
         reason: &dyn fmt::Display,
     ) {
         let reason = shown(&reason.to_string());
-        if let Some(untold) = self.log_limiter.admit(core.now, 0) {
+        if let Some(untold) = self.log_limiter.admit(env.now, 0) {
             let untold = Some(untold).filter(|untold| *untold > 0);
             let user = Some(shown(&claimed.authid)).filter(|user| !user.is_empty());
             tracing::info!(%client, user, client_id = mqtt_id, %reason, untold, "refused a client");
@@ -52,49 +52,55 @@ impl Refusals {
         let earlier = self.recent.iter().position(is_same).and_then(|at| self.recent.remove(at));
         let times = earlier.map_or(1, |earlier| earlier.times + 1);
         self.recent.truncate(RECENT_MAX - 1);
-        self.recent.push_front(Refusal { client, claimed, reason, times, at_ms: core.unix_ms(), number });
+        self.recent.push_front(Refusal { client, claimed, reason, times, at_ms: env.unix_ms(), number });
     }
 }
 
 impl Conns {
     /// Logs why a connection is about to be closed if it has no session yet, and ends its login.
     #[cold]
-    pub(crate) fn refused(&mut self, core: &Core, slot: u32, reason: &dyn fmt::Display) {
+    pub(crate) fn refused(&mut self, env: &ShardEnv, slot: u32, reason: &dyn fmt::Display) {
         let conn = self.at(slot);
         let claimed = conn.login.take().map(|login| login.claimed).unwrap_or_default();
         if conn.phase.is_login() {
             conn.served = false;
-            self.refused_as(core, slot, claimed, reason);
+            self.refused_as(env, slot, claimed, reason);
         }
     }
 
     /// Logs the refusal of a connection with the names that it gave.
     #[cold]
-    pub(crate) fn refused_as(&mut self, core: &Core, slot: u32, claimed: Claimed, reason: &dyn fmt::Display) {
+    pub(crate) fn refused_as(
+        &mut self,
+        env: &ShardEnv,
+        slot: u32,
+        claimed: Claimed,
+        reason: &dyn fmt::Display,
+    ) {
         let conn = self.at(slot);
         let (client, mqtt_id) = (conn.origin, conn.mqtt.as_ref().map(|mqtt| shown(&mqtt.client_id)));
-        self.refusals.add(core, client, claimed, mqtt_id, reason);
+        self.refusals.add(env, client, claimed, mqtt_id, reason);
     }
 
     /// Logs an HTTP request that was answered with an error, unless its client had been admitted: its
     /// transport has ended, is busy or has violated the protocol. A refused origin is logged with its name.
     #[cold]
-    pub(crate) fn refused_request(&mut self, core: &Core, slot: u32, problem: Problem) {
+    pub(crate) fn refused_request(&mut self, env: &ShardEnv, slot: u32, problem: Problem) {
         if !matches!(problem, Problem::Origin | Problem::Transport | Problem::Busy | Problem::Violation) {
             let client = self.at(slot).origin;
-            self.log_refusal(core, client, &problem);
+            self.log_refusal(env, client, &problem);
         }
     }
 
     #[cold]
-    pub(crate) fn refused_origin(&mut self, core: &Core, slot: u32, origin: &str) {
+    pub(crate) fn refused_origin(&mut self, env: &ShardEnv, slot: u32, origin: &str) {
         let client = self.at(slot).origin;
-        self.log_refusal(core, client, &format_args!("{}: {}", UpgradeError::Origin, shorten(origin)));
+        self.log_refusal(env, client, &format_args!("{}: {}", UpgradeError::Origin, shorten(origin)));
     }
 
     #[cold]
-    pub(crate) fn log_too_large(&mut self, core: &Core, slot: u32, bytes_max: usize) {
-        if let Some(untold) = self.refusals.log_limiter.admit(core.now, 1) {
+    pub(crate) fn log_too_large(&mut self, env: &ShardEnv, slot: u32, bytes_max: usize) {
+        if let Some(untold) = self.refusals.log_limiter.admit(env.now, 1) {
             let (conn, untold) = (self.at(slot), Some(untold).filter(|untold| *untold > 0));
             let (client, session) = (conn.origin, conn.session.as_ref().map(|session| session.id));
             let reason = "it is longer than listener.message_max";
@@ -103,7 +109,7 @@ impl Conns {
     }
 
     #[cold]
-    pub(crate) fn log_refusal(&mut self, core: &Core, client: Origin, reason: &dyn fmt::Display) {
-        self.refusals.add(core, client, Claimed::default(), None, reason);
+    pub(crate) fn log_refusal(&mut self, env: &ShardEnv, client: Origin, reason: &dyn fmt::Display) {
+        self.refusals.add(env, client, Claimed::default(), None, reason);
     }
 }

@@ -19,8 +19,8 @@ use crate::output::Output;
 use codec::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
 use identity::ConnId;
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::timers::{Tick, ticks};
+use router::env::ShardEnv;
+use router::env::timers::{Tick, ticks};
 use std::time::Duration;
 
 /// The kernel's view of the peer of a connection.
@@ -94,10 +94,10 @@ impl Conn {
 
 impl Conns {
     /// Handles the timer of a connection with a session: after a long silence, pings or examines it.
-    pub(crate) fn check_idle(&mut self, core: &mut Core, id: ConnId) {
+    pub(crate) fn check_idle(&mut self, env: &mut ShardEnv, id: ConnId) {
         let interval = ticks(self.config.timeouts.ping_interval);
         let timeout = ticks(self.config.timeouts.ping_timeout);
-        let tick = core.tick;
+        let tick = env.tick;
         let conn = self.at(id.slot);
         let idle: Tick = tick - conn.last_heard;
         let next = if idle < interval {
@@ -105,14 +105,14 @@ impl Conns {
         } else if conn.answers_pings() && !conn.pinged {
             conn.pinged = true;
             self.watches.remove(&id.slot);
-            core.budget.spend(PING_NS);
+            env.budget.spend(PING_NS);
             self.push_ping(id.slot);
             tick + timeout
         } else if idle < interval + timeout {
             conn.last_heard + interval + timeout
         } else {
             if conn.answers_pings() || conn.held_bytes() > 0 || conn.unacknowledged {
-                core.budget.spend(EXAMINE_NS);
+                env.budget.spend(EXAMINE_NS);
                 self.outputs.push_back(Output::Examine(id));
             } else {
                 self.watches.remove(&id.slot);
@@ -133,9 +133,9 @@ impl Conns {
         self.mark_dirty(slot);
     }
 
-    fn is_alive(&mut self, core: &mut Core, id: ConnId, vitals: Vitals) -> bool {
+    fn is_alive(&mut self, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
         let time = self.config.timeouts.ping_timeout;
-        let (stall_time, tick) = (time.max(STALL_TIME_MIN), core.tick);
+        let (stall_time, tick) = (time.max(STALL_TIME_MIN), env.tick);
         let conn = self.at(id.slot);
         let (pings, held) = (conn.answers_pings(), conn.held_bytes());
         let left = held + vitals.waiting as usize;
@@ -159,7 +159,7 @@ impl Conns {
             let ping_at = mark + left as u64;
             let watch = Watch { generation: id.generation, mark, moved: tick, ping_at, has_ping };
             self.watches.insert(id.slot, watch);
-            self.set_deadline(core, id.slot, time / EXAMINATIONS);
+            self.set_deadline(env, id.slot, time / EXAMINATIONS);
             return true;
         };
         if watch.mark != mark {
@@ -174,27 +174,27 @@ impl Conns {
         if is_stalled || is_unresponsive {
             return false;
         }
-        self.set_deadline(core, id.slot, time / EXAMINATIONS);
+        self.set_deadline(env, id.slot, time / EXAMINATIONS);
         true
     }
 
     /// Whether the peer is dead, judging by what the kernel knows.
-    pub fn is_dead(&mut self, core: &mut Core, id: ConnId, vitals: Vitals) -> bool {
+    pub fn is_dead(&mut self, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
         let timeouts = &self.config.timeouts;
         let patience = ticks(timeouts.ping_interval) + ticks(timeouts.ping_timeout);
         let conn = self.at(id.slot);
-        if core.tick - conn.last_heard < patience || conn.answers_pings() && !conn.pinged {
+        if env.tick - conn.last_heard < patience || conn.answers_pings() && !conn.pinged {
             return false;
         }
         if vitals.unread {
             // The peer has sent data that the shard has not read yet.
-            (conn.last_heard, conn.pinged) = (core.tick, false);
+            (conn.last_heard, conn.pinged) = (env.tick, false);
             return false;
         }
-        if self.is_alive(core, id, vitals) {
+        if self.is_alive(env, id, vitals) {
             return false;
         }
-        core.metrics.count(Counter::PingTimeouts);
+        env.metrics.count(Counter::PingTimeouts);
         self.watches.remove(&id.slot);
         // The timer entry has fired; a detached session needs a new one.
         self.at(id.slot).scheduled = Tick::MAX;

@@ -5,7 +5,7 @@
 use crate::conn::conns::Conns;
 use identity::ConnId;
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 use std::time::Instant;
 
 /// After this many buffered bytes the next input may complete a long message.
@@ -15,29 +15,29 @@ impl Conns {
     /// Whether input must be postponed: it may be expensive, and the turn's budget is spent or another such
     /// input has just been handled.
     #[inline]
-    pub(crate) fn must_postpone(&mut self, core: &Core, slot: u32) -> bool {
-        (core.budget.is_spent() || core.now < core.long_input_at) && {
+    pub(crate) fn must_postpone(&mut self, env: &ShardEnv, slot: u32) -> bool {
+        (env.budget.is_spent() || env.now < env.long_input_at) && {
             let conn = self.at(slot);
             conn.deflate.is_some() || conn.partial_bytes >= LONG_BYTES_MIN
         }
     }
 
     /// Whether a step of a TLS handshake must wait for a later turn.
-    pub(crate) fn must_postpone_greeting(&mut self, core: &Core, slot: u32) -> bool {
-        core.budget.is_spent() && self.at(slot).tls.as_ref().is_some_and(|tls| tls.is_greeting())
+    pub(crate) fn must_postpone_greeting(&mut self, env: &ShardEnv, slot: u32) -> bool {
+        env.budget.is_spent() && self.at(slot).tls.as_ref().is_some_and(|tls| tls.is_greeting())
     }
 
     /// When postponed input can be handled.
-    pub(crate) fn next_postponed(&self, core: &Core) -> Option<Instant> {
-        (!self.waiting.is_empty()).then(|| core.long_input_at.max(core.now))
+    pub(crate) fn next_postponed(&self, env: &ShardEnv) -> Option<Instant> {
+        (!self.waiting.is_empty()).then(|| env.long_input_at.max(env.now))
     }
 
     /// Postpones received bytes to a later turn.
     #[cold]
-    pub(crate) fn postpone(&mut self, core: &mut Core, slot: u32, bytes: &[u8]) {
+    pub(crate) fn postpone(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) {
         self.keep_input(slot, bytes);
         self.wake_input(slot);
-        core.metrics.count(Counter::InflatesPutOff);
+        env.metrics.count(Counter::InflatesPutOff);
     }
 
     /// Keeps received bytes, and stops reading, until [`Conns::wake_input`].

@@ -10,7 +10,7 @@ use identity::ConnId;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
 use router::dealer::lost::LostCalls;
-use router::mesh::{Batch, Feeder, Item, ToPort, ToSeat};
+use router::mesh::{Batch, Feeder, Item, ToPort, ToSession};
 use router::meta::gather::Asker;
 use router::relay::Loss;
 use router::relay::carry::unpack;
@@ -22,16 +22,16 @@ impl Shard {
     #[inline]
     pub(crate) fn receive_from_node(&mut self, conn: ConnId, bytes: &[u8]) -> Flow {
         let cx = self.cx();
-        let frames = cx.relay.receive(&mut cx.core, conn, bytes);
+        let frames = cx.relay.receive(&mut cx.env, conn, bytes);
         if !frames.is_empty()
             && let Some(mut circuit) = cx.relay.take_frames(conn.slot)
         {
             let done = circuit.each(&frames, |circuit, frame| self.node_frame(circuit, frame));
             let cx = self.cx();
-            cx.relay.put_frames(&mut cx.core, circuit, done);
+            cx.relay.put_frames(&mut cx.env, circuit, done);
         }
         let cx = self.cx();
-        cx.relay.hold_partial(&mut cx.core, conn);
+        cx.relay.hold_partial(&mut cx.env, conn);
         self.end_input();
         self.flow(conn)
     }
@@ -40,7 +40,7 @@ impl Shard {
     fn node_frame(&mut self, circuit: &mut Frames, bytes: &[u8]) -> Result<(), BadFrame> {
         let frame = relay::Frame::check(bytes)?;
         let Sessions { router, meta, pushback, .. } = &mut self.sessions;
-        router.cx.core.metrics.count(Counter::RelayFramesReceived);
+        router.cx.env.metrics.count(Counter::RelayFramesReceived);
         match (frame.kind, circuit.role) {
             (Kind::Ask, Role::Guest) => {
                 let asker = Asker::Node { slot: circuit.slot, circuit: circuit.id, token: frame.id };
@@ -53,12 +53,12 @@ impl Shard {
                 let node = router.cx.relay.node_of(at);
                 known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
             }
-            (Kind::ToSeat, Role::Guest) => {
-                let (op, bytes) = unpack(&frame, ToSeat::from_number)?;
+            (Kind::ToSession, Role::Guest) => {
+                let (op, bytes) = unpack(&frame, ToSession::from_number)?;
                 let from = (circuit.slot, circuit.id, frame.id);
                 let is_known = self.resumption.guest_to_holder(&mut self.sessions, from, op, bytes);
                 // The next frame has another sender.
-                self.cx().core.feeder = Feeder::Nobody;
+                self.cx().env.feeder = Feeder::Nobody;
                 known(is_known)?;
             }
             (Kind::ToPort, Role::Lane(at)) => {
@@ -68,7 +68,7 @@ impl Shard {
             (Kind::ClientIds, _) => mqtt::takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
             (Kind::Hold, Role::Guest) => {
                 let &[on] = frame.extra else { return Err(BadFrame::Extra) };
-                let shards = router.cx.core.config.shards;
+                let shards = router.cx.env.config.shards;
                 let is_ours =
                     |feeder: &Feeder| matches!(feeder, Feeder::Here { shard, .. } if shard.index() < shards);
                 let feeder = Feeder::named(frame.id).filter(is_ours).ok_or(BadFrame::Extra)?;
@@ -114,7 +114,7 @@ impl Shard {
                 meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
             }
             Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
-            Item::ClientIds { token, is_answer, titles: claims } => {
+            Item::ClientIds { token, is_answer, id_claims: claims } => {
                 mqtt::takeover::claims_from_shard(
                     &mut self.sessions,
                     from,
@@ -123,10 +123,10 @@ impl Shard {
                     batch.bytes(claims),
                 );
             }
-            Item::ToSeat { port: tunnel, op, bytes } => {
+            Item::ToSession { port: tunnel, op, bytes } => {
                 let carrier = Carrier { shard: from, tunnel };
                 self.resumption.handle_for_holder(&mut self.sessions, carrier, op, batch.bytes(bytes));
-                self.cx().core.feeder = Feeder::Nobody;
+                self.cx().env.feeder = Feeder::Nobody;
             }
             Item::ToPort { port: tunnel, op, bytes } => {
                 let bytes = batch.bytes(bytes);

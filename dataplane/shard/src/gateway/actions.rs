@@ -42,7 +42,7 @@ impl<F: Frontends> Exchange<'_, F> {
                 Some(self.read_form("query", request.head.query.as_bytes(), Charset::Utf8)?.last_values());
         }
         self.state.style.is_deprecated = request.route.is_deprecated;
-        let token = Token { slot: self.slot, number: self.core().token() };
+        let token = Token { slot: self.slot, number: self.env().token() };
         let (outcome, time) = match &operation.action {
             Action::Static => {
                 let (status, media, body) = self.render(operation.on_result(&request)?);
@@ -86,17 +86,17 @@ impl<F: Frontends> Exchange<'_, F> {
         if media == Media::Form {
             return self.read_form("form", body, named_charset(request.head)).map(Form::with_lists);
         }
-        self.core().budget.spend(body.len() * DECODE_NS);
+        self.env().budget.spend(body.len() * DECODE_NS);
         media.decode(body).map_err(Failure::invalid_body)
     }
 
     /// `part`: what errors call it.
     pub fn read_form(&mut self, part: &str, bytes: &[u8], charset: Charset) -> Result<Form, Failure> {
         let fields_max = self.clients().config.gateway.form_fields_max as usize;
-        let core = self.core();
+        let env = self.env();
         let form = Form::read(bytes, charset, fields_max);
         let form = form.map_err(|error| Failure::of_form(part, error))?;
-        core.budget.spend(bytes.len() * DECODE_NS + form.field_count() * FIELD_NS);
+        env.budget.spend(bytes.len() * DECODE_NS + form.field_count() * FIELD_NS);
         Ok(form)
     }
 

@@ -15,9 +15,9 @@ use base::uri::wamp;
 use bytes::{Buf, BytesMut};
 use codec::http::{Problem, Reader};
 
-use router::core::Core;
-use router::core::slots::SlotPool;
-use router::core::timers::{Tick, ticks};
+use router::env::ShardEnv;
+use router::env::slots::SlotPool;
+use router::env::timers::{Tick, ticks};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,8 +94,8 @@ impl<F: Frontends> Exchange<'_, F> {
         &mut self.sessions.router.cx.clients
     }
 
-    pub fn core(&mut self) -> &mut Core {
-        &mut self.sessions.router.cx.core
+    pub fn env(&mut self) -> &mut ShardEnv {
+        &mut self.sessions.router.cx.env
     }
 
     pub fn conn(&mut self) -> &mut Conn {
@@ -185,7 +185,7 @@ impl<F: Frontends> Exchange<'_, F> {
         self.state.style.reset();
         self.state.permit = None;
         let was_idle = self.state.reader.is_idle();
-        let bytes_max = self.core().config.limits.http_head_max as usize;
+        let bytes_max = self.env().config.limits.http_head_max as usize;
         let Some(head) = self.state.reader.head_in_place(bytes, bytes_max)? else {
             if was_idle && !self.state.reader.is_idle() {
                 let time = self.clients().config.timeouts.login;
@@ -208,13 +208,13 @@ impl<F: Frontends> Exchange<'_, F> {
     pub fn wait(&mut self, step: Step, time: Duration) {
         self.state.step = step;
         let cx = &mut self.sessions.router.cx;
-        if !cx.core.draining {
-            cx.clients.set_deadline(&cx.core, self.slot, time);
+        if !cx.env.draining {
+            cx.clients.set_deadline(&cx.env, self.slot, time);
         }
     }
 
     pub fn check(&mut self) {
-        let (deadline, tick) = (self.conn().deadline, self.core().tick);
+        let (deadline, tick) = (self.conn().deadline, self.env().tick);
         if deadline > tick {
             return self.sessions.router.cx.clients.schedule(self.slot, deadline);
         }
@@ -229,7 +229,7 @@ impl<F: Frontends> Exchange<'_, F> {
         match self.state.step {
             Step::Head if self.state.reader.is_idle() => self.close(),
             Step::Closing | Step::Misdirected => self.close(),
-            _ if self.sessions.router.cx.core.draining => {
+            _ if self.sessions.router.cx.env.draining => {
                 self.give_up(Failure::new(503, wamp::SYSTEM_SHUTDOWN, "the node is shutting down"));
             }
             Step::Head | Step::Body => self.give_up(Problem::Slow.into()),
@@ -248,8 +248,8 @@ impl<F: Frontends> Exchange<'_, F> {
 
     pub fn drain(&mut self, wait: Duration) {
         let cx = &mut self.sessions.router.cx;
-        if cx.clients.at(self.slot).deadline > cx.core.tick + ticks(wait) {
-            cx.clients.set_deadline(&cx.core, self.slot, wait);
+        if cx.clients.at(self.slot).deadline > cx.env.tick + ticks(wait) {
+            cx.clients.set_deadline(&cx.env, self.slot, wait);
         }
         if self.state.step == Step::Head && self.state.reader.is_idle() {
             self.close();
@@ -281,7 +281,7 @@ impl<F: Frontends> Exchange<'_, F> {
         (self.state.step, self.state.reader) = (Step::Closing, Reader::default());
         if self.conn().held_bytes() < 2 * QUEUED_BYTES_MAX {
             let cx = &mut self.sessions.router.cx;
-            cx.clients.close(&mut cx.core, self.slot, 1000);
+            cx.clients.close(&mut cx.env, self.slot, 1000);
         }
     }
 }

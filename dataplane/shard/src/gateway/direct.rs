@@ -83,7 +83,7 @@ impl<F: Frontends> Exchange<'_, F> {
                 [None, Some(form.with_lists().to_bytes(serializer).into())]
             }
             (_, body) if direct.envelope => {
-                self.core().budget.spend(body.len() * DECODE_NS);
+                self.env().budget.spend(body.len() * DECODE_NS);
                 open_envelope(serializer, body)?
             }
             (_, body @ [first, ..]) if begins_dict(serializer, *first) => [None, Some(body.into())],
@@ -98,7 +98,7 @@ impl<F: Frontends> Exchange<'_, F> {
                 return failure;
             }
             // Only a refused body is decoded by itself, to find the place of its mistake.
-            self.core().budget.spend(body.len() * DECODE_NS);
+            self.env().budget.spend(body.len() * DECODE_NS);
             media.decode(body).err().map_or(failure, Failure::invalid_body)
         })?;
         // A time that the client has asked for holds for a watch too.

@@ -22,7 +22,7 @@ use codec::wamp::{OwnedValue, Serializer};
 use identity::{ConnId, Origin};
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
-use router::core::Core;
+use router::env::ShardEnv;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Endpoints {
         endpoint: &Endpoint,
     ) -> Option<Outcome> {
         // A wave of ordinary requests waits as other logins do.
-        let config = &sessions.router.cx.core.config;
+        let config = &sessions.router.cx.env.config;
         let bytes = request.body.len() + request.head.query.len() + request.head.cookies().len();
         let share = config.limits.logins_pending_max.div_ceil(config.shards as u32) as usize;
         let parked_max =
@@ -90,7 +90,7 @@ impl Endpoints {
     /// Has the next password checked, or gives the order in its turn.
     fn advance(&mut self, sessions: &mut Sessions<impl Frontends>, mut parked: Parked) {
         let cx = &mut sessions.router.cx;
-        let (shard, Token { slot, number }) = (cx.core.me, parked.token);
+        let (shard, Token { slot, number }) = (cx.env.me, parked.token);
         if let Some((keyword, name, password)) = parked.logins.pop() {
             let (conn, realm) = (cx.clients.at(slot), parked.realm.clone());
             let hello =
@@ -106,17 +106,17 @@ impl Endpoints {
             self.queued.insert(number);
         } else {
             // These wait for a provider, and must not hold up the others.
-            parked.order(&mut cx.core);
+            parked.order(&mut cx.env);
         }
         self.parked.insert(number, parked);
-        self.order_queued(&mut cx.core);
+        self.order_queued(&mut cx.env);
     }
 
-    fn order_queued(&mut self, core: &mut Core) {
-        while self.ordered.len() < ORDERS_MAX.div_ceil(core.config.shards)
+    fn order_queued(&mut self, env: &mut ShardEnv) {
+        while self.ordered.len() < ORDERS_MAX.div_ceil(env.config.shards)
             && let Some(number) = self.queued.pop_first()
         {
-            self.parked.get_mut(&number).expect("abandon() removes both").order(core);
+            self.parked.get_mut(&number).expect("abandon() removes both").order(env);
             self.ordered.insert(number);
         }
     }
@@ -167,7 +167,7 @@ impl Gateway {
     #[cold]
     pub fn endpoint_answered(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64, reply: &Reply) {
         self.endpoints.ordered.remove(&number);
-        self.endpoints.order_queued(&mut sessions.router.cx.core);
+        self.endpoints.order_queued(&mut sessions.router.cx.env);
         if let Some(parked) = self.endpoints.parked.remove(&number) {
             self.answer(sessions, &parked, response(reply).unwrap_or_else(unavailable));
         }
@@ -180,7 +180,7 @@ impl Gateway {
 }
 
 impl Parked {
-    fn order(&mut self, core: &mut Core) {
+    fn order(&mut self, env: &mut ShardEnv) {
         let kwargs = OwnedValue::dict(self.kwargs.drain(..)).to_bytes(Serializer::Json);
         let order = Box::new(Order {
             asker: Asker::gateway(&self.realm),
@@ -188,7 +188,7 @@ impl Parked {
             args: String::new(),
             kwargs: String::from_utf8_lossy(&kwargs).into_owned(),
         });
-        core.reports.push_back(FeedUp::Order { shard: core.me, number: self.token.number, order });
+        env.reports.push_back(FeedUp::Order { shard: env.me, number: self.token.number, order });
     }
 
     fn read(token: Token, request: &Incoming<'_>, endpoint: &Endpoint) -> Result<Self, Outcome> {
@@ -283,7 +283,7 @@ fn log_refusal(
     };
     let text = cause.filter(|_| matches!(code, "invalid_client" | "invalid_grant")).unwrap_or(text);
     let cx = &mut sessions.router.cx;
-    cx.clients.log_refusal(&cx.core, peer, &format_args!("OAuth2 {code}: {text}"));
+    cx.clients.log_refusal(&cx.env, peer, &format_args!("OAuth2 {code}: {text}"));
 }
 
 /// The text as the value of a form, where that is another one.

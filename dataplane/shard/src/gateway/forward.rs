@@ -38,7 +38,7 @@ impl Forwards {
             Err(failure) => return Some(Outcome::Failed(failure)),
         };
         let cx = &mut sessions.router.cx;
-        cx.core.budget.spend(REQUEST_NS + args.len());
+        cx.env.budget.spend(REQUEST_NS + args.len());
         if cx.clients.config.listeners.iter().all(|listener| args.len() > listener.message_max as usize) {
             return Some(Outcome::Failed(Problem::TooLarge.into()));
         }

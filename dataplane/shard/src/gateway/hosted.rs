@@ -26,7 +26,7 @@ use codec::wamp::{Dict, Message, OwnedValue, Payload, Serializer, Text, Value, d
 use identity::ConnId;
 use model::metrics::Counter;
 use model::security::opaque;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::meta::procedures::Refused;
 use router::sessions::Claimed;
 
@@ -90,9 +90,9 @@ pub(super) fn open(sessions: &mut Sessions<impl Frontends>, id: ConnId, visitor:
         framer: Some(Framer::new(Framing::RawSocket, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX)),
         http: Some(Http::Hosted { host, is_limited: false }),
         scheduled: 0,
-        ..Conn::new(id, socket.listener, socket.origin.for_page(is_foreign_page), cx.core.tick)
+        ..Conn::new(id, socket.listener, socket.origin.for_page(is_foreign_page), cx.env.tick)
     };
-    cx.clients.insert(&cx.core, conn);
+    cx.clients.insert(&cx.env, conn);
     match admit(sessions, id.slot, realm) {
         Ok(joining) if sessions.needs_login(joining.realm) => {
             begin_login(sessions, id.slot, realm, joining, presented, tls)
@@ -110,13 +110,13 @@ pub(super) fn submit(sessions: &mut Sessions<impl Frontends>, slot: u32, request
     let id = cx.clients.session(slot).last_request % ID_MAX + 1;
     let write = if request.verb == Verb::Call { encode::call } else { encode::publish };
     // The codec checks a payload only as part of a message. A held request waits in this form too.
-    let mut bytes = cx.core.pool.buffer();
+    let mut bytes = cx.env.pool.buffer();
     write(serializer, &mut bytes, id, request.options, request.uri, request.payload);
     // In JSON, text after the positional arguments could pass for keyword arguments.
     let is_same = |read: &Message<'_>| read.payload().kwargs.is_none() || request.payload.kwargs.is_some();
     let message = decode(serializer, &bytes).ok().filter(is_same);
     if let Some(checked) = message.as_ref().and_then(Request::of) {
-        cx.core.metrics.count(Counter::MessagesReceived);
+        cx.env.metrics.count(Counter::MessagesReceived);
         let session = cx.clients.session(slot);
         // A strict realm counts the requests itself.
         if !session.strict {
@@ -126,7 +126,7 @@ pub(super) fn submit(sessions: &mut Sessions<impl Frontends>, slot: u32, request
         sessions.end_request(slot, outcome);
     }
     let is_submitted = message.is_some();
-    sessions.router.cx.core.pool.put_back(bytes);
+    sessions.router.cx.env.pool.put_back(bytes);
     is_submitted
 }
 
@@ -143,9 +143,9 @@ pub(super) fn take_reply<'f>(
         return (!matches!(conn.phase, Phase::Login | Phase::Open)).then(ended);
     }
     let serializer = conn.serializer;
-    *frame = conn.out.take_front(&mut cx.core.pool, Framing::RawSocket, 0);
+    *frame = conn.out.take_front(&mut cx.env.pool, Framing::RawSocket, 0);
     if conn.out.is_empty() {
-        conn.out.clear(&mut cx.core.pool);
+        conn.out.clear(&mut cx.env.pool);
     }
     cx.clients.queued_bytes -= frame.len();
     sessions.pushback.relieve(cx, id.slot);

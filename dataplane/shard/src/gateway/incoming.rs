@@ -33,7 +33,7 @@ pub(crate) struct Incoming<'a> {
 impl<F: Frontends> Exchange<'_, F> {
     /// A request before its login and body.
     pub fn incoming<'a>(&mut self, head: &'a Request<'a>, route: &'a Route, path: &'a str) -> Incoming<'a> {
-        let (id, is_foreign) = (self.core().global_id(), self.state.style.is_foreign);
+        let (id, is_foreign) = (self.env().global_id(), self.state.style.is_foreign);
         let (peer, is_tls) = (self.conn().origin, self.conn().tls.is_some());
         Incoming {
             head,

@@ -135,7 +135,7 @@ impl<F: Frontends> Exchange<'_, F> {
     ) -> Result<bool, Failure> {
         let origin = self.conn().origin;
         let cx = &self.sessions.router.cx;
-        let (config, now) = (&cx.clients.config, cx.core.now);
+        let (config, now) = (&cx.clients.config, cx.env.now);
         let realm = realm.unwrap_or(&config.gateway.realm);
         let is_new_request = self.state.step == Step::Head;
         let is_foreign_page = self.state.style.is_foreign_page;
@@ -159,7 +159,7 @@ impl<F: Frontends> Exchange<'_, F> {
         let (realm, slots, time) = (realm.to_owned(), config.hosted_slots(), config.timeouts.login);
         self.log_out();
         let Some(mut session) = self.session_slots.take(slots.end - slots.start) else {
-            self.core().metrics.count(Counter::LimitReached);
+            self.env().metrics.count(Counter::LimitReached);
             return Err(Failure::new(503, wamp::UNAVAILABLE, "the node has reached gateway.sessions_max"));
         };
         session.slot += slots.start;
@@ -191,7 +191,7 @@ impl<F: Frontends> Exchange<'_, F> {
         let session =
             cx.clients.slots[login.session.slot as usize].as_ref().and_then(|conn| conn.session.as_ref());
         let Some((session, member)) = session.zip(login.member.as_ref()) else { return false };
-        cx.core.now < login.since + cx.clients.config.gateway.recheck
+        cx.env.now < login.since + cx.clients.config.gateway.recheck
             && Rc::ptr_eq(&session.identity, &member.identity)
             && cx.routes.realms[session.realm as usize].rights.version == member.policy
     }

@@ -28,7 +28,7 @@ use connection::{Connection, Exchange};
 use endpoints::Endpoints;
 use forward::Forwards;
 use outcome::{Outcome, Token};
-use router::core::slots::{SlotPool, Slots};
+use router::env::slots::{SlotPool, Slots};
 use std::time::Duration;
 
 /// The gateway's connections on one shard.
@@ -64,7 +64,7 @@ impl Gateway {
         let unread = self.exchange(sessions, slot)?.receive(bytes)?;
         self.remove(sessions, slot);
         let cx = &mut sessions.router.cx;
-        cx.clients.reopen(&mut cx.core, slot);
+        cx.clients.reopen(&mut cx.env, slot);
         Some(unread)
     }
 

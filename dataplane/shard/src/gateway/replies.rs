@@ -27,7 +27,7 @@ impl<F: Frontends> Exchange<'_, F> {
             }
             self.fail(&failure, None);
         }
-        self.core().pool.put_back(frame);
+        self.env().pool.put_back(frame);
         true
     }
 
@@ -96,7 +96,7 @@ impl<F: Frontends> Exchange<'_, F> {
     /// Sends a result without decoding its payload.
     fn pass_result(&mut self, from: Serializer, payload: Payload<'_>, more: bool) -> Result<(), Failure> {
         let to = self.state.style.serializer;
-        let mut room = self.core().pool.buffer();
+        let mut room = self.env().pool.buffer();
         let payload = match from == to {
             true => payload,
             false => {
@@ -107,16 +107,16 @@ impl<F: Frontends> Exchange<'_, F> {
         let args = payload.args.map_or(Field::Value(&no_args), Field::Encoded);
         let kwargs = payload.kwargs.map_or(Field::Value(&no_kwargs), Field::Encoded);
         self.pass_fields(&[("args", args), ("kwargs", kwargs)], more);
-        self.core().pool.put_back(room);
+        self.env().pool.put_back(room);
         Ok(())
     }
 
     fn pass_fields(&mut self, fields: encode::Fields<'_>, more: bool) {
         let to = self.state.style.serializer;
-        let mut body = self.core().pool.buffer();
+        let mut body = self.env().pool.buffer();
         encode::dict(to, &mut body, fields);
         self.respond_or_stream(200, media_type(to), &body, more);
-        self.core().pool.put_back(body);
+        self.env().pool.put_back(body);
     }
 }
 

@@ -11,7 +11,7 @@ use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Serializer};
 use model::config::Listener;
 use model::metrics::Counter;
-use router::core::timers::{TICK, ticks};
+use router::env::timers::{TICK, ticks};
 use std::time::Duration;
 
 const EVENT_STREAM: &str = "text/event-stream";
@@ -171,7 +171,7 @@ impl Style {
 impl<F: Frontends> Exchange<'_, F> {
     pub fn queue(&mut self, write: impl FnOnce(&Style, &mut Vec<u8>)) {
         let cx = &mut self.sessions.router.cx;
-        cx.clients.push_unframed(&mut cx.core, self.slot, |out| write(&self.state.style, out));
+        cx.clients.push_unframed(&mut cx.env, self.slot, |out| write(&self.state.style, out));
     }
 
     /// Sends a whole response.
@@ -240,8 +240,8 @@ impl<F: Frontends> Exchange<'_, F> {
         let client = self.conn().origin;
         let cx = &mut self.sessions.router.cx;
         match self.state.style.refused_origin.take() {
-            Some(origin) => cx.clients.refused_origin(&cx.core, self.slot, &origin),
-            None => cx.clients.log_refusal(&cx.core, client, &failure.message),
+            Some(origin) => cx.clients.refused_origin(&cx.env, self.slot, &origin),
+            None => cx.clients.log_refusal(&cx.env, client, &failure.message),
         }
         self.fail(failure, None);
     }
@@ -262,12 +262,12 @@ impl<F: Frontends> Exchange<'_, F> {
                 out.extend_from_slice(b"\r\n");
             });
         }
-        let mut event = self.core().pool.buffer();
+        let mut event = self.env().pool.buffer();
         answer::event(name, data, &mut event);
         self.queue(|style, out| answer::stream(&style.manner, &event, out));
-        self.core().pool.put_back(event);
+        self.env().pool.put_back(event);
         if more {
-            self.state.result_due = self.core().tick + ticks(self.state.style.patience);
+            self.state.result_due = self.env().tick + ticks(self.state.style.patience);
             return self.wait_in_stream(self.state.style.patience);
         }
         self.queue(|style, out| answer::end_stream(&style.manner, out));
@@ -276,10 +276,10 @@ impl<F: Frontends> Exchange<'_, F> {
 
     /// Handles the timer of a stream: sends a keep-alive and returns true, unless the stream has to end.
     pub fn keep_stream_alive(&mut self) -> bool {
-        let left = self.state.result_due.saturating_sub(self.core().tick);
+        let left = self.state.result_due.saturating_sub(self.env().tick);
         let is_flushed = self.conn().held_bytes() == 0;
         let is_endless = self.state.style.is_endless && !self.is_backed_up();
-        if self.core().draining || left == 0 && !is_endless {
+        if self.env().draining || left == 0 && !is_endless {
             return false;
         }
         if is_flushed {
@@ -304,19 +304,19 @@ impl<F: Frontends> Exchange<'_, F> {
             500..600 => (status, Counter::Gateway5xx),
             _ => (502, Counter::Gateway5xx),
         };
-        self.core().metrics.count(counter);
-        self.state.style.date.set(self.sessions.router.cx.core.unix_ms());
+        self.env().metrics.count(counter);
+        self.state.style.date.set(self.sessions.router.cx.env.unix_ms());
         if status == 304 || OF_CACHING.iter().any(|name| self.state.style.has(name)) {
             // An upstream does not see the login, so it cannot know that the response is for one user.
             self.state.style.caching = if self.member(false).is_ok() { "private" } else { "" };
         }
-        self.state.style.manner.keep_alive &= self.state.style.is_read && !self.core().draining;
+        self.state.style.manner.keep_alive &= self.state.style.is_read && !self.env().draining;
         status
     }
 
     fn end_response(&mut self) {
         self.state.operation = None;
-        let stays = self.state.style.manner.keep_alive && !self.core().draining;
+        let stays = self.state.style.manner.keep_alive && !self.env().draining;
         let time = self.clients().config.gateway.keep_alive;
         self.wait(if stays { Step::Head } else { Step::Closing }, time);
     }

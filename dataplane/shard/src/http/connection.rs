@@ -16,7 +16,7 @@ use codec::wamp::Serializer;
 use identity::ConnId;
 use model::config::Http as Settings;
 use model::metrics::Counter;
-use router::core::timers::{Tick, ticks};
+use router::env::timers::{Tick, ticks};
 use router::mesh::{TransportAnswer, TransportRequest};
 use std::time::Duration;
 
@@ -130,8 +130,8 @@ impl Transports {
         let connection = self.connection(slot);
         let cx = &mut sessions.router.cx;
         if connection.held.len() + bytes.len() > HELD_BYTES_MAX {
-            cx.core.metrics.count(Counter::LimitReached);
-            return cx.clients.close(&mut cx.core, slot, 1008);
+            cx.env.metrics.count(Counter::LimitReached);
+            return cx.clients.close(&mut cx.env, slot, 1008);
         }
         connection.held.extend_from_slice(bytes);
     }
@@ -154,11 +154,11 @@ impl Transports {
             },
             _ => {
                 let was_idle = connection.reader.is_idle();
-                let bytes_max = sessions.router.cx.core.config.limits.http_head_max as usize;
+                let bytes_max = sessions.router.cx.env.config.limits.http_head_max as usize;
                 let head = connection.reader.head_in_place(bytes, bytes_max)?;
                 if was_idle && (head.is_some() || !connection.reader.is_idle()) {
                     let cx = &mut sessions.router.cx;
-                    cx.clients.set_deadline(&cx.core, slot, cx.clients.config.timeouts.login);
+                    cx.clients.set_deadline(&cx.env, slot, cx.clients.config.timeouts.login);
                 }
                 let Some(head) = head else { return Ok(false) };
                 let cx = &mut sessions.router.cx;
@@ -190,15 +190,15 @@ impl Transports {
             head.host.as_ref().is_some_and(|host| listener.is_foreign_page(head.origin.as_deref(), host));
         let message_max = listener.message_max as usize;
         let mut manner = Manner::of(head, admits, names);
-        manner.keep_alive &= !cx.core.draining;
+        manner.keep_alive &= !cx.env.draining;
         self.connection(slot).manner = manner;
         if let Some(origin) = head.origin.as_ref().filter(|_| !admits) {
-            cx.clients.refused_origin(&cx.core, slot, origin);
+            cx.clients.refused_origin(&cx.env, slot, origin);
         }
         let is_preflight = admits && head.method == Method::Options && head.length.is_none();
         if let Some(target) = head.target.filter(|_| is_preflight) {
             let mut out = Vec::new();
-            answer::preflight(&self.connection(slot).manner, cx.core.unix_ms(), target.method(), &mut out);
+            answer::preflight(&self.connection(slot).manner, cx.env.unix_ms(), target.method(), &mut out);
             self.answer_request(sessions, slot, &out);
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl Transports {
         if head.expects_continue && !head.length.is_none() {
             let mut out = Vec::new();
             answer::go_on(&mut out);
-            cx.clients.push_bytes(&mut cx.core, slot, &out);
+            cx.clients.push_bytes(&mut cx.env, slot, &out);
         }
         Ok(())
     }
@@ -252,11 +252,11 @@ impl Transports {
             (Action::Open, _) if !head.content.suits(Serializer::Json) => Err(Problem::MediaType),
             (Action::Open | Action::Send, _) if head.length == Length::Unsaid => Err(Problem::Length),
             (Action::Open, _) => Ok(target),
-            (_, Some(id)) if ShardId(id.shard) == router.cx.core.me => {
+            (_, Some(id)) if ShardId(id.shard) == router.cx.env.me => {
                 let is_here = self.has_transport(sessions, target.kind, id);
                 is_here.then_some(target).ok_or(Problem::Transport)
             }
-            (_, Some(id)) if usize::from(id.shard) < router.cx.core.config.shards => Ok(target),
+            (_, Some(id)) if usize::from(id.shard) < router.cx.env.config.shards => Ok(target),
             _ => Err(Problem::Transport),
         }
     }
@@ -284,14 +284,14 @@ impl Transports {
         connection.step = Step::Asked;
         connection.asked = Some((kind, id));
         // Only a safety net: the transport answers earlier.
-        cx.clients.set_deadline(&cx.core, slot, poll + RESPONSE_TIME);
+        cx.clients.set_deadline(&cx.env, slot, poll + RESPONSE_TIME);
         let from = self.requester(sessions, slot);
         self.send_request(sessions, from, (kind, id), ask, body);
     }
 
     fn requester(&self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> Requester {
         let cx = &mut sessions.router.cx;
-        Requester { shard: cx.core.me, conn: cx.clients.at(slot).id }
+        Requester { shard: cx.env.me, conn: cx.clients.at(slot).id }
     }
 
     fn open_for(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, kind: Kind, body: &[u8]) {
@@ -351,15 +351,15 @@ impl Transports {
             }
             TransportAnswer::Begin => {
                 connection.step = Step::Stream;
-                answer::begin_stream(&connection.manner, sessions.router.cx.core.unix_ms(), &mut out);
+                answer::begin_stream(&connection.manner, sessions.router.cx.env.unix_ms(), &mut out);
                 let (interval, cx) = (ping_interval(sessions), &mut sessions.router.cx);
-                cx.clients.push_bytes(&mut cx.core, slot, &out);
-                cx.clients.set_deadline(&cx.core, slot, interval);
+                cx.clients.push_bytes(&mut cx.env, slot, &out);
+                cx.clients.set_deadline(&cx.env, slot, interval);
             }
             TransportAnswer::Events => {
                 answer::stream(&connection.manner, bytes, &mut out);
                 let cx = &mut sessions.router.cx;
-                cx.clients.push_bytes(&mut cx.core, slot, &out);
+                cx.clients.push_bytes(&mut cx.env, slot, &out);
             }
             TransportAnswer::End => {
                 answer::stream(&connection.manner, bytes, &mut out);
@@ -380,7 +380,7 @@ impl Transports {
         body: &[u8],
     ) {
         let mut out = Vec::new();
-        let unix_ms = sessions.router.cx.core.unix_ms();
+        let unix_ms = sessions.router.cx.env.unix_ms();
         answer::write(&self.connection(slot).manner, unix_ms, status, media_type, body, &mut out);
         self.answer_request(sessions, slot, &out);
     }
@@ -394,27 +394,27 @@ impl Transports {
         is_whole: bool,
     ) {
         let cx = &mut sessions.router.cx;
-        cx.core.metrics.count(Counter::HttpRefused);
-        cx.clients.refused_request(&cx.core, slot, problem);
+        cx.env.metrics.count(Counter::HttpRefused);
+        cx.clients.refused_request(&cx.env, slot, problem);
         let mut out = Vec::new();
         let manner = &mut self.connection(slot).manner;
         manner.keep_alive &= is_whole;
-        answer::refuse(manner, cx.core.unix_ms(), problem, &mut out);
+        answer::refuse(manner, cx.env.unix_ms(), problem, &mut out);
         self.answer_request(sessions, slot, &out);
     }
 
     /// Queues the last part of the response to the current request.
     fn answer_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
         let cx = &mut sessions.router.cx;
-        cx.core.metrics.count(Counter::HttpRequests);
-        cx.clients.push_bytes(&mut cx.core, slot, bytes);
+        cx.env.metrics.count(Counter::HttpRequests);
+        cx.clients.push_bytes(&mut cx.env, slot, bytes);
         let connection = self.connection(slot);
         connection.step = Step::Answered;
         if connection.manner.keep_alive {
             let wait = settings(sessions).map_or(Duration::ZERO, |http| http.keep_alive);
             sessions.set_deadline(slot, wait);
         } else {
-            sessions.router.cx.clients.close(&mut sessions.router.cx.core, slot, 1000);
+            sessions.router.cx.clients.close(&mut sessions.router.cx.env, slot, 1000);
         }
     }
 
@@ -427,8 +427,8 @@ impl Transports {
             return;
         }
         let is_open = conn.phase == Phase::Http;
-        conn.last_heard = cx.core.tick;
-        cx.core.neighbours.fed = ShardSet::EMPTY;
+        conn.last_heard = cx.env.tick;
+        cx.env.neighbours.fed = ShardSet::EMPTY;
         let from = self.requester(sessions, slot);
         let connection = self.connection(slot);
         if std::mem::take(&mut connection.carrying)
@@ -451,7 +451,7 @@ impl Transports {
 
     pub(crate) fn check_connection(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let cx = &mut sessions.router.cx;
-        let tick = cx.core.tick;
+        let tick = cx.env.tick;
         let conn = cx.clients.at(slot);
         let (deadline, phase, sending, last_heard) =
             (conn.deadline, conn.phase, conn.sending, conn.last_heard);
@@ -473,7 +473,7 @@ impl Transports {
                 let mut out = Vec::new();
                 answer::stream(&connection.manner, answer::COMMENT, &mut out);
                 if !sending {
-                    sessions.router.cx.clients.push_bytes(&mut sessions.router.cx.core, slot, &out);
+                    sessions.router.cx.clients.push_bytes(&mut sessions.router.cx.env, slot, &out);
                 }
                 sessions.conn(slot).deadline = tick + interval;
                 sessions.router.cx.clients.schedule(slot, tick + interval);
@@ -496,7 +496,7 @@ impl Transports {
     pub(crate) fn connection_ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         let Some(connection) = self.connections.remove(ended.id.slot) else { return };
         if let Some(to) = connection.asked {
-            let from = Requester { shard: sessions.router.cx.core.me, conn: ended.id };
+            let from = Requester { shard: sessions.router.cx.env.me, conn: ended.id };
             if connection.carrying && ended.is_with_driver {
                 self.send_request(sessions, from, to, TransportRequest::Taken, &[]);
             }
@@ -515,7 +515,7 @@ impl Transports {
         let is_idle = connection.step == Step::Head && connection.reader.is_idle();
         connection.manner.keep_alive = false;
         let cx = &mut sessions.router.cx;
-        cx.clients.set_deadline(&cx.core, slot, if is_idle { wait.min(DRAIN_TIME) } else { wait });
+        cx.clients.set_deadline(&cx.env, slot, if is_idle { wait.min(DRAIN_TIME) } else { wait });
     }
 
     /// Refuses an incomplete request because memory is short.
@@ -524,7 +524,7 @@ impl Transports {
         if connection.is_reading() {
             self.refuse_with(sessions, slot, Problem::Unavailable, false);
         } else {
-            sessions.router.cx.clients.close(&mut sessions.router.cx.core, slot, 1008);
+            sessions.router.cx.clients.close(&mut sessions.router.cx.env, slot, 1008);
         }
         let connection = self.connection(slot);
         (connection.reader, connection.held) = (Reader::default(), Vec::new());

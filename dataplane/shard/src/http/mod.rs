@@ -25,7 +25,7 @@ use base::ids::ShardId;
 use codec::http::{Kind, TransportId};
 use connection::HttpConnection;
 use identity::ConnId;
-use router::core::slots::{SlotPool, Slots};
+use router::env::slots::{SlotPool, Slots};
 use router::mesh::{Batch, Item, TransportAnswer, TransportRequest};
 use transport::Transport;
 
@@ -69,10 +69,10 @@ impl Transports {
     ) {
         let (kind, id) = to;
         let shard = ShardId(id.shard);
-        if shard == sessions.router.cx.core.me {
+        if shard == sessions.router.cx.env.me {
             return self.handle_request(sessions, from, to, ask, body);
         }
-        let batch = sessions.router.cx.core.mesh(shard);
+        let batch = sessions.router.cx.env.mesh(shard);
         let (id, body) = (batch.put(&id.to_bytes()), batch.put(body));
         let ConnId { slot, generation } = from.conn;
         batch.push(Item::TransportRequest { slot, generation, kind, ask, id, body });
@@ -86,10 +86,10 @@ impl Transports {
         tell: TransportAnswer,
         bytes: &[u8],
     ) {
-        if to.shard == sessions.router.cx.core.me {
+        if to.shard == sessions.router.cx.env.me {
             return self.handle_response(sessions, to.conn, tell, bytes);
         }
-        let batch = sessions.router.cx.core.mesh(to.shard);
+        let batch = sessions.router.cx.env.mesh(to.shard);
         let bytes = batch.put(bytes);
         let ConnId { slot, generation } = to.conn;
         batch.push(Item::TransportAnswer { slot, generation, tell, bytes });

@@ -3,7 +3,7 @@
 use codec::http::answer;
 use codec::transport::{Framing, batch, walk_own_frame};
 use codec::wamp::Serializer;
-use router::core::pool::{Pool, SendBuf};
+use router::env::pool::{Pool, SendBuf};
 
 /// Complete frames, and how many of them were sent.
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ impl Staged {
 mod tests {
     use super::*;
     use codec::transport::write_message;
-    use router::core::pool::Segment;
+    use router::env::pool::Segment;
 
     fn staged(segments: &[&[&str]]) -> (Staged, usize) {
         let frames = |messages: &&[&str]| {

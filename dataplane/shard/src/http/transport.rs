@@ -12,7 +12,7 @@ use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
 use codec::transport::{Framer, Framing, Role, batch};
 use model::metrics::Counter;
-use router::core::timers::{Tick, ticks};
+use router::env::timers::{Tick, ticks};
 use router::mesh::{TransportAnswer, TransportRequest};
 use std::time::Duration;
 
@@ -65,22 +65,22 @@ impl Transports {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.at(connection);
         let (listener, origin) = (conn.listener, conn.origin);
-        if cx.core.draining || cx.clients.has_no_room(&cx.core, usize::from(listener)).is_some() {
-            cx.core.metrics.count(Counter::ConnectionsRefused);
+        if cx.env.draining || cx.clients.has_no_room(&cx.env, usize::from(listener)).is_some() {
+            cx.env.metrics.count(Counter::ConnectionsRefused);
             return None;
         }
         let Some(id) = self.slot_pool.take(cx.clients.config.transport_slots()) else {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             return None;
         };
-        if !cx.clients.admit_address(&mut cx.core, id.slot, origin) {
+        if !cx.clients.admit_address(&mut cx.env, id.slot, origin) {
             self.slot_pool.give_back(id.slot);
             return None;
         }
         let http = cx.clients.config.http.as_mut().expect("transports exist only if HTTP is configured");
         let secret = *http.entropy.draw().first_chunk().expect("the entropy source returns 32 bytes");
         let serializer = opening.subprotocol.serializer;
-        let mut conn = Conn::new(id, listener, origin, cx.core.tick);
+        let mut conn = Conn::new(id, listener, origin, cx.env.tick);
         conn.proxy_header_read = true;
         conn.phase = Phase::Login;
         conn.serializer = serializer;
@@ -102,9 +102,9 @@ impl Transports {
             joined: false,
         };
         self.open.insert(id.slot, transport);
-        cx.clients.insert(&cx.core, conn);
-        cx.core.metrics.count(Counter::HttpTransportsOpened);
-        Some(TransportId { shard: cx.core.me.0, slot: id.slot, secret })
+        cx.clients.insert(&cx.env, conn);
+        cx.env.metrics.count(Counter::HttpTransportsOpened);
+        Some(TransportId { shard: cx.env.me.0, slot: id.slot, secret })
     }
 
     /// Whether this shard has a transport with this id.
@@ -136,7 +136,7 @@ impl Transports {
             return;
         }
         let conn = sessions.router.cx.clients.at(id.slot);
-        conn.last_heard = sessions.router.cx.core.tick;
+        conn.last_heard = sessions.router.cx.env.tick;
         match ask {
             TransportRequest::Send(content) => self.handle_send(sessions, from, id.slot, content, body),
             TransportRequest::Receive => self.handle_receive(sessions, from, id.slot),
@@ -182,10 +182,10 @@ impl Transports {
         if let Some(problem) = problem {
             return self.respond(sessions, from, TransportAnswer::Refused(problem), &[]);
         }
-        let sender = cx.core.feeder_of(id);
-        let feeder = std::mem::replace(&mut cx.core.feeder, sender);
+        let sender = cx.env.feeder_of(id);
+        let feeder = std::mem::replace(&mut cx.env.feeder, sender);
         self.take_messages(sessions, slot, body);
-        sessions.router.cx.core.feeder = feeder;
+        sessions.router.cx.env.feeder = feeder;
         let Some(conn) = sessions.router.cx.clients.get(id) else { return };
         let (is_open, has_violated) = (conn.phase == Phase::Open, conn.has_violated());
         let Some(transport) = self.open.get_mut(slot) else { return };
@@ -227,7 +227,7 @@ impl Transports {
     }
 
     fn handle_receive(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
-        let core = &sessions.router.cx.core;
+        let env = &sessions.router.cx.env;
         let http = sessions
             .router
             .cx
@@ -236,7 +236,7 @@ impl Transports {
             .http
             .as_ref()
             .expect("transports exist only if HTTP is configured");
-        let until = core.tick + ticks(http.settings.poll_timeout);
+        let until = env.tick + ticks(http.settings.poll_timeout);
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.kind == Kind::LongPoll {
             if transport.waiting.is_some() {
@@ -266,7 +266,7 @@ impl Transports {
         let bytes = transport.staged.commit();
         let cx = &mut sessions.router.cx;
         if transport.staged.is_empty() {
-            transport.staged.recycle(&mut cx.core.pool);
+            transport.staged.recycle(&mut cx.env.pool);
         }
         cx.clients.at(slot).sending_bytes -= bytes as u32;
         cx.clients.queued_bytes -= bytes;
@@ -296,12 +296,12 @@ impl Transports {
             return;
         }
         if transport.staged.is_empty() && queued > 0 && transport.waiting.is_some() {
-            transport.staged = Staged::new(conn.out.take(&mut sessions.router.cx.core.pool));
+            transport.staged = Staged::new(conn.out.take(&mut sessions.router.cx.env.pool));
             conn.sending_bytes = queued as u32;
         }
         if transport.staged.is_empty() {
             // A polling client gets time to close the transport itself; others see the end of the stream.
-            let lingers = transport.kind == Kind::LongPoll && !sessions.router.cx.core.draining;
+            let lingers = transport.kind == Kind::LongPoll && !sessions.router.cx.env.draining;
             if phase == Phase::Flushing && queued == 0 && !lingers {
                 sessions.forget(slot);
             }
@@ -319,12 +319,12 @@ impl Transports {
                 TransportAnswer::Messages(serializer)
             }
         };
-        sessions.router.cx.core.metrics.add(Counter::BytesSent, bytes.len() as u64);
+        sessions.router.cx.env.metrics.add(Counter::BytesSent, bytes.len() as u64);
         self.respond(sessions, to, tell, &bytes);
     }
 
     pub(crate) fn check_transport(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let tick = sessions.router.cx.core.tick;
+        let tick = sessions.router.cx.env.tick;
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.poll_until.is_some_and(|until| until <= tick) {
             transport.poll_until = None;
@@ -348,7 +348,7 @@ impl Transports {
         let cx = &mut sessions.router.cx;
         let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");
         let idle = ticks(http.settings.idle_timeout);
-        let (tick, conn) = (cx.core.tick, cx.clients.at(slot));
+        let (tick, conn) = (cx.env.tick, cx.clients.at(slot));
         let is_left = !conn.out.is_empty() || !transport.staged.is_empty();
         let next = match conn.phase {
             Phase::Open if transport.waiting.or(transport.serving).is_some() => tick + idle,
@@ -367,8 +367,8 @@ impl Transports {
         }
         match conn.phase {
             Phase::Login if transport.joined => conn.note_close(1000),
-            Phase::Login => cx.core.metrics.count(Counter::LoginTimeouts),
-            Phase::Open => cx.core.metrics.count(Counter::HttpTransportsExpired),
+            Phase::Login => cx.env.metrics.count(Counter::LoginTimeouts),
+            Phase::Open => cx.env.metrics.count(Counter::HttpTransportsExpired),
             _ => {}
         }
         sessions.forget(slot);
@@ -381,7 +381,7 @@ impl Transports {
         let Some(transport) = self.open.get_mut(slot) else { return };
         let (kind, held, waiting) = (transport.kind, transport.held.take(), transport.waiting.take());
         if !ended.keeps_slot {
-            transport.staged.recycle(&mut sessions.router.cx.core.pool);
+            transport.staged.recycle(&mut sessions.router.cx.env.pool);
             self.open.remove(slot);
             self.slot_pool.give_back(slot);
         }

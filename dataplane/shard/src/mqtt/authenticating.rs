@@ -17,7 +17,7 @@ use identity::{Identity, NAME_BYTES_MAX};
 use model::metrics::Counter;
 use model::security::Method;
 use model::security::token::TOKEN_BYTES_MAX;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::sessions::Claimed;
 use std::rc::Rc;
 
@@ -50,7 +50,7 @@ pub(super) fn log_in(
     let (realm, _) = sessions.find_realm(&name).map_err(|(_, words)| refused(words))?;
     let cx = &mut sessions.router.cx;
     cx.clients.mqtt(slot).auth_method = method;
-    let (id, conn, state) = (cx.core.global_id(), cx.clients.at(slot), &cx.routes.realms[realm as usize]);
+    let (id, conn, state) = (cx.env.global_id(), cx.clients.at(slot), &cx.routes.realms[realm as usize]);
     let claimed = Claimed { realm: shorten(&name).to_owned(), authid: shorten(user).to_owned() };
     let joining = Joining { id, realm, ..Joining::default() };
     conn.login = Some(LoggingIn::new(joining, None, claimed));
@@ -180,7 +180,7 @@ pub(crate) fn take_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outc
         }
         Outcome::Ask { question, challenge } => questions::ask(sessions, slot, *question, Some(challenge)),
         Outcome::Welcome(admitted) => {
-            cx.core.metrics.count(Counter::LoginsAccepted);
+            cx.env.metrics.count(Counter::LoginsAccepted);
             greeting.answer.auth_data = sasl_data(&admitted.authextra).filter(|_| is_scram);
             admit(sessions, slot, *admitted);
         }
@@ -208,7 +208,7 @@ fn admit(sessions: &mut Sessions<impl WithMqtt>, slot: u32, Admitted { user, .. 
 }
 
 fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) {
-    if sessions.router.cx.clients.send_packet(&mut sessions.router.cx.core, slot, &Packet::Auth(notice)) {
+    if sessions.router.cx.clients.send_packet(&mut sessions.router.cx.env, slot, &Packet::Auth(notice)) {
         input::release(&mut sessions.router.cx, slot);
     } else {
         ending::close(
@@ -224,7 +224,7 @@ pub(super) fn refuse_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, re
     let mqtt = client_of(sessions, slot);
     // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
     if refusal == Refusal::Busy && mqtt.stage == Stage::Login {
-        sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &words);
+        sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &words);
         return sessions.hang_up(slot, LATER_CODE);
     }
     let (reason, words) = match refusal {

@@ -113,7 +113,7 @@ pub(super) fn session_expiry_max_s(cx: &Context<Conns>) -> u32 {
 /// Gives a session to a client that has logged in.
 pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &Joining) {
     let cx = &mut sessions.router.cx;
-    if cx.core.draining {
+    if cx.env.draining {
         return ending::redirect(sessions, slot);
     }
     if cx.routes.realms[joining.realm as usize].settings.is_none() {
@@ -126,7 +126,7 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &
     sessions.open_session(slot, joining, joining.identity());
     // The will takes up no places of pending logins any more.
     let id = sessions.conn(slot).id;
-    sessions.router.cx.clients.hold_partial(&mut sessions.router.cx.core, id, 0);
+    sessions.router.cx.clients.hold_partial(&mut sessions.router.cx.env, id, 0);
     sessions.meta.joined(&mut sessions.router, slot);
     wills::admit_will(sessions, slot, None);
 }
@@ -155,7 +155,7 @@ pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: u32, session_
         ..greeting.answer
     };
     let connack = Connack { session_present, reason: Reason::SUCCESS, properties };
-    if !cx.clients.send_packet(&mut cx.core, slot, &Packet::Connack(connack)) {
+    if !cx.clients.send_packet(&mut cx.env, slot, &Packet::Connack(connack)) {
         return ending::close(
             sessions,
             slot,

@@ -42,12 +42,12 @@ fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Not
     let mqtt = cx.clients.mqtt(slot);
     let (stage, version) = (mqtt.stage, mqtt.version);
     match stage {
-        Stage::Connect | Stage::Login => cx.clients.refused(&cx.core, slot, &cause),
+        Stage::Connect | Stage::Login => cx.clients.refused(&cx.env, slot, &cause),
         Stage::Claim | Stage::Attach => {
             let claimed = claimed_by_session(&mut sessions.router.cx, slot).unwrap_or_default();
-            sessions.router.cx.clients.refused_as(&sessions.router.cx.core, slot, claimed, &cause);
+            sessions.router.cx.clients.refused_as(&sessions.router.cx.env, slot, claimed, &cause);
         }
-        Stage::Connected => log::end(&mut cx.clients, &cx.core, slot, notice.reason, cause),
+        Stage::Connected => log::end(&mut cx.clients, &cx.env, slot, notice.reason, cause),
         Stage::Ended => {}
     }
     sessions.end_session(slot);
@@ -59,7 +59,7 @@ fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Not
         Stage::Connected if version.is_v5() => Packet::Disconnect(notice),
         Stage::Connect | Stage::Connected | Stage::Ended => return,
     };
-    sessions.router.cx.clients.send_packet(&mut sessions.router.cx.core, slot, &packet);
+    sessions.router.cx.clients.send_packet(&mut sessions.router.cx.env, slot, &packet);
 }
 
 fn claimed_by_session(cx: &mut Context<Conns>, slot: u32) -> Option<Claimed> {
@@ -109,7 +109,7 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
         outranked::begin_cutoff(sessions, slot);
         hand_over(sessions, slot);
         outranked::end_cutoff(&mut sessions.router, slot);
-        outbox::end_flow(&mut sessions.router.cx.clients, &mut sessions.router.cx.core, slot);
+        outbox::end_flow(&mut sessions.router.cx.clients, &mut sessions.router.cx.env, slot);
     }
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: u32, end: End<'_
         End::Revoked(message) => close(sessions, slot, Reason::NOT_AUTHORIZED, message),
         End::Slow(message) => {
             let cx = &mut sessions.router.cx;
-            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);
+            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.env.pool);
             close(sessions, slot, Reason::QUOTA_EXCEEDED, message);
         }
     }

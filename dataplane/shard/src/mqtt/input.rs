@@ -99,7 +99,7 @@ fn take_frames(
                     bad_packet(sessions, slot, &error);
                 }
             }
-            Ok(Some(Ping(payload))) => cx.clients.push_control(&mut cx.core, slot, FrameKind::Pong, payload),
+            Ok(Some(Ping(payload))) => cx.clients.push_control(&mut cx.env, slot, FrameKind::Pong, payload),
             Ok(Some(Close { .. })) => sessions.hang_up(slot, 1000),
             Ok(Some(_)) => {}
             Ok(None) => break,
@@ -109,7 +109,7 @@ fn take_frames(
             Err(error) => sessions.bad_frame(slot, &error),
         }
     }
-    framer.give_back(&mut sessions.router.cx.core.pool.spares);
+    framer.give_back(&mut sessions.router.cx.env.pool.spares);
 }
 
 /// Handles the packets in `kept` followed by `bytes`, and leaves the rest in `kept`.
@@ -119,7 +119,7 @@ fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: u32, kept: &mut Vec
         let used = take_packets(sessions, slot, kept);
         kept.drain(..used);
         if kept.is_empty() {
-            sessions.router.cx.core.pool.spares.keep(std::mem::take(kept));
+            sessions.router.cx.env.pool.spares.keep(std::mem::take(kept));
             break;
         }
         let Some(bytes_max) = packet_max(&mut sessions.router.cx, slot).filter(|_| !bytes.is_empty()) else {
@@ -128,7 +128,7 @@ fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: u32, kept: &mut Vec
         let header = Header::read(kept, bytes_max).ok().flatten();
         let missing = header.map_or(1, |header| header.packet_bytes - kept.len());
         let (part, rest) = bytes.split_at(missing.min(bytes.len()));
-        sessions.router.cx.core.pool.spares.reserve(kept, part.len());
+        sessions.router.cx.env.pool.spares.reserve(kept, part.len());
         // Beyond the spares, memory grows with the bytes that have come, and no further than the packet.
         if kept.len() + part.len() > kept.capacity() {
             kept.reserve_exact(kept.len().clamp(part.len(), missing));
@@ -138,7 +138,7 @@ fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: u32, kept: &mut Vec
     }
     let used = take_packets(sessions, slot, bytes);
     if used < bytes.len() {
-        sessions.router.cx.core.pool.spares.reserve(kept, bytes.len() - used);
+        sessions.router.cx.env.pool.spares.reserve(kept, bytes.len() - used);
         kept.extend_from_slice(&bytes[used..]);
     }
 }
@@ -188,7 +188,7 @@ fn rare_packet(
     frame: Frame<'_>,
 ) -> Result<(), Error> {
     let cx = &mut sessions.router.cx;
-    cx.core.metrics.count(Counter::MessagesReceived);
+    cx.env.metrics.count(Counter::MessagesReceived);
     if stage == Stage::Connect {
         return connect::handle_connect(sessions, slot, frame);
     }
@@ -198,7 +198,7 @@ fn rare_packet(
     }
     match Packet::read(frame, cx.clients.mqtt(slot).version)? {
         Packet::Pingreq if stage == Stage::Connected => {
-            cx.clients.send_packet(&mut cx.core, slot, &Packet::Pingresp);
+            cx.clients.send_packet(&mut cx.env, slot, &Packet::Pingresp);
             Ok(())
         }
         Packet::Disconnect(notice) => ending::handle_disconnect(sessions, slot, &notice),

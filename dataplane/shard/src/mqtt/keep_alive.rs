@@ -12,7 +12,7 @@ use codec::mqtt::Reason;
 use identity::ConnId;
 use model::metrics::Counter;
 use router::context::Context;
-use router::core::timers::{TICK, Tick, ticks};
+use router::env::timers::{TICK, Tick, ticks};
 use std::time::Duration;
 
 /// Handles the timer of a connection with a session.
@@ -26,13 +26,13 @@ pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
     let left = silence_left(&mut sessions.router.cx, id.slot);
     let cx = &mut sessions.router.cx;
     // Clients without a keep-alive are watched like those of WAMP.
-    let Some(left) = left else { return cx.clients.check_idle(&mut cx.core, id) };
+    let Some(left) = left else { return cx.clients.check_idle(&mut cx.env, id) };
     if left == 0 {
-        cx.core.budget.spend(EXAMINE_NS);
+        cx.env.budget.spend(EXAMINE_NS);
         cx.clients.outputs.push_back(Output::Examine(id));
     }
     cx.clients.at(id.slot).scheduled = Tick::MAX;
-    cx.clients.set_deadline(&cx.core, id.slot, TICK * left);
+    cx.clients.set_deadline(&cx.env, id.slot, TICK * left);
 }
 
 /// Takes what the kernel knows of a connection with a session.
@@ -43,9 +43,9 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
     let cx = &mut sessions.router.cx;
     if cx.clients.mqtt(id.slot).keep_alive_s > 0 {
         end_if_silent(sessions, id.slot, vitals);
-    } else if cx.clients.is_dead(&mut cx.core, id, vitals) {
+    } else if cx.clients.is_dead(&mut cx.env, id, vitals) {
         let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
-        log::end(&mut cx.clients, &cx.core, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
+        log::end(&mut cx.clients, &cx.env, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
         sessions.forget(id.slot);
     }
 }
@@ -53,10 +53,10 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
 /// Ends a connection whose time is over, unless the kernel has input of it.
 fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) {
     if vitals.unread {
-        sessions.conn(slot).last_heard = sessions.router.cx.core.tick;
+        sessions.conn(slot).last_heard = sessions.router.cx.env.tick;
     } else if silence_left(&mut sessions.router.cx, slot) == Some(0) {
         let cx = &mut sessions.router.cx;
-        cx.core.metrics.count(Counter::PingTimeouts);
+        cx.env.metrics.count(Counter::PingTimeouts);
         let seconds = cx.clients.mqtt(slot).keep_alive_s;
         let words = format!("nothing arrived for one and a half times the keep-alive of {seconds} s");
         ending::close(sessions, slot, Reason::KEEP_ALIVE_TIMEOUT, &words);
@@ -64,15 +64,15 @@ fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vita
 }
 
 pub(super) fn begin_keep_alive(cx: &mut Context<Conns>, slot: u32) {
-    cx.clients.at(slot).last_heard = cx.core.tick;
+    cx.clients.at(slot).last_heard = cx.env.tick;
     if let Some(left) = silence_left(cx, slot) {
-        cx.clients.set_deadline(&cx.core, slot, TICK * left);
+        cx.clients.set_deadline(&cx.env, slot, TICK * left);
     }
 }
 
 /// How much longer the client may stay silent; `None` without a keep-alive.
 fn silence_left(cx: &mut Context<Conns>, slot: u32) -> Option<Tick> {
-    let (tick, conn) = (cx.core.tick, cx.clients.at(slot));
+    let (tick, conn) = (cx.env.tick, cx.clients.at(slot));
     let mqtt = conn.mqtt.as_ref().filter(|mqtt| mqtt.keep_alive_s > 0)?;
     if conn.paused || mqtt.stage != Stage::Connected {
         conn.last_heard = tick;

@@ -19,7 +19,7 @@ use crate::output::Output;
 use crate::service::Sessions;
 use identity::ConnId;
 use router::Router;
-use router::core::timers::ticks;
+use router::env::timers::ticks;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -43,8 +43,8 @@ pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: 
 
 fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let cx = &mut sessions.router.cx;
-    let (id, next) = (cx.clients.at(slot).id, cx.core.now + LOOK_INTERVAL);
-    cx.core.budget.spend(EXAMINE_NS);
+    let (id, next) = (cx.clients.at(slot).id, cx.env.now + LOOK_INTERVAL);
+    cx.env.budget.spend(EXAMINE_NS);
     cx.clients.outputs.push_back(Output::Examine(id));
     sessions.frontends.mqtt().outranked.looks.push_back((next, id));
     cx.relay.schedule(next);
@@ -87,17 +87,17 @@ pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
 /// Precedes the will of a connection. That will is older than whatever its client publishes next, even
 /// within the same millisecond.
 pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
-    let before_ms = sessions.router.cx.core.unix_ms().saturating_sub(1);
+    let before_ms = sessions.router.cx.env.unix_ms().saturating_sub(1);
     let cutoff = sessions.router.broker.retained.cutoffs.entry(slot).or_insert(before_ms);
     *cutoff = before_ms.min(*cutoff);
     if let Some((name, _)) = sessions.frontends.mqtt().outranked.by_slot.remove(&slot) {
         // A will that goes through the disk begins the will barrier anew.
-        sessions.frontends.mqtt().takeovers.barriers.end(name, sessions.router.cx.core.now);
+        sessions.frontends.mqtt().takeovers.barriers.end(name, sessions.router.cx.env.now);
         takeover::schedule_barriers(sessions);
     } else {
         // The client may have moved during a stall, and the word of its successor is still unread.
         let cx = &sessions.router.cx;
-        let stalled = cx.relay.stalled_since(cx.core.now).map(|since| ticks(cx.core.now - since));
+        let stalled = cx.relay.stalled_since(cx.env.now).map(|since| ticks(cx.env.now - since));
         sessions.router.broker.retained.backdated =
             stalled.map(|ticks| (slot, ticks.try_into().unwrap_or(u16::MAX)));
     }

@@ -19,7 +19,7 @@ use model::metrics::Counter;
 use router::Router;
 use router::broker::publish::Publish as Publication;
 use router::context::{Context, Request};
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::rights::forbidden;
 use router::values::Published;
 use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Source};
@@ -57,17 +57,17 @@ pub(super) fn handle_message(
     turn: Turn,
 ) -> Result<(), Error> {
     let cx = &mut sessions.router.cx;
-    let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+    let feeder = cx.env.feeder_of(cx.clients.at(slot).id);
     let alias_max = cx.clients.config.mqtt.topic_aliases_max;
     let client = cx.clients.mqtt(slot);
-    client.flow.published = cx.core.tick;
+    client.flow.published = cx.env.tick;
     let publish = Publish::read(frame, client.version)?;
     let mut scratch = sessions.frontends.mqtt().scratch.take().unwrap_or_default();
     let mut received =
-        Received::read((&cx.core, alias_max), &mut client.flow, (frame, &publish), &mut scratch.parts)?;
-    cx.core.metrics.add(RECEIVED[publish.qos as usize], matches!(turn, Turn::First).into());
+        Received::read((&cx.env, alias_max), &mut client.flow, (frame, &publish), &mut scratch.parts)?;
+    cx.env.metrics.add(RECEIVED[publish.qos as usize], matches!(turn, Turn::First).into());
     if publish.qos != Qos::Zero {
-        received.message.delivery.source = Source::new(cx.core.config.epoch.0, feeder);
+        received.message.delivery.source = Source::new(cx.env.config.epoch.0, feeder);
     }
     if publish.qos == Qos::Zero
         || client.flow.owes_nothing()
@@ -177,9 +177,9 @@ fn check_repeat(
     with_delivery(&[], delivery, &mut extra);
     let format = cx.routes.realms[realm as usize].rules.space().format(uri);
     let (from, payload) = format.payload(payload, &mut args);
-    let published = Published::new(uri, cx.core.global_id(), &extra, from, payload);
+    let published = Published::new(uri, cx.env.global_id(), &extra, from, payload);
     router.broker.retain(cx, (slot, realm), &published, 0, None, true);
-    cx.core.metrics.count(Counter::RetainedUnstored);
+    cx.env.metrics.count(Counter::RetainedUnstored);
     let words = "retained messages cannot be stored now; check the control plane and its disk";
     Err(Error::new(Reason::QUOTA_EXCEEDED, words))
 }
@@ -211,7 +211,7 @@ fn find_route(
     let cx = &mut sessions.router.cx;
     let session = cx.clients.session(slot);
     let mut near = session.last_topic;
-    if cx.routes.topic_near(&mut cx.core, realm, uri, &mut near).is_none() {
+    if cx.routes.topic_near(&mut cx.env, realm, uri, &mut near).is_none() {
         let words = format!("this realm allows no publications to {:?}", shorten(uri));
         return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
     }
@@ -241,13 +241,13 @@ fn publish_run<'a>(
     let mut rest = following;
     received.take_run(&mut rest, packet_max, &mut payloads, |id| acks.push(puback(id)));
     let more = payloads.len() as u64 - 1;
-    cx.core.metrics.add(Counter::MessagesReceived, more);
-    cx.core.metrics.add(RECEIVED[delivery.qos as usize], more);
+    cx.env.metrics.add(Counter::MessagesReceived, more);
+    cx.env.metrics.add(RECEIVED[delivery.qos as usize], more);
     let run = Run { topic, delivery, payloads: &payloads };
     router.broker.publish_run(cx, slot, (realm, uri, near as usize), &run);
     if delivery.qos != Qos::Zero {
-        cx.clients.push_packet(&mut cx.core, slot, |out| out.extend_from_slice(acks.as_flattened()));
-        cx.core.metrics.add(Counter::MessagesSent, more);
+        cx.clients.push_packet(&mut cx.env, slot, |out| out.extend_from_slice(acks.as_flattened()));
+        cx.env.metrics.add(Counter::MessagesSent, more);
     }
     following.len() - rest.len()
 }
@@ -257,7 +257,7 @@ fn publish_run<'a>(
 fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Message<'_>, request: Option<u64>) {
     let Target { slot, realm, uri, mut near, disclose } = *target;
     let (cx, delivery) = (&mut router.cx, &message.delivery);
-    let (mut extra, mut args, mut publisher) = (cx.core.pool.buffer(), cx.core.pool.buffer(), Vec::new());
+    let (mut extra, mut args, mut publisher) = (cx.env.pool.buffer(), cx.env.pool.buffer(), Vec::new());
     if disclose {
         let session = cx.clients.session(slot);
         publisher = pack_publisher(&session.identity.disclosed(session.id));
@@ -265,7 +265,7 @@ fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Messag
     with_delivery(&publisher, delivery, &mut extra);
     let format = cx.routes.realms[realm as usize].rules.space().format(uri);
     let (from, payload) = format.payload(message.payload, &mut args);
-    let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.core.unix_ms()).max(1));
+    let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.env.unix_ms()).max(1));
     let publication = Publication {
         realm,
         topic: uri,
@@ -277,8 +277,8 @@ fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Messag
         retain: delivery.retain.then(|| (delivery.expires_ms != 0).then(lifetime)),
     };
     router.broker.publish(cx, slot, request.unwrap_or(0), &publication, &mut near);
-    cx.core.pool.put_back(args);
-    cx.core.pool.put_back(extra);
+    cx.env.pool.put_back(args);
+    cx.env.pool.put_back(extra);
 }
 
 /// Publishes a message without checks or an answer. `slot` is `u32::MAX` if its session has ended.
@@ -287,7 +287,7 @@ pub(super) fn publish_unasked(router: &mut Router<Conns>, slot: u32, realm: u32,
         Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
             publish_one(router, &Target { slot, realm, uri, near: 0, disclose: false }, message, None);
         }
-        _ => router.cx.core.metrics.count(Counter::LimitReached),
+        _ => router.cx.env.metrics.count(Counter::LimitReached),
     }
 }
 
@@ -301,7 +301,7 @@ fn refuse_packet(
     topic: &str,
     error: Error,
 ) -> Result<(), Error> {
-    log::refused_message(&mut cx.clients, &cx.core, slot, Some(topic), &error);
+    log::refused_message(&mut cx.clients, &cx.env, slot, Some(topic), &error);
     match (publish.qos, error.reason) {
         (Qos::Zero, Reason::NOT_AUTHORIZED | Reason::QUOTA_EXCEEDED | Reason::UNSPECIFIED_ERROR) => {}
         (Qos::Zero, _) | (_, Reason::RETAIN_NOT_SUPPORTED) => return Err(error),
@@ -314,7 +314,7 @@ pub(super) fn handle_release(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_
     let client = cx.clients.mqtt(slot);
     let id = Ack::read(frame, client.version)?.id;
     let is_known = client.flow.busy().unreleased.remove(&id);
-    if is_known && let Some(line) = cx.core.lines.of_slot(slot) {
+    if is_known && let Some(line) = cx.env.lines.of_slot(slot) {
         queue::store_release(cx, slot, line, id);
         return Ok(());
     }
@@ -332,7 +332,7 @@ pub(super) fn acknowledge(
     outcome: Result<(), Error>,
 ) {
     let request = answers::owe(&mut cx.clients, slot, kind, id);
-    answers::answer_owed(&mut cx.clients, &mut cx.core, slot, request, outcome);
+    answers::answer_owed(&mut cx.clients, &mut cx.env, slot, request, outcome);
     bound_answers(cx, slot);
 }
 

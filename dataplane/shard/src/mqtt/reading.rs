@@ -6,7 +6,7 @@ use base::limits::URI_BYTES_MAX;
 use base::uri::is_same;
 use codec::mqtt::{Error, Frame, Publish, PublishProperties, Qos, Reason, check_topic};
 use codec::wamp::BURST_MAX;
-use router::core::Core;
+use router::env::ShardEnv;
 use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
 /// The parts of a message that are not in its packet as they are.
@@ -34,7 +34,7 @@ impl<'a> Received<'a> {
     /// The client breaks the protocol.
     #[inline(always)]
     pub fn read(
-        (core, alias_max): (&Core, u16),
+        (env, alias_max): (&ShardEnv, u16),
         flow: &mut Flow,
         (frame, publish): (Frame<'a>, &Publish<'a>),
         parts: &'a mut Parts,
@@ -47,14 +47,14 @@ impl<'a> Received<'a> {
         if properties.is_empty() {
             this.message.topic = check_topic(topic)?;
         } else {
-            this.read_properties((core, alias_max), flow, publish, parts)?;
+            this.read_properties((env, alias_max), flow, publish, parts)?;
         }
         Ok(this)
     }
 
     fn read_properties(
         &mut self,
-        (core, alias_max): (&Core, u16),
+        (env, alias_max): (&ShardEnv, u16),
         flow: &mut Flow,
         publish: &Publish<'a>,
         parts: &'a mut Parts,
@@ -92,7 +92,7 @@ impl<'a> Received<'a> {
         parts.properties.shrink_to(2 * PROPERTIES_BYTES_MAX);
         properties.forward(&mut parts.properties);
         self.message.delivery.properties = &parts.properties;
-        self.message.delivery.expires_ms = expires_ms(core, properties.message_expiry);
+        self.message.delivery.expires_ms = expires_ms(env, properties.message_expiry);
         self.is_request = properties.response_topic.is_some();
         self.is_text = properties.utf8;
         Ok(())
@@ -153,6 +153,6 @@ impl<'a> Received<'a> {
 }
 
 /// [`Delivery::expires_ms`] of a message that is published now.
-pub(super) fn expires_ms(core: &Core, expiry_s: Option<u32>) -> u64 {
-    expiry_s.map_or(0, |seconds| (core.unix_ms() + u64::from(seconds) * 1_000).max(1))
+pub(super) fn expires_ms(env: &ShardEnv, expiry_s: Option<u32>) -> u64 {
+    expiry_s.map_or(0, |seconds| (env.unix_ms() + u64::from(seconds) * 1_000).max(1))
 }

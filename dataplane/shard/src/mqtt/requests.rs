@@ -84,12 +84,12 @@ pub(super) fn route_request(
 
 /// The router's own procedures are not for MQTT clients.
 fn has_callee(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
-    let callee = cx.routes.callee(&mut cx.core, realm, uri);
+    let callee = cx.routes.callee(&mut cx.env, realm, uri);
     order_name(uri).is_none() && callee.is_some_and(|(callee, _)| callee != Callee::Nobody)
 }
 
 fn is_heard(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
-    cx.routes.topic(&mut cx.core, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
+    cx.routes.topic(&mut cx.env, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
 }
 
 fn is_granted(cx: &mut Context<Conns>, slot: u32, permission: Permission, uri: &str) -> bool {
@@ -126,16 +126,16 @@ fn try_call(
     let (mut args, mut who) = (Vec::new(), Vec::new());
     let (from, payload) = reply.format.payload(payload, &mut args);
     let Some(request) = calls_of(&mut cx.clients, slot).open(reply) else {
-        cx.core.metrics.count(Counter::LimitReached);
+        cx.env.metrics.count(Counter::LimitReached);
         return Err(Error::new(Reason::QUOTA_EXCEEDED, "too many requests wait for their responses"));
     };
     let time = match delivery.expires_ms {
         0 => RESPONSE_TIME,
-        expires_ms => Duration::from_millis(expires_ms.saturating_sub(cx.core.unix_ms())),
+        expires_ms => Duration::from_millis(expires_ms.saturating_sub(cx.env.unix_ms())),
     };
     let timeout_ms =
-        time.min(cx.core.config.limits.call_timeout_max).as_millis().max(1).try_into().unwrap_or(u32::MAX);
-    let owner = cx.clients.owner(cx.core.me, slot);
+        time.min(cx.env.config.limits.call_timeout_max).as_millis().max(1).try_into().unwrap_or(u32::MAX);
+    let owner = cx.clients.owner(cx.env.me, slot);
     let identity = &cx.clients.session(slot).identity;
     if !identity.is_anonymous() {
         identity.disclosed(owner.session).pack(&mut who);
@@ -156,7 +156,7 @@ fn reply_for(
     let (topic, mut target) = (properties.response_topic.unwrap_or_default(), String::new());
     let target = publish::uri_of(&router.cx, realm, topic, &mut target)?;
     let cx = &mut router.cx;
-    if cx.routes.topic(&mut cx.core, realm, target).is_none() {
+    if cx.routes.topic(&mut cx.env, realm, target).is_none() {
         return Err(Error::new(Reason::TOPIC_NAME_INVALID, "this realm does not allow the response topic"));
     }
     if !is_granted(&mut router.cx, slot, Permission::Publish, target)
@@ -185,7 +185,7 @@ pub(super) fn respond(router: &mut Router<Conns>, slot: u32, response: &mqtt::Me
     } else {
         let cx = &mut router.cx;
         let receivers = router.broker.own_receivers(cx, slot, (realm, uri));
-        cx.clients.messages(&mut cx.core, &message.as_run(), &receivers, false);
+        cx.clients.messages(&mut cx.env, &message.as_run(), &receivers, false);
     }
 }
 

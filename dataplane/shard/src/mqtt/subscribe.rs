@@ -40,9 +40,8 @@ pub(super) fn handle_filters(
     rest: &mut &[u8],
 ) -> Result<(), Error> {
     let mut filters = read_filters(&mut sessions.router.cx, slot, frame)?;
-    let core = &sessions.router.cx.core;
-    let joins =
-        !core.nodes.live().is_empty() && core.lines.of_slot(slot).is_none() && !filters.unsubscribes();
+    let env = &sessions.router.cx.env;
+    let joins = !env.nodes.live().is_empty() && env.lines.of_slot(slot).is_none() && !filters.unsubscribes();
     while joins
         && filters.asked.len() < JOINED_FILTERS
         && let Some(Ok(Some((next, length)))) =
@@ -62,7 +61,7 @@ pub(super) fn handle_filters(
 
 fn read_filters(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<Filters, Error> {
     let client = cx.clients.mqtt(slot);
-    let is_persistent = cx.core.lines.of_slot(slot).is_some();
+    let is_persistent = cx.env.lines.of_slot(slot).is_some();
     let ask = |filter: String, options, identifier| {
         let Options { qos, no_local, retain_as_published, retain_handling } = options;
         let no_local =
@@ -228,7 +227,7 @@ fn conclude(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
         filters.awaits_broker = true;
         return input::hold(&mut sessions.router.cx, slot);
     }
-    match sessions.router.cx.core.lines.of_slot(slot) {
+    match sessions.router.cx.env.lines.of_slot(slot) {
         Some(_) => filters::store_filters(sessions, slot),
         None => answer_filters(&mut sessions.router.cx, slot),
     }
@@ -249,9 +248,8 @@ pub(super) fn answer_filters(cx: &mut Context<Conns>, slot: u32) {
             let properties = if words.is_empty() { Properties::default() } else { Properties::words(&words) };
             let answer = Suback { id, reasons, properties };
             let packet = if kind == Kind::Suback { Packet::Suback(answer) } else { Packet::Unsuback(answer) };
-            cx.clients
-                .push_packet(&mut cx.core, slot, |out| _ = packet.write_within(version, bytes_max, out));
+            cx.clients.push_packet(&mut cx.env, slot, |out| _ = packet.write_within(version, bytes_max, out));
         }
     }
-    outbox::refill(&mut cx.clients, &mut cx.core, slot);
+    outbox::refill(&mut cx.clients, &mut cx.env, slot);
 }

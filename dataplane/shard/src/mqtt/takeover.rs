@@ -24,9 +24,9 @@ use codec::mqtt::Reason;
 use model::metrics::Counter;
 use model::relay::Frame;
 use router::context::Context;
-use router::core::Core;
-use router::core::lines::Continuation;
-use router::core::nodes::NodeSet;
+use router::env::ShardEnv;
+use router::env::lines::Continuation;
+use router::env::nodes::NodeSet;
 use router::mesh::Item;
 use router::relay::circuit::Role;
 use router::relay::frames::{BadFrame, Frames};
@@ -69,7 +69,7 @@ enum Asker {
 pub(super) fn take_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let name = name_of(&mut sessions.router.cx, slot);
     let rival = sessions.frontends.mqtt().client_ids.get(name).map(|(holder, rank)| {
-        outrank(sessions, holder, name, sessions.router.cx.core.unix_ms());
+        outrank(sessions, holder, name, sessions.router.cx.env.unix_ms());
         rank
     });
     announce(sessions, slot, name, rival);
@@ -85,23 +85,23 @@ fn name_of(cx: &mut Context<Conns>, slot: u32) -> Name {
 fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, rival: Option<Rank>) {
     let cx = &mut sessions.router.cx;
     let Some(greeting) = &mut cx.clients.mqtt(slot).greeting else { return };
-    let connected_ms = cx.core.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
-    let claim = ClientIdClaim { name, rank: Rank { connected_ms, lot: cx.core.rng.u32(..) } };
+    let connected_ms = cx.env.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
+    let claim = ClientIdClaim { name, rank: Rank { connected_ms, lot: cx.env.rng.u32(..) } };
     sessions.frontends.mqtt().client_ids.insert(claim, slot);
     if greeting.answer.assigned_client_id.is_some() {
         return connect::client_id_claimed(sessions, slot);
     }
-    let (token, mut packed, mut nodes) = (cx.core.token(), Vec::with_capacity(CLAIM_BYTES), NodeSet::EMPTY);
+    let (token, mut packed, mut nodes) = (cx.env.token(), Vec::with_capacity(CLAIM_BYTES), NodeSet::EMPTY);
     sessions.frontends.mqtt().takeovers.rounds.remove(&std::mem::replace(&mut greeting.round, token));
     claim.pack(&mut packed);
-    for node in cx.core.nodes.connected().iter() {
-        match cx.relay.send_client_ids(&mut cx.core, node, token, &packed) {
+    for node in cx.env.nodes.connected().iter() {
+        match cx.relay.send_client_ids(&mut cx.env, node, token, &packed) {
             Queued::Yes => nodes.insert(node),
             Queued::Full => cx.relay.uninformed.insert(node),
             Queued::Down => {}
         }
     }
-    cx.clients.set_deadline(&cx.core, slot, ROUND_TIME);
+    cx.clients.set_deadline(&cx.env, slot, ROUND_TIME);
     begin_round(sessions, token, Asker::Slot(slot), nodes, &packed);
 }
 
@@ -112,9 +112,9 @@ fn begin_round(
     nodes: NodeSet,
     packed: &[u8],
 ) {
-    let core = &mut sessions.router.cx.core;
-    let shards = core.others();
-    shards.iter().for_each(|shard| send(core, shard, token, false, packed));
+    let env = &mut sessions.router.cx.env;
+    let shards = env.others();
+    shards.iter().for_each(|shard| send(env, shard, token, false, packed));
     let awaits_will = await_will(sessions, token, packed);
     sessions.frontends.mqtt().takeovers.rounds.insert(token, Round { asker, shards, nodes, awaits_will });
     take_answer(sessions, token, &[], |_| {});
@@ -130,7 +130,7 @@ pub(crate) fn claims_from_shard(
     if is_answer {
         return take_answer(sessions, token, packed, |round| round.shards = round.shards.without(from));
     }
-    let (rivals, own) = (compare(sessions, packed), sessions.router.cx.core.token());
+    let (rivals, own) = (compare(sessions, packed), sessions.router.cx.env.token());
     if rivals.is_empty() && await_will(sessions, own, packed) {
         let (asker, shards, nodes) = (Asker::Shard(from, token), ShardSet::EMPTY, NodeSet::EMPTY);
         sessions
@@ -140,7 +140,7 @@ pub(crate) fn claims_from_shard(
             .rounds
             .insert(own, Round { asker, shards, nodes, awaits_will: true });
     } else {
-        send(&mut sessions.router.cx.core, from, token, true, &rivals);
+        send(&mut sessions.router.cx.env, from, token, true, &rivals);
     }
 }
 
@@ -154,23 +154,22 @@ fn await_will(sessions: &mut Sessions<impl WithMqtt>, token: u64, packed: &[u8])
 /// Follows the will that a connection has just published, if it goes to the inbox.
 pub(super) fn raise_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     let name = name_of(&mut sessions.router.cx, slot);
-    if let Some(continuation) = sessions.router.cx.core.lines.continuation_of_deposit(slot) {
+    if let Some(continuation) = sessions.router.cx.env.lines.continuation_of_deposit(slot) {
         *continuation = Continuation::Successor(name.0);
-        sessions.frontends.mqtt().takeovers.barriers.begin(name, sessions.router.cx.core.now);
+        sessions.frontends.mqtt().takeovers.barriers.begin(name, sessions.router.cx.env.now);
         schedule_barriers(sessions);
     }
 }
 
 pub(super) fn will_stored(sessions: &mut Sessions<impl WithMqtt>, name: Name) {
-    sessions.frontends.mqtt().takeovers.barriers.stored(name, sessions.router.cx.core.now);
+    sessions.frontends.mqtt().takeovers.barriers.stored(name, sessions.router.cx.env.now);
     schedule_barriers(sessions);
 }
 
 /// Goes on with the rounds whose wills have had their time. The relay's timer drives it.
 pub(crate) fn lift_barriers(sessions: &mut Sessions<impl WithMqtt>) {
     outranked::check_outranked(sessions);
-    while let Some(rounds) =
-        sessions.frontends.mqtt().takeovers.barriers.take_due(sessions.router.cx.core.now)
+    while let Some(rounds) = sessions.frontends.mqtt().takeovers.barriers.take_due(sessions.router.cx.env.now)
     {
         for token in rounds {
             take_answer(sessions, token, &[], |round| round.awaits_will = false);
@@ -201,7 +200,7 @@ pub(crate) fn claims_from_node(
                 guest: (circuit.slot, circuit.id, frame.id),
                 rivals: compare(sessions, packed),
             };
-            let token = sessions.router.cx.core.token();
+            let token = sessions.router.cx.env.token();
             begin_round(sessions, token, asker, NodeSet::EMPTY, packed);
         }
         Role::Lane(at) => {
@@ -265,8 +264,8 @@ fn end_round(sessions: &mut Sessions<impl WithMqtt>, token: u64) {
     let cx = &mut sessions.router.cx;
     match sessions.frontends.mqtt().takeovers.rounds.remove(&token).map(|round| round.asker) {
         Some(Asker::Slot(slot)) => connect::client_id_claimed(sessions, slot),
-        Some(Asker::Shard(shard, token)) => send(&mut cx.core, shard, token, true, &[]),
-        Some(Asker::Node { guest, rivals }) => cx.relay.answer_client_ids(&mut cx.core, guest, &rivals),
+        Some(Asker::Shard(shard, token)) => send(&mut cx.env, shard, token, true, &[]),
+        Some(Asker::Node { guest, rivals }) => cx.relay.answer_client_ids(&mut cx.env, guest, &rivals),
         None => {}
     }
 }
@@ -310,7 +309,7 @@ pub(crate) fn repeat_claims(sessions: &mut Sessions<impl WithMqtt>) {
         repeats.retain(|(other, _)| *other != node);
         repeats.extend((client_ids.len() > 0).then_some((node, None)));
     }
-    if next_page_at.is_none_or(|at| at <= cx.core.now)
+    if next_page_at.is_none_or(|at| at <= cx.env.now)
         && let Some((node, after)) = repeats.pop_front()
     {
         let (mut packed, mut last) = (Vec::new(), None);
@@ -318,22 +317,22 @@ pub(crate) fn repeat_claims(sessions: &mut Sessions<impl WithMqtt>) {
             claim.pack(&mut packed);
             last = Some(claim.name);
         }
-        match last.map(|_| cx.relay.send_client_ids(&mut cx.core, node, 0, &packed)) {
+        match last.map(|_| cx.relay.send_client_ids(&mut cx.env, node, 0, &packed)) {
             Some(Queued::Yes) => repeats.push_back((node, last)),
             Some(Queued::Full) => repeats.push_back((node, after)),
             Some(Queued::Down) | None => {}
         }
-        *next_page_at = Some(cx.core.now + PAGE_PAUSE);
+        *next_page_at = Some(cx.env.now + PAGE_PAUSE);
     }
     if let Some(at) = next_page_at.filter(|_| !repeats.is_empty()) {
         cx.relay.schedule(at);
     }
 }
 
-fn send(core: &mut Core, to: ShardId, token: u64, is_answer: bool, packed: &[u8]) {
-    let batch = core.mesh(to);
+fn send(env: &mut ShardEnv, to: ShardId, token: u64, is_answer: bool, packed: &[u8]) {
+    let batch = env.mesh(to);
     let claims = batch.put(packed);
-    batch.push(Item::ClientIds { token, is_answer, titles: claims });
+    batch.push(Item::ClientIds { token, is_answer, id_claims: claims });
 }
 
 /// How long CONNACK waits for a node that may have failed.

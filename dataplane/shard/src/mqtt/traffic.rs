@@ -10,7 +10,7 @@ use crate::service::Sessions;
 use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
 use model::metrics::Counter;
 use router::context::{Context, Request, RouterError, Tell};
-use router::core::Core;
+use router::env::ShardEnv;
 
 /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
 /// packet, which has `length` bytes. Returns the bytes that it has used.
@@ -33,8 +33,8 @@ pub(super) fn handle_traffic(
             count => {
                 rest = &bytes[count * length..];
                 let cx = &mut sessions.router.cx;
-                cx.core.metrics.add(Counter::MessagesReceived, count as u64 - 1);
-                outbox::refill(&mut cx.clients, &mut cx.core, slot);
+                cx.env.metrics.add(Counter::MessagesReceived, count as u64 - 1);
+                outbox::refill(&mut cx.clients, &mut cx.env, slot);
                 Ok(())
             }
         },
@@ -45,8 +45,8 @@ pub(super) fn handle_traffic(
 
 fn handle_ack(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
     let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
-    outbox::take_ack(&mut cx.clients, &mut cx.core, slot, ack)?;
-    outbox::refill(&mut cx.clients, &mut cx.core, slot);
+    outbox::take_ack(&mut cx.clients, &mut cx.env, slot, ack)?;
+    outbox::refill(&mut cx.clients, &mut cx.env, slot);
     Ok(())
 }
 
@@ -92,7 +92,7 @@ fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice
         Notice::Refused(refused) => {
             log::refused_filter(
                 &mut sessions.router.cx.clients,
-                &sessions.router.cx.core,
+                &sessions.router.cx.env,
                 slot,
                 &refused.0,
                 &refused.1,
@@ -104,16 +104,16 @@ fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice
 
 /// [`Clients::tell`](router::context::Clients::tell) for an MQTT client.
 #[inline(never)]
-pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<'_>) {
+pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
     match message {
-        Tell::Published { request, .. } => answers::answer_owed(conns, core, slot, request, Ok(())),
+        Tell::Published { request, .. } => answers::answer_owed(conns, env, slot, request, Ok(())),
         Tell::Refused { what: what @ Request::Publish, request, error: cause, text } => {
             let error = error_of(what, cause, text);
-            log::refused_message(conns, core, slot, None, &error);
+            log::refused_message(conns, env, slot, None, &error);
             // The message was delivered. Without an acknowledgement, a client that cannot be told of the
             // limit would have it delivered again at each reconnect.
             let is_settled = !conns.mqtt(slot).version.is_v5() && cause == RouterError::RetainLimit;
-            answers::answer_owed(conns, core, slot, request, if is_settled { Ok(()) } else { Err(error) });
+            answers::answer_owed(conns, env, slot, request, if is_settled { Ok(()) } else { Err(error) });
         }
         Tell::CallFailed { request, uri, text } => requests::fail_request(conns, slot, request, uri, text),
         Tell::Subscribed { .. } | Tell::Ended { .. } => decide_filter(conns, slot, Ok(())),

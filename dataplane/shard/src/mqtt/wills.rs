@@ -13,7 +13,7 @@ use model::metrics::Counter;
 use model::security::Permission;
 use router::Router;
 use router::context::Request;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::rights::forbidden;
 use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
@@ -41,7 +41,7 @@ fn screen_will(
     let uri = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri)?;
     let cx = &mut sessions.router.cx;
     check_content(will, cx.clients.listener(slot).message_max as usize)?;
-    if cx.routes.topic_near(&mut cx.core, realm, uri, &mut 0).is_none() {
+    if cx.routes.topic_near(&mut cx.env, realm, uri, &mut 0).is_none() {
         let words = format!("this realm allows no publications to {:?}", shorten(uri));
         return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
     }
@@ -86,13 +86,13 @@ pub(super) fn publish_unowned(router: &mut Router<Conns>, realm: u32, will: &Wil
 
 fn execute(router: &mut Router<Conns>, slot: u32, realm: u32, will: &Will) {
     let Ok(read) = PublishProperties::read(&will.properties) else { return };
-    let (core, mut properties) = (&mut router.cx.core, Vec::new());
+    let (env, mut properties) = (&mut router.cx.env, Vec::new());
     read.forward(&mut properties);
-    core.budget.spend(WILL_NS + will.payload.len());
+    env.budget.spend(WILL_NS + will.payload.len());
     let delivery = Delivery {
         qos: will.qos,
         retain: will.retain,
-        expires_ms: expires_ms(core, read.message_expiry),
+        expires_ms: expires_ms(env, read.message_expiry),
         properties: &properties,
         ..Delivery::default()
     };

@@ -21,10 +21,10 @@ impl Pushback {
             if calls == 0 {
                 return;
             }
-            cx.core.metrics.add(Counter::CallsOfSlowCallers, calls as u64);
+            cx.env.metrics.add(Counter::CallsOfSlowCallers, calls as u64);
             "ended the calls of a client"
         };
-        if self.log_limiter.admit(cx.core.now, 0).is_some() {
+        if self.log_limiter.admit(cx.env.now, 0).is_some() {
             tracing::warn!(
                 %client,
                 session,

@@ -3,7 +3,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::vitals::STALL_TIME_MIN;
 use router::context::Context;
-use router::core::timers::ticks;
+use router::env::timers::ticks;
 use router::mesh::Item;
 
 /// The memory of clients and relay together.
@@ -29,32 +29,32 @@ pub(crate) trait Memory {
 impl Memory for Context<Conns> {
     fn memory(&self) -> u64 {
         (self.clients.queued_bytes
-            + self.core.partial_bytes
+            + self.env.partial_bytes
             + self.clients.context_bytes
             + self.relay.queued_bytes) as u64
     }
 
     fn is_short_of_memory(&self) -> bool {
-        let is_short = self.memory() > self.core.config.memory_max || !self.core.neighbours.short.is_empty();
-        is_short || self.core.neighbours.is_backlogged(self.core.neighbours.full)
+        let is_short = self.memory() > self.env.config.memory_max || !self.env.neighbours.short.is_empty();
+        is_short || self.env.neighbours.is_backlogged(self.env.neighbours.full)
     }
 
     fn report_memory(&mut self) {
-        let short = if self.core.neighbours.reported_short {
+        let short = if self.env.neighbours.reported_short {
             !has_room_again(self)
         } else {
-            self.memory() > self.core.config.memory_max
+            self.memory() > self.env.config.memory_max
         };
-        if std::mem::replace(&mut self.core.neighbours.reported_short, short) == short {
+        if std::mem::replace(&mut self.env.neighbours.reported_short, short) == short {
             return;
         }
-        for shard in self.core.others().iter() {
-            self.core.mesh(shard).push(Item::Memory { short });
+        for shard in self.env.others().iter() {
+            self.env.mesh(shard).push(Item::Memory { short });
         }
     }
 
     fn check_backlogs(&mut self) {
-        let (is_short, tick) = (!has_room_again(self), self.core.tick);
+        let (is_short, tick) = (!has_room_again(self), self.env.tick);
         let Conns { slots, post, overflowed, .. } = &mut self.clients;
         post.lagging.retain(|slot| {
             let Some(Some(conn)) = slots.get(*slot as usize) else { return false };
@@ -66,12 +66,12 @@ impl Memory for Context<Conns> {
     }
 
     fn has_room(&self) -> bool {
-        let neighbours = &self.core.neighbours;
+        let neighbours = &self.env.neighbours;
         has_room_again(self) && neighbours.short.is_empty() && !neighbours.is_backlogged(neighbours.full)
     }
 }
 
 /// Enough queued bytes were sent to accept input again.
 fn has_room_again(cx: &Context<Conns>) -> bool {
-    cx.memory() <= cx.core.config.memory_max / 4 * 3
+    cx.memory() <= cx.env.config.memory_max / 4 * 3
 }

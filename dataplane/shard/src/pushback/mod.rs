@@ -37,7 +37,7 @@ use model::metrics::Counter;
 use router::Router;
 use router::broker::deposits::INBOX;
 use router::context::Context;
-use router::core::timers::{Tick, ticks};
+use router::env::timers::{Tick, ticks};
 use router::mesh::{Feeder, Item};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -139,15 +139,15 @@ impl Pushback {
     }
 
     fn extended_max(&self, cx: &Context<Conns>) -> usize {
-        let part = usize::try_from(cx.core.config.memory_max / EXTENDED_PART).unwrap_or(usize::MAX);
-        part.max(cx.core.replies_max())
+        let part = usize::try_from(cx.env.config.memory_max / EXTENDED_PART).unwrap_or(usize::MAX);
+        part.max(cx.env.replies_max())
     }
 
     /// The connection of a client or node in a slot, the bytes queued for it and its limit.
     fn queue_state(&self, cx: &Context<Conns>, slot: u32) -> Option<(ConnId, usize, usize)> {
         if let Some(Some(conn)) = cx.clients.slots.get(slot as usize) {
             return (!conn.has_no_client())
-                .then(|| (conn.id, conn.out.bytes() + conn.backlog_bytes(), cx.core.replies_max()));
+                .then(|| (conn.id, conn.out.bytes() + conn.backlog_bytes(), cx.env.replies_max()));
         }
         let (generation, bytes, bytes_max) = cx.relay.queue_state(slot)?;
         Some((ConnId { slot, generation }, bytes, bytes_max))
@@ -156,7 +156,7 @@ impl Pushback {
     /// Pauses the connections that added to too long queues of replies.
     #[cold]
     pub(crate) fn pause_senders(&mut self, cx: &mut Context<Conns>) {
-        for (slot, feeder) in std::mem::take(&mut cx.core.crowded) {
+        for (slot, feeder) in std::mem::take(&mut cx.env.crowded) {
             if slot == INBOX {
                 // Those beyond the limit go on when their pause is over.
                 self.depositors.extend((self.depositors.len() < FEEDERS_MAX).then_some(feeder));
@@ -176,10 +176,10 @@ impl Pushback {
 
     fn crowded(&mut self, cx: &mut Context<Conns>, slot: u32, feeder: Feeder) {
         let Some((id, bytes, _)) = self.queue_state(cx, slot) else { return };
-        let (now, tick, extended_max) = (cx.core.now, cx.core.tick, self.extended_max(cx));
-        let hold_max = cx.core.config.slow_receiver.hold_max;
+        let (now, tick, extended_max) = (cx.env.now, cx.env.tick, self.extended_max(cx));
+        let hold_max = cx.env.config.slow_receiver.hold_max;
         // Other nodes have limits of their own, and a client that pauses itself harms nobody.
-        let may_give_up = cx.relay.queue_state(slot).is_none() && feeder != cx.core.feeder_of(id);
+        let may_give_up = cx.relay.queue_state(slot).is_none() && feeder != cx.env.feeder_of(id);
         let blocked_since = cx.clients.get(id).and_then(|conn| conn.blocked_since());
         let crowd = self.crowds.entry(slot).or_insert_with(|| Crowd {
             generation: id.generation,
@@ -218,7 +218,7 @@ impl Pushback {
     }
 
     fn schedule_check(&mut self, cx: &mut Context<Conns>) {
-        let at = *self.next_check.get_or_insert(cx.core.now + CROWD_TIME);
+        let at = *self.next_check.get_or_insert(cx.env.now + CROWD_TIME);
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
 
@@ -226,15 +226,15 @@ impl Pushback {
     pub(crate) fn hold_feeder(&mut self, cx: &mut Context<Conns>, feeder: Feeder, on: bool) {
         match feeder {
             Feeder::Nobody => {}
-            Feeder::Here { shard, slot, generation } if shard == cx.core.me => {
+            Feeder::Here { shard, slot, generation } if shard == cx.env.me => {
                 let id = ConnId { slot, generation };
                 if on { self.hold_conn(cx, id) } else { self.resume_reading(cx, id) }
             }
-            Feeder::There { shard, lane, name } if shard == cx.core.me => {
-                cx.relay.hold(&mut cx.core, lane, name, on)
+            Feeder::There { shard, lane, name } if shard == cx.env.me => {
+                cx.relay.hold(&mut cx.env, lane, name, on)
             }
             Feeder::Here { shard, .. } | Feeder::There { shard, .. } => {
-                cx.core.mesh(shard).push(Item::Hold { feeder, on });
+                cx.env.mesh(shard).push(Item::Hold { feeder, on });
             }
         }
     }
@@ -244,7 +244,7 @@ impl Pushback {
         if cx.clients.get(id).is_none() {
             return;
         }
-        let until = cx.core.now + HOLD_TIME;
+        let until = cx.env.now + HOLD_TIME;
         let paused = self.holds(id) && self.holds[&id.slot].paused;
         self.holds.insert(id.slot, Hold { generation: id.generation, until, paused });
         self.ends.push_back((until, id));
@@ -256,7 +256,7 @@ impl Pushback {
         }
         let hold = self.holds.remove(&id.slot);
         if cx.clients.get(id).is_some() {
-            answers::withhold_answers(&mut cx.clients, &mut cx.core, id.slot, false);
+            answers::withhold_answers(&mut cx.clients, &mut cx.env, id.slot, false);
         }
         if !hold.is_some_and(|hold| hold.paused) {
             return;
@@ -272,14 +272,14 @@ impl Pushback {
     /// Whether to pause a connection, because it was held or is crowded itself.
     #[inline]
     pub(crate) fn is_held(&mut self, cx: &mut Context<Conns>, id: ConnId) -> bool {
-        if !cx.core.crowded.is_empty() {
+        if !cx.env.crowded.is_empty() {
             self.pause_senders(cx);
         }
         if self.holds.is_empty() && self.crowds.is_empty() {
             return false;
         }
         if cx.clients.get(id).is_some_and(|conn| conn.backlog_bytes() > 0) {
-            answers::withhold_answers(&mut cx.clients, &mut cx.core, id.slot, self.holds(id));
+            answers::withhold_answers(&mut cx.clients, &mut cx.env, id.slot, self.holds(id));
             return false;
         }
         self.holds(id) || self.holds_itself(cx, id)
@@ -290,7 +290,7 @@ impl Pushback {
         if !is_crowded || cx.clients.get(id).is_none() {
             return false;
         }
-        self.crowded(cx, id.slot, cx.core.feeder_of(id));
+        self.crowded(cx, id.slot, cx.env.feeder_of(id));
         self.holds(id)
     }
 
@@ -302,7 +302,7 @@ impl Pushback {
         }
         if let Some(conn) = cx.clients.get(id) {
             conn.paused = true;
-            cx.core.metrics.count(Counter::ReadsPaused);
+            cx.env.metrics.count(Counter::ReadsPaused);
         }
         Flow::Pause
     }
@@ -317,7 +317,7 @@ impl Pushback {
 
     #[cold]
     fn relieve_crowd(&mut self, cx: &mut Context<Conns>, slot: u32) {
-        let (tick, extended_max) = (cx.core.tick, self.extended_max(cx));
+        let (tick, extended_max) = (cx.env.tick, self.extended_max(cx));
         let Some((_, bytes, bytes_max)) = self.queue_state(cx, slot) else { return };
         // Answers to other callers wait in a callee's socket behind megabytes of results for this one. They
         // wait briefly only if this caller can take about a whole queue in one pause.
@@ -363,13 +363,13 @@ impl Pushback {
     pub(crate) fn end_holds(&mut self, router: &mut Router<Conns>) {
         let cx = &mut router.cx;
         self.is_partly_sent = false;
-        while let Some(&(end, id)) = self.ends.front().filter(|(end, _)| *end <= cx.core.now) {
+        while let Some(&(end, id)) = self.ends.front().filter(|(end, _)| *end <= cx.env.now) {
             self.ends.pop_front();
             if self.holds.get(&id.slot).is_some_and(|hold| hold.until <= end) {
                 self.resume_reading(cx, id);
             }
         }
-        if self.next.is_some_and(|next| next <= cx.core.now) {
+        if self.next.is_some_and(|next| next <= cx.env.now) {
             self.check_crowds(router);
         }
     }
@@ -379,7 +379,7 @@ impl Pushback {
         let slots: Vec<u32> = self.crowds.keys().copied().collect();
         slots.iter().for_each(|slot| self.end_stage(router, *slot));
         let cx = &mut router.cx;
-        if self.next_check.take_if(|at| *at <= cx.core.now).is_some() {
+        if self.next_check.take_if(|at| *at <= cx.env.now).is_some() {
             self.added.clear();
             slots.into_iter().for_each(|slot| self.check_crowd(cx, slot));
             cx.check_backlogs();
@@ -393,7 +393,7 @@ impl Pushback {
     /// Resumes the senders of a connection that has not made room in time.
     fn end_stage(&mut self, router: &mut Router<Conns>, slot: u32) {
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
-        if crowd.due.take_if(|due| *due <= router.cx.core.now).is_none() {
+        if crowd.due.take_if(|due| *due <= router.cx.env.now).is_none() {
             return;
         }
         if crowd.stage == Stage::Limited {
@@ -412,7 +412,7 @@ impl Pushback {
             true => STALL_TIME_MIN,
             false => cx.clients.config.timeouts.ping_timeout.max(STALL_TIME_MIN),
         };
-        let (tick, is_client) = (cx.core.tick, cx.relay.queue_state(slot).is_none());
+        let (tick, is_client) = (cx.env.tick, cx.relay.queue_state(slot).is_none());
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
         let blocked_since = cx.clients.get(id).and_then(|conn| conn.blocked_since());
         let is_stalled = tick - blocked_since.unwrap_or(crowd.moved) >= ticks(stall_time);
@@ -433,7 +433,7 @@ impl Pushback {
         let Some(crowd) = self.crowds.get_mut(&id.slot) else { return };
         let mark = vitals.mark(sending);
         if crowd.mark != mark {
-            (crowd.mark, crowd.moved) = (mark, cx.core.tick);
+            (crowd.mark, crowd.moved) = (mark, cx.env.tick);
         }
     }
 
@@ -443,16 +443,16 @@ impl Pushback {
         if self.is_held(cx, id) {
             return self.pause_held(cx, id);
         }
-        let neighbours = &cx.core.neighbours;
+        let neighbours = &cx.env.neighbours;
         let feeds_short =
             neighbours.fed.0 & neighbours.short.0 != 0 || neighbours.is_backlogged(neighbours.fed);
-        if !stalled && !feeds_short && cx.memory() <= cx.core.config.memory_max {
+        if !stalled && !feeds_short && cx.memory() <= cx.env.config.memory_max {
             return Flow::Continue;
         }
         let Some(conn) = cx.clients.get(id) else {
             if cx.relay.pause(id) {
                 cx.clients.paused.push(id);
-                cx.core.metrics.count(Counter::ReadsPaused);
+                cx.env.metrics.count(Counter::ReadsPaused);
             }
             return Flow::Pause;
         };
@@ -462,7 +462,7 @@ impl Pushback {
         if !conn.paused {
             conn.paused = true;
             cx.clients.paused.push(id);
-            cx.core.metrics.count(Counter::ReadsPaused);
+            cx.env.metrics.count(Counter::ReadsPaused);
         }
         Flow::Pause
     }

@@ -36,12 +36,12 @@ impl Pushback {
 
 /// The address under which the publisher of an MQTT message can be paused.
 fn feeder_of(cx: &Context<Conns>, Source { epoch, name }: Source) -> Option<Feeder> {
-    let (core, feeder) = (&cx.core, Feeder::named(name)?);
-    if epoch == core.config.epoch.0 {
-        return matches!(feeder, Feeder::Here { shard, .. } if shard.index() < core.config.shards)
+    let (env, feeder) = (&cx.env, Feeder::named(name)?);
+    if epoch == env.config.epoch.0 {
+        return matches!(feeder, Feeder::Here { shard, .. } if shard.index() < env.config.shards)
             .then_some(feeder);
     }
-    let is_source = |node: &u16| core.nodes.get(*node).is_some_and(|node| node.epoch.0 == epoch);
-    let lane = cx.relay.lane_of(core.nodes.live().iter().find(is_source)?, 0) as u32;
-    Some(Feeder::There { shard: core.me, lane, name })
+    let is_source = |node: &u16| env.nodes.get(*node).is_some_and(|node| node.epoch.0 == epoch);
+    let lane = cx.relay.lane_of(env.nodes.live().iter().find(is_source)?, 0) as u32;
+    Some(Feeder::There { shard: env.me, lane, name })
 }

@@ -14,8 +14,8 @@ use codec::transport::{FrameKind, write_header};
 use identity::ConnId;
 use model::features::Feature;
 use model::metrics::Counter;
-use router::core::timers::{TICK, Tick, ticks};
-use router::mesh::{Feeder, ToPort, ToSeat};
+use router::env::timers::{TICK, Tick, ticks};
+use router::mesh::{Feeder, ToPort, ToSession};
 use std::time::Duration;
 
 /// Timer interval of carried sessions. Nothing is due here: the shard of the tunnel watches the connection.
@@ -26,7 +26,7 @@ impl Resumption {
     pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
         let has_left = sessions.conn(slot).away.is_some();
         if has_left || self.detach(sessions, slot, Outbound::default()) {
-            sessions.router.cx.clients.park(&mut sessions.router.cx.core, slot);
+            sessions.router.cx.clients.park(&mut sessions.router.cx.env, slot);
         } else {
             self.forget(sessions, slot);
         }
@@ -48,18 +48,18 @@ impl Resumption {
         if cx.clients.at(slot).session.is_none() {
             return false;
         }
-        let (conns, _, mut queues) = cx.clients.queues(&mut cx.core);
+        let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
         if let Some(conn) = &mut conns[slot as usize] {
             let bytes_max = queues.kept_room(0);
             queues.drop_kept(conn, bytes_max);
         }
         if cx.clients.at(slot).away.is_none() {
-            cx.clients.release_socket(&mut cx.core, slot, last);
+            cx.clients.release_socket(&mut cx.env, slot, last);
         }
         cx.clients.detached += 1;
-        cx.core.metrics.count(Counter::SessionsDetached);
+        cx.env.metrics.count(Counter::SessionsDetached);
         let window = cx.clients.config.resume.window;
-        let until = cx.core.tick + ticks(window);
+        let until = cx.env.tick + ticks(window);
         let conn = cx.clients.at(slot);
         conn.keeps_events = true;
         let away = conn.away.as_mut().expect("the session has left its own connection");
@@ -68,11 +68,11 @@ impl Resumption {
         cx.clients.session(slot).is_detached = true;
         sessions.set_abilities(slot);
         let cx = &mut sessions.router.cx;
-        let (conns, _, mut queues) = cx.clients.queues(&mut cx.core);
+        let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
         if let Some(conn) = &mut conns[slot as usize] {
             queues.count_kept(conn);
         }
-        cx.clients.set_deadline(&cx.core, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
+        cx.clients.set_deadline(&cx.env, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
         coordination::interrupt_streams(&mut sessions.router, slot);
         true
     }
@@ -87,10 +87,10 @@ impl Resumption {
         let cx = &mut sessions.router.cx;
         let is_full = cx.clients.detached >= cx.clients.config.resume.sessions_max;
         if is_full {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
         }
         let is_off = cx.clients.session(slot).rules.off.has(Feature::SessionResumption);
-        !is_off && !is_full && !cx.core.draining
+        !is_off && !is_full && !cx.env.draining
     }
 
     /// Handles a message from a tunnel that carries or requests a session of this shard.
@@ -98,10 +98,10 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
-        op: ToSeat,
+        op: ToSession,
         bytes: &[u8],
     ) {
-        if op == ToSeat::Ask {
+        if op == ToSession::Ask {
             let slot = Ask::unpack(bytes).and_then(|ask| Some((self.resumable_slot(sessions, &ask)?, ask)));
             return match slot {
                 Some((slot, ask)) => self.take_holder(sessions, slot, carrier, &ask),
@@ -110,9 +110,9 @@ impl Resumption {
         }
         let Some(slot) = self.holders.get(&carrier).copied() else { return };
         match op {
-            ToSeat::Ask => {}
-            ToSeat::Message => self.holder_message(sessions, slot, carrier, bytes),
-            ToSeat::TooLarge => {
+            ToSession::Ask => {}
+            ToSession::Message => self.holder_message(sessions, slot, carrier, bytes),
+            ToSession::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
                 refused::refuse_too_large(
                     sessions,
@@ -121,13 +121,13 @@ impl Resumption {
                     u32::from_le_bytes(*message_max) as usize,
                 );
             }
-            ToSeat::Taken => {
+            ToSession::Taken => {
                 if let Some(away) = &mut sessions.conn(slot).away {
                     away.in_flight = false;
                 }
                 sessions.router.cx.clients.mark_dirty(slot);
             }
-            ToSeat::Gone => {
+            ToSession::Gone => {
                 self.holders.remove(&carrier);
                 if !self.detach(sessions, slot, Outbound::default()) {
                     if let Some(away) = &mut sessions.conn(slot).away {
@@ -136,7 +136,7 @@ impl Resumption {
                     self.forget(sessions, slot);
                 }
             }
-            ToSeat::Broken => {
+            ToSession::Broken => {
                 let Some((code, text)) = bytes.split_first_chunk::<2>() else { return };
                 if sessions.conn(slot).phase == Phase::Open {
                     sessions.violation(slot, &String::from_utf8_lossy(text));
@@ -161,7 +161,7 @@ impl Resumption {
             && cx.routes.realms[session.realm as usize].id == ask.realm
             && conn.serializer == ask.serializer
             && session.identity.pack_for_call(session.id) == ask.who;
-        (is_right && !cx.core.draining).then_some(slot)
+        (is_right && !cx.env.draining).then_some(slot)
     }
 
     /// Gives the session to the connection of `carrier`, and takes it from any other.
@@ -176,8 +176,8 @@ impl Resumption {
         cx.clients.clear_detached(slot);
         if cx.clients.at(slot).away.is_none() {
             // The old connection is broken without the router knowing, or the client has abandoned it.
-            cx.clients.release_socket(&mut cx.core, slot, Outbound::default());
-            cx.clients.park(&mut cx.core, slot);
+            cx.clients.release_socket(&mut cx.env, slot, Outbound::default());
+            cx.clients.park(&mut cx.env, slot);
         }
         let token = cx.clients.config.resume_token();
         let conn = cx.clients.at(slot);
@@ -204,7 +204,7 @@ impl Resumption {
             self.send_to_tunnel(sessions, before, ToPort::End, &TAKEN_OVER_CODE.to_le_bytes());
         }
         let cx = &mut sessions.router.cx;
-        cx.core.metrics.count(Counter::SessionsResumed);
+        cx.env.metrics.count(Counter::SessionsResumed);
         let mut waits = std::mem::take(&mut cx.clients.at(slot).out);
         cx.clients.queued_bytes -= waits.bytes();
         sessions.drop_forbidden_events(slot, &mut waits);
@@ -213,7 +213,7 @@ impl Resumption {
         cx.clients.queued_bytes += waits.bytes();
         cx.clients.at(slot).out.append_all(waits);
         cx.clients.mark_dirty(slot);
-        cx.clients.set_deadline(&cx.core, slot, CARRIED_INTERVAL);
+        cx.clients.set_deadline(&cx.env, slot, CARRIED_INTERVAL);
         // The queued events follow.
         self.send_to_tunnel(sessions, carrier, ToPort::Accepted, &[]);
         coordination::interrupt_streams(&mut sessions.router, slot);
@@ -232,8 +232,8 @@ impl Resumption {
         if let Some(away) = &mut conn.away {
             away.token_before = None;
         }
-        if cx.core.feeder == Feeder::Nobody {
-            cx.core.feeder = cx.core.feeder_of(holder);
+        if cx.env.feeder == Feeder::Nobody {
+            cx.env.feeder = cx.env.feeder_of(holder);
         }
         messages::handle_message(sessions, slot, bytes);
         let cx = &mut sessions.router.cx;
@@ -285,7 +285,7 @@ impl Resumption {
             return;
         }
         away.in_flight = true;
-        let frames = conn.out.take_front(&mut cx.core.pool, framing, FRAMES_WINDOW);
+        let frames = conn.out.take_front(&mut cx.env.pool, framing, FRAMES_WINDOW);
         cx.clients.queued_bytes -= frames.len();
         sessions.pushback.relieve(cx, slot);
         self.send_to_tunnel(sessions, carrier, ToPort::Frames, &frames);
@@ -297,7 +297,7 @@ impl Resumption {
         let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { return };
         let Some(away) = &mut conn.away else { return };
         let (carrier, code) = (away.carrier.take(), away.close_code);
-        cx.clients.queued_bytes -= away.last.clear(&mut cx.core.pool);
+        cx.clients.queued_bytes -= away.last.clear(&mut cx.env.pool);
         if let Some(carrier) = carrier {
             self.holders.remove(&carrier);
             self.send_to_tunnel(sessions, carrier, ToPort::End, &code.to_le_bytes());
@@ -310,7 +310,7 @@ impl Resumption {
         let (framing, serializer) = (conn.framing, conn.serializer);
         if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {
             let mut last = Outbound::default();
-            last.append(&mut sessions.router.cx.core.pool, |out| {
+            last.append(&mut sessions.router.cx.env.pool, |out| {
                 write_header(framing, serializer, FrameKind::Close, 2, out);
                 out.extend_from_slice(&code.to_be_bytes());
             });
@@ -324,17 +324,17 @@ impl Resumption {
     /// Handles the timer of a session that is detached or carried.
     pub(crate) fn check_holder(&mut self, sessions: &mut Sessions<impl Frontends>, id: ConnId) {
         let cx = &mut sessions.router.cx;
-        cx.clients.park(&mut cx.core, id.slot);
-        let tick = cx.core.tick;
+        cx.clients.park(&mut cx.env, id.slot);
+        let tick = cx.env.tick;
         let conn = cx.clients.at(id.slot);
         conn.scheduled = Tick::MAX;
         let Some(away) = &conn.away else { return };
         if away.carrier.is_some() {
-            return cx.clients.set_deadline(&cx.core, id.slot, CARRIED_INTERVAL);
+            return cx.clients.set_deadline(&cx.env, id.slot, CARRIED_INTERVAL);
         }
         if away.until > tick {
             let left = TICK * (away.until - tick);
-            return cx.clients.set_deadline(&cx.core, id.slot, left);
+            return cx.clients.set_deadline(&cx.env, id.slot, left);
         }
         self.expired.push_back(id);
     }
@@ -343,7 +343,7 @@ impl Resumption {
     pub(crate) fn end_expired(&mut self, sessions: &mut Sessions<impl Frontends>) {
         while !sessions.is_budget_spent() {
             let Some(id) = self.expired.pop_front() else { return };
-            let tick = sessions.router.cx.core.tick;
+            let tick = sessions.router.cx.env.tick;
             let Some(conn) = sessions.router.cx.clients.get(id) else { continue };
             if conn.is_detached() && conn.away.as_ref().is_some_and(|away| away.until <= tick) {
                 sessions.count(Counter::SessionsExpired);

@@ -2,7 +2,7 @@
 //!
 //! A session stays in the shard and slot where it began, so routes remain valid and pending calls still reach
 //! it when its client reconnects elsewhere. The new connection then *carries* the session through a
-//! *tunnel* to that slot, the *holder*. Between shards and nodes their messages are `ToSeat` and `ToPort`:
+//! *tunnel* to that slot, the *holder*. Between shards and nodes their messages are `ToSession` and `ToPort`:
 //!
 //! ```text
 //! client ══ tunnel ─ ToSeat ▶ (mesh, relay) ▶ holder
@@ -23,7 +23,7 @@ use crate::conn::away::Carrier;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use identity::ConnId;
-use router::core::IdMap;
+use router::env::IdMap;
 use std::collections::VecDeque;
 use std::time::Duration;
 pub(crate) use tunnel::Tunnel;
@@ -88,7 +88,7 @@ mod tests {
     use model::resume::{ResumeToken, TOKEN_BYTES};
     use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
     use model::uplink::Peer;
-    use router::mesh::{ToPort, ToSeat};
+    use router::mesh::{ToPort, ToSession};
     use std::net::Ipv4Addr;
     use std::sync::Arc;
     use std::time::Instant;
@@ -173,7 +173,7 @@ mod tests {
                     };
                     bytes = ask.pack();
                 }
-                let to_holder = ToSeat::from_number(rng.u8(..5)).expect("a kind");
+                let to_holder = ToSession::from_number(rng.u8(..5)).expect("a kind");
                 let to_tunnel = ToPort::from_number(rng.u8(..5)).expect("a kind");
                 match rng.u8(..5) {
                     0 | 1 => {
@@ -211,7 +211,7 @@ mod tests {
                 shard.resumption.handle_for_holder(
                     &mut shard.sessions,
                     Carrier { shard: ShardId(0), tunnel },
-                    ToSeat::Gone,
+                    ToSession::Gone,
                     &[],
                 )
             });
@@ -263,18 +263,18 @@ mod tests {
             shard.resumption.handle_for_holder(
                 &mut shard.sessions,
                 Carrier { shard: ShardId(0), tunnel: 1 },
-                ToSeat::Ask,
+                ToSession::Ask,
                 &wrong.pack(),
             );
-            assert_eq!(shard.sessions.router.cx.core.metrics.get(Counter::SessionsResumed), 0, "{wrong:?}");
+            assert_eq!(shard.sessions.router.cx.env.metrics.get(Counter::SessionsResumed), 0, "{wrong:?}");
         }
         shard.resumption.handle_for_holder(
             &mut shard.sessions,
             Carrier { shard: ShardId(0), tunnel: 1 },
-            ToSeat::Ask,
+            ToSession::Ask,
             &right.pack(),
         );
-        assert_eq!(shard.sessions.router.cx.core.metrics.get(Counter::SessionsResumed), 1);
+        assert_eq!(shard.sessions.router.cx.env.metrics.get(Counter::SessionsResumed), 1);
     }
 
     #[test]
@@ -294,7 +294,7 @@ mod tests {
         assert!(shard.resumption.guest_to_holder(
             &mut shard.sessions,
             (9, 1 << 60, 1),
-            ToSeat::Ask,
+            ToSession::Ask,
             &ask.pack()
         ));
         assert!(shard.resumption.guests.is_empty() && shard.resumption.tunnels.is_empty());

@@ -13,7 +13,7 @@ use base::ids::ShardId;
 use codec::transport::{FrameError, Framing, walk_own_frame, write_message};
 use model::metrics::Counter;
 use model::resume::ResumeToken;
-use router::mesh::{Item, ToPort, ToSeat};
+use router::mesh::{Item, ToPort, ToSession};
 
 /// Estimated cost of closing a tunnel.
 const GIVE_UP_NS: usize = 2_000;
@@ -67,21 +67,21 @@ impl Resumption {
         let Some(far) = self.holder_of(sessions, session, &token) else { return false };
         let cx = &mut sessions.router.cx;
         if self.tunnels.len() >= TUNNELS_MAX {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             return false;
         }
-        let number = cx.core.token();
+        let number = cx.env.token();
         let conn = cx.clients.at(slot);
         (conn.phase, conn.tunnel) = (Phase::Resuming, number);
         let (peer_message_max, serializer) = (conn.peer_message_max, conn.serializer);
         let (framing, origin) = (conn.framing, conn.origin);
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
         self.tunnels.insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
-        cx.clients.set_deadline(&cx.core, slot, ASK_TIME);
+        cx.clients.set_deadline(&cx.env, slot, ASK_TIME);
         let realm = cx.routes.realms[joining.realm as usize].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
         let ask = Ask { session, token, realm, peer_message_max, serializer, framing, origin, who };
-        self.send_to_holder(sessions, number, ToSeat::Ask, &ask.pack());
+        self.send_to_holder(sessions, number, ToSession::Ask, &ask.pack());
         true
     }
 
@@ -93,12 +93,12 @@ impl Resumption {
         token: &ResumeToken,
     ) -> Option<Far> {
         let cx = &sessions.router.cx;
-        if token.is_of(cx.core.config.epoch) {
-            let is_shard = token.shard().index() < cx.core.config.shards;
+        if token.is_of(cx.env.config.epoch) {
+            let is_shard = token.shard().index() < cx.env.config.shards;
             return is_shard.then_some(Far::Shard(token.shard()));
         }
-        let is_of = |node: &u16| cx.core.nodes.get(*node).is_some_and(|node| token.is_of(node.epoch));
-        let node = cx.core.nodes.live().iter().find(is_of)?;
+        let is_of = |node: &u16| cx.env.nodes.get(*node).is_some_and(|node| token.is_of(node.epoch));
+        let node = cx.env.nodes.live().iter().find(is_of)?;
         Some(Far::Lane(cx.relay.lane_of(node, session as u32)))
     }
 
@@ -107,7 +107,7 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         number: u64,
-        op: ToSeat,
+        op: ToSession,
         bytes: &[u8],
     ) {
         let Some(tunnel) = self.tunnels.get(&number) else { return };
@@ -119,21 +119,21 @@ impl Resumption {
         sessions: &mut Sessions<impl Frontends>,
         far: Far,
         number: u64,
-        op: ToSeat,
+        op: ToSession,
         bytes: &[u8],
     ) {
         match far {
-            Far::Shard(shard) if shard == sessions.router.cx.core.me => {
+            Far::Shard(shard) if shard == sessions.router.cx.env.me => {
                 self.handle_for_holder(sessions, Carrier { shard, tunnel: number }, op, bytes);
             }
             Far::Shard(shard) => {
-                let batch = sessions.router.cx.core.mesh(shard);
+                let batch = sessions.router.cx.env.mesh(shard);
                 let bytes = batch.put(bytes);
-                batch.push(Item::ToSeat { port: number, op, bytes });
+                batch.push(Item::ToSession { port: number, op, bytes });
             }
             Far::Lane(at) => {
                 let cx = &mut sessions.router.cx;
-                if !cx.relay.send_to_seat(&mut cx.core, at, number, op, bytes) {
+                if !cx.relay.send_to_session(&mut cx.env, at, number, op, bytes) {
                     self.broken.push(number);
                 }
             }
@@ -148,7 +148,7 @@ impl Resumption {
         op: ToPort,
         bytes: &[u8],
     ) {
-        if carrier.shard == sessions.router.cx.core.me {
+        if carrier.shard == sessions.router.cx.env.me {
             return self.handle_tunnel_message(
                 sessions,
                 Far::Shard(carrier.shard),
@@ -157,7 +157,7 @@ impl Resumption {
                 bytes,
             );
         }
-        let batch = sessions.router.cx.core.mesh(carrier.shard);
+        let batch = sessions.router.cx.env.mesh(carrier.shard);
         let bytes = batch.put(bytes);
         batch.push(Item::ToPort { port: carrier.tunnel, op, bytes });
     }
@@ -174,14 +174,14 @@ impl Resumption {
         let Some(tunnel) = self.tunnels.get_mut(&number).filter(|tunnel| tunnel.far == from) else {
             // The connection has ended. A session just resumed for it must be detached again.
             if op == ToPort::Accepted {
-                self.send_to_holder_at(sessions, from, number, ToSeat::Gone, &[]);
+                self.send_to_holder_at(sessions, from, number, ToSession::Gone, &[]);
             }
             return;
         };
         match (tunnel.near, op) {
             (Near::Guest { slot, circuit, id }, _) => {
                 let cx = &mut sessions.router.cx;
-                let reached = cx.relay.send_to_port(&mut cx.core, (slot, circuit, id), op, bytes);
+                let reached = cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), op, bytes);
                 if matches!(op, ToPort::Refused | ToPort::End) {
                     self.remove_tunnel(number);
                 } else if !reached {
@@ -191,7 +191,7 @@ impl Resumption {
             (Near::Asking { slot }, ToPort::Accepted) => {
                 (tunnel.near, tunnel.joining) = (Near::Conn { slot }, None);
                 let cx = &mut sessions.router.cx;
-                cx.clients.logged_in(&cx.core, slot, Phase::Carrying);
+                cx.clients.logged_in(&cx.env, slot, Phase::Carrying);
             }
             (Near::Asking { .. }, _) => self.close_tunnel(sessions, number),
             (Near::Conn { slot }, ToPort::Frames) => self.receive_frames(sessions, slot, number, bytes),
@@ -220,13 +220,13 @@ impl Resumption {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.slots[slot as usize].as_mut().expect("a port has its connection");
         let (framing, serializer, message_max) = (conn.framing, conn.serializer, conn.peer_message_max);
-        let pool = &mut cx.core.pool;
+        let pool = &mut cx.env.pool;
         while let Some((bytes, payload)) = walk_own_frame(Framing::RawSocket, frames) {
             let (frame, rest) = frames.split_at(bytes);
             frames = rest;
             if frame.len() - payload > message_max as usize {
                 // The message was queued for an earlier connection that accepted longer messages.
-                cx.core.metrics.count(Counter::DroppedTooLarge);
+                cx.env.metrics.count(Counter::DroppedTooLarge);
             } else if frame[0] & 7 == 0 {
                 cx.clients.queued_bytes += conn.out.append(pool, |out| {
                     write_message(framing, serializer, &frame[payload..], out);
@@ -250,7 +250,7 @@ impl Resumption {
         let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
         let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
         if tunnel.is_some_and(|tunnel| std::mem::take(&mut tunnel.frames_unacked)) {
-            self.send_to_holder(sessions, number, ToSeat::Taken, &[]);
+            self.send_to_holder(sessions, number, ToSession::Taken, &[]);
         }
     }
 
@@ -269,7 +269,7 @@ impl Resumption {
         if tunnel.unhandled > MESSAGES_WINDOW {
             self.stalled = true;
         }
-        self.send_to_holder(sessions, number, ToSeat::Message, bytes);
+        self.send_to_holder(sessions, number, ToSession::Message, bytes);
     }
 
     /// Reports a message that exceeds the length limit to the holder.
@@ -287,7 +287,7 @@ impl Resumption {
         }
         let number = sessions.conn(slot).tunnel;
         let bytes = [&(message_max as u32).to_le_bytes(), beginning].concat();
-        self.send_to_holder(sessions, number, ToSeat::TooLarge, &bytes);
+        self.send_to_holder(sessions, number, ToSession::TooLarge, &bytes);
     }
 
     /// Whether the holder has too many unhandled messages.
@@ -304,7 +304,7 @@ impl Resumption {
     ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
         let number = sessions.conn(slot).tunnel;
-        self.send_to_holder(sessions, number, ToSeat::Broken, &bytes);
+        self.send_to_holder(sessions, number, ToSession::Broken, &bytes);
     }
 
     /// Removes the tunnel, if any, of a connection that is about to end.
@@ -313,7 +313,7 @@ impl Resumption {
         if number != 0
             && let Some(tunnel) = self.remove_tunnel(number)
         {
-            self.send_to_holder_at(sessions, tunnel.far, number, ToSeat::Gone, &[]);
+            self.send_to_holder_at(sessions, tunnel.far, number, ToSession::Gone, &[]);
         }
     }
 
@@ -352,10 +352,10 @@ impl Resumption {
             }
             Near::Guest { slot, circuit, id } => {
                 let (cx, code) = (&mut sessions.router.cx, RESTART_CODE.to_le_bytes());
-                cx.relay.send_to_port(&mut cx.core, (slot, circuit, id), ToPort::End, &code);
+                cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), ToPort::End, &code);
             }
         }
-        self.send_to_holder_at(sessions, tunnel.far, number, ToSeat::Gone, &[]);
+        self.send_to_holder_at(sessions, tunnel.far, number, ToSession::Gone, &[]);
     }
 
     /// Closes tunnels with an unreachable end.
@@ -395,14 +395,14 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (u32, u64, u64),
-        op: ToSeat,
+        op: ToSession,
         bytes: &[u8],
     ) -> bool {
-        if op == ToSeat::Ask {
+        if op == ToSession::Ask {
             return self.guest_asks_for_session(sessions, (slot, circuit, id), bytes);
         }
         let Some(number) = self.guests.get(&(circuit, id)).copied() else { return true };
-        if op == ToSeat::Gone {
+        if op == ToSession::Gone {
             if let Some(tunnel) = self.remove_tunnel(number) {
                 self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
             }
@@ -426,14 +426,14 @@ impl Resumption {
             self.holder_of(sessions, ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
         let Some(far) = far.filter(|_| !is_known && !is_full) else {
             let cx = &mut sessions.router.cx;
-            cx.relay.send_to_port(&mut cx.core, (slot, circuit, id), ToPort::Refused, &[]);
+            cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), ToPort::Refused, &[]);
             return !is_known;
         };
-        let number = sessions.router.cx.core.token();
+        let number = sessions.router.cx.env.token();
         let near = Near::Guest { slot, circuit, id };
         self.tunnels.insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
         self.guests.insert((circuit, id), number);
-        self.send_to_holder(sessions, number, ToSeat::Ask, bytes);
+        self.send_to_holder(sessions, number, ToSession::Ask, bytes);
         true
     }
 

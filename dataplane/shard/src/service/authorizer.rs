@@ -23,7 +23,7 @@ use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Serializer};
 use model::metrics::Counter;
 use model::rules::Bound;
-use model::security::{Decider, Permission, PermissionSet};
+use model::security::{AuthCallback, Permission, PermissionSet};
 use router::Router;
 use router::context::{Context, Violation};
 use router::dealer::calls::CallState;
@@ -181,11 +181,11 @@ fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
     let session = cx.clients.session(slot);
     let Some(approvals) = session.approvals() else { return };
     let realm = cx.routes.realms[session.realm as usize].id;
-    cx.core.budget.spend(approvals.borrow().len() * APPROVAL_NS);
+    cx.env.budget.spend(approvals.borrow().len() * APPROVAL_NS);
     approvals.borrow_mut().retain(|permission, policy, uri, at| {
         let id = |kind| route_id(realm, kind, policy, uri);
         match permission {
-            _ if cx.core.now < at + GRACE_TIME => true,
+            _ if cx.env.now < at + GRACE_TIME => true,
             Permission::Subscribe => {
                 broker.is_subscribed(slot, id(RouteKind::Topic))
                     || broker.is_in_group(slot, id(RouteKind::Topic))
@@ -201,12 +201,12 @@ fn queue_of(sessions: &mut Sessions<impl Frontends>, slot: u32) -> &mut HoldQueu
     sessions.holds.get_or_make(slot, sessions.router.cx.clients.session(slot).realm)
 }
 
-fn authorizer_of(cx: &mut Context<Conns>, slot: u32) -> Option<&Decider> {
-    cx.routes.realms[cx.clients.session(slot).realm as usize].rights.authorizer().map(|it| &it.decider)
+fn authorizer_of(cx: &mut Context<Conns>, slot: u32) -> Option<&AuthCallback> {
+    cx.routes.realms[cx.clients.session(slot).realm as usize].rights.authorizer().map(|it| &it.callback)
 }
 
 fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &Action) {
-    let Some(decider) = authorizer_of(&mut sessions.router.cx, slot).cloned() else {
+    let Some(callback) = authorizer_of(&mut sessions.router.cx, slot).cloned() else {
         return take_verdict(sessions, slot, &Decision::Unavailable);
     };
     let cx = &mut sessions.router.cx;
@@ -230,7 +230,7 @@ fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &A
     let args =
         OwnedValue::List(vec![details.into(), action.uri.as_str().into(), name.into(), options.into()]);
     queue_of(sessions, slot).is_asking = true;
-    questions::ask(sessions, slot, Question { decider, args: args.to_bytes(Serializer::MsgPack) }, None);
+    questions::ask(sessions, slot, Question { callback, args: args.to_bytes(Serializer::MsgPack) }, None);
 }
 
 pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: u32, decision: &Decision) {
@@ -255,10 +255,10 @@ pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: u32, byte
     } else {
         queue.held.push_back(held)
     }
-    let core = &mut sessions.router.cx.core;
-    core.partial_bytes += size;
-    if held_bytes > core.replies_max() || core.partial_bytes as u64 > core.config.memory_max / 2 {
-        core.metrics.count(Counter::LimitReached);
+    let env = &mut sessions.router.cx.env;
+    env.partial_bytes += size;
+    if held_bytes > env.replies_max() || env.partial_bytes as u64 > env.config.memory_max / 2 {
+        env.metrics.count(Counter::LimitReached);
         sessions.abort(slot, wamp::UNAVAILABLE, "too many requests wait for earlier ones");
     } else if held_bytes > PAUSE_BYTES + queue_of(sessions, slot).held.front().map_or(0, Held::size) {
         set_paused(sessions, slot, true);
@@ -273,7 +273,7 @@ pub(crate) fn defer(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 
 fn set_paused(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
     let cx = &mut sessions.router.cx;
-    let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+    let feeder = cx.env.feeder_of(cx.clients.at(slot).id);
     queue_of(sessions, slot).is_paused = on;
     sessions.pushback.hold_feeder(&mut sessions.router.cx, feeder, on);
 }
@@ -347,8 +347,8 @@ fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
     let verdict = queue.verdict.take();
     queue.held_bytes -= held.size();
     let cx = &mut sessions.router.cx;
-    cx.core.partial_bytes -= held.size();
-    cx.core.budget.spend(held.size());
+    cx.env.partial_bytes -= held.size();
+    cx.env.budget.spend(held.size());
     sessions.holds.releasing = Some(slot);
     let outcome = F::release(sessions, slot, held, verdict);
     sessions.holds.releasing = None;
@@ -359,9 +359,9 @@ fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
 pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     let Some(queue) = sessions.holds.remove(slot) else { return };
     let cx = &mut sessions.router.cx;
-    cx.core.partial_bytes -= queue.held_bytes;
+    cx.env.partial_bytes -= queue.held_bytes;
     if queue.is_paused {
-        let feeder = cx.core.feeder_of(cx.clients.at(slot).id);
+        let feeder = cx.env.feeder_of(cx.clients.at(slot).id);
         sessions.pushback.hold_feeder(cx, feeder, false);
     }
 }

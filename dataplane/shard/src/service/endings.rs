@@ -47,7 +47,7 @@ fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Opti
         return None;
     }
     let mut progress =
-        EndingProgress { ending, before: sessions.router.cx.core.token(), after: 0, part: Part::default() };
+        EndingProgress { ending, before: sessions.router.cx.env.token(), after: 0, part: Part::default() };
     if sessions.endings.is_empty() && continue_ending(sessions, &mut progress) {
         return Some(progress.part);
     }

@@ -17,7 +17,7 @@ use model::resume::ResumeToken;
 use model::rules::Bound;
 use model::snapshot::Anonymous;
 use model::uplink::Claim;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::meta::procedures::{Refused, refuse};
 use router::routes::realm::Settings;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub(crate) struct Wanted {
 impl<F: Frontends> Sessions<F> {
     /// Checks that the node takes new sessions, and that a realm could have this name.
     pub(crate) fn check_realm_name(&self, name: &str) -> Result<(), Refused> {
-        if self.router.cx.core.draining {
+        if self.router.cx.env.draining {
             return refuse(wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
         }
         if !is_valid(name, UriRule::Loose) {
@@ -60,7 +60,7 @@ impl<F: Frontends> Sessions<F> {
     /// Draws the id of a new session. The listener of the bridge vouches for its clients.
     pub(crate) fn new_joining(&mut self, slot: u32, realm: u32) -> Joining {
         let user = self.router.cx.clients.listener(slot).is_of_bridge().then(|| Rc::new(Identity::bridge()));
-        Joining { id: self.router.cx.core.global_id(), realm, user, ..Joining::default() }
+        Joining { id: self.router.cx.env.global_id(), realm, user, ..Joining::default() }
     }
 
     /// Whether a client can only join a realm anonymously.
@@ -95,7 +95,7 @@ impl<F: Frontends> Sessions<F> {
     /// Opens a new session because the requested one cannot be resumed.
     pub(crate) fn welcome_new_session(&mut self, slot: u32, joining: Joining) {
         self.conn(slot).phase = Phase::Login;
-        if self.router.cx.core.draining {
+        if self.router.cx.env.draining {
             self.abort(slot, wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
         } else if self.router.cx.routes.realms[joining.realm as usize].settings.is_none() {
             self.abort(slot, wamp::NO_SUCH_REALM, "the realm was removed");
@@ -126,7 +126,7 @@ impl<F: Frontends> Sessions<F> {
         let (rules, version) = self.rules_of(realm, &identity.authrole);
         let is_off = rules.off.has(Feature::SessionResumption);
         let mut session = Session::new(id, identity, realm, strict, features, (rules, version));
-        session.join_order = self.router.cx.core.token();
+        session.join_order = self.router.cx.env.token();
         session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
             session.token = Some(self.router.cx.clients.config.resume_token());
@@ -141,12 +141,12 @@ impl<F: Frontends> Sessions<F> {
         users::index_user(self, slot);
         self.restrict_if_screened(slot);
         let cx = &mut self.router.cx;
-        cx.clients.logged_in(&cx.core, slot, Phase::Open);
+        cx.clients.logged_in(&cx.env, slot, Phase::Open);
         cx.clients.sessions += 1;
-        cx.core.metrics.count(Counter::SessionsOpened);
+        cx.env.metrics.count(Counter::SessionsOpened);
         let joined = &mut cx.routes.realms[realm as usize];
         joined.sessions += 1;
-        cx.core.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.core.metrics);
+        cx.env.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.env.metrics);
         cx.clients.ids.insert(id, slot);
     }
 }

@@ -24,7 +24,7 @@ impl<F: Frontends> Sessions<F> {
             return self.forget_later(slot);
         }
         let cx = &mut self.router.cx;
-        cx.clients.remove(&mut cx.core, slot);
+        cx.clients.remove(&mut cx.env, slot);
         self.pushback.clear_congestion(cx, slot);
         self.pushback.forget(slot);
     }
@@ -33,7 +33,7 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn hang_up(&mut self, slot: u32, close_code: u16) {
         self.finish_held(slot);
         self.end_session(slot);
-        self.router.cx.clients.close(&mut self.router.cx.core, slot, close_code);
+        self.router.cx.clients.close(&mut self.router.cx.env, slot, close_code);
     }
 
     /// Ends the session in an orderly way. The caller sets the deadline for the client's answer.
@@ -122,9 +122,9 @@ impl<F: Frontends> Sessions<F> {
         conn.phase = Phase::Leaving;
         cx.clients.sessions -= 1;
         cx.routes.realms[session.realm as usize].sessions -= 1;
-        cx.core.metrics.count(Counter::SessionsClosed);
+        cx.env.metrics.count(Counter::SessionsClosed);
         cx.clients.ids.remove(&session.id);
-        cx.core.claims.push(Claim::Left { session: session.id }, &mut cx.core.metrics);
+        cx.env.claims.push(Claim::Left { session: session.id }, &mut cx.env.metrics);
         if !session.silent {
             self.meta.left(&mut self.router, slot, (session.id, session.realm), &session.identity);
         }
@@ -132,7 +132,7 @@ impl<F: Frontends> Sessions<F> {
         self.pushback.clear_congestion(cx, slot);
         self.router.dealer.leave(cx, slot, session.silent);
         self.router.broker.leave(cx, slot, session.silent);
-        F::ended(self, Owner { shard: self.router.cx.core.me, slot, session: session.id });
+        F::ended(self, Owner { shard: self.router.cx.env.me, slot, session: session.id });
         self.conn(slot).dropped = u32::from(self.is_leaving(slot));
         self.spend(END_SESSION_NS);
     }
@@ -167,11 +167,11 @@ impl<F: Frontends> Sessions<F> {
     /// Marks a connection as ended. Its slot is freed when its session has left all tables.
     fn forget_later(&mut self, slot: u32) {
         let cx = &mut self.router.cx;
-        cx.clients.login_failed(&mut cx.core, slot);
+        cx.clients.login_failed(&mut cx.env, slot);
         let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
         conn.gone = true;
         cx.clients.ended_transports.extend(conn.http_end(true));
-        cx.clients.queued_bytes -= conn.out.clear(&mut cx.core.pool);
+        cx.clients.queued_bytes -= conn.out.clear(&mut cx.env.pool);
         conn.phase = Phase::Lingering;
     }
 

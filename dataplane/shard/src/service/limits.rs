@@ -8,7 +8,7 @@ use base::uri::wamp;
 use identity::Identity;
 use model::metrics::Counter;
 use router::context::Violation;
-use router::core::slots::Slots;
+use router::env::slots::Slots;
 use router::rights::rechecks::Rechecks;
 
 /// The sessions to which a limit applies.
@@ -45,10 +45,10 @@ impl<F: Frontends> Sessions<F> {
     /// Counts a session against each limit that is set for it, once.
     pub(super) fn count_session(&mut self, slot: u32, realm: u32, identity: &Identity) {
         let cx = &mut self.router.cx;
-        let (core, realm) = (&cx.core, &cx.routes.realms[realm as usize]);
+        let (env, realm) = (&cx.env, &cx.routes.realms[realm as usize]);
         let limits = realm.limits;
         let network = cx.clients.at(slot).origin.network();
-        let by_address = network.filter(|_| core.config.limits.address_message_rate_max > 0);
+        let by_address = network.filter(|_| env.config.limits.address_message_rate_max > 0);
         let by_user = limits.user_sessions_max | limits.user_message_rate_max > 0 && !identity.is_anonymous();
         let by_realm = limits.sessions_max | limits.message_rate_max > 0;
         let held = self.limited.sessions.remove(slot).map_or_else(Places::default, |held| *held);
@@ -56,7 +56,7 @@ impl<F: Frontends> Sessions<F> {
             return;
         }
         let take = |held: Option<Place>, subject| {
-            held.unwrap_or_else(|| cx.clients.config.usage.take(core.now, subject))
+            held.unwrap_or_else(|| cx.clients.config.usage.take(env.now, subject))
         };
         let places = Places {
             // A session that is resumed elsewhere stays with the address at which it began.
@@ -105,11 +105,7 @@ impl<F: Frontends> Sessions<F> {
     pub(super) fn rates(&mut self, slot: u32) -> [u32; 3] {
         let cx = &mut self.router.cx;
         let limits = &cx.routes.realms[cx.clients.session(slot).realm as usize].limits;
-        [
-            cx.core.config.limits.address_message_rate_max,
-            limits.user_message_rate_max,
-            limits.message_rate_max,
-        ]
+        [cx.env.config.limits.address_message_rate_max, limits.user_message_rate_max, limits.message_rate_max]
     }
 
     /// Counts a request. Returns false if it is one too many; it has been refused then.
@@ -126,15 +122,15 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn spend_request(&mut self, slot: u32) -> Option<&'static str> {
         let rates = self.rates(slot);
         let Places { address, user, realm } = self.limited.sessions.get(slot)?;
-        let core = &mut self.router.cx.core;
-        let now_ns = self.router.cx.clients.config.usage.nanos(core.now);
+        let env = &mut self.router.cx.env;
+        let now_ns = self.router.cx.clients.config.usage.nanos(env.now);
         let all = || [address, user, realm].into_iter().zip(rates);
         let at = all().position(|(place, rate)| place.as_ref().is_some_and(|it| !it.spend(now_ns, rate)))?;
         for (place, rate) in all().take(at) {
             place.iter().for_each(|place| place.refund(rate));
         }
         let (counter, text) = TOO_MANY[at];
-        core.metrics.count(counter);
+        env.metrics.count(counter);
         self.conn(slot).note_limited();
         Some(text)
     }

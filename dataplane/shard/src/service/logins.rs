@@ -21,7 +21,7 @@ pub(crate) const LATER_CODE: u16 = 1_013;
 impl<F: Frontends> Sessions<F> {
     pub(crate) fn request_login(&mut self, slot: u32, step: Step) {
         let cx = &mut self.router.cx;
-        let (shard, conn) = (cx.core.me, cx.clients.at(slot).id);
+        let (shard, conn) = (cx.env.me, cx.clients.at(slot).id);
         self.rotations.submit(cx, Request { shard, conn, step });
     }
 
@@ -59,7 +59,7 @@ impl<F: Frontends> Sessions<F> {
         joining.user = user.map(|user| Rc::new(Identity::of_user(user)));
         joining.authextra = authextra;
         // The node drains, or the realm was removed or closed, since HELLO.
-        if self.router.cx.core.draining
+        if self.router.cx.env.draining
             || revoking::is_barred(self, slot, &joining)
             || self.router.cx.routes.realms[joining.realm as usize].settings.is_none()
         {

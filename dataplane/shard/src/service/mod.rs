@@ -67,7 +67,7 @@ pub(crate) struct Sessions<F> {
 
 impl<F: Frontends> Sessions<F> {
     pub(crate) fn new(router: Router<Conns>, frontends: F) -> Self {
-        let meta = Meta::new(&router.cx.core.hasher);
+        let meta = Meta::new(&router.cx.env.hasher);
         Self {
             router,
             meta,
@@ -98,28 +98,28 @@ impl<F: Frontends> Sessions<F> {
 
     #[inline]
     pub(crate) fn now(&self) -> Instant {
-        self.router.cx.core.now
+        self.router.cx.env.now
     }
 
     #[inline]
     pub(crate) fn count(&mut self, counter: Counter) {
-        self.router.cx.core.metrics.count(counter);
+        self.router.cx.env.metrics.count(counter);
     }
 
     /// Charges estimated nanoseconds to this turn's budget.
     #[inline]
     pub(crate) fn spend(&mut self, ns: usize) {
-        self.router.cx.core.budget.spend(ns);
+        self.router.cx.env.budget.spend(ns);
     }
 
     #[inline]
     pub(crate) fn is_budget_spent(&self) -> bool {
-        self.router.cx.core.budget.is_spent()
+        self.router.cx.env.budget.is_spent()
     }
 
     /// Sets when to check a connection next.
     pub(crate) fn set_deadline(&mut self, slot: u32, after: Duration) {
-        self.router.cx.clients.set_deadline(&self.router.cx.core, slot, after);
+        self.router.cx.clients.set_deadline(&self.router.cx.env, slot, after);
     }
 
     /// Completes the current input: publishes meta events, begins endings, frees slots.
@@ -151,7 +151,7 @@ impl<F: Frontends> Sessions<F> {
             ("calls of deciding procedures", self.questions.len()),
             ("sessions with an authoriser", self.holds.len()),
             ("sessions with open requests", cx.clients.pipelines.len()),
-            ("clients of lasting sessions", cx.core.lines.clients()),
+            ("clients of lasting sessions", cx.env.lines.clients()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", self.orders.len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
@@ -160,7 +160,7 @@ impl<F: Frontends> Sessions<F> {
             ("detached sessions", cx.clients.detached),
             ("bytes queued", cx.clients.queued_bytes),
             ("bytes kept for detached sessions", cx.clients.kept_bytes),
-            ("bytes of incomplete messages", cx.core.partial_bytes),
+            ("bytes of incomplete messages", cx.env.partial_bytes),
         ];
         all.extend(broker.remains());
         all.extend(dealer.remains());

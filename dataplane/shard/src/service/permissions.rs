@@ -125,7 +125,7 @@ impl<F: Frontends> Sessions<F> {
     fn refuse_publish(&mut self, slot: u32, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
         self.count(Counter::ForbiddenPublishes);
         if is_set(options, "acknowledge") {
-            self.router.cx.clients.error(&mut self.router.cx.core, slot, code::PUBLISH, request, uri, text);
+            self.router.cx.clients.error(&mut self.router.cx.env, slot, code::PUBLISH, request, uri, text);
         }
     }
 
@@ -253,7 +253,7 @@ impl<F: Frontends> Sessions<F> {
             RouteKind::Topic => (Request::Subscribe, Counter::ForbiddenSubscribes),
             RouteKind::Procedure => (Request::Register, Counter::ForbiddenRegisters),
         };
-        cx.core.metrics.count(counter);
+        cx.env.metrics.count(counter);
         cx.refuse(slot, what, request, RouterError::NotAuthorized, &forbidden(action, uri));
         false
     }

@@ -11,7 +11,7 @@ use base::ids::RealmId;
 use base::log_limiter::LogLimiter;
 use base::uri::wamp;
 use model::metrics::Counter;
-use router::core::text::shown;
+use router::env::text::shown;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -65,15 +65,15 @@ pub(crate) fn ask(
     question: Question,
     login: Option<Box<Challenge>>,
 ) {
-    let until = sessions.now() + Duration::from_millis(question.decider.timeout_ms.into());
+    let until = sessions.now() + Duration::from_millis(question.callback.timeout_ms.into());
     call_procedure(sessions, Open { slot, question, login, until, due: until });
 }
 
 fn call_procedure(sessions: &mut Sessions<impl Frontends>, open: Open) {
-    let Question { decider, args } = &open.question;
+    let Question { callback, args } = &open.question;
     let cx = &mut sessions.router.cx;
-    let (token, realm) = (cx.core.token(), cx.routes.realm_of(RealmId::of(&decider.realm)));
-    sessions.router.dealer.call_own(cx, token, realm, &decider.procedure, args);
+    let (token, realm) = (cx.env.token(), cx.routes.realm_of(RealmId::of(&callback.realm)));
+    sessions.router.dealer.call_own(cx, token, realm, &callback.procedure, args);
     sessions.questions.insert(token, Open { due: open.until, ..open });
 }
 
@@ -140,8 +140,8 @@ pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
 
 fn give_up_question(sessions: &mut Sessions<impl Frontends>, open: Open, error: &str, decision: Decision) {
     if sessions.questions.log_limiter.admit(sessions.now(), 0).is_some() {
-        let decider = &open.question.decider;
-        let [realm, procedure, error] = [&decider.realm, &decider.procedure, error].map(shown);
+        let callback = &open.question.callback;
+        let [realm, procedure, error] = [&callback.realm, &callback.procedure, error].map(shown);
         tracing::warn!(%realm, %procedure, %error, "a deciding procedure has failed");
     }
     decide(sessions, open, decision);

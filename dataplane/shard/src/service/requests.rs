@@ -143,7 +143,7 @@ impl<F: Frontends> Sessions<F> {
                     let text = format!("the lists of receivers may have {AUDIENCE_ENTRIES_MAX} entries");
                     let cx = &mut self.router.cx;
                     cx.clients.error(
-                        &mut cx.core,
+                        &mut cx.env,
                         slot,
                         code::PUBLISH,
                         request,
@@ -160,10 +160,10 @@ impl<F: Frontends> Sessions<F> {
         if asked.retain.is_some() {
             asked.retain = Some(extra::retained_ttl(options, strict)?);
         }
-        let packed = delivery::pack(packed, asked, options, self.router.cx.core.unix_ms());
+        let packed = delivery::pack(packed, asked, options, self.router.cx.env.unix_ms());
         if let (Err(text), true) = (&packed, asked.acknowledge) {
             let cx = &mut self.router.cx;
-            cx.clients.error(&mut cx.core, slot, code::PUBLISH, request, wamp::INVALID_ARGUMENT, text);
+            cx.clients.error(&mut cx.env, slot, code::PUBLISH, request, wamp::INVALID_ARGUMENT, text);
         }
         Ok(packed.ok())
     }
@@ -187,7 +187,7 @@ impl<F: Frontends> Sessions<F> {
         let from = self.conn(slot).serializer;
         let (mut terms, key, ppt) = self.read_call_options(slot, options)?;
         let cx = &mut self.router.cx;
-        let owner = cx.clients.owner(cx.core.me, slot);
+        let owner = cx.clients.owner(cx.env.me, slot);
         terms.session = owner.session;
         let session = cx.clients.session(slot);
         let (realm, guess) = (session.realm, session.last_procedure);
@@ -228,7 +228,7 @@ impl<F: Frontends> Sessions<F> {
         let (strict, features) = (session.strict, session.features);
         let mut terms = call_terms(options, strict)?;
         if terms.timeout_ms > 0 {
-            let time_max = self.router.cx.core.config.limits.call_timeout_max.as_millis();
+            let time_max = self.router.cx.env.config.limits.call_timeout_max.as_millis();
             terms.timeout_ms = terms.timeout_ms.min(u32::try_from(time_max).unwrap_or(u32::MAX).max(1));
             terms.flags |= Terms::CEDES_TIME;
         }

@@ -14,7 +14,7 @@ use codec::wamp::{OwnedValue, Serializer};
 use model::security::order::{Asker, Order};
 use model::security::token::{KeyName, REFRESH_KEYS};
 use router::context::Context;
-use router::core::Core;
+use router::env::ShardEnv;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -41,8 +41,8 @@ impl KeyRotations {
     }
 
     /// Passes a request to the logins thread, at once unless it has to wait for a key.
-    pub fn submit(&mut self, Context { core, clients, .. }: &mut Context<Conns>, request: Request) {
-        let Some((name, issuer)) = self.lacking(core, &request) else {
+    pub fn submit(&mut self, Context { env, clients, .. }: &mut Context<Conns>, request: Request) {
+        let Some((name, issuer)) = self.lacking(env, &request) else {
             return clients.login_requests.push_back(request);
         };
         let realm = RealmId::of(&name);
@@ -56,8 +56,8 @@ impl KeyRotations {
             args: String::from_utf8_lossy(&args).into_owned(),
             kwargs: String::new(),
         };
-        let number = core.token();
-        core.reports.push_back(FeedUp::Order { shard: core.me, number, order: Box::new(order) });
+        let number = env.token();
+        env.reports.push_back(FeedUp::Order { shard: env.me, number, order: Box::new(order) });
         self.open.insert(number, Lookup { realm, issuer, held: vec![request] });
     }
 
@@ -71,14 +71,14 @@ impl KeyRotations {
     }
 
     /// The realm and the issuer whose key a request waits for.
-    fn lacking(&self, core: &mut Core, request: &Request) -> Option<(String, String)> {
+    fn lacking(&self, env: &mut ShardEnv, request: &Request) -> Option<(String, String)> {
         let (realm, text) = request.step.token()?;
         let known = self.known.get(&RealmId::of(realm))?;
-        core.budget.spend(text.len() * BYTE_NS);
+        env.budget.spend(text.len() * BYTE_NS);
         let key = KeyName::in_token(text).filter(|key| key.is_new_among(known))?;
         // Requests stay here after their clients have left, so the bound on pending logins does not hold.
         let held: usize = self.open.values().map(|lookup| lookup.held.len()).sum();
-        let held_max = core.config.limits.logins_pending_max.div_ceil(core.config.shards as u32);
+        let held_max = env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32);
         (held < held_max as usize).then(|| (realm.to_owned(), key.issuer))
     }
 }

@@ -21,7 +21,7 @@ impl<F: Frontends> Sessions<F> {
     /// The rules of a role in a realm and their version.
     pub(super) fn rules_of(&mut self, realm: u32, role: &str) -> (Rc<SessionRules>, u32) {
         let rules = &mut self.router.cx.routes.realms[realm as usize].rules;
-        (rules.of_role(role, || Bounds::of(&self.router.cx.core.config.limits)), rules.version)
+        (rules.of_role(role, || Bounds::of(&self.router.cx.env.config.limits)), rules.version)
     }
 
     /// Whether PUBLISH, CALL, YIELD and ERROR of a session must be checked.
@@ -80,7 +80,7 @@ impl<F: Frontends> Sessions<F> {
     ) -> Result<(), Violation> {
         self.in_sequence(slot, message::name(code), request)?;
         if is_answered {
-            self.router.cx.clients.error(&mut self.router.cx.core, slot, code, request, uri, text);
+            self.router.cx.clients.error(&mut self.router.cx.env, slot, code, request, uri, text);
         }
         Ok(())
     }

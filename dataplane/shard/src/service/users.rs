@@ -56,7 +56,7 @@ struct Following {
 }
 
 fn user_key(cx: &Context<Conns>, realm: u32, authid: &str) -> u64 {
-    cx.core.hasher.hash_one((realm, folded(authid)))
+    cx.env.hasher.hash_one((realm, folded(authid)))
 }
 
 /// Makes the new session of a user known here.
@@ -231,8 +231,8 @@ pub(crate) fn renew_user(sessions: &mut Sessions<impl Frontends>, slot: u32, use
 /// When the next login expires.
 pub(super) fn next_expiry(sessions: &Sessions<impl Frontends>) -> Option<Instant> {
     let at = sessions.users.expiries.earliest()?;
-    let core = &sessions.router.cx.core;
-    Some(core.now + Duration::from_millis(at.saturating_sub(core.unix_ms())))
+    let env = &sessions.router.cx.env;
+    Some(env.now + Duration::from_millis(at.saturating_sub(env.unix_ms())))
 }
 
 pub(crate) fn has_expired_logins(sessions: &Sessions<impl Frontends>) -> bool {

@@ -15,7 +15,7 @@ use codec::wamp::{Dict, OwnedValue, Serializer, Value};
 use identity::NAME_BYTES_MAX;
 use model::security::Method;
 use router::context::Context;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::sessions::Claimed;
 
 /// Methods that a client can offer; more are ignored.
@@ -131,7 +131,7 @@ pub(super) fn authenticate(
 pub(crate) fn challenge(cx: &mut Context<Conns>, slot: u32, method: &str, extra: &OwnedValue) {
     let entries = extra.as_dict().unwrap_or_default();
     let fields: Vec<_> = entries.iter().map(|(key, value)| (key.as_str(), Field::Value(value))).collect();
-    cx.clients.reply(&mut cx.core, slot, |serializer, out| {
+    cx.clients.reply(&mut cx.env, slot, |serializer, out| {
         encode::uri_dict(serializer, out, code::CHALLENGE, method, &fields);
     });
 }

@@ -19,7 +19,7 @@ pub(super) fn handle_burst(
     burst: &mut [Plain<'_>],
 ) {
     let cx = &mut sessions.router.cx;
-    cx.core.metrics.add(Counter::MessagesReceived, burst.len() as u64);
+    cx.env.metrics.add(Counter::MessagesReceived, burst.len() as u64);
     let from = cx.clients.at(slot).serializer;
     let done = match code {
         code::PUBLISH => request_burst(sessions, slot, RouteKind::Topic, uri, burst),

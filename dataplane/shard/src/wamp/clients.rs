@@ -11,16 +11,21 @@ use codec::wamp::message::code;
 use codec::wamp::{Burst, Payload, Plain, Serializer};
 use identity::Disclosed;
 use router::context::{Invocation, Request, RouterError, Sent, Tell};
-use router::core::Core;
+use router::env::ShardEnv;
 use router::values::details::Details;
 use router::values::options::unpacked;
 use router::values::{Answer, Answering, TRUST};
 
 #[inline]
-pub(crate) fn invocation(conns: &mut Conns, core: &mut Core, slot: u32, invocation: &Invocation<'_>) -> Sent {
+pub(crate) fn invocation(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    slot: u32,
+    invocation: &Invocation<'_>,
+) -> Sent {
     let Invocation { request, registration, ref details, more, from, payload } = *invocation;
     let mut send = |fields: &[(&str, Field<'_>)]| {
-        pass_payload(conns, core, slot, Class::Invocation, from, payload, |to, out, payload| {
+        pass_payload(conns, env, slot, Class::Invocation, from, payload, |to, out, payload| {
             encode::invocation(to, out, request, registration, fields, *payload);
         })
     };
@@ -33,7 +38,7 @@ pub(crate) fn invocation(conns: &mut Conns, core: &mut Core, slot: u32, invocati
 #[inline]
 pub(crate) fn answer(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     slot: u32,
     request: u64,
     answering: &Answering<'_>,
@@ -44,7 +49,7 @@ pub(crate) fn answer(
         details.extend(unpacked(ppt));
         details.extend((kind == Answer::Progress).then_some(("progress", Field::Bool(true))));
     }
-    pass_payload(conns, core, slot, Class::Reply, from, payload, |to, out, payload| match kind {
+    pass_payload(conns, env, slot, Class::Reply, from, payload, |to, out, payload| match kind {
         Answer::Progress | Answer::Result => encode::result(to, out, request, &details, *payload),
         Answer::Error(uri) => encode::error(to, out, code::CALL, request, &details, uri, *payload),
     })
@@ -53,18 +58,18 @@ pub(crate) fn answer(
 #[inline]
 pub(crate) fn send_burst(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     slot: u32,
     registration: Option<u64>,
     messages: &[Plain<'_>],
 ) {
     let code = if registration.is_some() { code::INVOCATION } else { code::RESULT };
     let serializer = conns.at(slot).serializer;
-    conns.push_burst(core, slot, &Burst { serializer, code, before: None, after: registration, messages });
+    conns.push_burst(env, slot, &Burst { serializer, code, before: None, after: registration, messages });
 }
 
 #[inline]
-pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<'_>) {
+pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
     match message {
         Tell::Ended { request, .. } if conns.pipelines.keeps(slot, request, || Outcome::Ended) => return,
         Tell::Subscribed { request, .. } | Tell::Registered { request, .. } | Tell::Ended { request, .. } => {
@@ -73,7 +78,7 @@ pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<
         _ => {}
     }
     let mut ids = |code, ids: &[u64]| {
-        conns.reply(core, slot, |serializer, out| encode::ids(serializer, out, code, ids));
+        conns.reply(env, slot, |serializer, out| encode::ids(serializer, out, code, ids));
     };
     match message {
         Tell::Subscribed { request, subscription } => ids(code::SUBSCRIBED, &[request, subscription]),
@@ -82,13 +87,13 @@ pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<
         Tell::Ended { kind: RouteKind::Topic, request } => ids(code::UNSUBSCRIBED, &[request]),
         Tell::Ended { kind: RouteKind::Procedure, request } => ids(code::UNREGISTERED, &[request]),
         Tell::Refused { what, request, error, text } => {
-            conns.error(core, slot, code_of(what), request, uri_of(error), text);
+            conns.error(env, slot, code_of(what), request, uri_of(error), text);
         }
-        Tell::CallFailed { request, uri, text } => conns.error(core, slot, code::CALL, request, uri, text),
+        Tell::CallFailed { request, uri, text } => conns.error(env, slot, code::CALL, request, uri, text),
         Tell::Unsubscribed { subscription, reason } => {
             if conns.session(slot).features.has(Features::SUBSCRIBER_REVOCATION) {
                 let details = [("subscription", Field::UInt(subscription)), ("reason", Field::Str(reason))];
-                conns.reply(core, slot, |serializer, out| {
+                conns.reply(env, slot, |serializer, out| {
                     encode::id_dict(serializer, out, code::UNSUBSCRIBED, 0, &details);
                 });
             }
@@ -102,7 +107,7 @@ pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<
                     ("message", Field::Str(message)),
                 ];
                 let details = if message.is_empty() { &details[..2] } else { &details[..] };
-                conns.reply(core, slot, |serializer, out| {
+                conns.reply(env, slot, |serializer, out| {
                     encode::id_dict(serializer, out, code::UNREGISTERED, 0, details);
                 });
             }
@@ -111,7 +116,7 @@ pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<
         Tell::Interrupt { request, mode, timeout } => {
             let reason = if timeout { wamp::TIMEOUT } else { wamp::CANCELED };
             let options = [("mode", Field::Str(mode.name())), ("reason", Field::Str(reason))];
-            conns.push(core, slot, Class::Invocation, |serializer, out| {
+            conns.push(env, slot, Class::Invocation, |serializer, out| {
                 encode::id_dict(serializer, out, code::INTERRUPT, request, &options);
             });
         }
@@ -123,7 +128,7 @@ pub(crate) fn tell(conns: &mut Conns, core: &mut Core, slot: u32, message: Tell<
 #[inline]
 fn pass_payload(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     slot: u32,
     class: Class,
     from: Serializer,
@@ -132,15 +137,15 @@ fn pass_payload(
 ) -> Sent {
     let to = conns.at(slot).serializer;
     let queued = if to == from {
-        conns.push(core, slot, class, |to, out| write(to, out, payload))
+        conns.push(env, slot, class, |to, out| write(to, out, payload))
     } else {
         let mut transcoded = std::mem::take(conns.scratch.payload(to));
         transcoded.reset();
         let queued = match transcoded.fill(from, to, *payload) {
-            Some(payload) => conns.push(core, slot, class, |to, out| write(to, out, &payload)),
+            Some(payload) => conns.push(env, slot, class, |to, out| write(to, out, &payload)),
             None => Queued::Untranslatable,
         };
-        core.budget.spend(transcoded.take_cost());
+        env.budget.spend(transcoded.take_cost());
         transcoded.reset();
         *conns.scratch.payload(to) = transcoded;
         queued

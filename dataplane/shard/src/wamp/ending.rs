@@ -15,15 +15,15 @@ use router::context::Context;
 pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'_>) {
     match end {
         End::Abort { reason, message, cause } => {
-            sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &cause);
+            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &cause);
             sessions.end_session(slot);
-            sessions.router.cx.clients.reply(&mut sessions.router.cx.core, slot, |serializer, out| {
+            sessions.router.cx.clients.reply(&mut sessions.router.cx.env, slot, |serializer, out| {
                 encode::dict_uri(serializer, out, code::ABORT, &[("message", Field::Str(message))], reason);
             });
         }
         End::Leave { reason, message } => say_goodbye(sessions, slot, reason, message),
         End::LoginRefused { reason: "", message, .. } => {
-            sessions.router.cx.clients.refused(&sessions.router.cx.core, slot, &message);
+            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &message);
             sessions.hang_up(slot, LATER_CODE);
         }
         End::LoginRefused { refusal: Refusal::Disallowed(ban), reason, message } => {
@@ -37,7 +37,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'
         End::Slow(message) => {
             sessions.end_session(slot);
             let cx = &mut sessions.router.cx;
-            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.core.pool);
+            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.env.pool);
             push_goodbye(&mut sessions.router.cx, slot, wamp::KILLED, message);
             sessions.hang_up(slot, 1008);
         }
@@ -60,7 +60,7 @@ fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: u32, reason: &str,
 pub(super) fn push_goodbye(cx: &mut Context<Conns>, slot: u32, reason: &str, message: &str) {
     let details = [("message", Field::Str(message))];
     let details = if message.is_empty() { &[] } else { &details[..] };
-    cx.clients.reply(&mut cx.core, slot, |serializer, out| {
+    cx.clients.reply(&mut cx.env, slot, |serializer, out| {
         encode::dict_uri(serializer, out, code::GOODBYE, details, reason);
     });
 }

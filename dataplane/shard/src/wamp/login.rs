@@ -16,7 +16,7 @@ use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Value};
 use model::resume::ResumeToken;
 use router::context::Context;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::meta::procedures::{Refused, refuse};
 use router::routes::realm::Settings;
 use router::values::options::is_text;
@@ -87,7 +87,7 @@ pub(crate) fn push_welcome(
             1 => details[0].1 = Field::Value(&bare),
             _ => details.truncate(1),
         }
-        let queued = cx.clients.push(&mut cx.core, slot, Class::Reply, |serializer, out| {
+        let queued = cx.clients.push(&mut cx.env, slot, Class::Reply, |serializer, out| {
             encode::id_dict(serializer, out, code::WELCOME, id, &details);
         });
         if queued != Queued::TooLarge {
@@ -107,7 +107,7 @@ pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     conn.phase = Phase::Login;
     conn.served = true;
     cx.clients.logins += 1;
-    cx.clients.set_deadline(&cx.core, slot, REUSE_TIME);
+    cx.clients.set_deadline(&cx.env, slot, REUSE_TIME);
 }
 
 /// Checks HELLO.

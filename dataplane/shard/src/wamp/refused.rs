@@ -54,7 +54,7 @@ pub(crate) fn refuse_too_large(
     message_max: usize,
 ) {
     let error = FrameError::MessageTooLarge { bytes_max: message_max };
-    sessions.router.cx.clients.log_too_large(&sessions.router.cx.core, slot, message_max);
+    sessions.router.cx.clients.log_too_large(&sessions.router.cx.env, slot, message_max);
     match refuse_message(sessions, slot, beginning, wamp::PAYLOAD_SIZE_EXCEEDED, &error.to_string()) {
         Ok(true) => {}
         Ok(false) => sessions.bad_frame(slot, &error),

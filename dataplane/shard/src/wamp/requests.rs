@@ -77,12 +77,12 @@ pub(super) fn cancel(
 ) -> Result<(), Violation> {
     let session = router.cx.clients.session(slot);
     if session.rules.off.has(Feature::CallCanceling) {
-        router.cx.core.metrics.count(Counter::FeaturesRefused);
+        router.cx.env.metrics.count(Counter::FeaturesRefused);
         return Err(Violation::tolerated("CANCEL, but call_canceling is switched off for this session"));
     }
     let (strict, is_unknown) = (session.strict, request > session.last_request && !session.may_skip_ids);
     let mode = cancel_mode(options, strict)?;
-    let caller = Caller { owner: router.cx.clients.owner(router.cx.core.me, slot), request };
+    let caller = Caller { owner: router.cx.clients.owner(router.cx.env.me, slot), request };
     if !router.dealer.cancel(&mut router.cx, caller, mode) && strict && is_unknown {
         let text = format!("CANCEL for request {request}, which is no CALL of this session");
         return Err(Violation::new(text));

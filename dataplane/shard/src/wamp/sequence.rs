@@ -72,7 +72,7 @@ pub(crate) fn advance_requests(sessions: &mut Sessions<impl Frontends>) {
 fn advance_pipelines(sessions: &mut Sessions<impl Frontends>) {
     while let Some(slot) = sessions.router.cx.clients.pipelines.advanced.pop() {
         while let Some(due) = sessions.router.cx.clients.pipelines.take_due(slot) {
-            let owner = sessions.router.cx.clients.owner(sessions.router.cx.core.me, slot);
+            let owner = sessions.router.cx.clients.owner(sessions.router.cx.env.me, slot);
             answer_due(&mut sessions.router, owner, due);
             sessions.settle();
         }
@@ -92,7 +92,7 @@ fn answer_due(router: &mut Router<Conns>, owner: Owner, Decided { code, request,
             cx.tell(owner.slot, Tell::Ended { kind, request });
         }
         Outcome::Refused { uri, text } => {
-            cx.clients.error(&mut cx.core, owner.slot, code, request, &uri, &text)
+            cx.clients.error(&mut cx.env, owner.slot, code, request, &uri, &text)
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Hall {
 
 /// Where the parts of a history are: the caller is the first of the place.
 #[derive(Clone, Copy, Debug)]
-pub struct Seats<'a> {
+pub struct Positions<'a> {
     pub place: Place,
     pub callees: [usize; 3],
     /// The procedure's home shard in each node.
@@ -36,7 +36,7 @@ pub struct Seats<'a> {
 }
 
 impl Hall {
-    pub fn new(seats: Seats<'_>, roles: &str) -> Self {
+    pub fn new(seats: Positions<'_>, roles: &str) -> Self {
         let mut rig = seats.place.rig(|_| {});
         let hello = |roles| hello(seats.realm, roles);
         let callees: Vec<usize> =
@@ -149,7 +149,7 @@ pub fn everywhere(roles: &str, history: impl Fn(&mut Hall)) {
         let (second, neighbour) = (place.second, place.second ^ 1);
         for callees in [[second; 3], [second, neighbour, second]] {
             for home in [0, 1] {
-                run(Seats { place: *place, callees, home, realm }, roles, &history);
+                run(Positions { place: *place, callees, home, realm }, roles, &history);
             }
         }
     });
@@ -160,13 +160,13 @@ pub fn apart(roles: &str, history: impl Fn(&mut Hall)) {
     for home in [0, 1] {
         for callees in [[2, 0, 3], [3, 1, 3]] {
             for realm in REALMS {
-                run(Seats { place: PLACES[3], callees, home, realm }, roles, &history);
+                run(Positions { place: PLACES[3], callees, home, realm }, roles, &history);
             }
         }
     }
 }
 
-fn run(seats: Seats<'_>, roles: &str, history: impl Fn(&mut Hall)) {
+fn run(seats: Positions<'_>, roles: &str, history: impl Fn(&mut Hall)) {
     places::named(&seats, || {
         let mut hall = Hall::new(seats, roles);
         history(&mut hall);

@@ -51,7 +51,7 @@ fn sessions_are_counted_listed_and_described() {
 }
 
 #[test]
-fn a_cut_list_says_that_there_is_more() {
+fn a_truncated_list_says_that_there_is_more() {
     everywhere(|place, realm| {
         let mut world = World::new(place, realm);
         let one = world.join(false);

@@ -4,7 +4,7 @@
 
 use super::clients::World;
 use super::frames;
-use super::hall::{ABLE, Hall, PLAIN, Seats, apart, everywhere};
+use super::hall::{ABLE, Hall, PLAIN, Positions, apart, everywhere};
 use super::places::{PLACES, REALMS};
 use base::ids::{Match, RealmId};
 use serde_json::Value;
@@ -89,7 +89,7 @@ fn the_first_callee_fixes_the_policy() {
 
 #[test]
 fn a_policy_nobody_knows_is_refused() {
-    let seats = Seats { place: PLACES[0], callees: [0, 1, 0], home: 0, realm: "realm1" };
+    let seats = Positions { place: PLACES[0], callees: [0, 1, 0], home: 0, realm: "realm1" };
     let mut hall = Hall::new(seats, PLAIN);
     let answer = hall.register(0, r#"{"invoke":"loudest"}"#);
     assert_eq!((&answer[0], &answer[2]), (&3.into(), &"wamp.error.protocol_violation".into()));
@@ -485,7 +485,7 @@ fn callees_that_want_it_are_told_how_much_a_call_is_trusted() {
 fn calls_that_come_before_the_first_callee_is_known_wait_for_it() {
     for invoke in ["single", "roundrobin"] {
         for realm in REALMS {
-            let seats = Seats { place: PLACES[0], callees: [0, 0, 1], home: 0, realm };
+            let seats = Positions { place: PLACES[0], callees: [0, 0, 1], home: 0, realm };
             let mut hall = Hall::new(seats, ABLE);
             let register = format!(r#"[64,1,{{"invoke":"{invoke}"}},"{}"]"#, hall.uri);
             hall.rig.receive(hall.callees[0], &frames(&[&register]));
@@ -514,7 +514,7 @@ fn calls_that_come_before_the_first_callee_is_known_wait_for_it() {
 #[test]
 fn calls_that_wait_for_a_callee_are_bounded_in_bytes() {
     for invoke in ["single", "roundrobin"] {
-        let seats = Seats { place: PLACES[0], callees: [0, 0, 1], home: 0, realm: "realm1" };
+        let seats = Positions { place: PLACES[0], callees: [0, 0, 1], home: 0, realm: "realm1" };
         let mut hall = Hall::new(seats, ABLE);
         let register = format!(r#"[64,1,{{"invoke":"{invoke}"}},"{}"]"#, hall.uri);
         hall.rig.receive(hall.callees[0], &frames(&[&register]));
@@ -576,7 +576,8 @@ fn a_key_has_the_same_callee_for_callers_of_all_nodes() {
         for home in [0, 1] {
             let served = [0, 1, 2, 3].map(|caller| {
                 let place = PLACES[3].with_first(caller);
-                let mut hall = Hall::new(Seats { place, callees: [2, 0, 3], home, realm: "realm1" }, PLAIN);
+                let mut hall =
+                    Hall::new(Positions { place, callees: [2, 0, 3], home, realm: "realm1" }, PLAIN);
                 hall.register_all(&format!(r#"{{"invoke":"{invoke}"}}"#));
                 let served = (0..24).map(|key| hall.serve(&format!("{{{call}{key}}}")));
                 let served: Vec<usize> = served.collect();
@@ -671,7 +672,7 @@ fn a_callee_can_take_the_place_of_those_of_other_nodes() {
 fn calls_are_lost_with_the_node_of_their_callee_and_later_ones_go_elsewhere() {
     for realm in REALMS {
         for home in [0, 1] {
-            let mut hall = Hall::new(Seats { place: PLACES[3], callees: [2, 0, 3], home, realm }, ABLE);
+            let mut hall = Hall::new(Positions { place: PLACES[3], callees: [2, 0, 3], home, realm }, ABLE);
             hall.register_all(r#"{"invoke":"first"}"#);
             let request = hall.call("{}");
             assert_eq!(hall.invoked().expect("somebody is called").0, 0);

@@ -241,7 +241,7 @@ fn a_testament_is_no_way_around_the_rules() {
 const ADD: &str = "wamp.session.add_testament";
 
 #[test]
-fn a_plain_publication_that_is_refused_is_dropped_without_a_word() {
+fn a_plain_publication_that_is_refused_is_dropped_silently() {
     everywhere(|place, realm| {
         let (mut world, one, two) =
             ruled(place, realm, &both(off(&[Feature::EventRetention]), Bounds::NONE)[0]);

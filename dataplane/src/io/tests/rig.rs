@@ -35,7 +35,7 @@ pub enum Mode {
 
 /// Bytes that travel through the mesh.
 #[derive(Debug)]
-pub struct Parcel {
+pub struct Forwarded {
     origin: ShardId,
     conn: ConnId,
     bytes: Vec<u8>,
@@ -61,7 +61,7 @@ pub struct Rig {
     pub clock: Vec<Duration>,
     conns: HashMap<ConnId, RigConn>,
     outputs: VecDeque<Output>,
-    outboxes: Vec<Vec<Parcel>>,
+    outboxes: Vec<Vec<Forwarded>>,
     feed: VecDeque<FeedUp>,
     resume_at: Option<Instant>,
 }
@@ -115,7 +115,7 @@ impl Rig {
 }
 
 impl Machine for Rig {
-    type Batch = Vec<Parcel>;
+    type Batch = Vec<Forwarded>;
 
     fn accept(&mut self, _: Instant, conn: ConnId, _: usize, origin: Origin) -> bool {
         assert!(origin.is_local());
@@ -140,8 +140,8 @@ impl Machine for Rig {
             }
             Mode::Around => {
                 let to = self.next_shard();
-                let parcel = Parcel { origin: self.config.shard, conn: id, bytes: bytes.to_vec() };
-                self.outboxes[to.index()].push(parcel);
+                let forwarded = Forwarded { origin: self.config.shard, conn: id, bytes: bytes.to_vec() };
+                self.outboxes[to.index()].push(forwarded);
                 if self.full.contains(to) {
                     self.paused.push(id);
                     return Flow::Pause;
@@ -192,14 +192,14 @@ impl Machine for Rig {
         self.queue(conn, &[]);
     }
 
-    fn mesh_in(&mut self, _: Instant, from: ShardId, batch: Vec<Parcel>) {
+    fn mesh_in(&mut self, _: Instant, from: ShardId, batch: Vec<Forwarded>) {
         self.order.push('m');
-        for parcel in batch {
-            if parcel.origin == self.config.shard {
-                self.queue(parcel.conn, &parcel.bytes);
+        for forwarded in batch {
+            if forwarded.origin == self.config.shard {
+                self.queue(forwarded.conn, &forwarded.bytes);
             } else {
-                assert_eq!(parcel.origin, from);
-                self.outboxes[parcel.origin.index()].push(parcel);
+                assert_eq!(forwarded.origin, from);
+                self.outboxes[forwarded.origin.index()].push(forwarded);
             }
         }
     }
@@ -210,7 +210,7 @@ impl Machine for Rig {
             .fold(ShardSet::EMPTY, |set, shard| set.with(ShardId(shard as u8)))
     }
 
-    fn take_batch(&mut self, to: ShardId) -> Vec<Parcel> {
+    fn take_batch(&mut self, to: ShardId) -> Vec<Forwarded> {
         std::mem::take(&mut self.outboxes[to.index()])
     }
 

@@ -40,12 +40,12 @@ pub fn verify(file: &Path) -> ExitCode {
     report(describe(file))
 }
 
-/// `with_core`: the node becomes the only voter of a core with the state of the backup.
+/// `with_consensus`: the node becomes the only voter of a core with the state of the backup.
 /// `with_mqtt`: it gets the backup's MQTT sessions.
-pub fn restore(config: &Config, file: &Path, with_core: bool, with_mqtt: bool) -> ExitCode {
+pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bool) -> ExitCode {
     let restore = || {
         let mut tables = Vec::new();
-        if with_core {
+        if with_consensus {
             tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
         }
         if with_mqtt {
@@ -58,7 +58,7 @@ pub fn restore(config: &Config, file: &Path, with_core: bool, with_mqtt: bool) -
         if let Some(aside) = aside {
             text += &format!("the store that was there is now {}\n", aside.display());
         }
-        if !with_core && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
+        if !with_consensus && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
             text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
         }
         if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
@@ -69,7 +69,7 @@ pub fn restore(config: &Config, file: &Path, with_core: bool, with_mqtt: bool) -
 }
 
 fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
-    let core = read_core(file, &backup::verify(file).map_err(refused)?)?;
+    let core = read_consensus(file, &backup::verify(file).map_err(refused)?)?;
     core.revive(wall_us() / 1_000).ok_or_else(|| {
         let advice = "take the backup of a voter or standby";
         OperatorError::Refused(format!("{} has no consensus log; {advice}", file.display()))
@@ -77,7 +77,7 @@ fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
 }
 
 /// Checks the consensus log of a backup, which may be empty.
-fn read_core(file: &Path, summary: &Summary) -> Result<Consensus<State>, OperatorError> {
+fn read_consensus(file: &Path, summary: &Summary) -> Result<Consensus<State>, OperatorError> {
     let rows = read_backup(file).map_err(|error| OperatorError::Refused(chain(&error)))?;
     let (now, node) = (Instant::now(), NodeId(summary.node.into_bytes()));
     let seed = uuid::Uuid::new_v4().as_u64_pair().0;
@@ -107,7 +107,7 @@ fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> 
 
 fn describe(file: &Path) -> Result<String, OperatorError> {
     let summary = backup::verify(file).map_err(refused)?;
-    let log = if read_core(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
+    let log = if read_consensus(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
     let sessions = match count_sessions(file, &summary)? {
         0 => String::new(),
         count => format!("MQTT sessions: {count}\n"),

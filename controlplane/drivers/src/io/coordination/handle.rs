@@ -41,10 +41,12 @@ impl CoordinationHandle {
 
     pub async fn report(&self) -> Option<Report> {
         self.run(|task, now| {
-            let (status, state) = (task.machine.core().map(|core| core.status(now)), task.machine.state());
+            let (status, state) =
+                (task.machine.raft_group().map(|raft_group| raft_group.status(now)), task.machine.state());
             Report {
                 node: task.node,
-                status: status.filter(|status| status.core.is_some() || task.config.bootstrap_expect > 0),
+                status: status
+                    .filter(|status| status.raft_group.is_some() || task.config.bootstrap_expect > 0),
                 voters_max: task.config.voters_max,
                 disk: task.disk.stats().clone(),
                 names: task.machine.name_counts(),
@@ -71,8 +73,8 @@ impl CoordinationHandle {
     /// Before the process ends: a leader waits until another voter leads, for an election time-out at most.
     pub async fn hand_over(&self) {
         let begun = self.run(|task, now| {
-            let status = task.machine.core()?.status(now);
-            task.machine.with_core(now, |core| core.stop(now));
+            let status = task.machine.raft_group()?.status(now);
+            task.machine.with_consensus(now, |raft_group| raft_group.stop(now));
             let mut others = status.members.iter().filter(|member| member.node != task.node);
             let waits = status.role == Role::Leader && others.any(|other| other.is_voter && other.is_linked);
             waits.then(|| (task.standing.subscribe(), task.config.election_timeout))

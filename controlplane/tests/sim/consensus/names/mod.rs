@@ -88,7 +88,7 @@ fn racing_registrations_leave_one_owner_and_tell_each_loser_once() {
 }
 
 #[test]
-fn eventual_names_need_no_core_and_the_higher_priority_survives_a_cut() {
+fn eventual_names_need_no_consensus_and_the_higher_priority_survives_a_split() {
     let mut world = World::new(false);
     assert_eq!(world.register(ANN, "a", "consistent")["error"], "consensus_disabled");
     for (name, winner, loser) in [("a", ANN, BOB), ("b", BOB, ANN)] {

@@ -16,7 +16,7 @@ pub const OPERATOR: u64 = 0;
 
 pub struct World {
     now: Instant,
-    has_core: bool,
+    has_consensus: bool,
     nodes: Vec<Node>,
     last_id: u64,
     replies: BTreeMap<u64, Value>,
@@ -40,9 +40,9 @@ pub fn node_id(at: usize) -> NodeId {
 
 impl World {
     /// Nodes 0 to 2 vote; 3 and 4 are outside the Raft group.
-    pub fn new(has_core: bool) -> Self {
+    pub fn new(has_consensus: bool) -> Self {
         let (now, nodes, replies, revoked) = (Instant::now(), Vec::new(), BTreeMap::new(), Vec::new());
-        let mut world = Self { now, has_core, nodes, last_id: 0, replies, revoked, silent: None };
+        let mut world = Self { now, has_consensus, nodes, last_id: 0, replies, revoked, silent: None };
         for at in 0..NODES {
             let (stored, reaches, grants, marks) = Default::default();
             let machine = world.boot(at, Stored::new());
@@ -57,8 +57,9 @@ impl World {
     fn boot(&mut self, at: usize, stored: Stored) -> Coordination {
         self.last_id += 1;
         let settings = Settings { bootstrap_expect: 3, eligible: at < 3, ..Settings::default() };
-        let core = || Consensus::new(self.now, node_id(at), settings, self.last_id, stored, State::default());
-        Coordination::new(self.now, node_id(at), self.last_id, self.has_core.then(core))
+        let raft_group =
+            || Consensus::new(self.now, node_id(at), settings, self.last_id, stored, State::default());
+        Coordination::new(self.now, node_id(at), self.last_id, self.has_consensus.then(raft_group))
     }
 
     fn link_data_plane(&mut self, at: usize) {
@@ -91,7 +92,7 @@ impl World {
     }
 
     pub fn leader(&self) -> usize {
-        self.nodes.iter().position(|node| node.machine.core().unwrap().is_leader()).unwrap()
+        self.nodes.iter().position(|node| node.machine.raft_group().unwrap().is_leader()).unwrap()
     }
 
     pub fn end(&mut self, (at, session): Caller) {
@@ -194,7 +195,7 @@ impl World {
             }
             Output::Write(write) => {
                 write.apply_to(&mut node.stored);
-                node.machine.with_core(now, |core| core.written(now, write.number, true));
+                node.machine.with_consensus(now, |raft| raft.written(now, write.number, true));
             }
             Output::Reply(id, Reply::Done { result }) => _ = self.replies.insert(id, result.parse().unwrap()),
             Output::Reply(id, Reply::Failed { uri, text }) => {

@@ -71,7 +71,7 @@ fn a_time_to_live_goes_on_after_all_nodes_restart() {
 }
 
 #[test]
-fn a_watch_has_no_gap_across_its_start_a_cut_and_an_election() {
+fn a_watch_has_no_gap_across_its_start_a_split_and_an_election() {
     let mut net = Net::new();
     let after = put(&mut net, "a0", json!(0));
     put(&mut net, "a1", json!(1));

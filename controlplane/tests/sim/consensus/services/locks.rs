@@ -70,7 +70,7 @@ fn a_holder_that_is_cut_off_is_told_before_the_next_gets_the_lock() {
 }
 
 #[test]
-fn a_short_cut_loses_no_lock_and_holding_writes_nothing() {
+fn a_short_split_loses_no_lock_and_holding_writes_nothing() {
     let mut net = Net::new();
     let token = acquire(&mut net, (OUTSIDE, 1), "a");
     net.run(20_000);

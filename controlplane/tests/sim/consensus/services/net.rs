@@ -84,7 +84,10 @@ impl Net {
     }
 
     pub fn leader(&self) -> usize {
-        self.nodes.iter().position(|node| node.core().is_some_and(Consensus::is_leader)).expect("a leader")
+        self.nodes
+            .iter()
+            .position(|node| node.raft_group().is_some_and(Consensus::is_leader))
+            .expect("a leader")
     }
 
     pub fn elect_another(&mut self) {
@@ -158,7 +161,7 @@ impl Net {
             }
             Output::Write(write) => {
                 write.apply_to(&mut self.disks[at]);
-                self.nodes[at].with_core(now, |core| core.written(now, write.number, true));
+                self.nodes[at].with_consensus(now, |raft| raft.written(now, write.number, true));
             }
             Output::Reply(id, reply) => {
                 let answer = match reply {
@@ -178,8 +181,8 @@ impl Net {
 
 fn machine(now: Instant, at: usize, boot: u64, stored: Stored, sessions: &[u64]) -> Coordination {
     let settings = Settings { bootstrap_expect: 3, eligible: at != OUTSIDE, ..Settings::default() };
-    let core = Consensus::new(now, id(at), settings, boot, stored, State::default());
-    let mut node = Coordination::new(now, id(at), boot, Some(core));
+    let raft_group = Consensus::new(now, id(at), settings, boot, stored, State::default());
+    let mut node = Coordination::new(now, id(at), boot, Some(raft_group));
     node.members(now, &(0..NODES).map(id).collect::<Vec<_>>());
     node.data_plane(now, 1, sessions.iter().map(|session| (REALM.to_owned(), *session)).collect());
     node

@@ -14,8 +14,8 @@ pub enum Fault {
     Pause,
     Isolate,
     Split,
-    CutOneWay,
-    CutOneLink,
+    SplitOneWay,
+    BreakOneLink,
     ResetLinks,
     LoseAndDouble,
     SlowNetwork,
@@ -38,8 +38,8 @@ impl Fault {
         Self::Pause,
         Self::Isolate,
         Self::Split,
-        Self::CutOneWay,
-        Self::CutOneLink,
+        Self::SplitOneWay,
+        Self::BreakOneLink,
         Self::ResetLinks,
         Self::LoseAndDouble,
         Self::SlowNetwork,
@@ -49,7 +49,7 @@ impl Fault {
     ];
 
     /// These destroy a replica, so they strike only a Raft group that is complete.
-    pub const LASTING: &[Self] = &[Self::WipeLog, Self::ReplaceDisk];
+    pub const DESTRUCTIVE: &[Self] = &[Self::WipeLog, Self::ReplaceDisk];
 
     pub fn strike(self, world: &mut World, node: usize) {
         let (count, instant) = (world.nodes.len(), world.instant());
@@ -77,11 +77,11 @@ impl Fault {
                     world.network.cuts.extend(right.iter().flat_map(|other| [(one, *other), (*other, one)]));
                 }
             }
-            Self::CutOneWay => {
+            Self::SplitOneWay => {
                 let way = world.random.usize(..2);
                 world.network.cuts.extend(others.map(|other| both_ways(other)[way]));
             }
-            Self::CutOneLink => {
+            Self::BreakOneLink => {
                 world.network.cuts.extend(both_ways((node + world.random.usize(1..count)) % count))
             }
             Self::ResetLinks => others.for_each(|other| world.break_link(other, node)),

@@ -66,7 +66,7 @@ fn clusters_stay_linearizable_and_recover() {
     assert!(failed.is_empty(), "seeds {failed:?} failed; CONSENSUS_SIM_SEEDS=N..N+1 replays one");
     // A run in which nothing goes wrong proves nothing.
     if seeds().count() >= SEEDS.count() {
-        let faults = Fault::PASSING.iter().chain(Fault::LASTING).map(|fault| format!("{fault:?}"));
+        let faults = Fault::PASSING.iter().chain(Fault::DESTRUCTIVE).map(|fault| format!("{fault:?}"));
         for event in faults.chain(OUTCOMES.iter().map(ToString::to_string)) {
             assert!(tally.contains_key(&event), "never happened: {event}");
         }
@@ -88,7 +88,7 @@ fn planted_bugs_are_caught() {
         (Bug::NamesAreReadLocally, Fault::Isolate, 5, 19, "is not linearizable"),
         (Bug::ConditionIsIgnored, Fault::Transfer, 1, 0, "is not linearizable"),
         (Bug::TokenIsIgnored, Fault::CrashControlPlane, 10, 0, "is not linearizable"),
-        (Bug::UnknownPassesAsNotDone, Fault::CutOneWay, 7, 10, "is not linearizable"),
+        (Bug::UnknownPassesAsNotDone, Fault::SplitOneWay, 7, 10, "is not linearizable"),
         (Bug::HolderIsNotTold, Fault::Isolate, 7, 1, "was not told"),
         (Bug::SessionEndIsLost, Fault::Transfer, 1, 0, "was never released"),
     ] {

@@ -38,8 +38,8 @@ impl Node {
 
     pub fn start(&mut self, now: Instant, sessions: Vec<(String, u64)>, random: &mut fastrand::Rng) {
         let (settings, stored) = (self.settings.clone(), self.disk.stored.clone());
-        let core = Consensus::new(now, self.id, settings, random.u64(..), stored, State::default());
-        let mut machine = Coordination::new(now, self.id, random.u64(..), Some(core));
+        let raft_group = Consensus::new(now, self.id, settings, random.u64(..), stored, State::default());
+        let mut machine = Coordination::new(now, self.id, random.u64(..), Some(raft_group));
         machine.data_plane(now, self.epoch, sessions);
         self.machine = Some(machine);
     }
@@ -65,7 +65,7 @@ impl Node {
     }
 
     pub fn status(&self, now: Instant) -> Option<Status> {
-        Some(self.machine.as_ref()?.core()?.status(now))
+        Some(self.machine.as_ref()?.raft_group()?.status(now))
     }
 }
 

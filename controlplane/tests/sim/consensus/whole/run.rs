@@ -61,7 +61,7 @@ impl Run {
             self.world.run_until("the core is complete", is_complete)?;
             self.world.run_for(Duration::from_secs(3))?;
             self.world.run_until("the core stays complete", is_complete)?;
-            self.strike(&[Fault::LASTING[number % Fault::LASTING.len()]]);
+            self.strike(&[Fault::DESTRUCTIVE[number % Fault::DESTRUCTIVE.len()]]);
             self.wait_up_to(3_000)?;
         }
         let opening = [Fault::PASSING[number % Fault::PASSING.len()]];

@@ -125,7 +125,7 @@ impl World {
             }
         }
         if let Some((number, is_flushed)) = disk.flush(now, self.bug == Some(Bug::DiskLiesAboutFlush)) {
-            machine.with_core(instant, |core| core.written(instant, number, is_flushed));
+            machine.with_consensus(instant, |raft| raft.written(instant, number, is_flushed));
         }
         if machine.deadline().is_some_and(|deadline| deadline <= instant) {
             machine.timeout(instant);
@@ -148,7 +148,11 @@ impl World {
         let deadline = machine.deadline().map(|deadline| deadline - self.origin);
         let next = deadline.into_iter().chain(self.clients.deadline(index)).min();
         self.agenda.extend(next.filter(|time| *time < now + TICK).map(|time| (time, index)));
-        match machine.core().filter(|core| core.is_leader()).map(|core| core.term()) {
+        match machine
+            .raft_group()
+            .filter(|raft_group| raft_group.is_leader())
+            .map(|raft_group| raft_group.term())
+        {
             Some(term) if *self.leaders.entry(term).or_insert(ids[index]) != ids[index] => {
                 Err(format!("term {term} has two leaders"))
             }

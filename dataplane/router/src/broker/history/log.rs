@@ -4,7 +4,7 @@
 
 use crate::broker::history::event::{Event, Key};
 use crate::broker::history::stamp::{first_of, ms_of};
-use crate::core::IdMap;
+use crate::env::IdMap;
 use foldhash::fast::RandomState;
 use model::history::History;
 use std::collections::BTreeMap;

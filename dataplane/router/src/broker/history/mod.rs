@@ -18,7 +18,7 @@ pub(crate) mod stamp;
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
-use crate::core::Core;
+use crate::env::ShardEnv;
 use crate::values::Published;
 use crate::values::extra::{Extra, with_stamp};
 use base::ids::RouteKind;
@@ -91,14 +91,14 @@ impl Histories {
 }
 
 impl Broker {
-    pub fn drop_histories(&mut self, core: &mut Core) {
-        while !core.budget.is_spent()
+    pub fn drop_histories(&mut self, env: &mut ShardEnv) {
+        while !env.budget.is_spent()
             && let Some(log) = self.histories.discarded.last_mut()
         {
             if log.free_some(DROP_SLICE) {
                 self.histories.discarded.pop();
             }
-            core.budget.spend(DROP_SLICE * DROP_NS);
+            env.budget.spend(DROP_SLICE * DROP_NS);
         }
     }
 
@@ -107,7 +107,7 @@ impl Broker {
         let settings = cx.routes.realms[realm as usize].settings.as_ref();
         let wanted: Vec<History> = settings.map_or_else(Vec::new, |settings| settings.histories.clone());
         let home = |history: &History| cx.routes.home(realm, RouteKind::Topic, history.policy, &history.uri);
-        let mine: Vec<History> = wanted.into_iter().filter(|history| home(history) == cx.core.me).collect();
+        let mine: Vec<History> = wanted.into_iter().filter(|history| home(history) == cx.env.me).collect();
         for topic in std::mem::take(&mut cx.routes.realms[realm as usize].kept) {
             let state = &mut self.topics[topic as usize];
             if !mine.iter().any(|history| history.policy == state.policy && *history.uri == *state.uri) {
@@ -131,8 +131,8 @@ impl Broker {
         let state = &mut self.topics[topic as usize];
         (state.kept, state.is_first) = (true, false);
         let log = self.histories.logs.entry(topic);
-        log.or_insert_with(|| Log::new(bounds.clone(), &cx.core.hasher)).bounds.clone_from(&bounds);
-        self.histories.change(topic, |log, _| log.trim(cx.core.unix_ms(), usize::MAX));
+        log.or_insert_with(|| Log::new(bounds.clone(), &cx.env.hasher)).bounds.clone_from(&bounds);
+        self.histories.change(topic, |log, _| log.trim(cx.env.unix_ms(), usize::MAX));
         topic
     }
 
@@ -144,12 +144,12 @@ impl Broker {
     /// Starts a search in the history of a subscription. `bounds`: number of events, and their bytes.
     pub(crate) fn select_events(
         &mut self,
-        core: &Core,
+        env: &ShardEnv,
         (realm, id): (u32, u64),
         filter: Filter,
         bounds: (usize, usize),
     ) -> Option<Selection> {
-        let (topic, now_ms) = (self.index_of(realm, id)?, core.unix_ms());
+        let (topic, now_ms) = (self.index_of(realm, id)?, env.unix_ms());
         self.histories.change(topic, |log, _| {
             log.trim(now_ms, usize::MAX);
             log.begin(filter, bounds, now_ms)
@@ -158,30 +158,30 @@ impl Broker {
 
     /// Adds a stamp to the packed details of a publication that some node stores.
     #[cold]
-    pub(super) fn stamp(&mut self, core: &Core, extra: &[u8]) -> Vec<u8> {
-        with_stamp(extra, self.stamps.next(core.unix_ms()))
+    pub(super) fn stamp(&mut self, env: &ShardEnv, extra: &[u8]) -> Vec<u8> {
+        with_stamp(extra, self.stamps.next(env.unix_ms()))
     }
 
     /// Stores a publication in the histories of `topics`, unless it is for certain session ids: no later
     /// session has one of these (WAMP, advanced profile, "Event History", Security Aspects).
     #[cold]
-    pub(super) fn keep(&mut self, core: &mut Core, topics: &[u32], published: &Published<'_>) {
+    pub(super) fn keep(&mut self, env: &mut ShardEnv, topics: &[u32], published: &Published<'_>) {
         let Some(extra) = Extra::parse(published.extra) else { return };
         if extra.is_for_sessions() || is_reserved(published.topic) {
             return;
         }
-        let now_ms = core.unix_ms();
+        let now_ms = env.unix_ms();
         // The shard that received it may not have known of the history yet.
         let stamp = extra.stamp.unwrap_or_else(|| self.stamps.next(now_ms));
-        let bytes_max = core.config.limits.history_memory_max as usize / core.config.shards;
-        let is_short = published.payload.bytes_len() <= core.config.limits.history_event_max as usize;
+        let bytes_max = env.config.limits.history_memory_max as usize / env.config.shards;
+        let is_short = published.payload.bytes_len() <= env.config.limits.history_event_max as usize;
         for topic in topics {
             if !self.topics.get(*topic as usize).is_some_and(|topic| topic.kept) {
                 continue;
             }
             let event = Event::of(published, stamp);
             let kept = is_short && self.histories.put(*topic, event, now_ms, bytes_max);
-            core.metrics.count(if kept { Counter::EventsKept } else { Counter::HistoryRefused });
+            env.metrics.count(if kept { Counter::EventsKept } else { Counter::HistoryRefused });
         }
     }
 }

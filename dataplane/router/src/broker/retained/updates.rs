@@ -34,18 +34,18 @@ impl Broker {
         ttl: Option<Duration>,
         is_awaited: bool,
     ) {
-        let ttl = ttl.unwrap_or(cx.core.config.limits.retained_ttl);
+        let ttl = ttl.unwrap_or(cx.env.config.limits.retained_ttl);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
         let published_ms =
-            cx.core.unix_ms().min(self.retained.cutoffs.get(&slot).copied().unwrap_or(u64::MAX));
+            cx.env.unix_ms().min(self.retained.cutoffs.get(&slot).copied().unwrap_or(u64::MAX));
         let backdated_ticks = self.retained.backdated.filter(|(of, _)| *of == slot).map_or(0, |it| it.1);
-        if home == cx.core.me {
+        if home == cx.env.me {
             let origin = Origin { shard: home, published_ms, backdated_ticks };
             return self.retain_here(cx, realm, published, except, ttl_ms, (origin, is_awaited));
         }
         let realm = cx.routes.realms[realm as usize].id;
-        let batch = cx.core.mesh(home);
+        let batch = cx.env.mesh(home);
         let topic = batch.put(published.topic.as_bytes());
         let extra = batch.put(published.extra);
         let payload = batch.put_payload(published.from, published.payload);
@@ -76,26 +76,26 @@ impl Broker {
         if !is_awaited && self.retained.has_overtaken((realm, published.topic), origin) {
             return;
         }
-        let until = (ttl_ms > 0).then(|| cx.core.now.checked_add(Duration::from_millis(ttl_ms))).flatten();
+        let until = (ttl_ms > 0).then(|| cx.env.now.checked_add(Duration::from_millis(ttl_ms))).flatten();
         let mut kept = Kept::of(published, except, until);
         if kept.clears() {
-            kept.until = Some(cx.core.now);
+            kept.until = Some(cx.env.now);
         }
-        let (now, bounds) = (cx.core.now, Bounds::of(&cx.core));
+        let (now, bounds) = (cx.env.now, Bounds::of(&cx.env));
         let mut waiting =
             is_awaited.then_some(Waiting { shard: origin.shard, publication: published.publication });
         if let Some(waiting) = waiting.take_if(|_| !self.retained.storing.has_room()) {
             self.report_stored(cx, waiting, Some("too many events wait for the store"));
         }
         match self.retained.put((realm, published.topic), (kept, origin), waiting, now, bounds) {
-            Ok(()) => cx.core.metrics.count(Counter::EventsRetained),
+            Ok(()) => cx.env.metrics.count(Counter::EventsRetained),
             Err(reason) => {
                 // Most publishers ask for no answer, and some protocols have none for this.
                 if self.retained.warned_at.is_none_or(|at| at + WARNING_INTERVAL <= now) {
                     self.retained.warned_at = Some(now);
                     tracing::warn!(topic = published.topic, "an event is not retained: {reason}");
                 }
-                cx.core.metrics.count(Counter::RetainedRefused);
+                cx.env.metrics.count(Counter::RetainedRefused);
                 waiting.into_iter().for_each(|waiting| self.report_stored(cx, waiting, Some(reason)));
             }
         }
@@ -108,18 +108,18 @@ impl Broker {
 
     /// Applies updates from the control plane, then looks for unconfirmed topics, within the budget.
     pub fn take_arrivals(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.core.budget.is_spent()
+        while !cx.env.budget.is_spent()
             && let Some((topics, taken)) = self.retained.arrivals.pop_front()
         {
             let Some(topic) = topics.get(taken) else { continue };
-            cx.core.budget.spend(TAKE_NS + topic.bytes.len());
+            cx.env.budget.spend(TAKE_NS + topic.bytes.len());
             self.take_topic(cx, topic);
             self.retained.arrivals.push_front((topics, taken + 1));
         }
-        if !cx.core.budget.is_spent() && self.retained.resend_from.is_some() {
-            let steps = cx.core.budget.steps(LOOK_NS);
+        if !cx.env.budget.is_spent() && self.retained.resend_from.is_some() {
+            let steps = cx.env.budget.steps(LOOK_NS);
             self.retained.queue_unconfirmed(steps);
-            cx.core.budget.spend(steps * LOOK_NS);
+            cx.env.budget.spend(steps * LOOK_NS);
         }
     }
 
@@ -131,13 +131,13 @@ impl Broker {
             Some((_, Some(piece))) => piece,
             Some((id, None)) => return pieces.remove(id),
         };
-        if cx.routes.home(realm, RouteKind::Topic, Match::Exact, topic) != cx.core.me {
+        if cx.routes.home(realm, RouteKind::Topic, Match::Exact, topic) != cx.env.me {
             return;
         }
         let key = (realm, topic.into());
         let may_be_whole = match id {
             // Old and new pieces of a topic are there together for a moment.
-            Some(id) => pieces.add(&key, id, bytes, cx.core.now, 2 * Bounds::of(&cx.core).bytes),
+            Some(id) => pieces.add(&key, id, bytes, cx.env.now, 2 * Bounds::of(&cx.env).bytes),
             None if pieces.follow(&key, bytes) => true,
             None => return self.take_events(cx, &key, bytes, stored.age_ms),
         };
@@ -150,11 +150,11 @@ impl Broker {
         if self.retained.is_outdated_echo(key, packed) {
             return;
         }
-        let ((realm, topic), now, bounds) = (key, cx.core.now, Bounds::of(&cx.core));
+        let ((realm, topic), now, bounds) = (key, cx.env.now, Bounds::of(&cx.env));
         let before = self.expects_late(now).then(|| self.retained.latest(key, now).map(|it| it.publication));
         let events = if packed.is_empty() { Some(Vec::new()) } else { unpack(packed, age_ms, now) };
         if !events.is_some_and(|events| self.retained.replace(*realm, topic, events, bounds)) {
-            cx.core.metrics.count(Counter::RetainedRefused);
+            cx.env.metrics.count(Counter::RetainedRefused);
         }
         let Some(before) = before else { return };
         let latest = self.retained.latest(key, now);
@@ -167,10 +167,10 @@ impl Broker {
 
     pub(crate) fn next_retained_update(&mut self, cx: &Context<impl Clients>) -> Option<FeedUp> {
         let TopicUpdate { realm, topic, events, age_ms, ttl_ms, number } =
-            self.retained.next_update(cx.core.now, || cx.core.unix_ms())?;
+            self.retained.next_update(cx.env.now, || cx.env.unix_ms())?;
         let realm: RealmId = cx.routes.realms[realm as usize].id;
         let topic = RetainedTopic { realm, topic: topic.into(), age_ms, bytes: events };
-        let published_ms = cx.core.unix_ms().saturating_sub(age_ms);
-        Some(FeedUp::Retain { shard: cx.core.me, number, topic, published_ms, ttl_ms })
+        let published_ms = cx.env.unix_ms().saturating_sub(age_ms);
+        Some(FeedUp::Retain { shard: cx.env.me, number, topic, published_ms, ttl_ms })
     }
 }

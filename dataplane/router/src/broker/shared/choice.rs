@@ -5,8 +5,8 @@
 //! For `$oshare` it stands for publisher and topic, and a member that comes or goes moves only its own keys.
 
 use crate::broker::keys::score;
-use crate::core::Core;
-use crate::core::nodes::NodeSet;
+use crate::env::ShardEnv;
+use crate::env::nodes::NodeSet;
 use crate::routes::groups::{Group, GroupId, Member};
 use crate::routes::overlay::Source;
 use crate::values::address::Address;
@@ -21,23 +21,23 @@ pub(super) fn next(
     group: &mut Group,
     address: &mut Address,
     live: NodeSet,
-    core: &mut Core,
+    env: &mut ShardEnv,
 ) -> Option<(Member, Source)> {
     let Address { member: last, key, tries, was_denied, .. } = *address;
     address.tries = tries.checked_add(1)?;
     let may_restart = tries <= RESTART_TRIES_MAX && !was_denied;
     // The members on a draining node are about to be sent away.
     let is_remote = |(_, place): &(Member, Source)| matches!(place, Source::Node(_));
-    let skips_local = core.draining && group.ring(0, live).any(|entry| is_remote(&entry));
+    let skips_local = env.draining && group.ring(0, live).any(|entry| is_remote(&entry));
     let ring = |from| group.ring(from, live).filter(move |entry| !skips_local || is_remote(entry));
     let chosen = if GroupId(address.group).is_ordered() {
-        core.budget.spend(group.size() * RANK_NS);
+        env.budget.spend(group.size() * RANK_NS);
         let best = |above| best_ranked(ring(0), key, above);
         let later = if tries == 0 { None } else { best(Some(score(key, last))) };
         later.or_else(|| best(None).filter(|_| may_restart))?
     } else if tries == 0 {
         // Shards start at different members, so that their first messages spread too.
-        let turn = group.turn.unwrap_or_else(|| core.global_id());
+        let turn = group.turn.unwrap_or_else(|| env.global_id());
         let idle = ring(turn).find(|(member, _)| !member.is_busy);
         let chosen = idle.or_else(|| ring(turn).next())?;
         (address.key, group.turn) = (chosen.0.id, Some(chosen.0.id.wrapping_add(1)));

@@ -76,7 +76,7 @@ impl Broker {
             _ => None,
         };
         if let Some(text) = limit {
-            cx.core.metrics.count(Counter::LimitReached);
+            cx.env.metrics.count(Counter::LimitReached);
             cx.refuse(slot, Request::Subscribe, request, RouterError::Unavailable, &text);
             return None;
         }
@@ -86,9 +86,9 @@ impl Broker {
         let token = topic.route_acks.token;
         self.shared.members.insert((slot, route_id(realm_id, RouteKind::Topic, policy, uri), index));
         enter(cx, realm, &entry, token);
-        if self.keep_group(&mut cx.core, realm_id, &entry, text, token) {
+        if self.keep_group(&mut cx.env, realm_id, &entry, text, token) {
             let route_acks = &mut self.topics[index as usize].route_acks;
-            route_acks.missing = route_acks.missing.with(cx.core.me);
+            route_acks.missing = route_acks.missing.with(cx.env.me);
             self.awaited.insert(token, index);
         }
         Some(index)
@@ -101,7 +101,7 @@ impl Broker {
             route_id(cx.routes.realms[topic.realm as usize].id, RouteKind::Topic, topic.policy, &topic.uri);
         self.shared.members.remove(&(membership.slot, pattern, index));
         remove(cx, topic.realm, &entry);
-        self.release_group(&mut cx.core, entry.group);
+        self.release_group(&mut cx.env, entry.group);
     }
 
     /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
@@ -129,7 +129,7 @@ impl Broker {
         let member = membership.member;
         change(&mut membership.member);
         if let Some(entry) = topic.entry().filter(|entry| entry.member != member) {
-            let token = cx.core.token();
+            let token = cx.env.token();
             enter(cx, topic.realm, &entry, token);
             remove(cx, topic.realm, &Entry { member, ..entry });
         }
@@ -137,11 +137,11 @@ impl Broker {
 }
 
 fn enter(cx: &mut Context<impl Clients>, index: u32, entry: &Entry<'_>, token: u64) {
-    cx.routes.place_member(index, entry, Some(Source::Shard(cx.core.me)));
+    cx.routes.place_member(index, entry, Some(Source::Shard(cx.env.me)));
     let (realm, kind, policy, uri) =
         (cx.routes.realms[index as usize].id, RouteKind::Topic, Match::Exact, entry.route());
     announce(
-        &mut cx.core,
+        &mut cx.env,
         &mut cx.relay,
         Claim::Routed { realm, kind, policy, uri: uri.clone() },
         (realm, kind, policy, &uri),
@@ -152,7 +152,7 @@ fn enter(cx: &mut Context<impl Clients>, index: u32, entry: &Entry<'_>, token: u
 fn remove(cx: &mut Context<impl Clients>, realm: u32, entry: &Entry<'_>) {
     cx.routes.place_member(realm, entry, None);
     withdraw(
-        &mut cx.core,
+        &mut cx.env,
         &mut cx.relay,
         cx.routes.realms[realm as usize].id,
         RouteKind::Topic,

@@ -16,7 +16,7 @@ mod unacknowledged;
 use crate::broker::Broker;
 use crate::broker::publish::{Publish, pass_to_shards};
 use crate::context::{Clients, Context};
-use crate::core::nodes::NodeSet;
+use crate::env::nodes::NodeSet;
 use crate::routes::groups::{GroupId, HEAD, Member};
 use crate::routes::overlay::Source;
 use crate::values::address::Address;
@@ -125,7 +125,7 @@ impl Broker {
             published,
             wants_ack: true,
         };
-        let sent = cx.relay.publish(&mut cx.core, slot, nodes, &event);
+        let sent = cx.relay.publish(&mut cx.env, slot, nodes, &event);
         (taken.union(sent.0), refused.or(sent.1))
     }
 
@@ -155,8 +155,8 @@ impl Broker {
     fn offer(&mut self, cx: &mut Context<impl Clients>, mut offer: Offer<'_>) -> Outcome {
         let (id, published, mut refused) = (GroupId(offer.address.group), offer.published, None);
         while let Some(group) = cx.routes.realms[offer.realm as usize].groups.get(id) {
-            cx.core.budget.spend(TRY_NS);
-            let chosen = choice::next(group, &mut offer.address, cx.routes.folded.live, &mut cx.core);
+            cx.env.budget.spend(TRY_NS);
+            let chosen = choice::next(group, &mut offer.address, cx.routes.folded.live, &mut cx.env);
             let queue = group.queue.as_deref().filter(|_| published.delivery().qos != Qos::Zero);
             // Only a member's shard can tell whether it is in a restricted audience.
             let is_for_all = || Extra::parse(published.extra).is_some_and(|extra| !extra.is_restricted());
@@ -178,7 +178,7 @@ impl Broker {
             }
         }
         self.shared.relayed.1 = self.shared.relayed.1.or(refused);
-        cx.core.metrics.count(Counter::DroppedNoMember);
+        cx.env.metrics.count(Counter::DroppedNoMember);
         Outcome::Dropped
     }
 
@@ -189,10 +189,10 @@ impl Broker {
         offer: &mut Offer<'_>,
         place: Source,
     ) -> bool {
-        if place == Source::Shard(cx.core.me) {
+        if place == Source::Shard(cx.env.me) {
             return self.deliver_to_member(cx, offer).is_some();
         }
-        let mut extra = cx.core.pool.buffer();
+        let mut extra = cx.env.pool.buffer();
         let published = &offer.address.wrap(offer.published, &mut extra);
         let is_sent = match place {
             Source::Shard(shard) => {
@@ -203,12 +203,12 @@ impl Broker {
                 let (realm, mut nodes) = (cx.routes.realms[offer.realm as usize].id, NodeSet::EMPTY);
                 nodes.insert(node);
                 let event = Publication { realm, subscription: 0, published, wants_ack: false };
-                let (taken, _) = cx.relay.publish(&mut cx.core, offer.slot, nodes, &event);
+                let (taken, _) = cx.relay.publish(&mut cx.env, offer.slot, nodes, &event);
                 self.shared.relayed.0 = self.shared.relayed.0.union(taken);
                 !taken.is_empty()
             }
         };
-        cx.core.pool.put_back(extra);
+        cx.env.pool.put_back(extra);
         is_sent
     }
 
@@ -225,21 +225,21 @@ impl Broker {
             return None;
         }
         let (space, delivery) = (cx.routes.realms[offer.realm as usize].rules.space(), published.delivery());
-        let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.core.pool.buffer());
+        let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.env.pool.buffer());
         let payload = space.format(published.topic).bytes(published.from, published.payload, &mut bytes);
         if let Some((topic, payload)) = space.topic(published.topic, &mut name).zip(payload) {
             let token = self.keep_copy(cx, (slot, index), offer, wanted.qos.min(delivery.qos));
             cx.clients.shared_message(
-                &mut cx.core,
+                &mut cx.env,
                 &Message { topic, delivery, payload },
                 Receiver { slot, wanted },
                 token,
             );
         } else {
-            cx.core.metrics.count(Counter::DroppedTranscode);
+            cx.env.metrics.count(Counter::DroppedTranscode);
         }
         self.shared.topic = name;
-        cx.core.pool.put_back(bytes);
+        cx.env.pool.put_back(bytes);
         Some(())
     }
 }

@@ -8,8 +8,8 @@ use crate::broker::Broker;
 use crate::broker::deposits::deposit_of;
 use crate::broker::shared::{NO_SLOT, Offer, Outcome, choice};
 use crate::context::{Clients, Context};
-use crate::core::Core;
-use crate::core::lines::Continuation;
+use crate::env::ShardEnv;
+use crate::env::lines::Continuation;
 use crate::routes::groups::{Entry, GroupId, filter_of};
 use crate::values::Published;
 use base::ids::RealmId;
@@ -35,12 +35,12 @@ impl Broker {
         name: &str,
         messages: &[(u8, Body)],
     ) -> Vec<Handed> {
-        let Some((realm, id)) = find_group(cx, realm, name).filter(|_| !cx.core.draining) else {
+        let Some((realm, id)) = find_group(cx, realm, name).filter(|_| !cx.env.draining) else {
             return Vec::new();
         };
         let serve = |(_, body): &(u8, Body)| {
             let Some(published) = &Published::from_body(body) else {
-                cx.core.metrics.count(Counter::DroppedTranscode);
+                cx.env.metrics.count(Counter::DroppedTranscode);
                 return Some(Handed::Sent);
             };
             let address = self.first_address(id, NO_SLOT, published.topic);
@@ -63,18 +63,18 @@ impl Broker {
     pub(super) fn pass_on(&mut self, cx: &mut Context<impl Clients>, offer: Offer<'_>) {
         let (realm, published) = (cx.routes.realms[offer.realm as usize].id, offer.published);
         let Outcome::Deposit(share) = self.offer(cx, offer) else { return };
-        if cx.core.lines.is_full() {
-            return cx.core.metrics.count(Counter::DroppedNoMember);
+        if cx.env.lines.is_full() {
+            return cx.env.metrics.count(Counter::DroppedNoMember);
         }
-        let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.core, realm, published) };
-        let line = cx.core.lines.common();
-        cx.core.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
+        let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.env, realm, published) };
+        let line = cx.env.lines.common();
+        cx.env.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
     }
 
     /// Counts a new member. Returns whether it is to wait until the inbox acknowledges `token`.
     pub(super) fn keep_group(
         &mut self,
-        core: &mut Core,
+        env: &mut ShardEnv,
         realm: RealmId,
         entry: &Entry<'_>,
         text: &str,
@@ -82,14 +82,14 @@ impl Broker {
     ) -> bool {
         let keeper = self.shared.keepers.entry(entry.group).or_default();
         keeper.members += 1;
-        let expiry_s = expiry_s(core);
-        if expiry_s == 0 || core.lines.is_full() {
+        let expiry_s = expiry_s(env);
+        if expiry_s == 0 || env.lines.is_full() {
             return false;
         }
-        let line = keeper.line.filter(|line| core.lines.exists(*line)).unwrap_or_else(|| {
+        let line = keeper.line.filter(|line| env.lines.exists(*line)).unwrap_or_else(|| {
             // No client id contains NUL.
-            let client = format!("\0{:x}/{}/{:x}", core.config.epoch.0, core.me.0, entry.group.0);
-            core.lines.open(
+            let client = format!("\0{:x}/{}/{:x}", env.config.epoch.0, env.me.0, entry.group.0);
+            env.lines.open(
                 None,
                 Open {
                     realm,
@@ -113,17 +113,17 @@ impl Broker {
             retain_as_published: false,
             identifier: 0,
         };
-        core.lines.request(line, Request::Subscribe(vec![filter]), Continuation::Route(token));
-        core.lines.channel.is_linked()
+        env.lines.request(line, Request::Subscribe(vec![filter]), Continuation::Route(token));
+        env.lines.channel.is_linked()
     }
 
-    pub(super) fn release_group(&mut self, core: &mut Core, group: GroupId) {
+    pub(super) fn release_group(&mut self, env: &mut ShardEnv, group: GroupId) {
         let Some(keeper) = self.shared.keepers.get_mut(&group) else { return };
         keeper.members -= 1;
         if keeper.members == 0
             && let Some(Keeper { line: Some(line), .. }) = self.shared.keepers.remove(&group)
         {
-            core.lines.close(line, Some(expiry_s(core)), false);
+            env.lines.close(line, Some(expiry_s(env)), false);
         }
     }
 }
@@ -134,6 +134,6 @@ fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<
     Some((index, GroupId::of(realm, name, pattern)))
 }
 
-fn expiry_s(core: &Core) -> u32 {
-    core.config.group_expiry.as_millis().div_ceil(1_000) as u32
+fn expiry_s(env: &ShardEnv) -> u32 {
+    env.config.group_expiry.as_millis().div_ceil(1_000) as u32
 }

@@ -55,19 +55,18 @@ impl Broker {
     ) -> u64 {
         // Members that do not acknowledge leave half of the room to the others.
         let is_busy = self.topics[index as usize].membership.as_ref().is_some_and(|it| it.member.is_busy);
-        if qos == Qos::Zero
-            || self.shared.unacknowledged.bytes > cx.core.kept_bytes_max() >> u8::from(is_busy)
+        if qos == Qos::Zero || self.shared.unacknowledged.bytes > cx.env.kept_bytes_max() >> u8::from(is_busy)
         {
             return 0;
         }
-        let (token, mut buffer) = (cx.core.token(), cx.core.pool.buffer());
+        let (token, mut buffer) = (cx.env.token(), cx.env.pool.buffer());
         let kept = Kept {
             realm: offer.realm,
             address: offer.address,
             qos,
             body: offer.published.to_body(&mut buffer),
         };
-        cx.core.pool.put_back(buffer);
+        cx.env.pool.put_back(buffer);
         self.weigh_member(cx, index, kept.bytes() as isize);
         self.shared.unacknowledged.bytes += kept.bytes();
         self.shared.unacknowledged.copies.insert((slot, token), kept);
@@ -107,7 +106,7 @@ impl Broker {
         let Some(membership) = &mut self.topics[index as usize].membership else { return };
         let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
         *bytes = bytes.saturating_add_signed(change);
-        let is_busy = *bytes > cx.core.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
+        let is_busy = *bytes > cx.env.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
         if is_busy != was_busy {
             self.change_member(cx, index, |member| member.is_busy = is_busy);
         }

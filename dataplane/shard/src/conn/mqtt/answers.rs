@@ -6,8 +6,8 @@ use crate::conn::mqtt::flow::Notice;
 use crate::conn::mqtt::outbox;
 use codec::mqtt::{Ack, Error, Kind, Reason};
 use model::inbox::Request;
-use router::core::Core;
-use router::core::lines::Continuation;
+use router::env::ShardEnv;
+use router::env::lines::Continuation;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub(crate) fn owe(conns: &mut Conns, slot: u32, kind: Kind, id: u16) -> u64 {
 /// Sends a reserved acknowledgement in its turn.
 pub(crate) fn answer_owed(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     slot: u32,
     request: u64,
     outcome: Result<(), Error>,
@@ -83,7 +83,7 @@ pub(crate) fn answer_owed(
         // The id is free again, and repetitions of the packet share its fate.
         Err(error) if kind == Kind::Pubrec => {
             if busy.unreleased.remove(&id) {
-                core.lines.request_for(slot, Request::Free(id), Continuation::Nothing);
+                env.lines.request_for(slot, Request::Free(id), Continuation::Nothing);
             }
             let same = busy.answers.owed.range_mut(place..).filter(|owed| owed.id == id);
             for owed in same.take_while(|owed| owed.kind == kind) {
@@ -92,25 +92,25 @@ pub(crate) fn answer_owed(
         }
         outcome => owed.outcome = Some(outcome.map_err(Box::new)),
     }
-    send_answers(conns, core, slot);
+    send_answers(conns, env, slot);
 }
 
 /// Keeps a client's acknowledgements back, or sends them again.
-pub(crate) fn withhold_answers(conns: &mut Conns, core: &mut Core, slot: u32, on: bool) {
+pub(crate) fn withhold_answers(conns: &mut Conns, env: &mut ShardEnv, slot: u32, on: bool) {
     if let Some(busy) = conns.at(slot).mqtt.as_mut().and_then(|client| client.flow.busy.as_mut()) {
         busy.answers.is_withheld = on;
-        send_answers(conns, core, slot);
+        send_answers(conns, env, slot);
     }
 }
 
-fn send_answers(conns: &mut Conns, core: &mut Core, slot: u32) {
+fn send_answers(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
     let owed_max = usize::from(conns.config.mqtt.receive_max);
     while let Some(Owed { kind, id, outcome }) = conns.mqtt(slot).flow.busy().answers.take(owed_max) {
         match outcome {
             Some(Err(error)) => {
-                push_ack(conns, core, slot, Ack { kind, id, reason: error.reason }, &error.words)
+                push_ack(conns, env, slot, Ack { kind, id, reason: error.reason }, &error.words)
             }
-            _ => push_ack(conns, core, slot, Ack::new(kind, id), ""),
+            _ => push_ack(conns, env, slot, Ack::new(kind, id), ""),
         }
     }
     let answers = &mut conns.mqtt(slot).flow.busy().answers;
@@ -119,11 +119,11 @@ fn send_answers(conns: &mut Conns, core: &mut Core, slot: u32) {
     }
 }
 
-pub(crate) fn push_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack, words: &str) {
+pub(crate) fn push_ack(conns: &mut Conns, env: &mut ShardEnv, slot: u32, ack: Ack, words: &str) {
     let bytes_max = conns.at(slot).peer_message_max as usize;
     let client = conns.mqtt(slot);
     let (version, has_words) = (client.version, client.wants_problems && !words.is_empty());
-    conns.push_packet(core, slot, |out| match has_words {
+    conns.push_packet(env, slot, |out| match has_words {
         true => ack.write_with_words(version, words, bytes_max, out),
         false => ack.write(version, out),
     });

@@ -3,8 +3,8 @@
 //! They become packets only when they leave: id, alias and remaining lifetime are not known before.
 
 use crate::conn::mqtt::outlet::Sending;
-use router::core::pool::Pool;
-use router::core::timers::Tick;
+use router::env::pool::Pool;
+use router::env::timers::Tick;
 use router::values::delivery::{Delivery, Message, Run};
 use std::collections::VecDeque;
 

@@ -4,7 +4,7 @@ use crate::conn::delivery::SHARE_BYTES_MIN;
 use crate::conn::mqtt::window::id_after;
 use crate::conn::outbound::Outbound;
 use codec::mqtt::{Hop, Publish, Qos, Version};
-use router::core::pool::{Pool, Segment};
+use router::env::pool::{Pool, Segment};
 
 /// The packets of a run. The first has the id of `head`, and the others follow it.
 pub(super) struct Packets<'a> {

@@ -10,7 +10,7 @@ use crate::conn::mqtt::window::Window;
 use codec::mqtt::{Error, Kind, Reason, RetainHandling};
 use foldhash::fast::RandomState;
 use hashbrown::HashSet;
-use router::core::timers::Tick;
+use router::env::timers::Tick;
 use router::values::delivery::Wanted;
 
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@
 use crate::conn::conns::Conns;
 use base::log_limiter::LogLimiter;
 use codec::mqtt::{Error, Reason};
-use router::core::Core;
-use router::core::text::shown;
+use router::env::ShardEnv;
+use router::env::text::shown;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -18,31 +18,37 @@ pub(super) struct Log {
 }
 
 #[cold]
-pub(crate) fn end(conns: &mut Conns, core: &Core, slot: u32, reason: Reason, cause: &str) {
-    log_line(conns, core, slot, "closed an MQTT connection", None, reason, cause);
+pub(crate) fn end(conns: &mut Conns, env: &ShardEnv, slot: u32, reason: Reason, cause: &str) {
+    log_line(conns, env, slot, "closed an MQTT connection", None, reason, cause);
 }
 
 /// `topic` is `None` for a message that was refused after it was routed.
 #[cold]
-pub(crate) fn refused_message(conns: &mut Conns, core: &Core, slot: u32, topic: Option<&str>, error: &Error) {
-    log_line(conns, core, slot, "refused an MQTT message", topic, error.reason, &error.words);
+pub(crate) fn refused_message(
+    conns: &mut Conns,
+    env: &ShardEnv,
+    slot: u32,
+    topic: Option<&str>,
+    error: &Error,
+) {
+    log_line(conns, env, slot, "refused an MQTT message", topic, error.reason, &error.words);
 }
 
 #[cold]
-pub(crate) fn refused_filter(conns: &mut Conns, core: &Core, slot: u32, filter: &str, error: &Error) {
-    log_line(conns, core, slot, "refused an MQTT filter", Some(filter), error.reason, &error.words);
+pub(crate) fn refused_filter(conns: &mut Conns, env: &ShardEnv, slot: u32, filter: &str, error: &Error) {
+    log_line(conns, env, slot, "refused an MQTT filter", Some(filter), error.reason, &error.words);
 }
 
 fn log_line(
     conns: &mut Conns,
-    core: &Core,
+    env: &ShardEnv,
     slot: u32,
     line: &'static str,
     topic: Option<&str>,
     reason: Reason,
     cause: &str,
 ) {
-    let Some(untold) = conns.post.log.limiters.entry((line, reason.0)).or_default().admit(core.now, 0) else {
+    let Some(untold) = conns.post.log.limiters.entry((line, reason.0)).or_default().admit(env.now, 0) else {
         return;
     };
     let conn = conns.at(slot);

@@ -28,7 +28,7 @@ use codec::mqtt::{Packet, Properties, Version};
 use codec::transport::{Framer, Framing, Role};
 use codec::wamp::Serializer;
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 
 /// The first octet of CONNECT.
 pub(crate) const CONNECT: u8 = 0x10;
@@ -157,23 +157,23 @@ impl Conns {
 
     /// Queues packets that are never dropped. Their cause is paused while too many wait.
     #[inline]
-    pub fn push_packet(&mut self, core: &mut Core, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn push_packet(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
         let conn = self.at(slot);
-        let bytes = conn.out.append(&mut core.pool, write);
+        let bytes = conn.out.append(&mut env.pool, write);
         let (id, queued) = (conn.id, conn.out.bytes());
         self.queued_bytes += bytes;
         self.mark_dirty(slot);
-        core.metrics.count(Counter::MessagesSent);
-        if queued > core.replies_max() {
-            if queued > core.kept_bytes_max() { self.overflowed.push(id) } else { core.crowded(slot) }
+        env.metrics.count(Counter::MessagesSent);
+        if queued > env.replies_max() {
+            if queued > env.kept_bytes_max() { self.overflowed.push(id) } else { env.crowded(slot) }
         }
     }
 
     /// Queues a packet, without its words if need be. False: it is longer than the client accepts.
-    pub fn send_packet(&mut self, core: &mut Core, slot: u32, packet: &Packet) -> bool {
+    pub fn send_packet(&mut self, env: &mut ShardEnv, slot: u32, packet: &Packet) -> bool {
         let (version, bytes_max) = (self.mqtt(slot).version, self.at(slot).peer_message_max as usize);
         let mut fits = false;
-        self.push_packet(core, slot, |out| fits = packet.write_within(version, bytes_max, out));
+        self.push_packet(env, slot, |out| fits = packet.write_within(version, bytes_max, out));
         fits
     }
 }

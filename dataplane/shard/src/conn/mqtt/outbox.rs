@@ -7,7 +7,7 @@ use crate::conn::mqtt::flow::{Notice, Step};
 use crate::conn::mqtt::outlet::{Outlet, PreparedRun, Sending};
 use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
 use model::metrics::Counter;
-use router::core::Core;
+use router::env::ShardEnv;
 use router::values::delivery::{Message, Receiver, Run};
 use std::collections::BTreeSet;
 
@@ -17,26 +17,26 @@ const ROOMY_BYTES: usize = 256 << 10;
 /// See [`Clients::messages`](router::context::Clients::messages).
 pub(crate) fn deliver_run(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     run: &Run<'_>,
     receivers: &[Receiver],
     retained: bool,
 ) {
     if retained {
-        deliver_as::<true>(conns, core, run, receivers);
+        deliver_as::<true>(conns, env, run, receivers);
     } else {
-        deliver_as::<false>(conns, core, run, receivers);
+        deliver_as::<false>(conns, env, run, receivers);
     }
 }
 
 #[inline(always)]
 fn deliver_as<const RETAINED: bool>(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     run: &Run<'_>,
     receivers: &[Receiver],
 ) {
-    let prepared = PreparedRun::new(core, run, receivers.len() > 1);
+    let prepared = PreparedRun::new(env, run, receivers.len() > 1);
     let (mut identifiers, mut clients) = (std::mem::take(&mut conns.post.identifiers), 0);
     for matching in receivers.chunk_by(|one, other| one.slot == other.slot) {
         let (mut qos, mut retain) = (Qos::Zero, RETAINED);
@@ -53,7 +53,7 @@ fn deliver_as<const RETAINED: bool>(
             continue;
         }
         let sending = Sending { qos, retain, identifiers: &identifiers, ..Sending::default() };
-        with_outlet(conns, core, slot, |outlet| {
+        with_outlet(conns, env, slot, |outlet| {
             if RETAINED {
                 outlet.send_retained(&prepared, &sending);
             } else {
@@ -63,16 +63,16 @@ fn deliver_as<const RETAINED: bool>(
         });
     }
     conns.post.identifiers = identifiers;
-    conns.post.encodings.clear(&mut core.pool);
+    conns.post.encodings.clear(&mut env.pool);
     let counter = if RETAINED { Counter::EventsReplayed } else { Counter::Events };
-    core.metrics.add(counter, (clients * run.payloads.len()) as u64);
-    core.budget.spend((clients + run.payloads.len()) * RECEIVER_NS);
+    env.metrics.add(counter, (clients * run.payloads.len()) as u64);
+    env.budget.spend((clients + run.payloads.len()) * RECEIVER_NS);
 }
 
 /// See [`Clients::shared_message`](router::context::Clients::shared_message).
 pub(crate) fn deliver_shared(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     message: &Message<'_>,
     member: Receiver,
     token: u64,
@@ -81,7 +81,7 @@ pub(crate) fn deliver_shared(
     let (qos, retain) = (wanted.qos.min(delivery.qos), delivery.retain && wanted.retain_as_published);
     let identifier = (wanted.identifier != 0).then_some(wanted.identifier);
     let sending = Sending { qos, retain, identifiers: identifier.as_slice(), token, ..Sending::default() };
-    send_message(conns, core, slot, message, &sending);
+    send_message(conns, env, slot, message, &sending);
 }
 
 /// The tokens of the messages that a client has been sent and has not acknowledged.
@@ -92,25 +92,25 @@ pub(crate) fn sent_tokens(conns: &mut Conns, slot: u32) -> BTreeSet<u64> {
 /// Sends one message to one client, now or when it has room.
 pub(crate) fn send_message(
     conns: &mut Conns,
-    core: &mut Core,
+    env: &mut ShardEnv,
     slot: u32,
     message: &Message<'_>,
     sending: &Sending<'_>,
 ) {
-    core.budget.spend(RECEIVER_NS);
-    with_outlet(conns, core, slot, |outlet| {
-        if message.delivery.has_expired(outlet.core.unix_ms()) && !sending.dup {
+    env.budget.spend(RECEIVER_NS);
+    with_outlet(conns, env, slot, |outlet| {
+        if message.delivery.has_expired(outlet.env.unix_ms()) && !sending.dup {
             return outlet.discard(sending, Counter::DroppedExpired);
         }
-        outlet.core.metrics.count(Counter::Events);
-        outlet.send(&PreparedRun::new(outlet.core, &message.as_run(), false), sending);
+        outlet.env.metrics.count(Counter::Events);
+        outlet.send(&PreparedRun::new(outlet.env, &message.as_run(), false), sending);
     });
 }
 
 /// Sends PUBREL for a message of a persistent session, which may be of an earlier connection.
-pub(crate) fn resend_release(conns: &mut Conns, core: &mut Core, slot: u32, id: u16) {
+pub(crate) fn resend_release(conns: &mut Conns, env: &mut ShardEnv, slot: u32, id: u16) {
     conns.mqtt(slot).flow.busy().window.open_stored(id, Kind::Pubcomp);
-    answers::push_ack(conns, core, slot, Ack::new(Kind::Pubrel, id), "");
+    answers::push_ack(conns, env, slot, Ack::new(Kind::Pubrel, id), "");
 }
 
 /// Whether few messages wait ahead of a further page of retained ones. If not, [`Notice::Room`] follows
@@ -125,8 +125,8 @@ pub(crate) fn has_page_room(conns: &mut Conns, slot: u32) -> bool {
 }
 
 /// See [`Clients::expect_pages`](router::context::Clients::expect_pages).
-pub(crate) fn set_replay(conns: &mut Conns, core: &mut Core, slot: u32, is_open: bool) {
-    with_outlet(conns, core, slot, |outlet| {
+pub(crate) fn set_replay(conns: &mut Conns, env: &mut ShardEnv, slot: u32, is_open: bool) {
+    with_outlet(conns, env, slot, |outlet| {
         if is_open {
             outlet.open_replay();
         } else {
@@ -137,9 +137,9 @@ pub(crate) fn set_replay(conns: &mut Conns, core: &mut Core, slot: u32, is_open:
 }
 
 /// Goes on with the messages that wait for a client.
-pub(crate) fn refill(conns: &mut Conns, core: &mut Core, slot: u32) {
+pub(crate) fn refill(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
     if conns.at(slot).backlog_bytes() > 0 {
-        with_outlet(conns, core, slot, |outlet| outlet.refill());
+        with_outlet(conns, env, slot, |outlet| outlet.refill());
     }
     if std::mem::take(&mut conns.mqtt(slot).flow.wants_room) && has_page_room(conns, slot) {
         notify(conns, slot, Notice::Room);
@@ -153,7 +153,7 @@ pub(crate) fn take_pubacks(conns: &mut Conns, slot: u32, bytes: &[u8]) -> usize 
 }
 
 /// Handles PUBACK, PUBREC or PUBCOMP. Those for unknown ids may be of an earlier session.
-pub(crate) fn take_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack) -> Result<(), Error> {
+pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: u32, ack: Ack) -> Result<(), Error> {
     let (Ack { kind, id, reason }, is_persistent) = (ack, conns.mqtt(slot).flow.is_persistent);
     let window = &mut conns.mqtt(slot).flow.busy().window;
     let goes_on = kind == Kind::Pubrec && !reason.is_error();
@@ -187,7 +187,7 @@ pub(crate) fn take_ack(conns: &mut Conns, core: &mut Core, slot: u32, ack: Ack) 
         }
     }
     if goes_on {
-        answers::push_ack(conns, core, slot, release, "");
+        answers::push_ack(conns, env, slot, release, "");
     }
     Ok(())
 }
@@ -198,19 +198,19 @@ pub(crate) fn notify(conns: &mut Conns, slot: u32, notice: Notice) {
 }
 
 /// Drops the state of a client whose session has ended.
-pub(crate) fn end_flow(conns: &mut Conns, core: &mut Core, slot: u32) {
+pub(crate) fn end_flow(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
     let flow = std::mem::take(&mut conns.mqtt(slot).flow);
     conns.queued_bytes -= flow.backlog_bytes();
-    core.metrics.add(Counter::DroppedSlow, flow.busy.map_or(0, |busy| busy.backlog.len() as u64));
+    env.metrics.add(Counter::DroppedSlow, flow.busy.map_or(0, |busy| busy.backlog.len() as u64));
 }
 
 /// Calls `act` unless the session has ended, and accounts for the bytes that it queues.
 #[inline(always)]
-fn with_outlet(conns: &mut Conns, core: &mut Core, slot: u32, act: impl FnOnce(&mut Outlet<'_>)) {
+fn with_outlet(conns: &mut Conns, env: &mut ShardEnv, slot: u32, act: impl FnOnce(&mut Outlet<'_>)) {
     let Some(Some(conn)) = conns.slots.get_mut(slot as usize) else { return };
     let (Some(client), Some(_)) = (&mut conn.mqtt, &conn.session) else { return };
     let mut outlet = Outlet {
-        core,
+        env,
         post: &mut conns.post,
         overflowed: &mut conns.overflowed,
         id: conn.id,

@@ -19,8 +19,8 @@ use identity::ConnId;
 use model::config::SlowPolicy;
 use model::inbox::{Body, Delivery, Request};
 use model::metrics::Counter;
-use router::core::Core;
-use router::core::lines::Continuation;
+use router::env::ShardEnv;
+use router::env::lines::Continuation;
 use router::mesh::Feeder;
 use router::values::delivery::{Run, Source};
 use std::collections::BTreeSet;
@@ -69,11 +69,11 @@ pub(super) struct PreparedRun<'a> {
 
 impl<'a> PreparedRun<'a> {
     #[inline]
-    pub fn new(core: &Core, run: &'a Run<'a>, is_shared: bool) -> Self {
+    pub fn new(env: &ShardEnv, run: &'a Run<'a>, is_shared: bool) -> Self {
         let payload_bytes = run.payloads.iter().fold(0, |most, payload| payload.len().max(most));
         let longest = AROUND_BYTES_MAX + run.topic.len() + run.delivery.properties.len() + payload_bytes;
         let expiry_s = (run.delivery.expires_ms != 0).then(|| {
-            let seconds = run.delivery.expires_ms.saturating_sub(core.unix_ms()).div_ceil(1_000);
+            let seconds = run.delivery.expires_ms.saturating_sub(env.unix_ms()).div_ceil(1_000);
             u32::try_from(seconds).unwrap_or(u32::MAX)
         });
         Self { run, longest, expiry_s, is_shared }
@@ -81,7 +81,7 @@ impl<'a> PreparedRun<'a> {
 }
 
 pub(super) struct Outlet<'a> {
-    pub core: &'a mut Core,
+    pub env: &'a mut ShardEnv,
     pub post: &'a mut Post,
     pub overflowed: &'a mut Vec<ConnId>,
     pub id: ConnId,
@@ -113,7 +113,7 @@ impl Outlet<'_> {
     /// backlog has old messages to drop for new ones.
     #[inline]
     fn room(&mut self, qos: Qos) -> usize {
-        let queue_max = self.core.config.slow_receiver.queue_max as usize;
+        let queue_max = self.env.config.slow_receiver.queue_max as usize;
         match qos {
             _ if self.client.flow.filters.is_some() || self.out.bytes() >= queue_max / 2 => 0,
             Qos::Zero => usize::MAX,
@@ -161,12 +161,12 @@ impl Outlet<'_> {
         let is_common =
             count == run.payloads.len() && identifiers.is_empty() && packets.hop.topic_alias.is_none();
         if prepared.is_shared && is_common {
-            self.post.encodings.queue(&mut self.core.pool, &packets, self.out);
+            self.post.encodings.queue(&mut self.env.pool, &packets, self.out);
         } else {
-            self.out.append(&mut self.core.pool, |out| packets.write(out, |_| ()));
+            self.out.append(&mut self.env.pool, |out| packets.write(out, |_| ()));
         }
-        self.core.metrics.add(Counter::MessagesSent, count as u64);
-        self.core.metrics.add(SENT[qos as usize], count as u64);
+        self.env.metrics.add(Counter::MessagesSent, count as u64);
+        self.env.metrics.add(SENT[qos as usize], count as u64);
         count
     }
 
@@ -175,14 +175,14 @@ impl Outlet<'_> {
     /// still hold one that was not kept.
     #[cold]
     fn store(&mut self, publish: Publish<'_>, message_expiry: Option<u32>, identifiers: &[u32]) -> u16 {
-        let packet = self.client.flow.busy().window.spare_id(self.core.rng.u16(..));
-        if self.core.lines.has_room_to_spare() {
+        let packet = self.client.flow.busy().window.spare_id(self.env.rng.u16(..));
+        if self.env.lines.has_room_to_spare() {
             let (mut bytes, hop) = (Vec::new(), Hop { message_expiry, ..Hop::default() });
             Publish { id: packet, ..publish }.write_with(Version::V5, &hop, &mut bytes);
             let (qos, retain) = (publish.qos as u8, publish.retain);
             let (identifiers, body) = (identifiers.to_vec(), Body(bytes.into()));
             let sent = Delivery { sequence: 0, packet, qos, is_duplicate: false, retain, identifiers, body };
-            self.core.lines.request_for(self.id.slot, Request::Sent(sent), Continuation::Nothing);
+            self.env.lines.request_for(self.id.slot, Request::Sent(sent), Continuation::Nothing);
         }
         packet
     }
@@ -205,18 +205,18 @@ impl Outlet<'_> {
         let before = self.bytes();
         for payload in payloads {
             if self.make_room(sending, payload.len()) {
-                self.client.flow.busy().backlog.push(&mut self.core.pool, run, payload, sending);
+                self.client.flow.busy().backlog.push(&mut self.env.pool, run, payload, sending);
             } else {
-                self.core.metrics.count(Counter::DroppedSlow);
+                self.env.metrics.count(Counter::DroppedSlow);
             }
         }
         if self.client.flow.busy().backlog.bytes() > self.replay_bytes_max() {
             self.close_replay();
         }
-        if sending.qos != Qos::Zero && self.bytes() > self.core.replies_max() {
-            let source = match self.core.feeder {
+        if sending.qos != Qos::Zero && self.bytes() > self.env.replies_max() {
+            let source = match self.env.feeder {
                 Feeder::Nobody => run.delivery.source,
-                feeder => Source::new(self.core.config.epoch.0, feeder),
+                feeder => Source::new(self.env.config.epoch.0, feeder),
             };
             let added = self.bytes().saturating_sub(before);
             match self.post.crowded.last_mut() {
@@ -230,7 +230,7 @@ impl Outlet<'_> {
 
     /// Has the progress of a client watched from now on.
     pub(super) fn begin_lag(&mut self) {
-        self.client.flow.busy().backlog.moved = self.core.tick;
+        self.client.flow.busy().backlog.moved = self.env.tick;
         if self.post.lagging.insert(self.id.slot) {
             self.post.crowded.push((self.id.slot, None));
         }
@@ -238,19 +238,19 @@ impl Outlet<'_> {
 
     /// Whether the backlog can take a message, if need be in place of older ones.
     fn make_room(&mut self, &Sending { qos, id, .. }: &Sending<'_>, bytes: usize) -> bool {
-        let slow = &self.core.config.slow_receiver;
+        let slow = &self.env.config.slow_receiver;
         let drops = qos == Qos::Zero && slow.policy == SlowPolicy::DropOldest;
         let bytes_max = match qos {
             Qos::Zero => slow.queue_max as usize,
             _ if slow.policy == SlowPolicy::Close && id == 0 => slow.queue_max as usize,
-            Qos::One | Qos::Two => self.core.kept_bytes_max().max(2 * self.core.replies_max()),
+            Qos::One | Qos::Two => self.env.kept_bytes_max().max(2 * self.env.replies_max()),
         };
         while self.bytes() + bytes > bytes_max {
             let backlog = &mut self.client.flow.busy().backlog;
             match backlog.next().copied() {
                 None => break,
                 Some(oldest) if drops && oldest.qos == Qos::Zero => {
-                    backlog.pop(&mut self.core.pool);
+                    backlog.pop(&mut self.env.pool);
                     self.discard(&oldest, Counter::DroppedSlow);
                 }
                 Some(_) => {
@@ -274,18 +274,18 @@ impl Outlet<'_> {
     }
 
     pub(super) fn send_from(&mut self, backlog: &mut Backlog) {
-        let (mut identifiers, now_ms) = (std::mem::take(&mut self.post.identifiers), self.core.unix_ms());
+        let (mut identifiers, now_ms) = (std::mem::take(&mut self.post.identifiers), self.env.unix_ms());
         while let Some((message, sending)) = backlog.front(&mut identifiers) {
             if message.delivery.has_expired(now_ms) && !sending.dup {
                 self.discard(&sending, Counter::DroppedExpired);
             } else if self.room(sending.qos) > 0 {
                 let run = message.as_run();
-                self.write(&PreparedRun::new(self.core, &run, false), run.payloads, &sending);
-                backlog.moved = self.core.tick;
+                self.write(&PreparedRun::new(self.env, &run, false), run.payloads, &sending);
+                backlog.moved = self.env.tick;
             } else {
                 break;
             }
-            backlog.pop(&mut self.core.pool);
+            backlog.pop(&mut self.env.pool);
         }
         self.post.identifiers = identifiers;
     }
@@ -293,7 +293,7 @@ impl Outlet<'_> {
     /// Counts a message that the client does not get, and treats it as delivered.
     #[cold]
     pub fn discard(&mut self, sending: &Sending<'_>, counter: Counter) {
-        self.core.metrics.count(counter);
+        self.env.metrics.count(counter);
         self.report_end(sending);
     }
 

@@ -45,7 +45,7 @@ impl Outlet<'_> {
 
     /// The most bytes of either kind of message that wait for the sake of their order.
     pub(super) fn replay_bytes_max(&self) -> usize {
-        self.core.config.slow_receiver.queue_max as usize / 2
+        self.env.config.slow_receiver.queue_max as usize / 2
     }
 
     #[inline(never)]
@@ -57,7 +57,7 @@ impl Outlet<'_> {
         }
         let mut replay = self.client.flow.busy().replay.take().unwrap_or_default();
         for payload in prepared.run.payloads {
-            replay.queue.push(&mut self.core.pool, prepared.run, payload, sending);
+            replay.queue.push(&mut self.env.pool, prepared.run, payload, sending);
         }
         self.client.flow.busy().put_replay(replay);
         self.refill();
@@ -73,7 +73,7 @@ impl Outlet<'_> {
         self.send_from(&mut replay.queue);
         let busy = self.client.flow.busy();
         if replay.queue.len() < before {
-            busy.backlog.moved = self.core.tick;
+            busy.backlog.moved = self.env.tick;
         }
         let is_over = replay.is_closed && replay.queue.len() == 0;
         if is_over {

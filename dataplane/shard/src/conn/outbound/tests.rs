@@ -4,7 +4,7 @@ use crate::conn::outbound::*;
 use codec::transport::deflate::Deflater;
 use codec::transport::{Frame, FrameKind, Framer, Role, write_header};
 use codec::wamp::{OwnedValue, Payload, Serializer, encode};
-use router::core::queue::FULL_BYTES;
+use router::env::queue::FULL_BYTES;
 
 fn frame(framing: Framing, serializer: Serializer, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();

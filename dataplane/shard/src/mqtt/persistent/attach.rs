@@ -23,14 +23,14 @@ pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) 
     if expiry_s == 0 && !cx.routes.interests.has_client(|| client_key(realm, &client)) {
         return connect::accept(sessions, slot, false);
     }
-    if !cx.core.lines.channel.is_linked() || cx.core.lines.is_full() {
+    if !cx.env.lines.channel.is_linked() || cx.env.lines.is_full() {
         let words = "this node's control plane, which stores sessions, is away or busy; try again";
         return ending::close(sessions, slot, Reason::SERVER_UNAVAILABLE, words);
     }
     let will = mqtt.will.as_deref().filter(|_| expiry_s > 0 || !clean_start).map(stored_wills::stored);
     // The backlog keeps to `mqtt.inflight_max`. As the inbox's window it would cost a flush for so few.
     let window = if mqtt.version.is_v5() { mqtt.receive_max.min(WINDOW_MAX) } else { WINDOW_MAX };
-    cx.core.lines.open(Some(slot), Open { realm, client, user, clean_start, expiry_s, window, will });
+    cx.env.lines.open(Some(slot), Open { realm, client, user, clean_start, expiry_s, window, will });
 }
 
 /// The name of a client's session in the inbox. Each user has client ids of its own.
@@ -44,9 +44,9 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
     let Opened { is_present, expiry_s, filters, held, sent } = opened;
     let cx = &mut sessions.router.cx;
     let mqtt = cx.clients.mqtt(slot);
-    if let (Some(line), 0, true) = (cx.core.lines.of_slot(slot), mqtt.session_expiry_s, mqtt.clean_start) {
+    if let (Some(line), 0, true) = (cx.env.lines.of_slot(slot), mqtt.session_expiry_s, mqtt.clean_start) {
         // The line has only discarded the stored session.
-        cx.core.lines.close(line, None, false);
+        cx.env.lines.close(line, None, false);
         return connect::accept(sessions, slot, false);
     }
     if let Some(greeting) = mqtt.greeting.as_mut().filter(|_| expiry_s < mqtt.session_expiry_s) {
@@ -68,7 +68,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
 /// wills are published here, so they precede whatever the client's next connection publishes.
 pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     sessions.frontends.mqtt().persistent.restoring.remove(&slot);
-    let Some(line) = sessions.router.cx.core.lines.of_slot(slot) else { return };
+    let Some(line) = sessions.router.cx.env.lines.of_slot(slot) else { return };
     let mqtt = client_of(sessions, slot);
     let expiry_s = mqtt.session_expiry_s;
     let with_will = match mqtt.will.take() {
@@ -79,5 +79,5 @@ pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) 
         }
         None => false,
     };
-    sessions.router.cx.core.lines.close(line, Some(expiry_s), with_will);
+    sessions.router.cx.env.lines.close(line, Some(expiry_s), with_will);
 }

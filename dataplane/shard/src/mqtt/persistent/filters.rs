@@ -8,7 +8,7 @@ use codec::mqtt::{self, Error, Qos, Reason};
 use codec::topics::Space;
 use model::inbox::{Filter, Request};
 use model::metrics::Counter;
-use router::core::lines::Continuation;
+use router::env::lines::Continuation;
 use router::values::delivery::Wanted;
 
 /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
@@ -17,7 +17,7 @@ pub(crate) fn check_room_to_store(
     slot: u32,
     subscription: u64,
 ) -> Result<(), Error> {
-    let (broker, core) = (&sessions.router.broker, &mut sessions.router.cx.core);
+    let (broker, env) = (&sessions.router.broker, &mut sessions.router.cx.env);
     let filters_max = sessions.router.cx.clients.config.mqtt.session_filters_max as usize;
     if broker.subscriptions_held(slot) < filters_max
         || broker.is_subscribed(slot, subscription)
@@ -25,7 +25,7 @@ pub(crate) fn check_room_to_store(
     {
         return Ok(());
     }
-    core.metrics.count(Counter::LimitReached);
+    env.metrics.count(Counter::LimitReached);
     let words = format!("a lasting session may have {filters_max} filters (mqtt.session_filters_max)");
     Err(Error::new(Reason::QUOTA_EXCEEDED, words))
 }
@@ -51,7 +51,7 @@ pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
         true => Request::Unsubscribe(granted.flatten().map(|filter| filter.text).collect()),
         false => Request::Subscribe(granted.flatten().collect()),
     };
-    cx.core.lines.request_for(slot, request, Continuation::Filters);
+    cx.env.lines.request_for(slot, request, Continuation::Filters);
     input::hold(&mut sessions.router.cx, slot);
 }
 
@@ -85,7 +85,7 @@ fn filters_restored(
             Some(_) => {}
         }
     }
-    let lines = &mut sessions.router.cx.core.lines;
+    let lines = &mut sessions.router.cx.env.lines;
     if !refused.is_empty() {
         lines.request_for(slot, Request::Unsubscribe(refused), Continuation::Nothing);
     }

@@ -19,8 +19,8 @@ use crate::mqtt::{WithMqtt, client_of, ending, takeover};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use model::inbox::{Down, Filter, Reason as Cause, Up};
-use router::core::inbox::Change;
-use router::core::lines::Continuation;
+use router::env::inbox::Change;
+use router::env::lines::Continuation;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -42,14 +42,14 @@ struct Restoring {
 
 pub(crate) fn take_inbox_news(sessions: &mut Sessions<impl WithMqtt>, news: InboxNews) {
     let cx = &mut sessions.router.cx;
-    match cx.core.lines.channel.take(news) {
+    match cx.env.lines.channel.take(news) {
         Some(Change::Linked) => {
             cx.routes.begin_interests();
-            cx.core.lines.greet(cx.core.config.epoch.0);
+            cx.env.lines.greet(cx.env.config.epoch.0);
         }
         // Opened later, such a line could take the session from a newer connection on another node.
         Some(Change::Unlinked) => {
-            cx.core
+            cx.env
                 .lines
                 .unopened()
                 .into_iter()
@@ -57,11 +57,11 @@ pub(crate) fn take_inbox_news(sessions: &mut Sessions<impl WithMqtt>, news: Inbo
         }
         None => {}
     }
-    while let Some(down) = sessions.router.cx.core.lines.channel.next_message() {
+    while let Some(down) = sessions.router.cx.env.lines.channel.next_message() {
         take_down(sessions, down);
         sessions.settle();
     }
-    if !sessions.router.cx.core.lines.is_crowded() {
+    if !sessions.router.cx.env.lines.is_crowded() {
         sessions.pushback.resume_depositors(&mut sessions.router.cx);
     }
 }
@@ -72,10 +72,10 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
         Down::Interest(interest, exists) => cx.routes.take_interest(interest, exists),
         Down::Sync(number) => {
             cx.routes.end_interests();
-            cx.core.lines.channel.send(&Up::Synced(number));
+            cx.env.lines.channel.send(&Up::Synced(number));
         }
         Down::Opened { connection, opened } => {
-            if let Some(slot) = cx.core.lines.opened(connection) {
+            if let Some(slot) = cx.env.lines.opened(connection) {
                 attach::restore_session(sessions, slot, *opened);
             }
         }
@@ -96,15 +96,15 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
         }
         Down::Hand { ticket, realm, group: Some(name), messages } => {
             let outcomes = sessions.router.broker.serve_queue(cx, realm, &name, &messages);
-            cx.core.lines.channel.send(&Up::Handed { ticket, outcomes });
+            cx.env.lines.channel.send(&Up::Handed { ticket, outcomes });
         }
     }
 }
 
 /// Takes the steps that waited for the requests up to `number`.
 fn line_answered(sessions: &mut Sessions<impl WithMqtt>, line: u64, number: u64, refusal: Option<&str>) {
-    while let Some(continuation) = sessions.router.cx.core.lines.next_answered(line, number) {
-        take_continuation(sessions, sessions.router.cx.core.lines.slot(line), continuation, refusal);
+    while let Some(continuation) = sessions.router.cx.env.lines.next_answered(line, number) {
+        take_continuation(sessions, sessions.router.cx.env.lines.slot(line), continuation, refusal);
     }
 }
 
@@ -120,14 +120,14 @@ fn take_continuation(
         (Continuation::Wills { ticket, count }, _) => {
             stored_wills::report_wills(&mut sessions.router.cx, ticket, count)
         }
-        (Continuation::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.core.me),
+        (Continuation::Route(token), _) => _ = sessions.router.broker.acknowledged(cx, token, cx.env.me),
         (Continuation::Successor(name), _) => takeover::will_stored(sessions, Name(name)),
         (Continuation::Nothing, _) | (_, None) => {}
         (Continuation::Owed(request), Some(slot)) => {
-            answers::answer_owed(&mut cx.clients, &mut cx.core, slot, request, Ok(()))
+            answers::answer_owed(&mut cx.clients, &mut cx.env, slot, request, Ok(()))
         }
         (Continuation::Release(id), Some(slot)) => {
-            outbox::resend_release(&mut cx.clients, &mut cx.core, slot, id)
+            outbox::resend_release(&mut cx.clients, &mut cx.env, slot, id)
         }
         (Continuation::Filters, Some(slot)) => filters::filters_stored(sessions, slot, refusal.is_none()),
     }
@@ -135,7 +135,7 @@ fn take_continuation(
 
 /// Ends the client of a line. It gets no answers to its open packets, so it repeats them when it is back.
 fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) {
-    let lines = &mut sessions.router.cx.core.lines;
+    let lines = &mut sessions.router.cx.env.lines;
     let (slot, continuations) = (lines.slot(line), lines.remove(line));
     if let Some(slot) = slot {
         let mqtt = client_of(sessions, slot);

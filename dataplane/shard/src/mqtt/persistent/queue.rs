@@ -12,7 +12,7 @@ use model::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
 use model::security::{Coverage, Permission};
 use router::broker::deposits::INBOX;
 use router::context::Context;
-use router::core::lines::Continuation;
+use router::env::lines::Continuation;
 use router::values::Published;
 use router::values::delivery::{self, Message};
 use router::values::extra::Extra;
@@ -20,19 +20,19 @@ use router::values::extra::Extra;
 /// Handles [`Down::Deliver`] or [`Down::Release`].
 pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, sequence: u64, down: Down) {
     let cx = &mut sessions.router.cx;
-    let Some(slot) = cx.core.lines.delivered(line, sequence) else { return };
+    let Some(slot) = cx.env.lines.delivered(line, sequence) else { return };
     if let Some(restoring) = sessions.frontends.mqtt().persistent.restoring.get_mut(&slot) {
         return restoring.early.push(down);
     }
     match down {
-        Down::Release { packet, .. } => outbox::resend_release(&mut cx.clients, &mut cx.core, slot, packet),
+        Down::Release { packet, .. } => outbox::resend_release(&mut cx.clients, &mut cx.env, slot, packet),
         Down::Deliver { delivery, .. } => match send_queued(sessions, slot, &delivery) {
             Some(()) => {}
             // The client may hold the id, and would take the next message with it for a repetition.
             None if delivery.is_duplicate && delivery.qos == Qos::Two as u8 => {
                 store_step(sessions, slot, delivery.packet, Step::Received);
             }
-            None => sessions.router.cx.core.lines.request(
+            None => sessions.router.cx.env.lines.request(
                 line,
                 Request::Skipped(delivery.packet),
                 Continuation::Nothing,
@@ -64,13 +64,13 @@ fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: u32, queued: &Deliv
     }
     let Delivery { packet: id, qos, is_duplicate: dup, retain, ref identifiers, .. } = *queued;
     let sending = Sending { qos: Qos::new(qos)?, retain, identifiers, id, dup, ..Sending::default() };
-    outbox::send_message(&mut cx.clients, &mut cx.core, slot, &message, &sending);
+    outbox::send_message(&mut cx.clients, &mut cx.env, slot, &message, &sending);
     Some(())
 }
 
 /// Answers the client's PUBREL once the id is free on disk: the client may then use it for a new message.
 pub(crate) fn store_release(cx: &mut Context<Conns>, slot: u32, line: u64, id: u16) {
-    cx.core.lines.request(
+    cx.env.lines.request(
         line,
         Request::Free(id),
         Continuation::Owed(answers::owe(&mut cx.clients, slot, Kind::Pubcomp, id)),
@@ -83,18 +83,18 @@ pub(crate) fn store_step(sessions: &mut Sessions<impl WithMqtt>, slot: u32, id: 
         Step::Received => (Request::Received(id), Continuation::Release(id)),
         Step::Done => (Request::Acknowledged(id), Continuation::Nothing),
     };
-    let core = &mut sessions.router.cx.core;
-    core.lines.request_for(slot, request, continuation);
+    let env = &mut sessions.router.cx.env;
+    env.lines.request_for(slot, request, continuation);
     // The inbox sets the pace of its own messages, but not of the others.
-    if id > PACKET_ID_MAX && core.lines.is_full() {
+    if id > PACKET_ID_MAX && env.lines.is_full() {
         ending::close(
             sessions,
             slot,
             Reason::SERVER_BUSY,
             "too much waits to be stored for lasting sessions",
         );
-    } else if id > PACKET_ID_MAX && core.lines.is_crowded() {
-        core.crowded(INBOX);
+    } else if id > PACKET_ID_MAX && env.lines.is_crowded() {
+        env.crowded(INBOX);
     }
 }
 

@@ -10,26 +10,26 @@ use codec::mqtt::{Frame, PACKET_BYTES_MAX, Packet, Publish, Version};
 use model::inbox::{self, Body, Handed, Up};
 use router::Router;
 use router::context::Context;
-use router::core::lines::Continuation;
+use router::env::lines::Continuation;
 
 /// Publishes wills that are due. The inbox offers them again if this shard cannot, or dies first.
 pub(super) fn publish_wills(router: &mut Router<Conns>, ticket: u64, realm: RealmId, wills: &[(u8, Body)]) {
     let cx = &router.cx;
     let realm = cx.routes.find(realm).filter(|realm| cx.routes.realms[*realm as usize].settings.is_some());
-    let Some(realm) = realm.filter(|_| !cx.core.draining && !cx.core.lines.is_crowded()) else {
+    let Some(realm) = realm.filter(|_| !cx.env.draining && !cx.env.lines.is_crowded()) else {
         return report_wills(&mut router.cx, ticket, 0);
     };
     wills
         .iter()
         .filter_map(|(_, body)| read(body))
         .for_each(|will| wills::publish_unowned(router, realm, &will));
-    if !router.cx.core.lines.follow_common(Continuation::Wills { ticket, count: wills.len() }) {
+    if !router.cx.env.lines.follow_common(Continuation::Wills { ticket, count: wills.len() }) {
         report_wills(&mut router.cx, ticket, wills.len());
     }
 }
 
 pub(super) fn report_wills(cx: &mut Context<Conns>, ticket: u64, count: usize) {
-    cx.core.lines.channel.send(&Up::Handed { ticket, outcomes: vec![Handed::Sent; count] });
+    cx.env.lines.channel.send(&Up::Handed { ticket, outcomes: vec![Handed::Sent; count] });
 }
 
 pub(super) fn stored(will: &Will) -> inbox::Will {

@@ -164,8 +164,8 @@ fn groups_that_change_while_a_topic_is_checked_count() {
     world.shard.feed(world.now, policy(false));
     // A turn that ends after the first subscriber, which is the last one in the list.
     let Router { cx, broker, .. } = &mut world.shard.sessions.router;
-    cx.core.budget = Budget::new();
-    cx.core.budget.spend(cx.core.budget.steps(1) - 100);
+    cx.env.budget = Budget::new();
+    cx.env.budget.spend(cx.env.budget.steps(1) - 100);
     broker.continue_rechecks(cx);
     assert!(broker.has_rechecks());
     world.belongs(1, "b");

@@ -32,7 +32,7 @@ pub(super) fn call_coordination(
         && let Some(uri) = Subjects::of(procedure, &arguments(calling)?).forbidden(rights)
         && !gives_up_its_own(router, slot, procedure, &arguments(calling)?)
     {
-        router.cx.core.metrics.count(Counter::ForbiddenCalls);
+        router.cx.env.metrics.count(Counter::ForbiddenCalls);
         return refuse(wamp::NOT_AUTHORIZED, forbidden("call", &uri));
     }
     if calling.terms.is(Terms::PROGRESS) {
@@ -102,8 +102,8 @@ fn pass_up(
     let Some(realm) = &realm.settings else {
         return refuse(wamp::NO_SUCH_REALM, "the realm was removed");
     };
-    cx.core.budget.spend(calling.payload.bytes_len() * BYTE_NS);
-    cx.coordination.watch(cx.core.now);
+    cx.env.budget.spend(calling.payload.bytes_len() * BYTE_NS);
+    cx.coordination.watch(cx.env.now);
     Ok(Route::Coordination(cx.coordination.call(&realm.name, procedure.name, json, open)))
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn coordinated(router: &mut Router<Conns>, news: Coordinated) {
         }
         Coordinated::Unlinked => {
             give_up_coordination(router);
-            router.cx.coordination.unlinked(router.cx.core.now);
+            router.cx.coordination.unlinked(router.cx.env.now);
         }
         Coordinated::Responses(responses) => {
             router.cx.coordination.heard();
@@ -142,7 +142,7 @@ fn take_response(router: &mut Router<Conns>, response: Response) {
         }
         Response::Error { number, uri, text } => {
             let Some(caller) = cx.coordination.end(number, None) else { return };
-            cx.core.metrics.count(Counter::CallsFailed);
+            cx.env.metrics.count(Counter::CallsFailed);
             let (message, details) = split_details(&text);
             let message = OwnedValue::from(message).to_bytes(Serializer::Json);
             answer_json(router, caller, Answer::Error(&uri), &message, details);
@@ -167,7 +167,7 @@ fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
         return give_up(router, caller, wamp::NOT_AUTHORIZED, &forbidden("call", &uri));
     }
     let queued = cx.clients.at(slot).out.bytes();
-    if queued > 0 && queued + json.len() > cx.core.config.slow_receiver.queue_max as usize {
+    if queued > 0 && queued + json.len() > cx.env.config.slow_receiver.queue_max as usize {
         return give_up(router, caller, INTERRUPTED, "this session reads too slowly; call again");
     }
     answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
@@ -198,7 +198,7 @@ pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: u32) {
 
 /// Fails calls and warns the holders of locks if the control plane stays silent.
 pub(crate) fn check_coordination(router: &mut Router<Conns>) {
-    let (channel, now) = (&mut router.cx.coordination, router.cx.core.now);
+    let (channel, now) = (&mut router.cx.coordination, router.cx.env.now);
     if channel.deadline().is_none_or(|at| now < at) || !channel.check(now) {
         return;
     }

@@ -39,7 +39,7 @@ fn join_groups(router: &mut Router<Conns>, slot: u32, calling: &Calling<'_>) -> 
         return refuse(wamp::INVALID_ARGUMENT, "only a WAMP session can join a group");
     }
     if !broker.memberships.has_room(slot, groups.len()) {
-        cx.core.metrics.count(Counter::LimitReached);
+        cx.env.metrics.count(Counter::LimitReached);
         let text = format!("a session may hold {JOINS_OF_SESSION_MAX} joins, a core {JOINS_OF_SHARD_MAX}");
         return refuse(BUSY, text);
     }
@@ -69,7 +69,7 @@ fn broadcast(
         return refuse(wamp::INVALID_ARGUMENT, text);
     }
     let group = group_name(&mut router.cx, slot, first.as_ref().and_then(Value::as_str))?;
-    router.cx.core.metrics.count(Counter::GroupBroadcasts);
+    router.cx.env.metrics.count(Counter::GroupBroadcasts);
     let message = (calling.from, *calling.payload);
     let publication = router.broker.broadcast(&mut router.cx, slot, group, is_local, message);
     Ok(OwnedValue::dict([("publication", publication)]))

@@ -84,8 +84,8 @@ pub(super) fn place_order(
         is_viewer: false,
     };
     let order = Box::new(Order { asker, procedure: name.to_owned(), args, kwargs });
-    let (shard, number, until) = (cx.core.me, cx.core.token(), cx.core.now + ORDER_TIME);
-    cx.core.reports.push_back(FeedUp::Order { shard, number, order });
+    let (shard, number, until) = (cx.env.me, cx.env.token(), cx.env.now + ORDER_TIME);
+    cx.env.reports.push_back(FeedUp::Order { shard, number, order });
     sessions.orders.open.insert(number, (calling.caller, until));
     revoking::note_order(sessions, slot, name);
     Ok(Some(Route::Asked(number)))

@@ -15,7 +15,7 @@ use codec::wamp::{Message, OwnedValue, decode};
 use model::metrics::Counter;
 use model::security::Permission;
 use router::context::Context;
-use router::core::text::shorten;
+use router::env::text::shorten;
 use router::meta::procedures::{Arguments, Refused, refuse};
 use router::rights::forbidden;
 use router::values::extra::{self, PublishOptions, Refused as Unpublishable};

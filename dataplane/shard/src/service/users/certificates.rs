@@ -68,7 +68,7 @@ pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> O
         let (cx, check) = (&mut sessions.router.cx, &mut sessions.users.certificates);
         let slot = check.next_slot;
         check.next_slot += 1;
-        cx.core.budget.spend(LOOK_NS);
+        cx.env.budget.spend(LOOK_NS);
         let Some(conn) = cx.clients.slots.get(slot as usize) else {
             check.listeners.clear();
             break;
@@ -82,8 +82,8 @@ pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> O
         let kept = || check.resumable.get(&conn.session.as_ref()?.id).cloned();
         let is_accepted = match conn.tls_identity().map(|tls| tls.certificates).or_else(kept) {
             Some(chain) => {
-                cx.core.budget.spend(chain.len() * VERIFY_NS);
-                accepts(&*clients.verifier, &chain, cx.core.unix_ms())
+                cx.env.budget.spend(chain.len() * VERIFY_NS);
+                accepts(&*clients.verifier, &chain, cx.env.unix_ms())
             }
             // A handshake under way would end by the earlier lists.
             None => conn.tls.is_none(),
@@ -93,7 +93,7 @@ pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> O
             (false, true) => revoking::revoke(sessions, slot, Revocation::Certificate),
             (false, false) => {
                 cx.clients.refused(
-                    &cx.core,
+                    &cx.env,
                     slot,
                     &"the listener's authorities or revocation lists have changed",
                 );

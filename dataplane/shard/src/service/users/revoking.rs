@@ -85,7 +85,7 @@ pub(crate) fn note_order(sessions: &mut Sessions<impl Frontends>, slot: u32, pro
     let cx = &mut sessions.router.cx;
     let session = cx.clients.session(slot);
     if CHANGING_SECRETS.contains(&procedure) && !session.identity.is_anonymous() {
-        sessions.users.answers_due.insert(session.id, cx.core.unix_ms() + ANSWER_MS);
+        sessions.users.answers_due.insert(session.id, cx.env.unix_ms() + ANSWER_MS);
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn revoke<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, cause:
     let session = cx.clients.session(slot);
     session.testaments = Vec::new();
     match sessions.users.answers_due.get(&session.id) {
-        Some(&due_ms) if cause == Revocation::Secret && cx.core.unix_ms() < due_ms => {
+        Some(&due_ms) if cause == Revocation::Secret && cx.env.unix_ms() < due_ms => {
             expire_by(sessions, slot, due_ms);
         }
         _ => users::end_login(sessions, slot, End::Revoked(&cause.to_string())),

@@ -139,7 +139,7 @@ const BAD: &[(Version, u8, &[u8], u8, &str)] = &[
 ];
 
 #[test]
-fn bad_packets_get_their_code_and_words() {
+fn bad_packets_get_their_code_and_reason() {
     for &(version, first, body, code, words) in BAD {
         let error = read(&[&[first, body.len() as u8], body].concat(), version).expect_err(words);
         assert!(error.reason == Reason(code) && error.words.contains(words), "{words}: {error:?}");

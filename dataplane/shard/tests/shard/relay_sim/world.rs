@@ -34,7 +34,7 @@ pub enum Faults {
     Cuts,
 }
 
-struct Seat {
+struct SimClient {
     client: Client,
     node: usize,
     shard: usize,
@@ -68,7 +68,7 @@ pub struct World {
     now: Instant,
     step: u64,
     nodes: Vec<Node>,
-    seats: Vec<Seat>,
+    sim_clients: Vec<SimClient>,
     wires: Wires,
     next_name: u64,
     hash: DefaultHasher,
@@ -92,7 +92,7 @@ impl World {
             now,
             step: 0,
             nodes,
-            seats: Vec::new(),
+            sim_clients: Vec::new(),
             wires: Wires::default(),
             next_name: 0,
             hash: DefaultHasher::new(),
@@ -114,7 +114,9 @@ impl World {
         self.step += 1;
         self.now += Duration::from_micros(self.rng.u64(0..4_000));
         match self.rng.u32(0..200) {
-            0..=7 if self.seats.iter().filter(|seat| seat.open).count() < 10 => self.connect(),
+            0..=7 if self.sim_clients.iter().filter(|sim_client| sim_client.open).count() < 10 => {
+                self.connect()
+            }
             8..=59 => self.act(),
             60..=89 => {
                 if let Some(at) = self.any_seat() {
@@ -157,7 +159,7 @@ impl World {
     }
 
     fn any_seat(&mut self) -> Option<usize> {
-        let open: Vec<usize> = (0..self.seats.len()).filter(|at| self.seats[*at].open).collect();
+        let open: Vec<usize> = (0..self.sim_clients.len()).filter(|at| self.sim_clients[*at].open).collect();
         (!open.is_empty()).then(|| open[self.rng.usize(0..open.len())])
     }
 
@@ -170,7 +172,15 @@ impl World {
         let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
         assert!(self.nodes[node].shards[shard].accept(self.now, conn, framing as usize, peer.into()));
         let client = Client::new(self.next_name, framing, serializer);
-        self.seats.push(Seat { client, node, shard, conn, open: true, paused: false, sending: None });
+        self.sim_clients.push(SimClient {
+            client,
+            node,
+            shard,
+            conn,
+            open: true,
+            paused: false,
+            sending: None,
+        });
     }
 
     /// A logged-in client does something a client may do. A procedure belongs to one node, so that no two
@@ -179,8 +189,8 @@ impl World {
         let Some(at) = self.any_seat() else { return };
         let nodes = self.nodes.len();
         let rng = &mut self.rng;
-        let node = self.seats[at].node;
-        let client = &mut self.seats[at].client;
+        let node = self.sim_clients[at].node;
+        let client = &mut self.sim_clients[at].client;
         if client.session.is_none() || client.gone {
             return;
         }
@@ -219,15 +229,15 @@ impl World {
     }
 
     fn deliver(&mut self, at: usize, most: usize) {
-        let seat = &mut self.seats[at];
-        if seat.paused || seat.client.outgoing.is_empty() {
+        let sim_client = &mut self.sim_clients[at];
+        if sim_client.paused || sim_client.client.outgoing.is_empty() {
             return;
         }
-        let rest = seat.client.outgoing.split_off(most.min(seat.client.outgoing.len()));
-        let mut bytes = std::mem::replace(&mut seat.client.outgoing, rest);
-        let (node, shard, conn) = (seat.node, seat.shard, seat.conn);
+        let rest = sim_client.client.outgoing.split_off(most.min(sim_client.client.outgoing.len()));
+        let mut bytes = std::mem::replace(&mut sim_client.client.outgoing, rest);
+        let (node, shard, conn) = (sim_client.node, sim_client.shard, sim_client.conn);
         let flow = self.nodes[node].shards[shard].receive(self.now, conn, &mut bytes);
-        self.seats[at].paused = flow == Flow::Pause;
+        self.sim_clients[at].paused = flow == Flow::Pause;
         self.drain_outputs(node, shard);
     }
 
@@ -237,17 +247,19 @@ impl World {
                 continue;
             }
             let conn = conn_of(&output);
-            let of_conn = |seat: &&mut Seat| (seat.node, seat.shard, seat.conn) == (node, shard, conn);
-            let seat =
-                self.seats.iter_mut().find(of_conn).expect("outputs name connections that were opened");
-            assert!(seat.open, "nothing is wanted of a closed connection");
+            let of_conn = |sim_client: &&mut SimClient| {
+                (sim_client.node, sim_client.shard, sim_client.conn) == (node, shard, conn)
+            };
+            let sim_client =
+                self.sim_clients.iter_mut().find(of_conn).expect("outputs name connections that were opened");
+            assert!(sim_client.open, "nothing is wanted of a closed connection");
             match output {
-                Output::Send(_) => seat.sending = Some(self.nodes[node].shards[shard].take_send(conn)),
-                Output::ResumeReads(_) => seat.paused = false,
+                Output::Send(_) => sim_client.sending = Some(self.nodes[node].shards[shard].take_send(conn)),
+                Output::ResumeReads(_) => sim_client.paused = false,
                 Output::Close(_) => {
-                    seat.open = false;
-                    seat.client.gone = true;
-                    seat.sending = None;
+                    sim_client.open = false;
+                    sim_client.client.gone = true;
+                    sim_client.sending = None;
                     self.nodes[node].release(shard, conn);
                 }
                 _ => {}
@@ -256,13 +268,13 @@ impl World {
     }
 
     fn finish_send(&mut self, at: usize) {
-        let seat = &mut self.seats[at];
-        let Some(buf) = seat.sending.take() else { return };
+        let sim_client = &mut self.sim_clients[at];
+        let Some(buf) = sim_client.sending.take() else { return };
         for segment in &buf.segments {
             segment.as_slice().hash(&mut self.hash);
-            seat.client.receive(self.step, segment.as_slice());
+            sim_client.client.receive(self.step, segment.as_slice());
         }
-        let (node, shard, conn) = (seat.node, seat.shard, seat.conn);
+        let (node, shard, conn) = (sim_client.node, sim_client.shard, sim_client.conn);
         self.nodes[node].shards[shard].sent(self.now, conn, buf, true);
         self.drain_outputs(node, shard);
     }
@@ -335,9 +347,9 @@ impl World {
         }
         let (node, _) = self.any_shard();
         self.nodes[node].alive = false;
-        for seat in self.seats.iter_mut().filter(|seat| seat.node == node) {
-            seat.open = false;
-            seat.client.gone = true;
+        for sim_client in self.sim_clients.iter_mut().filter(|sim_client| sim_client.node == node) {
+            sim_client.open = false;
+            sim_client.client.gone = true;
         }
         self.wires.kill(node, |coming| self.rng.usize(0..=coming));
         Node::tell_peers(&mut self.nodes);
@@ -346,10 +358,11 @@ impl World {
     }
 
     fn disconnect(&mut self, at: usize) {
-        let (node, shard, conn) = (self.seats[at].node, self.seats[at].shard, self.seats[at].conn);
+        let (node, shard, conn) =
+            (self.sim_clients[at].node, self.sim_clients[at].shard, self.sim_clients[at].conn);
         self.nodes[node].shards[shard].closed(self.now, conn);
         self.drain_outputs(node, shard);
-        assert!(!self.seats[at].open, "a broken connection is closed");
+        assert!(!self.sim_clients[at].open, "a broken connection is closed");
     }
 
     /// Lets everything under way arrive, and every invocation be answered.
@@ -358,15 +371,16 @@ impl World {
         for _ in 0..20_000 {
             self.step += 1;
             self.now += Duration::from_millis(2);
-            for at in 0..self.seats.len() {
-                if !self.seats[at].open {
+            for at in 0..self.sim_clients.len() {
+                if !self.sim_clients[at].open {
                     continue;
                 }
-                while !self.seats[at].client.invocations.is_empty() && !self.seats[at].client.gone {
-                    self.seats[at].client.answer(0, false);
+                while !self.sim_clients[at].client.invocations.is_empty() && !self.sim_clients[at].client.gone
+                {
+                    self.sim_clients[at].client.answer(0, false);
                 }
                 self.deliver(at, usize::MAX);
-                if self.seats[at].open {
+                if self.sim_clients[at].open {
                     self.finish_send(at);
                 }
             }
@@ -394,23 +408,25 @@ impl World {
     }
 
     fn is_quiet(&self) -> bool {
-        let quiet = |seat: &Seat| {
-            !seat.open
-                || seat.sending.is_none()
-                    && (seat.client.gone
-                        || seat.client.outgoing.is_empty()
-                            && seat.client.invocations.is_empty()
-                            && seat.client.requests.is_empty())
+        let quiet = |sim_client: &SimClient| {
+            !sim_client.open
+                || sim_client.sending.is_none()
+                    && (sim_client.client.gone
+                        || sim_client.client.outgoing.is_empty()
+                            && sim_client.client.invocations.is_empty()
+                            && sim_client.client.requests.is_empty())
         };
-        self.seats.iter().all(quiet)
+        self.sim_clients.iter().all(quiet)
             && self.nodes.iter().all(|node| !node.alive || node.is_quiet())
             && self.wires.is_quiet()
     }
 
     /// Nothing that was asked waits for an answer.
     pub fn check_answered(&self) {
-        for seat in self.seats.iter().filter(|seat| seat.open && !seat.client.gone) {
-            assert!(seat.client.requests.is_empty(), "{:?}", seat.client.requests);
+        for sim_client in
+            self.sim_clients.iter().filter(|sim_client| sim_client.open && !sim_client.client.gone)
+        {
+            assert!(sim_client.client.requests.is_empty(), "{:?}", sim_client.client.requests);
         }
     }
 
@@ -439,40 +455,56 @@ impl World {
     pub fn check_all_reach_all(&mut self) {
         let mut published: Vec<Mark> = Vec::new();
         let mut held: Vec<String> = Vec::new();
-        let errors: Vec<usize> = self.seats.iter().map(|seat| seat.client.errors.len()).collect();
-        for seat in self.seats.iter().filter(|seat| seat.open && !seat.client.gone) {
-            held.extend(seat.client.registrations.values().cloned());
+        let errors: Vec<usize> =
+            self.sim_clients.iter().map(|sim_client| sim_client.client.errors.len()).collect();
+        for sim_client in
+            self.sim_clients.iter().filter(|sim_client| sim_client.open && !sim_client.client.gone)
+        {
+            held.extend(sim_client.client.registrations.values().cloned());
         }
         for round in 0..2 {
-            for seat in self.seats.iter_mut().filter(|seat| seat.open && seat.client.session.is_some()) {
-                if seat.client.gone {
+            for sim_client in self
+                .sim_clients
+                .iter_mut()
+                .filter(|sim_client| sim_client.open && sim_client.client.session.is_some())
+            {
+                if sim_client.client.gone {
                     continue;
                 }
                 for topic in TOPICS {
-                    published.push(seat.client.publish(topic, round == 1, 5));
+                    published.push(sim_client.client.publish(topic, round == 1, 5));
                 }
-                held.iter().for_each(|procedure| seat.client.call(procedure));
+                held.iter().for_each(|procedure| sim_client.client.call(procedure));
             }
         }
         self.settle();
         self.check_answered();
         self.check_reached();
-        for (seat, errors) in self.seats.iter().zip(errors).filter(|(seat, _)| seat.open && !seat.client.gone)
+        for (sim_client, errors) in self
+            .sim_clients
+            .iter()
+            .zip(errors)
+            .filter(|(sim_client, _)| sim_client.open && !sim_client.client.gone)
         {
-            assert_eq!(seat.client.errors[errors..], [] as [String; 0], "client {}", seat.client.name);
-            for subscription in seat.client.subscriptions.values() {
+            assert_eq!(
+                sim_client.client.errors[errors..],
+                [] as [String; 0],
+                "client {}",
+                sim_client.client.name
+            );
+            for subscription in sim_client.client.subscriptions.values() {
                 let policy = match subscription.policy {
                     "prefix" => Match::Prefix,
                     "wildcard" => Match::Wildcard,
                     _ => Match::Exact,
                 };
                 for mark in &published {
-                    let due =
-                        mark.sender != seat.client.name && uri::matches(&subscription.uri, policy, &mark.uri);
+                    let due = mark.sender != sim_client.client.name
+                        && uri::matches(&subscription.uri, policy, &mark.uri);
                     assert!(
                         !due || subscription.got.contains(mark),
                         "client {} misses {mark:?} on {policy:?} {}",
-                        seat.client.name,
+                        sim_client.client.name,
                         subscription.uri
                     );
                 }
@@ -482,9 +514,10 @@ impl World {
 
     pub fn tally(&mut self) -> Tally {
         let mut tally = Tally::default();
-        for seat in &self.seats {
-            tally.results += seat.client.answered;
-            tally.events += seat.client.subscriptions.values().map(|held| held.got.len() as u64).sum::<u64>();
+        for sim_client in &self.sim_clients {
+            tally.results += sim_client.client.answered;
+            tally.events +=
+                sim_client.client.subscriptions.values().map(|held| held.got.len() as u64).sum::<u64>();
         }
         let now = self.now;
         for metrics in self.nodes.iter_mut().flat_map(|node| node.metrics(now)) {
@@ -496,8 +529,8 @@ impl World {
     }
 
     pub fn leave_all(&mut self) {
-        for at in 0..self.seats.len() {
-            if self.seats[at].open {
+        for at in 0..self.sim_clients.len() {
+            if self.sim_clients[at].open {
                 self.disconnect(at);
             }
         }
@@ -539,7 +572,8 @@ fn config(node: usize, shard: usize, shards: usize, connections: usize, seed: u6
 /// Requests that stay open are named in failures.
 impl std::fmt::Debug for World {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let open: Vec<&Request> = self.seats.iter().flat_map(|seat| seat.client.requests.values()).collect();
+        let open: Vec<&Request> =
+            self.sim_clients.iter().flat_map(|sim_client| sim_client.client.requests.values()).collect();
         write!(f, "step {} open requests {open:?} dials {:?}", self.step, self.wires.dials)
     }
 }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 
 #[derive(Default)]
 pub struct Load {
@@ -90,7 +90,7 @@ impl Load {
     fn connect(&self, version: Version, id: &str, rng: &mut fastrand::Rng) -> Option<(Client, bool)> {
         let since = Instant::now();
         while !self.is_over.load(Relaxed) {
-            match Client::try_connect(self.nodes[rng.usize(..self.nodes.len())], lasting(version, id)) {
+            match Client::try_connect(self.nodes[rng.usize(..self.nodes.len())], persistent(version, id)) {
                 Ok((client, ack)) if ack.reason == Reason::SUCCESS => {
                     return Some((client, ack.session_present));
                 }

@@ -5,7 +5,7 @@ use crate::mqtt::fixture::{cluster, node};
 use crate::mqtt::flow::pipeline;
 use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
 use std::time::{Duration, Instant};
-use testkit::mqtt::{hello, lasting};
+use testkit::mqtt::{hello, persistent};
 
 /// The will's payload is the client id.
 fn with_will(connect: Connect, delay_s: u32) -> Connect {
@@ -18,7 +18,7 @@ fn with_will(connect: Connect, delay_s: u32) -> Connect {
 fn a_take_over_sends_the_will_once_and_before_the_next_message() {
     let cluster = cluster(2, "");
     let mut watcher = begin(&cluster.nodes[0], "watcher", "state");
-    let connect = with_will(lasting(Version::V5, "gone"), 0);
+    let connect = with_will(persistent(Version::V5, "gone"), 0);
     let (mut device, _) = attach(&cluster.nodes[0], &connect);
     for round in 0..40 {
         let says_goodbye = round % 3 == 0;
@@ -35,14 +35,14 @@ fn a_take_over_sends_the_will_once_and_before_the_next_message() {
 fn a_return_to_another_node_cancels_a_delayed_will() {
     let cluster = cluster(2, "");
     let mut watcher = begin(&cluster.nodes[0], "watcher", "state");
-    let mut connect = with_will(lasting(Version::V5, "returns"), 600);
+    let mut connect = with_will(persistent(Version::V5, "returns"), 600);
     attach(&cluster.nodes[0], &connect);
     // The end of the session would send a will that is still there.
     (connect.will, connect.properties.session_expiry) = (None, None);
     assert!(attach(&cluster.nodes[1], &connect).1);
-    attach(&cluster.nodes[1], &with_will(lasting(Version::V5, "stays away"), 1));
+    attach(&cluster.nodes[1], &with_will(persistent(Version::V5, "stays away"), 1));
     expect(&mut watcher, &["stays away"]);
-    let mut connect = with_will(lasting(Version::V5, "expires"), 600);
+    let mut connect = with_will(persistent(Version::V5, "expires"), 600);
     connect.properties.session_expiry = Some(1);
     attach(&cluster.nodes[1], &connect);
     expect(&mut watcher, &["expires"]);
@@ -55,7 +55,7 @@ fn wills_are_queued_and_survive_a_killed_node() {
     attach(&node, &with_will(hello(Version::V311, "clean"), 0));
     node.await_metric("signalbox_mqtt_queued_messages", |queued| queued == 1.0);
     let _connected = [("at once", 0), ("delayed", 1)]
-        .map(|(id, delay_s)| attach(&node, &with_will(lasting(Version::V5, id), delay_s)));
+        .map(|(id, delay_s)| attach(&node, &with_will(persistent(Version::V5, id), delay_s)));
     restart(&mut node);
     let mut watcher = resume(&node, "watcher");
     let mut wills = [(); 3].map(|()| text(&watcher.message()).to_owned());
@@ -90,7 +90,7 @@ fn a_client_that_leaves_without_reading_is_heard_to_its_end() {
     let node = node("");
     let mut watcher = begin(&node, "watcher", "state");
     for id in ["a", "b", "c"] {
-        let (mut device, _) = attach(&node, &with_will(lasting(Version::V311, id), 0));
+        let (mut device, _) = attach(&node, &with_will(persistent(Version::V311, id), 0));
         let subscribe = |id| {
             let filters = vec![(format!("orders/{id}"), Qos::One.into())];
             Packet::Subscribe(Subscribe { id, filters, ..Subscribe::default() })

@@ -43,15 +43,15 @@ pub fn cable(lab: &Lab) {
 }
 
 pub fn one_way(lab: &Lab) {
-    cut_for_a_while(lab, |cluster| cluster.net.cut_one_way(0, 1));
+    split_for_a_while(lab, |cluster| cluster.net.split_one_way(0, 1));
 }
 
 /// The third sees both, so both stay members.
 pub fn partial(lab: &Lab) {
-    cut_for_a_while(lab, |cluster| cluster.net.cut(0, 1));
+    split_for_a_while(lab, |cluster| cluster.net.cut(0, 1));
 }
 
-fn cut_for_a_while(lab: &Lab, cut: impl FnOnce(&Cluster)) {
+fn split_for_a_while(lab: &Lab, cut: impl FnOnce(&Cluster)) {
     let cluster = lab.cluster(3);
     let load = Load::start(&cluster);
     load.await_results(FLOW, HEAL_MAX);

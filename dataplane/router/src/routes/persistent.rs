@@ -52,7 +52,7 @@ impl Routes {
             }
             Interest::Filter { realm, policy, pattern, group: None } => {
                 let realm = self.realm_of(realm);
-                let filters = &mut self.realms[realm as usize].lasting;
+                let filters = &mut self.realms[realm as usize].persistent;
                 if exists {
                     filters.insert(policy, &pattern, list);
                 } else {
@@ -73,8 +73,8 @@ impl Routes {
         for (group, list) in std::mem::take(&mut self.interests.groups) {
             self.take_interest(group, list == latest);
         }
-        for realm in self.realms.iter_mut().filter(|realm| !realm.lasting.is_empty()) {
-            realm.lasting.retain(|_, _, list| *list == latest);
+        for realm in self.realms.iter_mut().filter(|realm| !realm.persistent.is_empty()) {
+            realm.persistent.retain(|_, _, list| *list == latest);
             realm.version += 1;
         }
     }

@@ -4,7 +4,7 @@ use super::{begin, clean, expect, kill, publish, resume};
 use crate::mqtt::fixture::{cluster, tcp};
 use codec::mqtt::{Message, Qos, Reason, Version};
 use testkit::cluster::get;
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::{Node, eventually};
 
 #[test]
@@ -19,7 +19,7 @@ fn a_session_follows_its_client_and_waits_for_its_dead_node() {
 
     kill(second);
     publish(third, "a", &["meanwhile"]);
-    let (_, refusal) = Client::connect_with(tcp(first), lasting(Version::V5, "meter"));
+    let (_, refusal) = Client::connect_with(tcp(first), persistent(Version::V5, "meter"));
     assert_eq!(refusal.reason, Reason::SERVER_UNAVAILABLE);
     assert!(refusal.properties.reason_string.is_some());
     let mut other = begin(first, "other", "b");

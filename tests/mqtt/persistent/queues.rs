@@ -6,7 +6,7 @@ use codec::mqtt::{Kind, Message, Packet, Qos, Reason, Subscribe, Version};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::{Node, Wire};
 
 const DROPPED: &str = "signalbox_mqtt_queue_dropped_total";
@@ -66,7 +66,7 @@ fn bytes_and_age_bound_a_queue() {
 #[test]
 fn a_node_bounds_its_bytes_and_the_number_and_life_of_sessions() {
     let node = with_absent_meter("stored_bytes_max = \"64KiB\"\nsessions_max = 1");
-    let (_, refusal) = Client::connect_with(tcp(&node), lasting(Version::V5, "second"));
+    let (_, refusal) = Client::connect_with(tcp(&node), persistent(Version::V5, "second"));
     assert_eq!(refusal.reason, Reason::QUOTA_EXCEEDED);
     let mut publisher = clean(&node);
     let taken = (0..20).filter(|_| !publisher.publish("a", [0; 8 << 10], Qos::One).is_error()).count();
@@ -99,7 +99,7 @@ fn each_connection_gets_its_own_receive_maximum_and_new_messages_join_the_end() 
     let node = with_absent_meter("");
     publish(&node, "a", &["0", "1", "2", "3", "4", "5"]);
     for window in [4, 1, 5, 2] {
-        let mut connect = lasting(Version::V5, "meter");
+        let mut connect = persistent(Version::V5, "meter");
         connect.properties.receive_maximum = Some(window);
         let (mut meter, _) = attach(&node, &connect);
         publish(&node, "a", &["new"]);
@@ -118,7 +118,7 @@ fn each_connection_gets_its_own_receive_maximum_and_new_messages_join_the_end() 
 fn a_message_too_large_for_the_client_does_not_block_its_queue() {
     let node = with_absent_meter("");
     publish(&node, "a", &[&"x".repeat(500), "small"]);
-    let mut connect = lasting(Version::V5, "meter");
+    let mut connect = persistent(Version::V5, "meter");
     (connect.properties.maximum_packet_size, connect.properties.receive_maximum) = (Some(200), Some(1));
     expect(&mut attach(&node, &connect).0, &["small"]);
 }

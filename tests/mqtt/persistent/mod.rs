@@ -11,7 +11,7 @@ mod wills;
 
 use crate::mqtt::fixture::tcp;
 use codec::mqtt::{Connect, Message, Qos, Reason, Version};
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::node::{await_end, signal};
 use testkit::{Node, eventually};
 
@@ -29,7 +29,7 @@ fn attach(node: &Node, connect: &Connect) -> (Client, bool) {
 /// A new persistent session with one subscription of QoS 2.
 #[track_caller]
 fn begin(node: &Node, id: &str, filter: &str) -> Client {
-    let (mut client, is_present) = attach(node, &lasting(Version::V5, id));
+    let (mut client, is_present) = attach(node, &persistent(Version::V5, id));
     assert!(!is_present);
     assert_eq!(client.subscribe(filter, Qos::Two), Reason::GRANTED_QOS_2);
     client
@@ -37,7 +37,7 @@ fn begin(node: &Node, id: &str, filter: &str) -> Client {
 
 #[track_caller]
 fn resume(node: &Node, id: &str) -> Client {
-    let (client, is_present) = attach(node, &lasting(Version::V5, id));
+    let (client, is_present) = attach(node, &persistent(Version::V5, id));
     assert!(is_present, "the session of {id} is gone");
     client
 }

@@ -5,8 +5,8 @@ use super::{connect, frames};
 use base::ids::Match;
 use model::metrics::Counter;
 use model::security::{
-    Authenticator, Authorizer, Decider, Grant, Method, Permission, PermissionSet, RealmSecurity, Resource,
-    Roles, SecurityChange,
+    AuthCallback, Authenticator, Authorizer, Grant, Method, Permission, PermissionSet, RealmSecurity,
+    Resource, Roles, SecurityChange,
 };
 use rig::Rig;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ const FORBIDDEN: &str = "wamp.error.not_authorized";
 
 /// `joe` is stored, may do everything and serves both procedures. Guests have `open.` and never `a.secret`.
 fn security(generation: u64) -> RealmSecurity {
-    let decider = |procedure: &str| Decider {
+    let callback = |procedure: &str| AuthCallback {
         procedure: procedure.into(),
         realm: "realm1".into(),
         timeout_ms: TIMEOUT.as_millis() as u32,
@@ -42,10 +42,10 @@ fn security(generation: u64) -> RealmSecurity {
             grant(named("ann"), "a.secret", true),
         ],
         authenticator: Some(Authenticator {
-            decider: decider("auth.login"),
+            callback: callback("auth.login"),
             methods: Authenticator::METHODS.into(),
         }),
-        authorizer: Some(Authorizer { decider: decider("auth.permit"), roles: vec!["guest".into()] }),
+        authorizer: Some(Authorizer { callback: callback("auth.permit"), roles: vec!["guest".into()] }),
         ..RealmSecurity::default()
     }
 }

@@ -1,7 +1,7 @@
 //! The queue of bytes to one socket. Frames are appended to a growing buffer; large ones are shared between
 //! receivers instead of copied.
 
-use crate::core::pool::{POOL_BUFFER_BYTES_MAX, Pool, Segment, SendBuf};
+use crate::env::pool::{POOL_BUFFER_BYTES_MAX, Pool, Segment, SendBuf};
 use bytes::Bytes;
 
 /// A buffer of at least this length takes no further frames, so that queued bytes are not copied again and

@@ -137,7 +137,7 @@ fn a_leader_whose_disk_fails_or_hangs_steps_down_and_heals() {
         let leader = world.leader();
         world.nodes[leader].disk = disk;
         assert_eq!(world.write(leader), if count == 3 { Ok(4) } else { Err(Failure::Unknown) });
-        assert!(world.status(leader).is_disk_failing && !world.core(leader).is_leader());
+        assert!(world.status(leader).is_disk_failing && !world.raft_group(leader).is_leader());
         world.heal();
         assert_eq!(world.status(leader).problem, None);
     }
@@ -156,19 +156,19 @@ fn a_large_snapshot_crosses_a_lossy_link_in_pieces() {
     world.run(200);
     world.kill(2);
     world.start(2);
-    assert!(world.core(2).machine().ballast == world.core(0).machine().ballast);
+    assert!(world.raft_group(2).machine().ballast == world.raft_group(0).machine().ballast);
     assert!(world.nodes[0].stored.len() < 50, "the log is cut");
 }
 
 #[test]
 fn a_replica_that_differs_is_replaced() {
     let mut world = World::formed(1, 3);
-    world.with(1, |core, _| core.machine_mut().ballast.push(1));
+    world.with(1, |raft_group, _| raft_group.machine_mut().ballast.push(1));
     world.until("the check", |world| world.status(1).counters.replicas_discarded == 1);
     world.heal();
     assert_eq!(world.status(1).counters.checksum_mismatches, 1);
     assert!(
-        (0..3).all(|at| world.core(at).machine().ballast.is_empty() && world.status(at).problem.is_none())
+        (0..3).all(|n| world.raft_group(n).machine().ballast.is_empty() && world.status(n).problem.is_none())
     );
 }
 
@@ -195,18 +195,18 @@ fn late_doubles_are_not_applied_after_the_ledger_forgot_their_origin() {
     (0..2).for_each(|at| world.start(at));
     world.write(1).unwrap();
     let mut sent = None;
-    world.with(1, |core, now| {
-        core.propose(now, 0, vec![0xff; 8]);
-        sent = core.poll();
+    world.with(1, |raft_group, now| {
+        raft_group.propose(now, 0, vec![0xff; 8]);
+        sent = raft_group.poll();
     });
     let Some(Output::Send { frame, .. }) = sent else { panic!("a client forwards") };
     world.kill(1);
-    world.with(0, |core, now| core.frame(now, id(1), &frame));
+    world.with(0, |raft_group, now| raft_group.frame(now, id(1), &frame));
     for count in 3..4_200 {
         world.start(1);
         assert_eq!(world.write(1), Ok(count));
         world.kill(1);
     }
-    world.with(0, |core, now| core.frame(now, id(1), &frame));
+    world.with(0, |raft_group, now| raft_group.frame(now, id(1), &frame));
     assert_eq!(world.write(0), Ok(4_200));
 }

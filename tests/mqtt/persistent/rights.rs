@@ -7,7 +7,7 @@ use crate::mqtt::permissions::{grant, secured};
 use codec::mqtt::{Connect, Packet, Qos, Reason, Version};
 use serde_json::json;
 use testkit::console::operate;
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::{Node, Wire, eventually};
 
 #[test]
@@ -47,16 +47,16 @@ fn a_failing_authoriser_refuses_the_connection_and_keeps_the_queue() {
     ]);
     begin(&node, "meter", "a/+").disconnect();
     publish(&node, "a/b", &["queued"]);
-    let mut decider = testkit::Client::join(&node, Wire::PLAIN);
-    decider.register("decide");
+    let mut callback = testkit::Client::join(&node, Wire::PLAIN);
+    callback.register("decide");
     operate(&node, "PUT /realms/realm1/grants", &reading);
     let authorizer = json!({ "authorizer": { "procedure": "decide", "roles": ["all"] } });
     operate(&node, "PUT /realms/realm1/security", &authorizer);
     let mut connect = |verdict, reason| {
         let mut meter = Client::open(tcp(&node), Version::V5);
-        meter.send(&Packet::Connect(Box::new(lasting(Version::V5, "meter"))));
-        let call = decider.invocation();
-        decider.send(&json!([70, call[1], {}, [verdict]]));
+        meter.send(&Packet::Connect(Box::new(persistent(Version::V5, "meter"))));
+        let call = callback.invocation();
+        callback.send(&json!([70, call[1], {}, [verdict]]));
         assert!(matches!(meter.receive(), Packet::Connack(connack) if connack.reason == reason));
         meter
     };
@@ -96,7 +96,7 @@ fn stored_sessions_end_in_every_realm_that_no_longer_admits_their_user() {
 
 fn log_in(node: &Node, user: &str) -> (Client, bool) {
     let (user_name, password) = (Some(user.to_owned()), Some(PASSWORD.into()));
-    attach(node, &Connect { user_name, password, ..lasting(Version::V5, "meter") })
+    attach(node, &Connect { user_name, password, ..persistent(Version::V5, "meter") })
 }
 
 fn run(node: &Node, line: &str) {

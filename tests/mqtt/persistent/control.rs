@@ -7,7 +7,7 @@ use serde_json::json;
 use std::io::Write;
 use std::time::Duration;
 use testkit::Wire;
-use testkit::mqtt::{Client, lasting};
+use testkit::mqtt::{Client, persistent};
 use testkit::node::signal;
 
 #[test]
@@ -18,7 +18,7 @@ fn only_steps_that_need_the_disk_wait_for_the_control_plane() {
     let open = meter.unacknowledged();
     node.kill_control();
 
-    let (_, refusal) = Client::connect_with(address, lasting(Version::V5, "new"));
+    let (_, refusal) = Client::connect_with(address, persistent(Version::V5, "new"));
     assert_eq!(refusal.reason, Reason::SERVER_UNAVAILABLE);
     let mut passing = Client::connect(address, Version::V311, "passing");
     passing.subscribe("b", Qos::Two);

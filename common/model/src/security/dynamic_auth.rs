@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Authenticator {
-    pub decider: Decider,
+    #[serde(rename = "decider")]
+    pub callback: AuthCallback,
     /// The methods that it is asked about; some of [`Authenticator::METHODS`].
     pub methods: Vec<Method>,
 }
@@ -30,7 +31,8 @@ impl Authenticator {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Authorizer {
-    pub decider: Decider,
+    #[serde(rename = "decider")]
+    pub callback: AuthCallback,
     /// It is asked about the sessions that act for one of these groups.
     pub roles: Vec<String>,
 }
@@ -38,7 +40,7 @@ pub struct Authorizer {
 /// The procedure that the router calls for a decision.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Decider {
+pub struct AuthCallback {
     pub procedure: String,
     /// The realm in which it is registered.
     pub realm: String,

@@ -14,14 +14,14 @@ pub mod slots;
 pub mod text;
 pub mod timers;
 
-use crate::core::claims::Claims;
-use crate::core::clock::Clock;
-use crate::core::config::RouterConfig;
-use crate::core::lines::Lines;
-use crate::core::neighbours::Neighbours;
-use crate::core::nodes::Nodes;
-use crate::core::pool::Pool;
-use crate::core::timers::{TICK, Tick};
+use crate::env::claims::Claims;
+use crate::env::clock::Clock;
+use crate::env::config::RouterConfig;
+use crate::env::lines::Lines;
+use crate::env::neighbours::Neighbours;
+use crate::env::nodes::Nodes;
+use crate::env::pool::Pool;
+use crate::env::timers::{TICK, Tick};
 use crate::jobs::{Budget, LONG_PAUSE};
 use crate::mesh::{Batch, Feeder};
 use crate::uplink::FeedUp;
@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 const KEPT_MEMORY_PART: u64 = 4;
 
 #[derive(Debug)]
-pub struct Core {
+pub struct ShardEnv {
     pub config: RouterConfig,
     pub me: ShardId,
     pub now: Instant,
@@ -72,7 +72,7 @@ pub struct Core {
     last_token: u64,
 }
 
-impl Core {
+impl ShardEnv {
     pub fn new(config: RouterConfig, now: Instant) -> Self {
         Self {
             me: config.shard,

@@ -6,11 +6,11 @@ use consensus::{Failure, Operation, Read, Role};
 use std::collections::BTreeSet;
 
 fn cores(world: &World) -> usize {
-    world.running().into_iter().filter_map(|at| world.status(at).core).collect::<BTreeSet<_>>().len()
+    world.running().into_iter().filter_map(|at| world.status(at).raft_group).collect::<BTreeSet<_>>().len()
 }
 
 #[test]
-fn nodes_that_start_and_crash_in_any_order_form_one_core() {
+fn nodes_that_start_and_crash_in_any_order_form_one_raft_group() {
     for seed in seeds(10) {
         let count = 3 + seed as usize % 5;
         let mut world = World::new(seed, count);
@@ -58,7 +58,7 @@ fn too_few_nodes_or_differing_expectations_form_nothing_and_say_why() {
 }
 
 #[test]
-fn wiped_nodes_form_no_second_core_beside_a_survivor() {
+fn wiped_nodes_form_no_second_raft_group_beside_a_survivor() {
     let mut world = World::formed(1, 5);
     (0..4).for_each(|at| world.kill(at));
     for at in 0..4 {
@@ -74,7 +74,7 @@ fn wiped_nodes_form_no_second_core_beside_a_survivor() {
 }
 
 #[test]
-fn a_core_grows_to_five_voters_and_four_standbys_and_refills() {
+fn a_raft_group_grows_to_five_voters_and_four_standbys_and_refills() {
     let mut world = World::new(1, 12);
     (0..3).for_each(|at| world.start(at));
     world.await_roles([3, 0, 0]);
@@ -94,7 +94,7 @@ fn a_core_grows_to_five_voters_and_four_standbys_and_refills() {
 }
 
 #[test]
-fn an_idle_core_writes_nothing_and_never_wakes_its_clients() {
+fn an_idle_raft_group_writes_nothing_and_never_wakes_its_clients() {
     let idle_frames = |count| {
         let mut world = World::formed(1, count);
         world.run(70_000);
@@ -127,14 +127,14 @@ fn voters_follow_failure_domains_then_priorities() {
 }
 
 #[test]
-fn a_silent_voter_that_membership_lists_keeps_its_seat_and_topples_nobody() {
+fn a_silent_voter_that_membership_lists_keeps_its_vote_and_topples_nobody() {
     let mut world = World::formed(1, 6);
     let leader = world.leader();
-    let term = world.core(leader).term();
+    let term = world.raft_group(leader).term();
     world.cut(&world.having(Role::Voter)[..1]);
     world.run(30_000);
     world.heal();
-    assert_eq!((world.core(leader).term(), world.status(leader).counters.voter_operations), (term, 0));
+    assert_eq!((world.raft_group(leader).term(), world.status(leader).counters.voter_operations), (term, 0));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn leadership_moves_on_request_and_before_a_shutdown() {
     ));
     world.operate(client, Operation::Transfer(Some(id(heir)))).unwrap();
     assert_eq!(world.leader(), heir);
-    world.with(heir, |core, now| core.stop(now));
+    world.with(heir, |raft_group, now| raft_group.stop(now));
     let write = world.propose(client, 0);
     world.run(100);
     assert!(world.answers[&write].is_ok());
@@ -189,7 +189,7 @@ fn after_a_recovery_indexes_rise_and_the_old_majority_starts_over() {
         world.cut(&[0]);
         world.notice();
         (0..50).for_each(|_| _ = world.write(1).unwrap());
-        let highest = world.core(1).applied();
+        let highest = world.raft_group(1).applied();
         world.run(3_000);
         assert_eq!(world.write(0), Err(Failure::NotDone));
         assert_eq!(world.answer(|world| world.query(0, Read::Linearizable)), Err(Failure::NotDone));
@@ -200,7 +200,7 @@ fn after_a_recovery_indexes_rise_and_the_old_majority_starts_over() {
         world.kill(0);
         world.start(0);
         assert_eq!(world.write(0), Ok(4));
-        assert!((highest + 1..1 << 53).contains(&world.core(0).applied()));
+        assert!((highest + 1..1 << 53).contains(&world.raft_group(0).applied()));
         world.heal();
         assert_eq!((cores(&world), world.write(1)), (1, Ok(8)));
     }

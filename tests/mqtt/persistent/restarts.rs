@@ -4,7 +4,7 @@ use super::{attach, begin, clean, expect, kill, publish, restart, resume, settle
 use crate::mqtt::fixture::{node, websocket};
 use codec::mqtt::{Connect, Kind, Message, Notice, Packet, Properties, Qos, Reason, Version};
 use serde_json::json;
-use testkit::mqtt::{Client, hello, lasting};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::{Wire, http};
 
 #[test]
@@ -92,7 +92,7 @@ fn clean_starts_and_unsubscriptions_are_stored_before_their_answers() {
     let mut node = node("");
     let [_, _, mut fewer] = ["clean", "anew", "fewer"].map(|id| begin(&node, id, "a"));
     assert!(!attach(&node, &hello(Version::V311, "clean")).1);
-    assert!(!attach(&node, &Connect { clean_start: true, ..lasting(Version::V5, "anew") }).1);
+    assert!(!attach(&node, &Connect { clean_start: true, ..persistent(Version::V5, "anew") }).1);
     assert_eq!(fewer.unsubscribe("a"), Reason::SUCCESS);
     restart(&mut node);
     publish(&node, "a", &["unwanted"]);
@@ -117,7 +117,7 @@ fn disconnect_changes_the_expiry_and_a_shutdown_keeps_it() {
     assert!(node.wait().success());
     node.start_control();
     node.await_metric("signalbox_mqtt_stored_sessions", |sessions| sessions == 1.0);
-    let present = ["longer", "ended", "shorter"].map(|id| attach(&node, &lasting(Version::V5, id)).1);
+    let present = ["longer", "ended", "shorter"].map(|id| attach(&node, &persistent(Version::V5, id)).1);
     assert_eq!(present, [true, false, false]);
 }
 

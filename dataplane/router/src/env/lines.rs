@@ -6,7 +6,7 @@
 //! Invariants: a request is kept until the inbox has answered it or closed its line. A new uplink gets all
 //! kept requests again, so a restart of the control plane only delays them.
 
-use crate::core::inbox::InboxChannel;
+use crate::env::inbox::InboxChannel;
 use base::ids::RealmId;
 use model::inbox::{Open, Request, Resumed, Up};
 use std::collections::{BTreeMap, VecDeque};

@@ -49,7 +49,7 @@ pub enum Disk {
 
 #[derive(Default)]
 pub struct Node {
-    pub core: Option<Consensus<Counter>>,
+    pub raft_group: Option<Consensus<Counter>>,
     pub settings: Settings,
     pub stored: Stored,
     pub disk: Disk,
@@ -130,7 +130,7 @@ impl World {
 
     pub fn start(&mut self, at: usize) {
         let (node, seed) = (&mut self.nodes[at], self.random.u64(..));
-        node.core.get_or_insert_with(|| {
+        node.raft_group.get_or_insert_with(|| {
             Consensus::new(
                 self.now,
                 id(at),
@@ -149,7 +149,7 @@ impl World {
         if let Some((_, write)) = node.writing.take().filter(|_| self.random.bool()) {
             write.apply_to(&mut node.stored);
         }
-        (node.core, node.deadline) = (None, None);
+        (node.raft_group, node.deadline) = (None, None);
         node.links.clear();
     }
 
@@ -171,34 +171,34 @@ impl World {
             let is_open = |to: &usize| !self.cuts.contains(&(at, *to)) && !self.cuts.contains(&(*to, at));
             let links: BTreeSet<_> = running.iter().copied().filter(is_open).collect();
             let before = std::mem::replace(&mut self.nodes[at].links, links.clone());
-            self.with(at, |core, now| {
-                core.members(now, &links.iter().copied().map(id).collect::<Vec<_>>());
-                before.difference(&links).for_each(|other| core.link_down(now, id(*other)));
-                links.difference(&before).for_each(|other| core.link_up(now, id(*other)));
+            self.with(at, |raft_group, now| {
+                raft_group.members(now, &links.iter().copied().map(id).collect::<Vec<_>>());
+                before.difference(&links).for_each(|other| raft_group.link_down(now, id(*other)));
+                links.difference(&before).for_each(|other| raft_group.link_up(now, id(*other)));
             });
         }
     }
 
     pub fn running(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|at| self.nodes[*at].core.is_some()).collect()
+        (0..self.nodes.len()).filter(|at| self.nodes[*at].raft_group.is_some()).collect()
     }
 
-    pub fn core(&self, at: usize) -> &Consensus<Counter> {
-        self.nodes[at].core.as_ref().expect("the node runs")
+    pub fn raft_group(&self, at: usize) -> &Consensus<Counter> {
+        self.nodes[at].raft_group.as_ref().expect("the node runs")
     }
 
     pub fn status(&self, at: usize) -> Status {
-        self.core(at).status(self.now)
+        self.raft_group(at).status(self.now)
     }
 
     pub fn having(&self, role: Role) -> Vec<usize> {
-        self.running().into_iter().filter(|at| self.core(*at).role() == role).collect()
+        self.running().into_iter().filter(|at| self.raft_group(*at).role() == role).collect()
     }
 
     pub fn leader(&mut self) -> usize {
         self.until(
             "one leader",
-            |world| matches!(world.having(Role::Leader)[..], [at] if world.core(at).is_leader()),
+            |world| matches!(world.having(Role::Leader)[..], [at] if world.raft_group(at).is_leader()),
         );
         self.having(Role::Leader)[0]
     }
@@ -221,22 +221,22 @@ impl World {
     ) -> u64 {
         let id = self.floors.len() as u64;
         self.floors.push(floor);
-        self.with(at, |core, now| input(core, now, id));
+        self.with(at, |raft_group, now| input(raft_group, now, id));
         id
     }
 
     pub fn propose(&mut self, at: usize, ballast: usize) -> u64 {
         let command = |id: u64| [id.to_le_bytes().to_vec(), vec![id as u8; ballast]].concat();
-        self.ask(at, self.acknowledged + 1, |core, now, id| core.propose(now, id, command(id)))
+        self.ask(at, self.acknowledged + 1, |raft_group, now, id| raft_group.propose(now, id, command(id)))
     }
 
     pub fn query(&mut self, at: usize, read: Read) -> u64 {
         let floor = if read == Read::Local { 0 } else { self.acknowledged };
-        self.ask(at, floor, |core, now, id| core.read(now, id, vec![], read))
+        self.ask(at, floor, |raft_group, now, id| raft_group.read(now, id, vec![], read))
     }
 
     pub fn order(&mut self, at: usize, operation: Operation) -> u64 {
-        self.ask(at, 0, |core, now, id| core.operate(now, id, operation))
+        self.ask(at, 0, |raft_group, now, id| raft_group.operate(now, id, operation))
     }
 
     pub fn answer(&mut self, ask: impl FnOnce(&mut Self) -> u64) -> Result<u64, Failure> {
@@ -283,11 +283,11 @@ impl World {
             let (write, is_sound) = (node.writing.take_if(|_| is_written), node.disk == Disk::Sound);
             write.iter().filter(|_| is_sound).for_each(|(_, write)| write.apply_to(&mut node.stored));
             if is_due || is_written || !inbox.is_empty() {
-                self.with(at, |core, now| {
-                    inbox.iter().for_each(|(from, frame)| core.frame(now, id(*from), frame));
-                    write.iter().for_each(|(_, write)| core.written(now, write.number, is_sound));
+                self.with(at, |raft_group, now| {
+                    inbox.iter().for_each(|(from, frame)| raft_group.frame(now, id(*from), frame));
+                    write.iter().for_each(|(_, write)| raft_group.written(now, write.number, is_sound));
                     if is_due {
-                        core.timeout(now);
+                        raft_group.timeout(now);
                     }
                 });
                 assert!(self.nodes[at].deadline.is_none_or(|next| next > self.now), "node {at} spins");
@@ -298,12 +298,12 @@ impl World {
 
     pub fn with(&mut self, at: usize, input: impl FnOnce(&mut Consensus<Counter>, Instant)) {
         let node = &mut self.nodes[at];
-        let Some(core) = &mut node.core else { return };
-        input(core, self.now);
-        let outputs: Vec<_> = std::iter::from_fn(|| core.poll()).collect();
+        let Some(raft_group) = &mut node.raft_group else { return };
+        input(raft_group, self.now);
+        let outputs: Vec<_> = std::iter::from_fn(|| raft_group.poll()).collect();
         node.wake_ups += 1;
-        node.deadline = core.deadline();
-        for (index, id) in core.machine_mut().applied.drain(..).filter(|_| !self.garbles) {
+        node.deadline = raft_group.deadline();
+        for (index, id) in raft_group.machine_mut().applied.drain(..).filter(|_| !self.garbles) {
             assert_eq!(*self.commands.entry(index).or_insert(id), id, "two commands at {index}");
             assert_eq!(*self.indexes.entry(id).or_insert(index), index, "{id} was applied twice");
         }
