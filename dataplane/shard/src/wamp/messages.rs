@@ -27,7 +27,7 @@ pub(crate) fn handle_messages(
     let (phase, serializer) = (conn.phase, conn.serializer);
     if phase == Phase::Open
         && !sessions.needs_check(slot)
-        && let count @ 1.. = take_traffic(serializer, messages, Unrestricted { sessions: sessions, slot })
+        && let count @ 1.. = take_traffic(serializer, messages, Unrestricted { sessions, slot })
     {
         return count;
     }
