@@ -103,6 +103,21 @@ impl Feeder {
     }
 }
 
+/// The home shard's answer to a REGISTER.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// Numbers the registration; 0 if it is refused.
+    pub number: u64,
+    /// There are no other callees.
+    pub is_first: bool,
+    /// The callee's shard must claim it by force.
+    pub force: bool,
+}
+
+impl Grant {
+    pub const REFUSED: Self = Self { number: 0, is_first: false, force: false };
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Wish {
     pub invoke: Invoke,
@@ -194,8 +209,8 @@ pub enum Item {
     NodeRoutesVoid { source: RouteSource },
     /// Asks the home shard to register a session of the sender.
     RegisterAsk { route: RouteSpan, token: u64, owner: Owner, wish: Wish },
-    /// `grant` numbers the registration; 0 if it was refused. `first`: there are no other callees.
-    RegisterAnswer { token: u64, grant: u64, first: bool },
+    /// Answers [`Item::RegisterAsk`].
+    RegisterAnswer { token: u64, grant: Grant },
     /// Tells the home shard to remove registration `grant`. It answers unless `token` is 0.
     Unregister { route: RouteSpan, grant: u64, token: u64, awaits_nodes: bool },
     /// A session has ended, but some of its registrations remain until `over`.

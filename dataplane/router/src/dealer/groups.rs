@@ -14,7 +14,7 @@ use crate::dealer::members::{CALLEES_MAX, Members};
 use crate::dealer::register::{Awaited, Registration};
 use crate::dealer::{Asker, Dealer, Group, Home};
 use crate::env::nodes::NodeSet;
-use crate::mesh::{Item, Lost, Owner, Wish};
+use crate::mesh::{Grant, Item, Lost, Owner, Wish};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, announce, announce_share, withdraw_confirmed};
 use base::ids::{RouteKind, ShardSet, route_id};
@@ -40,30 +40,29 @@ impl Dealer {
             self.evict_ended(cx, wanted);
         }
         let held = self.home(realm).get(policy, uri).copied();
-        let refused = held.is_none() && !wish.force && !are_stale(cx, wanted, rivals(cx, wanted, wish));
+        let force = wish.force || held.is_none() && replaces_stale(cx, wanted, wish);
         match held {
-            None if !refused => {
+            None if force || rivals(cx, wanted, wish).is_empty() => {
                 let grant = cx.env.token();
                 if wish.is_direct() {
                     self.home(realm).insert(policy, uri, Home::Callee { owner, grant });
-                    self.answer_request(cx, asker, grant, true);
+                    self.answer_request(cx, asker, Grant { number: grant, is_first: true, force });
                 } else {
-                    self.make_group(cx, wanted, (asker, grant), owner, wish);
+                    self.make_group(cx, wanted, (asker, grant), owner, wish, force);
                 }
             }
             Some(Home::Group(index)) => self.join_group(cx, index, asker, owner, wish),
-            Some(Home::Callee { .. }) | None => self.answer_request(cx, asker, 0, false),
+            Some(Home::Callee { .. }) | None => self.answer_request(cx, asker, Grant::REFUSED),
         }
     }
 
-    /// Tells the asking shard the outcome of a REGISTER; `grant` is 0 if it is refused. `first`: there is no
-    /// other callee.
-    pub fn answer_request(&mut self, cx: &mut Context<impl Clients>, asker: Asker, grant: u64, first: bool) {
+    /// Tells the asking shard the outcome of a REGISTER.
+    pub fn answer_request(&mut self, cx: &mut Context<impl Clients>, asker: Asker, grant: Grant) {
         let Asker { shard, token } = asker;
         if shard != cx.env.me {
-            cx.env.mesh(shard).push(Item::RegisterAnswer { token, grant, first });
+            cx.env.mesh(shard).push(Item::RegisterAnswer { token, grant });
         } else if let Some(Awaited::Grant(wanted)) = self.awaited.remove(&token) {
-            self.granted(cx, wanted, grant, first);
+            self.granted(cx, wanted, grant);
         }
     }
 
@@ -75,6 +74,7 @@ impl Dealer {
         asked: (Asker, u64),
         owner: Owner,
         wish: Wish,
+        forced: bool,
     ) {
         let (realm, policy, uri) = wanted;
         let realm_id = cx.routes.realms[realm as usize].id;
@@ -90,7 +90,7 @@ impl Dealer {
             policy,
             uri: uri.into(),
             members,
-            forced: wish.force || replaces_stale(cx, wanted, wish),
+            forced,
             is_first: wish.force || cx.routes.holders(realm, policy, uri).is_empty(),
             prefer_local: wish.prefer_local && may_prefer_local(wish.invoke),
             route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
@@ -126,7 +126,7 @@ impl Dealer {
             if fits {
                 cx.env.metrics.count(Counter::LimitReached);
             }
-            return self.answer_request(cx, asker, 0, false);
+            return self.answer_request(cx, asker, Grant::REFUSED);
         }
         group.members.follow(latest_elsewhere(cx, (group.realm, group.policy, &group.uri)));
         group.members.insert(grant, owner, wish.concurrency);
@@ -136,7 +136,7 @@ impl Dealer {
             && !cx.routes.holders(group.realm, group.policy, &group.uri).is_empty();
         if is_known && !moves_calls {
             self.claim_share(cx, index, None);
-            return self.answer_request(cx, asker, grant, false);
+            return self.answer_request(cx, asker, Grant { number: grant, is_first: false, force: false });
         }
         group.asked.push((asker, grant));
         if !is_known {
@@ -173,7 +173,8 @@ impl Dealer {
         let held = std::mem::take(&mut group.held);
         let is_first = group.is_first;
         for (place, (asker, grant)) in asked.into_iter().enumerate() {
-            self.answer_request(cx, asker, grant, is_first && place == 0);
+            let is_first = is_first && place == 0;
+            self.answer_request(cx, asker, Grant { number: grant, is_first, force: false });
         }
         if !self.groups.contains(index as usize) {
             // All of the waiting callees had left.
@@ -229,7 +230,7 @@ impl Dealer {
             Some(Home::Group(index)) => {
                 let group = self.drop_group(cx, index, None);
                 for (asker, _) in &group.asked {
-                    self.answer_request(cx, *asker, 0, false);
+                    self.answer_request(cx, *asker, Grant::REFUSED);
                 }
                 let is_asked = |grant| group.asked.iter().any(|(_, asked)| *asked == grant);
                 for (grant, member) in group.members.iter().filter(|(grant, _)| !is_asked(*grant)) {
@@ -304,17 +305,15 @@ fn rivals(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wi
     rivals
 }
 
-/// Whether each of these holders has withdrawn the registration or has ended.
-fn are_stale(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, holders: NodeSet) -> bool {
+/// Whether other nodes have held the registration, and each has withdrawn it or has ended. Their claims may
+/// still be listed or on their way, so the new one must be forced. A shared registration is never forced:
+/// that would also revoke callees that join it on other nodes.
+fn replaces_stale(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wish: Wish) -> bool {
     let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
-    holders.minus(withdrawn).iter().all(|node| cx.relay.has_ended(node))
-}
-
-/// Whether the control plane lists a rival, although all holders are stale. The new registration must then be
-/// claimed by force, or it would lose to the old one.
-pub(super) fn replaces_stale(cx: &Context<impl Clients>, wanted: Registration<'_>, wish: Wish) -> bool {
-    let (realm, policy, uri) = wanted;
-    !rivals(cx, wanted, wish).is_empty() && are_stale(cx, wanted, cx.routes.holders(realm, policy, uri))
+    let holders = cx.routes.holders(realm, policy, uri);
+    wish.invoke == Invoke::Single
+        && !holders.union(withdrawn).is_empty()
+        && holders.minus(withdrawn).iter().all(|node| cx.relay.has_ended(node))
 }
 
 /// The latest registration time of a callee on another node, as far as this node knows.

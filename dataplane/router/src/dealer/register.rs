@@ -10,11 +10,10 @@
 use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::dealer::calls::is_order;
-use crate::dealer::groups::replaces_stale;
 use crate::dealer::names::{NOT_OWNER, is_of_name};
 use crate::dealer::{Asker, Dealer, Procedure};
 use crate::env::text::shorten;
-use crate::mesh::{Item, Lost, Owner};
+use crate::mesh::{Grant, Item, Lost, Owner};
 use crate::rights::{UNCHECKED, forbidden};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw_confirmed};
@@ -129,8 +128,7 @@ impl Dealer {
         &mut self,
         cx: &mut Context<impl Clients>,
         wanted: PendingRegister,
-        grant: u64,
-        first: bool,
+        Grant { number: grant, is_first, force }: Grant,
     ) {
         let PendingRegister { waiting, realm, policy, uri, mut options, lost } = wanted;
         let slot = waiting.owner.slot;
@@ -169,7 +167,7 @@ impl Dealer {
             return cx.refuse(slot, Request::Register, waiting.request, RouterError::Unavailable, text);
         }
         let is_direct = options.wish.is_direct();
-        options.wish.force |= is_direct && replaces_stale(cx, (realm, policy, &uri), options.wish);
+        options.wish.force |= force;
         let missing = if is_direct { cx.env.others() } else { ShardSet::EMPTY };
         let token = cx.env.token();
         let procedure = Procedure {
@@ -178,7 +176,7 @@ impl Dealer {
             policy,
             uri: uri.clone(),
             created_ms: cx.env.unix_ms(),
-            is_first: first,
+            is_first,
             callee: slot,
             options,
             grant,

@@ -99,8 +99,8 @@ impl<C: Clients> Router<C> {
                 let asker = Asker { shard: from, token };
                 self.dealer.grant(cx, (realm, route.policy, batch.text(route.uri)), asker, owner, wish);
             }
-            Item::RegisterAnswer { token, grant, first } => {
-                self.dealer.answer_request(cx, Asker { shard: cx.env.me, token }, grant, first);
+            Item::RegisterAnswer { token, grant } => {
+                self.dealer.answer_request(cx, Asker { shard: cx.env.me, token }, grant);
             }
             Item::Evict { callee, registration, grant, lost } => {
                 self.dealer.evict_one(cx, callee, registration, grant, lost);

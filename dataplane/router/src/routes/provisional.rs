@@ -51,6 +51,8 @@ pub(super) struct Sweeper {
     /// The realms and kinds that have entries.
     tables: BTreeSet<(u32, RouteKind)>,
     entries: usize,
+    /// How many of them are withdrawals.
+    withdrawals: usize,
     /// The last void id of remote shards. It outlasts a sweep, which may miss entries that move.
     void: BTreeMap<(BootEpoch, u8), u64>,
     next: Option<Instant>,
@@ -126,6 +128,7 @@ impl Routes {
         let routes = &mut self.realms[realm as usize].provisional.routes[kind as usize];
         let mut entries = routes.remove(policy, uri).unwrap_or_default();
         let before = entries.len();
+        self.sweeper.withdrawals -= withdrawals_in(&entries);
         entries.retain(|entry| {
             entry.source.epoch != source.epoch
                 || entry.source.shard != source.shard && entry.state == State::Wanted
@@ -134,7 +137,9 @@ impl Routes {
         let is_last = |node| kind == RouteKind::Procedure && !nodes_of(&entries).contains(node);
         let node = node.filter(|node| wanted || is_last(*node));
         self.sweeper.entries -= before - entries.len();
-        if node.is_some() && self.sweeper.entries >= ENTRIES_MAX {
+        let is_full =
+            self.sweeper.entries >= ENTRIES_MAX || !wanted && self.sweeper.withdrawals >= WITHDRAWALS_MAX;
+        if node.is_some() && is_full {
             env.metrics.count(Counter::LimitReached);
         } else if let Some(node) = node {
             entries.reserve_exact(1);
@@ -144,6 +149,7 @@ impl Routes {
             self.sweeper.tables.insert((realm, kind));
             self.sweeper.next.get_or_insert(env.now + LIFETIME_MIN);
         }
+        self.sweeper.withdrawals += withdrawals_in(&entries);
         let has_changed = before > 0 || !entries.is_empty();
         if !entries.is_empty() {
             routes.insert(policy, uri, entries);
@@ -216,6 +222,7 @@ impl Routes {
         let checked = routes.sweep(cursor, budget, |policy, uri, entries| {
             let listed = listed_holders((realm.id, &realm.overlay), folded, (kind, policy, uri)).nodes;
             let before = entries.len();
+            self.sweeper.withdrawals -= withdrawals_in(entries);
             // A topic that the control plane lists has the same receivers without the entry.
             let has_effect = kind == RouteKind::Procedure || !entries.iter().all(is_valid);
             entries.retain(|entry| {
@@ -227,6 +234,7 @@ impl Routes {
                 is_valid(entry) && (env.now < entry.since + LIFETIME_MIN || is_needed)
             });
             self.sweeper.entries -= before - entries.len();
+            self.sweeper.withdrawals += withdrawals_in(entries);
             if has_effect && entries.len() < before {
                 changed.push((policy, uri.to_owned()));
             }
@@ -247,10 +255,16 @@ fn nodes_of(entries: &[Entry]) -> NodeSet {
     nodes
 }
 
+fn withdrawals_in(entries: &[Entry]) -> usize {
+    entries.iter().filter(|entry| entry.state != State::Wanted).count()
+}
+
 /// An entry stays this long even if the control plane lists its route: that may still be the route of an
 /// earlier subscriber, with its removal on the way. Also the pause between sweeps.
 const LIFETIME_MIN: Duration = Duration::from_secs(5);
 /// Limit on the entries of a shard. Further routes arrive through the control plane only.
 const ENTRIES_MAX: usize = 1 << 20;
+/// Limit on withdrawals, which no limit of a session covers. Beyond it the control planes free a procedure.
+const WITHDRAWALS_MAX: usize = 1 << 14;
 /// Routes that are checked in one turn.
 const SLICE_ENTRIES: usize = 512;

@@ -109,6 +109,29 @@ fn a_procedure_is_free_on_all_nodes_after_unregistered() {
 }
 
 #[test]
+fn the_late_claim_of_a_short_registration_does_not_revoke_its_successor() {
+    apart(|world, near, far| {
+        let registration = world.register(near, "p.a", json!({}));
+        world.asks(near, json!([66, null, registration]));
+        world.register(far, "p.a", json!({}));
+        world.rig.routes_stall = false;
+        pass_seconds(world, 12);
+        let caller = world.join(false);
+        world.asks(caller, json!([48, null, {}, "p.a"]));
+        assert_eq!(codes(world, far), [68]);
+    });
+}
+
+#[test]
+fn a_shared_registration_waits_for_the_control_planes_to_drop_a_single_one() {
+    listed(&json!({}), |world, near, far, registration| {
+        world.asks(near, json!([66, null, registration]));
+        world.asks(far, json!([64, null, {"invoke": "roundrobin"}, "p.a"]));
+        assert_eq!(codes(world, far), [8]);
+    });
+}
+
+#[test]
 fn a_slow_node_delays_unregistered_by_a_second() {
     listed(&json!({}), |world, near, _, registration| {
         say_apart(world, near, &json!([66, 2, registration]));
