@@ -14,7 +14,7 @@ use codec::wamp::message::code;
 use codec::wamp::{Payload, Serializer};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rig::bench::{SERIALIZER, args, config, connect_with, frame, frame_with, is_measured, receive, shard};
-use shard::{ConnId, Shard};
+use shard::{ConnId, Shard, Slot};
 use std::time::{Duration, Instant};
 
 /// The framing and serializer of most clients.
@@ -34,7 +34,7 @@ impl Bench {
 
     fn join(&mut self, by: (Framing, Serializer)) -> ConnId {
         self.connections += 1;
-        let conn = ConnId { slot: self.connections, generation: 1 };
+        let conn = ConnId { slot: Slot(self.connections), generation: 1 };
         let mut bytes = connect_with(&mut self.shard, self.now, conn, by, &[]);
         self.receive(conn, &mut bytes);
         conn

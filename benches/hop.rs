@@ -18,7 +18,7 @@ use rig::bench::{
     ID_PLACEHOLDER, Numbered, PAYLOAD_BYTES, SERIALIZER, args, config, connect, frame, is_measured, median,
 };
 use shard::feed::{FeedDown, FeedUp};
-use shard::{ConnId, Machine, Output, RelayConfig, Shard};
+use shard::{ConnId, Machine, Output, RelayConfig, Shard, Slot};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
@@ -43,7 +43,7 @@ struct Nodes {
 }
 
 fn conn(slot: u32) -> ConnId {
-    ConnId { slot, generation: 1 }
+    ConnId { slot: Slot(slot), generation: 1 }
 }
 
 fn node(at: usize) -> NodeId {
@@ -109,7 +109,7 @@ impl Nodes {
 
     fn send(&mut self, at: usize, conn: ConnId) {
         let buf = self.shards[at].take_send(conn);
-        if conn.slot < RELAY_SLOT {
+        if conn.slot.0 < RELAY_SLOT {
             self.sent[at] += buf.segments.iter().map(|segment| segment.as_slice().len()).sum::<usize>();
             return self.shards[at].sent(self.now, conn, buf, true);
         }
@@ -117,7 +117,7 @@ impl Nodes {
         chunk.clear();
         buf.segments.iter().for_each(|segment| chunk.extend_from_slice(segment.as_slice()));
         self.shards[at].sent(self.now, conn, buf, true);
-        let other = ConnId { slot: self.links[at][(conn.slot - RELAY_SLOT) as usize], generation: 1 };
+        let other = ConnId { slot: Slot(self.links[at][(conn.slot.0 - RELAY_SLOT) as usize]), generation: 1 };
         self.shards[1 - at].receive(self.now, other, &mut chunk);
         self.chunk = chunk;
     }

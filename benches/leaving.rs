@@ -13,7 +13,7 @@ use codec::wamp::{OwnedValue, Payload};
 use model::config::Config;
 use rig::bench::{SERIALIZER, config, connect, frame, is_measured};
 use shard::feed::FeedDown;
-use shard::{ConnId, Machine, Output, Shard};
+use shard::{ConnId, Machine, Output, Shard, Slot};
 use std::time::{Duration, Instant};
 
 const FULL: usize = 10_000;
@@ -26,7 +26,7 @@ const EVENTS_KEPT: u64 = 1_000;
 const SHARDS: usize = 2;
 /// Subscriptions per session in cases with many sessions.
 const SUBSCRIPTIONS_EACH: usize = 10;
-const CONN: ConnId = ConnId { slot: 0, generation: 1 };
+const CONN: ConnId = ConnId { slot: Slot(0), generation: 1 };
 
 fn main() {
     allocator::start_background_thread();
@@ -65,7 +65,7 @@ fn main() {
         let mut bench = Bench::new();
         bench.join(CONN);
         for session in 0..sessions as u32 {
-            let conn = ConnId { slot: session + 1, generation: session + 2 };
+            let conn = ConnId { slot: Slot(session + 1), generation: session + 2 };
             bench.join(conn);
             for n in 1..=SUBSCRIPTIONS_EACH {
                 bench.subscribe_to(conn, n as u64, &format!("com.example.topics.{session}.{n}"));
@@ -87,7 +87,7 @@ fn drains(sessions: usize, rounds: usize, measure: bool) {
     for _ in 0..rounds {
         let mut bench = Bench::new();
         for session in 0..sessions as u32 {
-            bench.join(ConnId { slot: session, generation: session + 1 });
+            bench.join(ConnId { slot: Slot(session), generation: session + 1 });
         }
         turns.extend(bench.drain(sessions));
     }
@@ -135,7 +135,7 @@ impl Bench {
 
     /// Joins a session that receives an event for each subscription that ends.
     fn listen(&mut self) {
-        let conn = ConnId { slot: 1, generation: 2 };
+        let conn = ConnId { slot: Slot(1), generation: 2 };
         self.join(conn);
         self.subscribe_to(conn, 1, "wamp.subscription.on_delete");
         self.settle();
@@ -273,7 +273,7 @@ impl Bench {
     fn resume(&mut self, subscriptions: usize, (session, token): (u64, String)) -> Vec<Duration> {
         let mut turns = Vec::new();
         self.timed(&mut turns, |shard, now| shard.closed(now, CONN));
-        let other = ConnId { slot: 2, generation: 3 };
+        let other = ConnId { slot: Slot(2), generation: 3 };
         self.join(other);
         for request in 1..=EVENTS_KEPT {
             let mut bytes = frame(|out| {
@@ -282,7 +282,7 @@ impl Bench {
             });
             self.timed(&mut Vec::new(), |shard, now| _ = shard.receive(now, other, &mut bytes));
         }
-        let again = ConnId { slot: 1, generation: 2 };
+        let again = ConnId { slot: Slot(1), generation: 2 };
         let more = [("resume-session", Field::UInt(session)), ("resume-token", Field::Str(&token))];
         let mut bytes = connect(&mut self.shards[0], self.now, again, &more);
         self.timed(&mut turns, |shard, now| _ = shard.receive(now, again, &mut bytes));

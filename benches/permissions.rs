@@ -14,7 +14,7 @@ use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
 use shard::feed::{FeedDown, RealmPolicy};
-use shard::{ConnId, Machine, Shard};
+use shard::{ConnId, Machine, Shard, Slot};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -60,8 +60,8 @@ struct Bench {
     calls: u64,
 }
 
-const SENDER: ConnId = ConnId { slot: 0, generation: 1 };
-const RECEIVER: ConnId = ConnId { slot: 1, generation: 1 };
+const SENDER: ConnId = ConnId { slot: Slot(0), generation: 1 };
+const RECEIVER: ConnId = ConnId { slot: Slot(1), generation: 1 };
 
 fn uri(n: u32) -> String {
     format!("com.example.part{n}.anything")
@@ -76,7 +76,7 @@ impl Bench {
         let policy = RealmPolicy { policy, ..RealmPolicy::none(RealmId::of("realm1")) };
         shard.feed(now, FeedDown::Policy(Arc::new(policy)));
         for slot in 0..=receivers {
-            let conn = ConnId { slot, ..SENDER };
+            let conn = ConnId { slot: Slot(slot), ..SENDER };
             let mut hello = connect(&mut shard, now, conn, &[]);
             receive(&mut shard, now, conn, &mut hello);
             for n in (0..topics).filter(|_| slot > 0) {

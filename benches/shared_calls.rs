@@ -17,7 +17,7 @@ use model::share::Invoke;
 use rig::bench::{
     ID_PLACEHOLDER, Numbered, SERIALIZER, args, config, connect, frame, is_measured, median, receive, shard,
 };
-use shard::{ConnId, Shard};
+use shard::{ConnId, Shard, Slot};
 use std::time::Instant;
 
 const CALLEES: u32 = 1_000;
@@ -90,7 +90,7 @@ impl Bench {
         let bytes = &mut self.calls[self.turn];
         let callee = receive(&mut self.shard, self.now, self.caller, bytes).expect("a callee is invoked");
         assert_ne!(callee, self.caller, "the call is not refused");
-        let invoked = &mut self.invoked[callee.slot as usize];
+        let invoked = &mut self.invoked[callee.slot.index()];
         *invoked += 1;
         (callee, *invoked)
     }
@@ -125,7 +125,7 @@ impl Bench {
 }
 
 fn join(shard: &mut Shard, now: Instant, slot: u32) -> ConnId {
-    let conn = ConnId { slot, generation: 1 };
+    let conn = ConnId { slot: Slot(slot), generation: 1 };
     let mut bytes = connect(shard, now, conn, &[]);
     receive(shard, now, conn, &mut bytes);
     conn

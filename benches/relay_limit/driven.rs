@@ -62,32 +62,32 @@ impl Machine for Relay {
     type Batch = ();
 
     fn accept(&mut self, _: Instant, conn: ConnId, _: usize, _: Origin) -> bool {
-        let slot = conn.slot as usize;
+        let slot = conn.slot.index();
         if self.ids.len() <= slot {
             self.ids.resize(slot + 1, conn);
         }
         self.ids[slot] = conn;
-        self.hub.open(conn.slot);
+        self.hub.open(conn.slot.0);
         true
     }
 
     fn receive(&mut self, _: Instant, conn: ConnId, bytes: &mut [u8]) -> Flow {
-        self.hub.receive(conn.slot, bytes);
+        self.hub.receive(conn.slot.0, bytes);
         Flow::Continue
     }
 
     fn closed(&mut self, _: Instant, conn: ConnId) {
-        self.hub.close(conn.slot);
+        self.hub.close(conn.slot.0);
         self.outputs.push_back(Output::Close(conn));
     }
 
     fn take_send(&mut self, conn: ConnId) -> SendBuf {
-        SendBuf { segments: vec![Segment::Owned(self.hub.take(conn.slot))] }
+        SendBuf { segments: vec![Segment::Owned(self.hub.take(conn.slot.0))] }
     }
 
     fn sent(&mut self, _: Instant, conn: ConnId, mut buf: SendBuf, ok: bool) {
         if let (true, Some(Segment::Owned(bytes))) = (ok, buf.segments.pop()) {
-            self.hub.sent(conn.slot, bytes);
+            self.hub.sent(conn.slot.0, bytes);
         }
     }
 

@@ -14,7 +14,7 @@ use model::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, R
 use mqtt::{Load, QOS_0, QOS_1, WILD};
 use rig::bench::{self, ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
 use shard::feed::{FeedDown, RealmPolicy};
-use shard::{ConnId, Machine, Shard};
+use shard::{ConnId, Machine, Shard, Slot};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
 use std::process::{Command, ExitCode};
@@ -152,7 +152,7 @@ impl Node {
         let mut node = Self { shard: bench::shard(config(0, 1, BootEpoch(1)), now), now };
         let request = |code| frame(|out| encode::id_dict_uri(SERIALIZER, out, code, 1, &[], URI));
         for slot in 0..=subscribers {
-            let mut bytes = connect(&mut node.shard, now, ConnId { slot, generation: 1 }, &[]);
+            let mut bytes = connect(&mut node.shard, now, ConnId { slot: Slot(slot), generation: 1 }, &[]);
             bytes.extend(request(code::SUBSCRIBE).into_iter().filter(|_| slot > 0));
             node.receive(slot, &mut bytes);
         }
@@ -177,9 +177,9 @@ impl Node {
 
     /// Hands bytes over as the driver's buffers would. Returns the last slot that was sent something.
     fn receive(&mut self, slot: u32, bytes: &mut [u8]) -> Option<u32> {
-        let conn = ConnId { slot, generation: 1 };
+        let conn = ConnId { slot: Slot(slot), generation: 1 };
         let sent = bytes.chunks_mut(32 << 10).map(|chunk| receive(&mut self.shard, self.now, conn, chunk));
-        sent.fold(None, |last, to| to.map(|to| to.slot).or(last))
+        sent.fold(None, |last, to| to.map(|to| to.slot.0).or(last))
     }
 }
 

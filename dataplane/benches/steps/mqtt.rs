@@ -8,7 +8,7 @@ use codec::mqtt::{
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
 use rig::bench::{self, config};
-use shard::{ConnId, Machine};
+use shard::{ConnId, Machine, Slot};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
@@ -68,7 +68,7 @@ impl Load {
         for slot in 0..=self.subscribers {
             assert!(node.shard.accept(
                 now,
-                ConnId { slot, generation: 1 },
+                ConnId { slot: Slot(slot), generation: 1 },
                 0,
                 IpAddr::V4(Ipv4Addr::LOCALHOST).into()
             ));

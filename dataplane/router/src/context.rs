@@ -10,9 +10,10 @@ use crate::routes::{Routes, creation_topics};
 use crate::values::delivery::{Message, Receiver, Run};
 use crate::values::details::Details;
 use crate::values::options::BadOption;
-use crate::values::{Answering, Event};
+use crate::values::{Answering, Event, RealmIndex};
 use base::ids::{Match, RouteKind};
 use codec::wamp::{Payload, Plain, Serializer};
+use identity::Slot;
 use model::security::{Coverage, Permission};
 use std::collections::VecDeque;
 
@@ -26,23 +27,23 @@ pub struct Context<C> {
     /// Changes to publish as meta events or to report to other shards and nodes.
     pub changes: VecDeque<Change>,
     /// Slots of ended sessions that have left the tables of broker or dealer.
-    pub left: Vec<u32>,
+    pub left: Vec<Slot>,
 }
 
 /// The interface through which broker and dealer reach sessions, addressed by slot.
 pub trait Clients {
     /// Sends an event to each of these sessions except the one in slot `except`.
-    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32);
+    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[Slot], except: Slot);
 
     /// Sends messages to subscribers with options, each once: the receivers of one slot are neighbours.
     /// `retained`: they have just subscribed.
     fn messages(&mut self, _env: &mut ShardEnv, _run: &Run<'_>, _receivers: &[Receiver], _retained: bool) {}
 
     /// Sets whether more pages of retained messages follow for a session. Its live messages wait for them.
-    fn expect_pages(&mut self, _env: &mut ShardEnv, _slot: u32, _more: bool) {}
+    fn expect_pages(&mut self, _env: &mut ShardEnv, _slot: Slot, _more: bool) {}
 
     /// Whether a session can take a page of retained messages. If not, it resumes them when it can.
-    fn has_room(&mut self, _slot: u32) -> bool {
+    fn has_room(&mut self, _slot: Slot) -> bool {
         true
     }
 
@@ -57,10 +58,10 @@ pub trait Clients {
     }
 
     /// Sends a call or a further part of one.
-    fn invocation(&mut self, env: &mut ShardEnv, slot: u32, invocation: &Invocation<'_>) -> Sent;
+    fn invocation(&mut self, env: &mut ShardEnv, slot: Slot, invocation: &Invocation<'_>) -> Sent;
 
     /// Sends the answer to a call.
-    fn answer(&mut self, env: &mut ShardEnv, slot: u32, request: u64, answering: &Answering<'_>) -> Sent;
+    fn answer(&mut self, env: &mut ShardEnv, slot: Slot, request: u64, answering: &Answering<'_>) -> Sent;
 
     /// As [`Clients::event`], for a burst to one subscription in one serializer.
     fn events(
@@ -68,14 +69,14 @@ pub trait Clients {
         env: &mut ShardEnv,
         of: (u64, Serializer),
         burst: &[Plain<'_>],
-        slots: &[u32],
-        except: u32,
+        slots: &[Slot],
+        except: Slot,
     ) {
         burst.iter().for_each(|plain| self.event(env, &Event::plain(of, plain), slots, except));
     }
 
     /// Whether [`Clients::send_burst`] can send all of these to a session.
-    fn takes_burst(&mut self, _env: &ShardEnv, _slot: u32, _from: Serializer, _burst: &[Plain<'_>]) -> bool {
+    fn takes_burst(&mut self, _env: &ShardEnv, _slot: Slot, _from: Serializer, _burst: &[Plain<'_>]) -> bool {
         false
     }
 
@@ -83,18 +84,18 @@ pub trait Clients {
     fn send_burst(
         &mut self,
         _env: &mut ShardEnv,
-        _slot: u32,
+        _slot: Slot,
         _registration: Option<u64>,
         _burst: &[Plain<'_>],
     ) {
     }
 
     /// Sends any other message.
-    fn tell(&mut self, env: &mut ShardEnv, slot: u32, message: Tell<'_>);
+    fn tell(&mut self, env: &mut ShardEnv, slot: Slot, message: Tell<'_>);
 
     /// Whether the success of a SUBSCRIBE or REGISTER must wait for the answers to earlier requests. If so,
     /// the broker or dealer gets `handle` back in its turn.
-    fn defers(&mut self, _slot: u32, _request: u64, _handle: u64) -> bool {
+    fn defers(&mut self, _slot: Slot, _request: u64, _handle: u64) -> bool {
         false
     }
 
@@ -102,7 +103,7 @@ pub trait Clients {
     fn coverage(
         &mut self,
         realm: &mut RealmRights,
-        slot: u32,
+        slot: Slot,
         permission: Permission,
         pattern: (Match, &str),
     ) -> Coverage;
@@ -239,7 +240,7 @@ impl From<BadOption> for Violation {
 #[derive(Clone, Debug)]
 pub struct About {
     pub kind: RouteKind,
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub id: u64,
     pub policy: Match,
     pub uri: Box<str>,
@@ -251,14 +252,14 @@ pub struct Gone {
     pub(crate) about: About,
     pub session: u64,
     /// Slot of the session. It selects the lane, so that all meta events about a session stay in order.
-    pub slot: u32,
+    pub slot: Slot,
 }
 
 /// A change of subscriptions or registrations, recorded only while there are subscribers to such meta events.
 #[derive(Debug)]
 pub enum Change {
     /// A session has subscribed or registered. `created`: it is the first; time and invocation policy.
-    Held { about: About, session: u64, slot: u32, created: Option<(u64, &'static str)> },
+    Held { about: About, session: u64, slot: Slot, created: Option<(u64, &'static str)> },
     /// A session has lost it. `sole`: it could not be shared.
     Lost { gone: Gone, sole: bool },
     /// The end of a subscription, or of a registration at its home shard, is recorded. `last`: no session of
@@ -272,12 +273,12 @@ pub enum Change {
 }
 
 impl<C: Clients> Context<C> {
-    pub fn tell(&mut self, slot: u32, message: Tell<'_>) {
+    pub fn tell(&mut self, slot: Slot, message: Tell<'_>) {
         self.clients.tell(&mut self.env, slot, message);
     }
 
     /// Answers a request with an error.
-    pub fn refuse(&mut self, slot: u32, what: Request, request: u64, error: RouterError, text: &str) {
+    pub fn refuse(&mut self, slot: Slot, what: Request, request: u64, error: RouterError, text: &str) {
         self.tell(slot, Tell::Refused { what, request, error, text });
     }
 
@@ -285,12 +286,12 @@ impl<C: Clients> Context<C> {
     #[inline]
     pub fn coverage(
         &mut self,
-        slot: u32,
-        realm: u32,
+        slot: Slot,
+        realm: RealmIndex,
         permission: Permission,
         pattern: (Match, &str),
     ) -> Coverage {
-        let rights = &mut self.routes.realms[realm as usize].rights;
+        let rights = &mut self.routes.realms[realm].rights;
         if rights.are_open() {
             return Coverage::Whole;
         }
@@ -299,7 +300,7 @@ impl<C: Clients> Context<C> {
 
     /// Whether to ask all shards and nodes if they hold a new subscription or registration: there are others,
     /// and there are subscribers to its meta event.
-    pub(crate) fn must_ask_holders(&mut self, realm: u32, kind: RouteKind) -> bool {
+    pub(crate) fn must_ask_holders(&mut self, realm: RealmIndex, kind: RouteKind) -> bool {
         let is_alone = self.env.others().is_empty() && self.routes.folded.live.is_empty();
         !is_alone && self.routes.subscribed_router_topic(realm, creation_topics(kind)[0]).is_some()
     }

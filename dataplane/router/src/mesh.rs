@@ -9,6 +9,7 @@ mod kinds;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
+use identity::Slot;
 pub use kinds::{CancelMode, ToPort, ToSession, TransportAnswer, TransportRequest};
 use model::share::Invoke;
 
@@ -17,7 +18,7 @@ use model::share::Invoke;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Owner {
     pub shard: ShardId,
-    pub slot: u32,
+    pub slot: Slot,
     pub session: u64,
 }
 
@@ -73,7 +74,7 @@ pub enum Feeder {
     #[default]
     Nobody,
     /// A connection of this node.
-    Here { shard: ShardId, slot: u32, generation: u32 },
+    Here { shard: ShardId, slot: Slot, generation: u32 },
     /// A connection of the node at the other end of this shard's lane. `name` identifies it there.
     There { shard: ShardId, lane: u32, name: u64 },
 }
@@ -88,7 +89,7 @@ impl Feeder {
             Self::Here { shard, slot, generation } if generation >> GENERATION_BITS == 0 => {
                 (u64::from(shard.0) + 1) << (SLOT_BITS + GENERATION_BITS)
                     | u64::from(generation) << SLOT_BITS
-                    | u64::from(slot)
+                    | u64::from(slot.0)
             }
             _ => 0,
         }
@@ -99,7 +100,7 @@ impl Feeder {
     pub fn named(name: u64) -> Option<Self> {
         let shard = ShardId((name >> (SLOT_BITS + GENERATION_BITS)).checked_sub(1)? as u8);
         let generation = (name >> SLOT_BITS) as u32 & ((1 << GENERATION_BITS) - 1);
-        Some(Self::Here { shard, slot: name as u32, generation })
+        Some(Self::Here { shard, slot: Slot(name as u32), generation })
     }
 }
 
@@ -221,9 +222,9 @@ pub enum Item {
     UnregisterAck { token: u64, last: bool },
     /// Passes an HTTP request from a connection of the sender to a transport of the receiver. `id` is the
     /// packed id of the transport.
-    TransportRequest { slot: u32, generation: u32, kind: Kind, ask: TransportRequest, id: Span, body: Span },
+    TransportRequest { slot: Slot, generation: u32, kind: Kind, ask: TransportRequest, id: Span, body: Span },
     /// The answer of a transport to an HTTP request.
-    TransportAnswer { slot: u32, generation: u32, tell: TransportAnswer, bytes: Span },
+    TransportAnswer { slot: Slot, generation: u32, tell: TransportAnswer, bytes: Span },
     /// Whether the sender is short of memory. While it is, the receiver pauses connections that send to it.
     Memory { short: bool },
     /// Another node moved its lane to a new connection of the sender. The receiver drops the old connection
@@ -427,19 +428,19 @@ impl Batch {
 
     /// Stores a reference to a session of the receiving shard.
     #[inline]
-    pub(crate) fn put_callee(&mut self, slot: u32, session: u64) -> Span {
-        let span = self.put(&slot.to_le_bytes());
+    pub(crate) fn put_callee(&mut self, slot: Slot, session: u64) -> Span {
+        let span = self.put(&slot.0.to_le_bytes());
         self.put(&session.to_le_bytes());
         Span { len: CALLEE_BYTES as u32, ..span }
     }
 
     /// Reads the span that [`Batch::put_callee`] returned.
     #[inline]
-    pub fn callee(&self, span: Span) -> (u32, u64) {
+    pub fn callee(&self, span: Span) -> (Slot, u64) {
         let bytes = self.bytes(span).first_chunk::<CALLEE_BYTES>().expect("put_callee wrote the span");
         let (slot, session) = bytes.split_at(4);
         let session = session.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        (slot.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)), session)
+        (Slot(slot.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte))), session)
     }
 
     /// Stores payload passthru attributes, preceded by the routing key if the call has one.
@@ -522,8 +523,8 @@ mod tests {
         let (whole, span) = batch.put_event(Serializer::MsgPack, event, inside);
         assert_eq!((batch.bytes(whole), batch.payload(span)), (&event[..], inside));
         assert_eq!(batch.len(), 1);
-        let callee = batch.put_callee(7, 1 << 52);
-        assert_eq!(batch.callee(callee), (7, 1 << 52));
+        let callee = batch.put_callee(Slot(7), 1 << 52);
+        assert_eq!(batch.callee(callee), (Slot(7), 1 << 52));
         for flags in [0, Terms::KEYED] {
             let terms = Terms { flags, ..Terms::default() };
             let span = batch.put_attributes(terms, u64::from(flags), b"ppt");

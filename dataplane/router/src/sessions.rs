@@ -2,8 +2,9 @@
 
 use crate::context::Clients;
 use crate::mesh::Owner;
+use crate::values::RealmIndex;
 use codec::wamp::{OwnedValue, Serializer};
-use identity::{Identity, Origin};
+use identity::{Identity, Origin, Slot};
 use model::features::FeatureSet;
 use std::collections::BTreeMap;
 
@@ -14,24 +15,24 @@ pub trait SessionTable: Clients {
     fn count(&self) -> u32;
 
     /// The slot of each session, by its id.
-    fn ids(&self) -> &BTreeMap<u64, u32>;
+    fn ids(&self) -> &BTreeMap<u64, Slot>;
 
-    fn info(&self, slot: u32) -> Option<SessionInfo<'_>>;
+    fn info(&self, slot: Slot) -> Option<SessionInfo<'_>>;
 
     /// Describes the connection of a session.
-    fn transport(&self, slot: u32) -> Vec<(String, OwnedValue)>;
+    fn transport(&self, slot: Slot) -> Vec<(String, OwnedValue)>;
 
     /// Replaces [`SessionInfo::details`].
-    fn set_details(&mut self, slot: u32, details: Vec<(String, OwnedValue)>);
+    fn set_details(&mut self, slot: Slot, details: Vec<(String, OwnedValue)>);
 
     /// Makes the session look up its rules again before its next message.
-    fn outdate_rules(&mut self, slot: u32);
+    fn outdate_rules(&mut self, slot: Slot);
 
     /// The latest first.
     fn refusals(&self) -> impl Iterator<Item = &Refusal>;
 
     /// The session in a slot that is known to have one.
-    fn joined(&self, slot: u32) -> SessionInfo<'_> {
+    fn joined(&self, slot: Slot) -> SessionInfo<'_> {
         self.info(slot).expect("the slot has a session")
     }
 
@@ -41,17 +42,17 @@ pub trait SessionTable: Clients {
     }
 
     /// The open session in a slot, if it belongs to this realm.
-    fn open_in(&self, realm: u32, slot: u32) -> Option<SessionInfo<'_>> {
+    fn open_in(&self, realm: RealmIndex, slot: Slot) -> Option<SessionInfo<'_>> {
         self.info(slot).filter(|session| session.realm == realm && session.is_open)
     }
 
     /// The slot of the open session with this id, if it belongs to this realm.
-    fn slot_of(&self, realm: u32, session: u64) -> Option<u32> {
+    fn slot_of(&self, realm: RealmIndex, session: u64) -> Option<Slot> {
         self.ids().get(&session).copied().filter(|slot| self.open_in(realm, *slot).is_some())
     }
 
     /// A session's details (WAMP, advanced profile, "Session Meta API").
-    fn describe(&self, slot: u32) -> Vec<(String, OwnedValue)> {
+    fn describe(&self, slot: Slot) -> Vec<(String, OwnedValue)> {
         let SessionInfo { id, identity, details: added, .. } = self.joined(slot);
         let mut details = vec![
             ("session".to_owned(), id.into()),
@@ -72,7 +73,7 @@ pub trait SessionTable: Clients {
 #[derive(Clone, Copy, Debug)]
 pub struct SessionInfo<'a> {
     pub id: u64,
-    pub realm: u32,
+    pub realm: RealmIndex,
     /// False once it is being closed.
     pub is_open: bool,
     pub identity: &'a Identity,

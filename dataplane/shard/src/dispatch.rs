@@ -15,7 +15,7 @@ use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
 use base::uri::wamp;
 use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, deflate};
 use codec::wamp::BURST_MAX;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::env::timers::Tick;
 use router::mesh::Feeder;
@@ -65,7 +65,7 @@ impl Shard {
         flow
     }
 
-    fn take_bytes(&mut self, slot: u32, bytes: &mut [u8]) {
+    fn take_bytes(&mut self, slot: Slot, bytes: &mut [u8]) {
         let cx = &mut self.sessions.router.cx;
         match cx.clients.at(slot).phase {
             Phase::Opening => match cx.clients.open(&mut cx.env, slot, bytes) {
@@ -87,7 +87,7 @@ impl Shard {
     }
 
     /// Takes the frames out of received bytes and handles them, as long as the connection is read.
-    fn frames(&mut self, slot: u32, mut chunk: &mut [u8]) {
+    fn frames(&mut self, slot: Slot, mut chunk: &mut [u8]) {
         let cx = self.cx();
         if cx.clients.must_postpone(&cx.env, slot) {
             return cx.clients.postpone(&mut cx.env, slot, chunk);
@@ -163,7 +163,7 @@ impl Shard {
 
     /// Handles what one frame carried: a message, or a batch of them as long as the connection is read.
     #[inline(always)]
-    fn carried(&mut self, slot: u32, framing: Framing, bytes: &[u8]) {
+    fn carried(&mut self, slot: Slot, framing: Framing, bytes: &[u8]) {
         if framing.is_batched() {
             self.batch(slot, framing, bytes, usize::MAX);
         } else {
@@ -172,7 +172,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn batch(&mut self, slot: u32, framing: Framing, bytes: &[u8], message_max: usize) {
+    fn batch(&mut self, slot: Slot, framing: Framing, bytes: &[u8], message_max: usize) {
         let conn = self.cx().clients.at(slot);
         let (id, serializer) = (conn.id, conn.serializer);
         if conn.phase == Phase::Login {
@@ -223,7 +223,7 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn message(&mut self, slot: u32, bytes: &[u8]) {
+    fn message(&mut self, slot: Slot, bytes: &[u8]) {
         if self.cx().clients.at(slot).phase == Phase::Open {
             crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
         } else {
@@ -233,7 +233,7 @@ impl Shard {
 
     /// A message of a connection without a session of its own.
     #[cold]
-    fn rare_message(&mut self, slot: u32, bytes: &[u8]) {
+    fn rare_message(&mut self, slot: Slot, bytes: &[u8]) {
         match self.cx().clients.at(slot).phase {
             Phase::Carrying => return self.resumption.carry_message(&mut self.sessions, slot, bytes),
             // It may not say anything now, and is closed.
@@ -254,7 +254,7 @@ impl Shard {
     /// Handles what a compressed message holds. Before login it is inflated to no more than
     /// [`LOGIN_MESSAGE_BYTES_MAX`].
     #[cold]
-    fn compressed(&mut self, slot: u32, framing: Framing, payload: &[u8]) {
+    fn compressed(&mut self, slot: Slot, framing: Framing, payload: &[u8]) {
         let cx = self.cx();
         let conn = cx.clients.at(slot);
         // With context, and in a batch, the rest of a message over the bound is needed too.
@@ -297,7 +297,7 @@ impl Shard {
 
     /// A message over the bound, of which only the beginning is there.
     #[cold]
-    fn too_large(&mut self, slot: u32, beginning: &[u8]) {
+    fn too_large(&mut self, slot: Slot, beginning: &[u8]) {
         let cx = self.cx();
         let (conn, message_max) = (cx.clients.peek(slot), cx.clients.listener(slot).message_max as usize);
         let beginning = &beginning[..beginning.len().min(BEGINNING_BYTES_MAX)];
@@ -314,7 +314,7 @@ impl Shard {
 
     /// Handles a framing error, after which the next message cannot be found.
     #[cold]
-    fn bad_frame(&mut self, slot: u32, error: &FrameError) {
+    fn bad_frame(&mut self, slot: Slot, error: &FrameError) {
         if self.cx().clients.at(slot).phase == Phase::Carrying {
             return self.resumption.carry_broken(&mut self.sessions, slot, error);
         }
@@ -359,7 +359,7 @@ impl Shard {
     }
 
     #[cold]
-    fn refuse_partial(&mut self, slot: u32) {
+    fn refuse_partial(&mut self, slot: Slot) {
         let is_gateway = self.is_gateway(slot);
         let cx = self.cx();
         cx.env.metrics.count(Counter::LimitReached);
@@ -382,12 +382,12 @@ impl Shard {
 
 /// HTTP connections, which change between the gateway and the transports as their requests demand.
 impl Shard {
-    fn is_gateway(&mut self, slot: u32) -> bool {
+    fn is_gateway(&mut self, slot: Slot) -> bool {
         self.cx().clients.at(slot).http == Some(Http::Gateway)
     }
 
     #[inline(never)]
-    fn receive_http(&mut self, slot: u32, bytes: &[u8]) {
+    fn receive_http(&mut self, slot: Slot, bytes: &[u8]) {
         if !self.is_gateway(slot) {
             self.transports.http(&mut self.sessions, slot, bytes);
             self.pass_to_gateway(slot);
@@ -397,7 +397,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    pub(super) fn sent_http(&mut self, slot: u32) {
+    pub(super) fn sent_http(&mut self, slot: Slot) {
         if self.is_gateway(slot) {
             return self.gateway.go_on(&mut self.sessions, slot);
         }
@@ -407,7 +407,7 @@ impl Shard {
 
     /// Output was queued to a connection that is sending or has no socket.
     #[inline(never)]
-    pub(super) fn queued_http(&mut self, slot: u32) {
+    pub(super) fn queued_http(&mut self, slot: Slot) {
         match self.cx().clients.at(slot).http {
             Some(Http::Hosted { host, .. }) => self.gateway.go_on(&mut self.sessions, host),
             _ => self.transports.ready(&mut self.sessions, slot),
@@ -415,7 +415,7 @@ impl Shard {
         self.end_input();
     }
 
-    fn pass_to_gateway(&mut self, slot: u32) {
+    fn pass_to_gateway(&mut self, slot: Slot) {
         if let Some(unread) = self.transports.take_misdirected(slot) {
             self.gateway.begin(&mut self.sessions, slot, &unread);
         }

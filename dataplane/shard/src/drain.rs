@@ -8,6 +8,7 @@ use crate::mqtt::{self, WithMqtt};
 use crate::resume::Resumption;
 use crate::service::Sessions;
 use base::uri::wamp;
+use identity::Slot;
 use router::env::ShardEnv;
 use router::env::timers::{TICK, Tick, ticks};
 use std::time::Duration;
@@ -56,7 +57,7 @@ impl Drain {
             let Some(slot) = sessions.router.cx.clients.slots.get(next as usize) else { return };
             sessions.router.cx.env.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
             if let Some(phase) = slot.as_ref().map(|conn| conn.phase) {
-                end(sessions, resumption, transports, gateway, (next, phase), until);
+                end(sessions, resumption, transports, gateway, (Slot(next), phase), until);
             }
             next += 1;
         }
@@ -69,7 +70,7 @@ fn end(
     resumption: &mut Resumption,
     transports: &mut Transports,
     gateway: &mut Gateway,
-    (slot, phase): (u32, Phase),
+    (slot, phase): (Slot, Phase),
     until: Tick,
 ) {
     let left = TICK * until.saturating_sub(sessions.router.cx.env.tick).max(1);

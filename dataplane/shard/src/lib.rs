@@ -59,8 +59,8 @@ use crate::upkeep::Upkeep;
 
 use auth::values::Request;
 use base::ids::{ShardId, ShardSet};
-pub use identity::ConnId;
 pub use identity::Origin;
+pub use identity::{ConnId, Slot};
 use model::metrics::{Counter, Gauge, Metrics};
 use router::Router;
 use router::context::Context;
@@ -485,7 +485,7 @@ impl Machine for Shard {
                 continue;
             }
             let slot = cx.clients.ready.take()?;
-            let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { continue };
+            let Some(Some(conn)) = cx.clients.slots.get_mut(slot.index()) else { continue };
             conn.dirty = false;
             let id = conn.id;
             if conn.sending {

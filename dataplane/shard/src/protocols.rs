@@ -15,6 +15,7 @@ use crate::session::joining::Joining;
 use crate::wamp::{self, clients};
 use base::ids::Match;
 use codec::wamp::{OwnedValue, Plain, Serializer};
+use identity::Slot;
 use model::security::{Coverage, Permission};
 use router::context::{Clients, Invocation, Sent, Tell, Violation};
 use router::env::ShardEnv;
@@ -37,11 +38,11 @@ impl WithMqtt for Protocols {
 }
 
 impl Frontends for Protocols {
-    fn challenge(sessions: &mut Sessions<Self>, slot: u32, method: &str, extra: &OwnedValue) {
+    fn challenge(sessions: &mut Sessions<Self>, slot: Slot, method: &str, extra: &OwnedValue) {
         wamp::authenticating::challenge(&mut sessions.router.cx, slot, method, extra);
     }
 
-    fn welcome(sessions: &mut Sessions<Self>, slot: u32, joining: &Joining) {
+    fn welcome(sessions: &mut Sessions<Self>, slot: Slot, joining: &Joining) {
         wamp::login::push_welcome(
             &mut sessions.router.cx,
             slot,
@@ -52,7 +53,7 @@ impl Frontends for Protocols {
 
     fn release(
         sessions: &mut Sessions<Self>,
-        slot: u32,
+        slot: Slot,
         held: Held,
         verdict: Option<Verdict>,
     ) -> Result<(), Violation> {
@@ -63,18 +64,18 @@ impl Frontends for Protocols {
         Ok(())
     }
 
-    fn finish_held(sessions: &mut Sessions<Self>, slot: u32) -> bool {
+    fn finish_held(sessions: &mut Sessions<Self>, slot: Slot) -> bool {
         !sessions.router.cx.clients.is_mqtt(slot) && wamp::sequence::finish_held(sessions, slot)
     }
 
-    fn end(sessions: &mut Sessions<Self>, slot: u32, end: End<'_>) {
+    fn end(sessions: &mut Sessions<Self>, slot: Slot, end: End<'_>) {
         match sessions.router.cx.clients.is_mqtt(slot) {
             true => mqtt::ending::end(sessions, slot, end),
             false => wamp::ending::end(sessions, slot, end),
         }
     }
 
-    fn ending(sessions: &mut Sessions<Self>, slot: u32) {
+    fn ending(sessions: &mut Sessions<Self>, slot: Slot) {
         if sessions.router.cx.clients.is_mqtt(slot) {
             mqtt::ending::leave_session(sessions, slot);
         }
@@ -104,7 +105,7 @@ impl Frontends for Protocols {
 
 impl Clients for Conns {
     #[inline]
-    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
+    fn event(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[Slot], except: Slot) {
         self.deliver(env, event, slots, except);
     }
 
@@ -113,8 +114,8 @@ impl Clients for Conns {
         env: &mut ShardEnv,
         of: (u64, Serializer),
         burst: &[Plain<'_>],
-        slots: &[u32],
-        except: u32,
+        slots: &[Slot],
+        except: Slot,
     ) {
         self.deliver_burst(env, of, burst, slots, except);
     }
@@ -123,11 +124,11 @@ impl Clients for Conns {
         outbox::deliver_run(self, env, run, receivers, retained);
     }
 
-    fn expect_pages(&mut self, env: &mut ShardEnv, slot: u32, more: bool) {
+    fn expect_pages(&mut self, env: &mut ShardEnv, slot: Slot, more: bool) {
         outbox::set_replay(self, env, slot, more);
     }
 
-    fn has_room(&mut self, slot: u32) -> bool {
+    fn has_room(&mut self, slot: Slot) -> bool {
         outbox::has_page_room(self, slot)
     }
 
@@ -135,35 +136,35 @@ impl Clients for Conns {
         outbox::deliver_shared(self, env, message, member, token);
     }
 
-    fn takes_burst(&mut self, env: &ShardEnv, slot: u32, from: Serializer, burst: &[Plain<'_>]) -> bool {
+    fn takes_burst(&mut self, env: &ShardEnv, slot: Slot, from: Serializer, burst: &[Plain<'_>]) -> bool {
         let conn = self.at(slot);
         conn.mqtt.is_none() && conn.takes_burst(env, from, Size::of(burst))
     }
 
-    fn defers(&mut self, slot: u32, request: u64, handle: u64) -> bool {
+    fn defers(&mut self, slot: Slot, request: u64, handle: u64) -> bool {
         self.pipelines.keeps(slot, request, || Outcome::Deferred(handle))
     }
 
     fn coverage(
         &mut self,
         realm: &mut RealmRights,
-        slot: u32,
+        slot: Slot,
         permission: Permission,
         (policy, uri): (Match, &str),
     ) -> Coverage {
-        let conn = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
+        let conn = self.slots.get_mut(slot.index()).and_then(Option::as_mut);
         let Some(session) = conn.and_then(|conn| conn.session.as_mut()) else { return Coverage::None };
         session.renew_rights(realm);
         session.rights.as_ref().map_or(Coverage::Whole, |rights| rights.coverage(permission, policy, uri))
     }
 
     #[inline]
-    fn invocation(&mut self, env: &mut ShardEnv, slot: u32, invocation: &Invocation<'_>) -> Sent {
+    fn invocation(&mut self, env: &mut ShardEnv, slot: Slot, invocation: &Invocation<'_>) -> Sent {
         clients::invocation(self, env, slot, invocation)
     }
 
     #[inline]
-    fn answer(&mut self, env: &mut ShardEnv, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+    fn answer(&mut self, env: &mut ShardEnv, slot: Slot, request: u64, answering: &Answering<'_>) -> Sent {
         match self.is_mqtt(slot) {
             true => mqtt::requests::answer(self, slot, request, answering),
             false => clients::answer(self, env, slot, request, answering),
@@ -173,14 +174,14 @@ impl Clients for Conns {
     fn send_burst(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         registration: Option<u64>,
         messages: &[Plain<'_>],
     ) {
         clients::send_burst(self, env, slot, registration, messages);
     }
 
-    fn tell(&mut self, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
+    fn tell(&mut self, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
         match self.is_mqtt(slot) {
             true => mqtt::traffic::tell(self, env, slot, message),
             false => clients::tell(self, env, slot, message),

@@ -13,6 +13,7 @@ use router::jobs::Budget;
 use router::meta::endings::{Ending, SessionFilter};
 use router::routes::overlay::Sweep;
 use router::routes::realm::Settings;
+use router::values::RealmIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -92,10 +93,11 @@ impl Upkeep {
         }
         let end = sessions.router.cx.routes.realms.len().min(taking.checked + left);
         sessions.spend((steps - left + end - taking.checked) * REALM_NS);
-        for index in taking.checked..end {
+        for nth in taking.checked..end {
+            let index = sessions.router.cx.routes.nth(nth).expect("realms are never removed");
             let realm = &sessions.router.cx.routes.realms[index];
             if realm.settings.is_some() && snapshot.realm(realm.id).is_none() {
-                self.close_realm(sessions, index as u32);
+                self.close_realm(sessions, index);
             }
         }
         taking.checked = end;
@@ -120,11 +122,11 @@ impl Upkeep {
         let cx = &mut sessions.router.cx;
         let steps = cx.env.budget.steps(ENTRY_NS);
         let mut left = steps;
-        while index < cx.routes.realms.len() {
-            while left > 0 && cx.routes.sweep_member(index as u32, &mut sweep.member) {
+        while let Some(realm) = cx.routes.nth(index) {
+            while left > 0 && cx.routes.sweep_member(realm, &mut sweep.member) {
                 left = left.saturating_sub(MEMBER_ENTRIES);
             }
-            let looked_at = cx.routes.realms[index].overlay.sweep(&mut sweep, &cx.routes.folded, left);
+            let looked_at = cx.routes.realms[realm].overlay.sweep(&mut sweep, &cx.routes.folded, left);
             // Even an empty realm costs as much as some entries.
             left = left.saturating_sub(looked_at.max(REALM_ENTRIES));
             if sweep.is_done() {
@@ -176,10 +178,10 @@ impl Upkeep {
         let RealmView { id, name, strict, uri_strict, anonymous, rules } = *realm;
         let cx = &mut sessions.router.cx;
         let known = cx.routes.realms.len();
-        let index = cx.routes.realm_of(id) as usize;
-        if index == known {
+        let index = cx.routes.realm_of(id);
+        if cx.routes.realms.len() > known {
             // The snapshot may have members of its shared subscriptions.
-            self.sweep.get_or_insert((index, Sweep::default()));
+            self.sweep.get_or_insert((known, Sweep::default()));
         }
         let uri_rule = if uri_strict { UriRule::Strict } else { UriRule::Loose };
         let realm = &mut cx.routes.realms[index];
@@ -192,7 +194,7 @@ impl Upkeep {
         if !realm.settings.as_ref().is_some_and(same) {
             realm.settings = Some(Settings { name: name.into(), strict, uri_rule, anonymous, histories });
             realm.version += 1;
-            sessions.router.broker.keep_histories(cx, index as u32);
+            sessions.router.broker.keep_histories(cx, index);
         }
         let realm = &mut cx.routes.realms[index];
         let before = realm.rules.space().clone();
@@ -200,7 +202,7 @@ impl Upkeep {
         let now = realm.rules.space();
         if realm.sessions > 0 && (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
             sessions.meta.endings.push(Ending {
-                realm: index as u32,
+                realm: index,
                 whom: SessionFilter::Mqtt,
                 except: 0,
                 reason: wamp::KILLED.to_owned(),
@@ -212,18 +214,18 @@ impl Upkeep {
             });
         }
         if recheck {
-            revoking::recheck_logins(sessions, index as u32);
+            revoking::recheck_logins(sessions, index);
         }
     }
 
     /// Removes a realm: ends its sessions and refuses new ones.
-    fn close_realm(&mut self, sessions: &mut Sessions<impl Frontends>, index: u32) {
+    fn close_realm(&mut self, sessions: &mut Sessions<impl Frontends>, index: RealmIndex) {
         sessions.router.broker.retained.forget(index);
-        let realm = &mut sessions.router.cx.routes.realms[index as usize];
+        let realm = &mut sessions.router.cx.routes.realms[index];
         realm.settings = None;
         realm.version += 1;
         sessions.router.broker.keep_histories(&mut sessions.router.cx, index);
-        if sessions.router.cx.routes.realms[index as usize].sessions == 0 {
+        if sessions.router.cx.routes.realms[index].sessions == 0 {
             return;
         }
         let ending = Ending {

@@ -7,7 +7,7 @@
 use crate::io::kernel_tls::Records;
 use crate::io::ring::{SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::io::token::{GENERATIONS, Op, Token};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use shard::SendBuf;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
@@ -160,20 +160,20 @@ impl Conns {
                 self.first + slots
             }
         };
-        ConnId { slot, generation: self.at(slot).generation }
+        ConnId { slot: Slot(slot), generation: self.at(slot).generation }
     }
 
     #[inline]
     pub fn get(&mut self, id: ConnId) -> Option<&mut Conn> {
         self.slots
-            .get_mut(id.slot.checked_sub(self.first)? as usize)
+            .get_mut(id.slot.0.checked_sub(self.first)? as usize)
             .filter(|conn| conn.generation == id.generation && conn.fd.is_some())
     }
 
     /// The connection that a completion belongs to.
     #[inline]
     pub fn of(&mut self, token: Token) -> (ConnId, &mut Conn) {
-        let id = ConnId { slot: token.slot(), generation: token.generation() };
+        let id = ConnId { slot: Slot(token.slot()), generation: token.generation() };
         (id, self.get(id).expect("a slot is not reused while an operation is in progress"))
     }
 
@@ -185,19 +185,19 @@ impl Conns {
         conn.held = None;
         let fd = conn.fd.take().expect("the slot is in use");
         if !conn.parked {
-            self.free(id.slot);
+            self.free(id.slot.0);
         }
         fd
     }
 
     /// Ends the parking of a slot. Returns false if it was not parked.
     pub fn unpark(&mut self, id: ConnId) -> bool {
-        let at = id.slot.checked_sub(self.first).map_or(usize::MAX, |at| at as usize);
+        let at = id.slot.0.checked_sub(self.first).map_or(usize::MAX, |at| at as usize);
         let conn = self.slots.get_mut(at).filter(|conn| conn.generation == id.generation);
         let Some(conn) = conn.filter(|conn| conn.parked) else { return false };
         conn.parked = false;
         if conn.fd.is_none() {
-            self.free(id.slot);
+            self.free(id.slot.0);
         }
         true
     }
@@ -212,7 +212,7 @@ impl Conns {
 /// The token for an operation on a connection.
 #[inline]
 pub fn token(op: Op, id: ConnId) -> Token {
-    Token::new(op, id.slot, id.generation)
+    Token::new(op, id.slot.0, id.generation)
 }
 
 const _: () = assert!(size_of::<Conn>() <= 72, "a million idle connections pay for each byte");
@@ -256,10 +256,10 @@ mod tests {
         let mut conns = Conns::after(7);
         let first = conns.insert(any_fd());
         let other = conns.insert(any_fd());
-        assert_eq!((first.slot, other.slot), (7, 8));
-        assert!(conns.get(ConnId { slot: 0, generation: 0 }).is_none());
+        assert_eq!((first.slot, other.slot), (Slot(7), Slot(8)));
+        assert!(conns.get(ConnId { slot: Slot(0), generation: 0 }).is_none());
         conns.remove(first);
-        assert_eq!(conns.insert(any_fd()).slot, 7);
+        assert_eq!(conns.insert(any_fd()).slot, Slot(7));
     }
 
     #[test]

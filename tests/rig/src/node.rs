@@ -12,7 +12,7 @@ use model::share::Share;
 use model::snapshot::{Snapshot, Source, build};
 use model::uplink::{Claim, Peer, RetainedTopic, RouteChange};
 use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
-use shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig};
+use shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig, Slot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -132,12 +132,12 @@ impl Node {
             self.slots[shard] - 1
         });
         self.generation += 1;
-        ConnId { slot, generation: self.generation }
+        ConnId { slot: Slot(slot), generation: self.generation }
     }
 
     /// A connection is closed, or was refused: its slot may be used again.
     pub fn release(&mut self, shard: usize, conn: ConnId) {
-        self.free[shard].push(conn.slot);
+        self.free[shard].push(conn.slot.0);
     }
 
     pub fn peer(&self) -> Peer {

@@ -11,6 +11,7 @@ use crate::env::IdMap;
 use crate::env::nodes::NodeSet;
 use crate::mesh::{Item, Owner};
 use foldhash::fast::RandomState;
+use identity::Slot;
 use model::metrics::Counter;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ impl Broker {
     pub(super) fn await_acks(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         (request, publication): (u64, u64),
         sent: (NodeSet, Option<u16>),
         is_retained: bool,
@@ -287,7 +288,7 @@ impl Broker {
             return;
         }
         let is_lost =
-            |ack: &Ack| ack.missing.contains(node) && cx.relay.lane_of(node, ack.owner.slot) == lane;
+            |ack: &Ack| ack.missing.contains(node) && cx.relay.lane_of(node, ack.owner.slot.0) == lane;
         let lost = self.acks.open.iter().filter(|(_, ack)| is_lost(ack)).map(|(id, _)| *id).collect();
         self.give_up_acks(lost, |_, _| Outcome::Unpublished(node, "was lost before it had the event"));
         self.answer_ended_acks(cx);
@@ -340,7 +341,7 @@ mod tests {
         let (cx, broker) = (&mut shard.cx, &mut shard.broker);
         let node = cx.env.nodes.live().iter().next().expect("a node");
         for slot in 0..4 {
-            let owner = Owner { shard: ShardId(0), slot, session: 1 };
+            let owner = Owner { shard: ShardId(0), slot: Slot(slot), session: 1 };
             let mut missing = NodeSet::default();
             missing.insert(node);
             let ack = Ack {

@@ -14,11 +14,12 @@ use crate::values::delivery::Qos;
 use crate::values::delivery::{Delivery, Source};
 use crate::values::extra::with_delivery;
 use base::ids::RealmId;
+use identity::Slot;
 use model::inbox::{Deposit, Request};
 use model::metrics::Counter;
 
 /// Stands for the inbox among the slots of crowded connections.
-pub const INBOX: u32 = u32::MAX;
+pub const INBOX: Slot = Slot::NONE;
 
 /// Estimated cost of a deposit, besides a nanosecond per byte.
 const DEPOSIT_NS: usize = 1_000;
@@ -42,7 +43,7 @@ impl Broker {
     pub(super) fn deposit(
         &mut self,
         cx: &mut Context<impl Clients>,
-        publisher: (u32, u64),
+        publisher: (Slot, u64),
         (at, publication): (usize, u64),
         publish: &Publish<'_>,
         marked: &mut Vec<u8>,
@@ -60,7 +61,7 @@ impl Broker {
     fn send_deposit(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, request): (u32, u64),
+        (slot, request): (Slot, u64),
         (at, publication): (usize, u64),
         publish: &Publish<'_>,
         marked: &mut Vec<u8>,
@@ -95,7 +96,7 @@ impl Broker {
                 let stamped = std::mem::take(marked);
                 let live = if stamped.is_empty() { extra } else { &stamped };
                 with_delivery(live, &Delivery { is_deposited: has_persistent, ..delivery }, marked);
-                let deposit = deposit_of(&mut cx.env, cx.routes.realms[realm as usize].id, &published);
+                let deposit = deposit_of(&mut cx.env, cx.routes.realms[realm].id, &published);
                 Request::Deposit(Deposit {
                     uri: has_persistent.then(|| topic.to_owned()),
                     shares,

@@ -9,7 +9,8 @@ use crate::context::{Clients, Context};
 use crate::values::delivery::Qos;
 use crate::values::delivery::{Delivery, Receiver, Run, Wanted};
 use crate::values::extra::with_delivery;
-use crate::values::{Event, Published};
+use crate::values::{Event, Published, RealmIndex};
+use identity::Slot;
 use model::metrics::Counter;
 
 /// The options of a topic's subscribers, while any of them has some.
@@ -27,7 +28,7 @@ pub(super) struct Gathered {
     /// The receivers are of several topics, so a slot may be among them twice.
     may_overlap: bool,
     /// Receivers of events.
-    others: Vec<u32>,
+    others: Vec<Slot>,
     topic: String,
 }
 
@@ -54,7 +55,7 @@ impl Filtered {
 
 impl Gathered {
     #[inline]
-    fn add(&mut self, slot: u32, wanted: Option<Wanted>, publisher: u32) {
+    fn add(&mut self, slot: Slot, wanted: Option<Wanted>, publisher: Slot) {
         match wanted {
             Some(wanted) if slot != publisher || !wanted.no_local => {
                 self.receivers.push(Receiver { slot, wanted });
@@ -65,7 +66,7 @@ impl Gathered {
     }
 
     #[inline]
-    fn add_all(&mut self, slots: &[u32], filtered: &Filtered, publisher: u32) {
+    fn add_all(&mut self, slots: &[Slot], filtered: &Filtered, publisher: Slot) {
         self.may_overlap = !self.receivers.is_empty();
         slots.iter().zip(&filtered.wanted).for_each(|(slot, wanted)| self.add(*slot, *wanted, publisher));
     }
@@ -103,8 +104,8 @@ impl Broker {
     pub fn publish_run(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, uri, at): (u32, &str, usize),
+        slot: Slot,
+        (realm, uri, at): (RealmIndex, &str, usize),
         run: &Run<'_>,
     ) {
         cx.env.metrics.add(Counter::Publishes, run.payloads.len() as u64);
@@ -133,7 +134,7 @@ impl Broker {
         index: u32,
         (published, event): (&Published<'_>, &Event<'_>),
         is_for_all: bool,
-        publisher: u32,
+        publisher: Slot,
     ) {
         if !self.pages.is_empty()
             && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
@@ -145,14 +146,14 @@ impl Broker {
             self.gathered.add_all(&topic.subscribers, filtered, publisher);
         } else {
             let wants_own = self.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
-            let except = if wants_own { u32::MAX } else { publisher };
+            let except = if wants_own { Slot::NONE } else { publisher };
             self.gathered.may_overlap = !self.gathered.receivers.is_empty();
             for slot in self.receivers(cx, index, published, event.extra, except) {
                 self.gathered.add(slot, self.wanted(slot, index), except);
             }
         }
         if !self.gathered.others.is_empty() {
-            cx.clients.event(&mut cx.env, event, &self.gathered.others, u32::MAX);
+            cx.clients.event(&mut cx.env, event, &self.gathered.others, Slot::NONE);
             self.gathered.others.clear();
         }
     }
@@ -167,7 +168,7 @@ impl Broker {
         retained: bool,
     ) {
         let Some(&Receiver { slot, .. }) = self.gathered.receivers.first() else { return };
-        let space = cx.routes.realms[self.subscriber(slot).realm as usize].rules.space();
+        let space = cx.routes.realms[self.subscriber(slot).realm].rules.space();
         let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.env.pool.buffer());
         if let Some(topic) = space.topic(published.topic, &mut name) {
             match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
@@ -186,17 +187,17 @@ impl Broker {
     pub fn own_receivers(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, uri): (u32, &str),
+        slot: Slot,
+        (realm, uri): (RealmIndex, &str),
     ) -> Vec<Receiver> {
         let mut topics = Vec::new();
-        cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
+        cx.routes.realms[realm].topics.for_each_match(uri, |_, _, index| topics.push(*index));
         let own = |index| self.wanted(slot, index).filter(|_| self.may_get(cx, slot, index, uri));
         topics.into_iter().filter_map(own).map(|wanted| Receiver { slot, wanted }).collect()
     }
 
     /// The options with which the session in `slot` holds a topic, if it does and has any.
-    pub(super) fn wanted(&self, slot: u32, index: u32) -> Option<Wanted> {
+    pub(super) fn wanted(&self, slot: Slot, index: u32) -> Option<Wanted> {
         let topic = &self.topics[index as usize];
         let filtered = topic.filtered.as_ref()?;
         let held = self.subscribers.get(slot)?.subscriptions.get(&topic.id)?;
@@ -208,12 +209,12 @@ impl Broker {
 #[inline(never)]
 fn pass_run_on(
     cx: &mut Context<impl Clients>,
-    slot: u32,
-    (realm, topic, at): (u32, &str, usize),
+    slot: Slot,
+    (realm, topic, at): (RealmIndex, &str, usize),
     run: &Run<'_>,
 ) {
     let remote = Remote::of(realm, cx.routes.cache.at(at));
-    let format = cx.routes.realms[realm as usize].rules.space().format(topic);
+    let format = cx.routes.realms[realm].rules.space().format(topic);
     let (mut extra, mut args) = (cx.env.pool.buffer(), cx.env.pool.buffer());
     with_delivery(&[], run.delivery, &mut extra);
     for bytes in run.payloads {

@@ -17,6 +17,7 @@ use crate::routes::Routes;
 use crate::routes::spread::{announce, withdraw};
 use crate::values::options::KEY_BITS;
 use base::ids::{Match, RealmId, RouteKind};
+use identity::Slot;
 use model::uplink::Claim;
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub(crate) const NODE_KEYS_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Keys {
     /// Node key of each local subscriber, by slot.
-    local: BTreeMap<u32, u64>,
+    local: BTreeMap<Slot, u64>,
     /// Number of local subscribers of each key.
     counts: BTreeMap<u64, u32>,
     /// All keys in the cluster, and the version of the realm's routes that they were read from.
@@ -52,7 +53,7 @@ impl Keys {
     }
 
     /// Whether the subscriber in a slot gets an event for the chosen key.
-    pub fn admits(&self, slot: u32, chosen: u64) -> bool {
+    pub fn admits(&self, slot: Slot, chosen: u64) -> bool {
         self.local.get(&slot).is_none_or(|key| *key == chosen)
     }
 
@@ -62,7 +63,7 @@ impl Keys {
     }
 
     /// Changes a subscriber's key. Returns the key without local subscribers now, and the one that is new.
-    fn set(&mut self, slot: u32, key: Option<u64>) -> [Option<u64>; 2] {
+    fn set(&mut self, slot: Slot, key: Option<u64>) -> [Option<u64>; 2] {
         let old = match key {
             Some(key) => self.local.insert(slot, key),
             None => self.local.remove(&slot),
@@ -126,13 +127,13 @@ impl Broker {
         &mut self,
         cx: &mut Context<impl Clients>,
         topic: u32,
-        slot: u32,
+        slot: Slot,
         key: Option<u64>,
     ) {
         let state = &mut self.topics[topic as usize];
         let (realm, subscription) = (state.realm, state.id);
         let [ended, begun] = state.keys.set(slot, key);
-        let realm_id = cx.routes.realms[realm as usize].id;
+        let realm_id = cx.routes.realms[realm].id;
         let (kind, policy) = (RouteKind::Topic, Match::Wildcard);
         // No need to wait for acknowledgements: the session's later messages follow on the same path.
         if let Some(key) = begun {
@@ -201,22 +202,25 @@ mod tests {
     #[test]
     fn a_key_begins_with_its_first_subscriber_and_ends_with_its_last() {
         let mut keys = Keys::default();
-        assert_eq!(keys.set(1, Some(10)), [None, Some(10)]);
-        assert_eq!(keys.set(2, Some(10)), [None, None]);
-        assert_eq!(keys.set(1, Some(11)), [None, Some(11)]);
-        assert_eq!(keys.set(2, Some(11)), [Some(10), None]);
-        assert_eq!(keys.set(2, Some(11)), [None, None]);
-        assert_eq!((keys.set(1, None), keys.set(3, None)), ([None, None], [None, None]));
-        assert_eq!(keys.set(2, None), [Some(11), None]);
+        assert_eq!(keys.set(Slot(1), Some(10)), [None, Some(10)]);
+        assert_eq!(keys.set(Slot(2), Some(10)), [None, None]);
+        assert_eq!(keys.set(Slot(1), Some(11)), [None, Some(11)]);
+        assert_eq!(keys.set(Slot(2), Some(11)), [Some(10), None]);
+        assert_eq!(keys.set(Slot(2), Some(11)), [None, None]);
+        assert_eq!((keys.set(Slot(1), None), keys.set(Slot(3), None)), ([None, None], [None, None]));
+        assert_eq!(keys.set(Slot(2), None), [Some(11), None]);
         assert!(keys.is_empty() && keys.counts.is_empty());
-        (0..NODE_KEYS_MAX).for_each(|n| _ = keys.set(n as u32, Some(n as u64)));
+        (0..NODE_KEYS_MAX).for_each(|n| _ = keys.set(Slot(n as u32), Some(n as u64)));
         assert!(keys.is_full_for(NODE_KEYS_MAX as u64) && !keys.is_full_for(7));
     }
 
     #[test]
     fn resource_keys_spread_evenly_and_move_only_with_their_node_key() {
-        let of =
-            |all: Vec<u64>| Keys { local: BTreeMap::from([(0, all[0])]), all: (1, all), ..Keys::default() };
+        let of = |all: Vec<u64>| Keys {
+            local: BTreeMap::from([(Slot(0), all[0])]),
+            all: (1, all),
+            ..Keys::default()
+        };
         let nodes: Vec<u64> = (0..10).map(|n| key_number(format!("node{n}").as_bytes())).collect();
         let (ten, nine) = (of(nodes.clone()), of(nodes[..9].to_vec()));
         let mut counts = BTreeMap::<u64, u32>::new();

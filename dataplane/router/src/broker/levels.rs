@@ -1,5 +1,6 @@
 //! Shortcuts for a wildcard search among sorted topics.
 
+use crate::values::RealmIndex;
 use base::uri::{OPEN_END, split_end};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,11 +12,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 pub(super) struct Levels(BTreeMap<u32, u32>);
 
 impl Levels {
-    pub fn add(&mut self, realm: u32, topic: &str) {
+    pub fn add(&mut self, realm: RealmIndex, topic: &str) {
         hashes(realm, topic).for_each(|hash| *self.0.entry(hash).or_default() += 1);
     }
 
-    pub fn remove(&mut self, realm: u32, topic: &str) {
+    pub fn remove(&mut self, realm: RealmIndex, topic: &str) {
         for hash in hashes(realm, topic) {
             match self.0.entry(hash) {
                 Entry::Occupied(entry) if *entry.get() == 1 => _ = entry.remove(),
@@ -25,13 +26,13 @@ impl Levels {
     }
 
     /// False if no topic matches a wildcard pattern.
-    pub fn may_match(&self, realm: u32, pattern: &str) -> bool {
+    pub fn may_match(&self, realm: RealmIndex, pattern: &str) -> bool {
         hashes(realm, pattern).all(|hash| self.0.contains_key(&hash))
     }
 }
 
 /// One for each of the first literal components, and one for the place where a topic must end.
-fn hashes(realm: u32, pattern: &str) -> impl Iterator<Item = u32> {
+fn hashes(realm: RealmIndex, pattern: &str) -> impl Iterator<Item = u32> {
     let (body, end) = split_end(pattern);
     let components = body.split('.').chain((end != Some(OPEN_END)).then_some("."));
     let literals = components.zip(0..DEPTH_MAX).filter(|(component, _)| !component.is_empty());

@@ -13,6 +13,7 @@ use crate::values::Published;
 use crate::values::extra::FOR_MEMBERS;
 use base::ids::RealmId;
 use codec::wamp::{Payload, Serializer};
+use identity::Slot;
 use model::mark;
 use model::metrics::Counter;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use std::collections::btree_map::Entry;
 #[derive(Debug, Default)]
 pub struct Memberships {
     /// By slot and group: how often the session has joined.
-    joins: BTreeMap<u32, BTreeMap<Box<str>, u32>>,
+    joins: BTreeMap<Slot, BTreeMap<Box<str>, u32>>,
     /// The number of this shard's members of each group.
     sizes: BTreeMap<(RealmId, Box<str>), u32>,
     /// The sum of `joins`.
@@ -29,23 +30,23 @@ pub struct Memberships {
 }
 
 impl Memberships {
-    pub fn has_room(&self, slot: u32, more: usize) -> bool {
+    pub fn has_room(&self, slot: Slot, more: usize) -> bool {
         let held: u32 = self.joins.get(&slot).map_or(0, |groups| groups.values().sum());
         held as usize + more <= JOINS_OF_SESSION_MAX && self.total + more <= JOINS_OF_SHARD_MAX
     }
 
     /// Whether the session in a slot is a member of the group whose topic this is.
-    pub(super) fn admits(&self, slot: u32, topic: &str) -> bool {
+    pub(super) fn admits(&self, slot: Slot, topic: &str) -> bool {
         let both = self.joins.get(&slot).zip(topic.strip_prefix(TOPICS));
         both.is_some_and(|(groups, group)| groups.contains_key(group))
     }
 
-    pub(super) fn routes_of(&self, slot: u32) -> impl Iterator<Item = String> {
+    pub(super) fn routes_of(&self, slot: Slot) -> impl Iterator<Item = String> {
         self.joins.get(&slot).into_iter().flatten().map(|(group, _)| route(group))
     }
 
     /// Ends all memberships of a session.
-    pub(super) fn end(&mut self, env: &mut ShardEnv, realm: RealmId, slot: u32) {
+    pub(super) fn end(&mut self, env: &mut ShardEnv, realm: RealmId, slot: Slot) {
         for (group, joins) in self.joins.remove(&slot).unwrap_or_default() {
             self.total -= joins as usize;
             self.shrink(env, realm, group);
@@ -64,7 +65,7 @@ impl Memberships {
 
 impl Broker {
     /// Returns how often the session has joined the group now. Ask [`Memberships::has_room`] first.
-    pub fn join_group(&mut self, cx: &mut Context<impl Clients>, slot: u32, group: &str) -> u32 {
+    pub fn join_group(&mut self, cx: &mut Context<impl Clients>, slot: Slot, group: &str) -> u32 {
         let realm = self.realm_of(cx, slot);
         let Memberships { joins, sizes, total } = &mut self.memberships;
         let joins = joins.entry(slot).or_default().entry(group.into()).or_default();
@@ -83,7 +84,7 @@ impl Broker {
     }
 
     /// Takes one join back and returns how many remain. `None`: the session is no member.
-    pub fn leave_group(&mut self, cx: &mut Context<impl Clients>, slot: u32, group: &str) -> Option<u32> {
+    pub fn leave_group(&mut self, cx: &mut Context<impl Clients>, slot: Slot, group: &str) -> Option<u32> {
         let realm = self.realm_of(cx, slot);
         let groups = self.memberships.joins.get_mut(&slot)?;
         let joins = groups.get_mut(group)?;
@@ -102,7 +103,7 @@ impl Broker {
     pub fn broadcast(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         group: &str,
         is_local: bool,
         (from, payload): (Serializer, Payload<'_>),

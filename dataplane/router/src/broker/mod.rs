@@ -26,6 +26,7 @@ use crate::env::{IdMap, ShardEnv};
 use crate::mesh::Owner;
 use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
+use crate::values::RealmIndex;
 use crate::values::delivery::Wanted;
 use acks::Acks;
 use base::ids::{Match, RealmId, RouteKind};
@@ -33,7 +34,7 @@ use foldhash::fast::RandomState;
 use gather::{Filtered, Gathered};
 use hashbrown::HashMap;
 use history::{Histories, Stamps};
-use identity::Identity;
+use identity::{Identity, Slot};
 use keys::Keys;
 use marks::Marks;
 use memberships::Memberships;
@@ -58,7 +59,7 @@ pub struct Broker {
     /// Topics whose routes other shards or nodes have yet to acknowledge, by token.
     awaited: IdMap<u32>,
     /// Subscribers with options that wait for other nodes: the token of the route, slot and session.
-    confirming: BTreeSet<(u64, u32, u64)>,
+    confirming: BTreeSet<(u64, Slot, u64)>,
     acks: Acks,
     pub retained: Retained,
     pages: Pages,
@@ -67,7 +68,7 @@ pub struct Broker {
     marks: Marks,
     pub memberships: Memberships,
     /// Ended sessions that still hold subscriptions: slot and subscription ids.
-    pub leaving: VecDeque<(u32, Vec<u64>)>,
+    pub leaving: VecDeque<(Slot, Vec<u64>)>,
     rechecks: TopicChecks,
     gathered: Gathered,
     shared: Shared,
@@ -78,7 +79,7 @@ pub struct Broker {
 #[derive(Debug)]
 struct Subscriber {
     session: u64,
-    realm: u32,
+    realm: RealmIndex,
     who: Rc<Identity>,
     subscriptions_max: u32,
     subscriptions: IdMap<Subscribed>,
@@ -115,7 +116,7 @@ struct Subscribed {
 #[derive(Debug)]
 pub struct Topic {
     pub id: u64,
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub policy: Match,
     pub uri: Box<str>,
     /// Milliseconds since 1970-01-01 UTC.
@@ -127,7 +128,7 @@ pub struct Topic {
     /// Node keys of its subscribers.
     keys: Keys,
     /// Slots of the subscribed sessions.
-    pub(crate) subscribers: Vec<u32>,
+    pub(crate) subscribers: Vec<Slot>,
     filtered: Option<Box<Filtered>>,
     /// Set if the topic stands for one member of a shared subscription.
     membership: Option<Box<Membership>>,
@@ -136,7 +137,7 @@ pub struct Topic {
     /// Version of the permissions that all subscribers were checked with.
     checked_at: u32,
     /// Slots of subscribers that may not get all events, because a denial overlaps the pattern.
-    cut: BTreeSet<u32>,
+    cut: BTreeSet<Slot>,
     route_acks: RouteAcks,
     /// Number of SUBSCRIBEs that wait only for the answers to earlier requests of their sessions.
     deferred: u32,
@@ -170,8 +171,8 @@ impl Broker {
     /// Adds a session. The previous session of the slot must have left all tables.
     pub fn join(
         &mut self,
-        slot: u32,
-        (session, realm): (u64, u32),
+        slot: Slot,
+        (session, realm): (u64, RealmIndex),
         who: Rc<Identity>,
         subscriptions_max: u32,
     ) {
@@ -191,13 +192,13 @@ impl Broker {
         self.subscribers.insert(slot, subscriber);
     }
 
-    pub fn set_identity(&mut self, slot: u32, who: Rc<Identity>) {
+    pub fn set_identity(&mut self, slot: Slot, who: Rc<Identity>) {
         if let Some(subscriber) = self.subscribers.get_mut(slot) {
             subscriber.who = who;
         }
     }
 
-    pub fn set_subscriptions_max(&mut self, slot: u32, subscriptions_max: u32) {
+    pub fn set_subscriptions_max(&mut self, slot: Slot, subscriptions_max: u32) {
         if let Some(subscriber) = self.subscribers.get_mut(slot) {
             subscriber.subscriptions_max = subscriptions_max;
         }
@@ -218,7 +219,7 @@ impl Broker {
 
     /// The subscriber in a slot. Panics if there is none.
     #[inline]
-    fn subscriber(&mut self, slot: u32) -> &mut Subscriber {
+    fn subscriber(&mut self, slot: Slot) -> &mut Subscriber {
         self.subscribers.get_mut(slot).expect("a joined session has a subscriber")
     }
 
@@ -230,26 +231,26 @@ impl Broker {
     }
 
     /// The subscription with this id, if it is held here.
-    pub(crate) fn of_id(&self, realm: u32, id: u64) -> Option<&Topic> {
+    pub(crate) fn of_id(&self, realm: RealmIndex, id: u64) -> Option<&Topic> {
         self.index_of(realm, id).map(|index| &self.topics[index as usize])
     }
 
-    fn index_of(&self, realm: u32, id: u64) -> Option<u32> {
+    fn index_of(&self, realm: RealmIndex, id: u64) -> Option<u32> {
         self.ids.of(id).find(|index| self.listed(realm, *index).is_some())
     }
 
     /// The subscription at an index, if it belongs to this realm and is held.
-    pub(crate) fn listed(&self, realm: u32, index: u32) -> Option<&Topic> {
+    pub(crate) fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Topic> {
         let topic = self.topics.get(index as usize)?;
         let is_held = topic.realm == realm && (topic.kept || !topic.subscribers.is_empty());
         is_held.then_some(topic)
     }
 
-    pub fn is_subscribed(&self, slot: u32, subscription: u64) -> bool {
+    pub fn is_subscribed(&self, slot: Slot, subscription: u64) -> bool {
         self.subscribers.get(slot).is_some_and(|session| session.subscriptions.contains_key(&subscription))
     }
 
-    pub fn subscriptions_held(&self, slot: u32) -> usize {
+    pub fn subscriptions_held(&self, slot: Slot) -> usize {
         self.subscribers.get(slot).map_or(0, |session| session.subscriptions.len())
     }
 }

@@ -17,11 +17,12 @@ use crate::broker::kept::Recipient;
 use crate::broker::scans::{ReplayId, Scan};
 use crate::context::{Clients, Context, Tell};
 use crate::mesh::{Item, Owner};
-use crate::values::Published;
 use crate::values::delivery::{Delivery, Receiver, Source};
 use crate::values::extra::Extra;
+use crate::values::{Published, RealmIndex};
 use base::deadlines::Deadlines;
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
+use identity::Slot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
@@ -29,11 +30,11 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Default)]
 pub(super) struct Pages {
     /// By topic index and slot.
-    readers: BTreeMap<(u32, u32), Reader>,
+    readers: BTreeMap<(u32, Slot), Reader>,
     /// By slot.
-    lines: BTreeMap<u32, Line>,
+    lines: BTreeMap<Slot, Line>,
     /// Readers that only wait for late values, by the end of that time.
-    lingering: Deadlines<(u32, u32)>,
+    lingering: Deadlines<(u32, Slot)>,
     /// Size of all `renewed` sets.
     renewed: usize,
     /// As a home shard: until when subscribers may wait for late values.
@@ -69,7 +70,7 @@ impl Pages {
         self.readers.is_empty()
     }
 
-    fn remove(&mut self, index: u32, slot: u32) -> Option<Reader> {
+    fn remove(&mut self, index: u32, slot: Slot) -> Option<Reader> {
         let reader = self.readers.remove(&(index, slot))?;
         self.renewed -= reader.renewed.len();
         if let Some(until) = reader.until {
@@ -93,7 +94,7 @@ impl Broker {
     pub(super) fn begin_pages(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         index: u32,
         request: Option<u64>,
     ) {
@@ -116,7 +117,7 @@ impl Broker {
     }
 
     /// Stops the retained messages of a subscription.
-    pub(super) fn end_pages(&mut self, cx: &mut Context<impl Clients>, slot: u32, index: u32) {
+    pub(super) fn end_pages(&mut self, cx: &mut Context<impl Clients>, slot: Slot, index: u32) {
         self.confirm(cx, slot, index);
         if self.pages.remove(index, slot).is_some()
             && let Some(line) = self.pages.lines.get_mut(&slot)
@@ -128,20 +129,20 @@ impl Broker {
         }
     }
 
-    fn end_line(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+    fn end_line(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         self.pages.lines.remove(&slot);
         cx.clients.expect_pages(&mut cx.env, slot, false);
     }
 
     /// Forgets the line of a session that has ended.
-    pub(super) fn drop_line(&mut self, slot: u32) {
+    pub(super) fn drop_line(&mut self, slot: Slot) {
         for index in self.pages.lines.remove(&slot).into_iter().flat_map(|line| line.topics) {
             self.pages.remove(index, slot);
         }
     }
 
     /// Begins the next round if the client has room.
-    pub fn resume_pages(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+    pub fn resume_pages(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         let Some(line) = self.pages.lines.get_mut(&slot).filter(|line| !line.is_asking) else { return };
         match line.topics.front().copied() {
             None => self.end_line(cx, slot),
@@ -153,13 +154,13 @@ impl Broker {
         }
     }
 
-    fn confirm(&mut self, cx: &mut Context<impl Clients>, slot: u32, index: u32) {
+    fn confirm(&mut self, cx: &mut Context<impl Clients>, slot: Slot, index: u32) {
         if let Some(request) = self.pages.readers.get_mut(&(index, slot)).and_then(|it| it.request.take()) {
             cx.tell(slot, Tell::Subscribed { request, subscription: self.topics[index as usize].id });
         }
     }
 
-    fn ask_page(&mut self, cx: &mut Context<impl Clients>, slot: u32, index: u32) {
+    fn ask_page(&mut self, cx: &mut Context<impl Clients>, slot: Slot, index: u32) {
         let Some(reader) = self.pages.readers.get_mut(&(index, slot)) else { return };
         let Some((home, subscriber)) = reader.homes.iter().next().zip(self.subscribers.get(slot)) else {
             return;
@@ -173,7 +174,7 @@ impl Broker {
             let scan = Scan::new((topic.realm, topic.policy, &topic.uri), &to).page(&reader.after);
             return self.retained.scans.push_back(((owner, token, subscription), scan));
         }
-        let (realm, policy) = (cx.routes.realms[topic.realm as usize].id, topic.policy);
+        let (realm, policy) = (cx.routes.realms[topic.realm].id, topic.policy);
         let batch = cx.env.mesh(home);
         let [uri, authid, authrole, after] = [&*topic.uri, &*who.authid, &*who.authrole, &*reader.after]
             .map(|text| batch.put(text.as_bytes()));
@@ -210,7 +211,7 @@ impl Broker {
             line.round_bytes += MESSAGE_BYTES + published.payload.bytes_len();
         }
         // An event can be retained without payload, but a retained message is never empty.
-        let space = cx.routes.realms[self.topics[index as usize].realm as usize].rules.space();
+        let space = cx.routes.realms[self.topics[index as usize].realm].rules.space();
         let Published { topic, from, payload, .. } = *published;
         if payload.bytes_len() > EMPTY_BYTES_MAX
             || space.format(topic).bytes(from, payload, &mut Vec::new()).is_none_or(|bytes| !bytes.is_empty())
@@ -267,7 +268,7 @@ impl Broker {
     pub(super) fn note_renewed(&mut self, now: Instant, index: u32, topic: &str) {
         let (pages, hash) = (&mut self.pages, self.hasher.hash_one(topic));
         pages.expire(now);
-        for (_, reader) in pages.readers.range_mut((index, 0)..=(index, u32::MAX)) {
+        for (_, reader) in pages.readers.range_mut((index, Slot(0))..=(index, Slot::NONE)) {
             pages.renewed += usize::from(pages.renewed < RENEWED_MAX && reader.renewed.insert(hash));
         }
     }
@@ -280,12 +281,12 @@ impl Broker {
     pub(super) fn pass_late(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         published: &Published<'_>,
     ) {
         let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic) else { return };
         for shard in cx.routes.cache.get(at).shards.iter() {
-            let (realm, batch) = (cx.routes.realms[realm as usize].id, cx.env.mesh(shard));
+            let (realm, batch) = (cx.routes.realms[realm].id, cx.env.mesh(shard));
             let (topic, extra) = (batch.put(published.topic.as_bytes()), batch.put(published.extra));
             let payload = batch.put_payload(published.from, published.payload);
             batch.push(Item::RetainedLate { realm, topic, extra, payload });
@@ -297,7 +298,7 @@ impl Broker {
     pub(crate) fn take_late(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (realm, home): (u32, ShardId),
+        (realm, home): (RealmIndex, ShardId),
         published: &Published<'_>,
     ) {
         if Extra::parse(published.extra).is_none_or(|extra| extra.is_restricted()) {
@@ -308,8 +309,8 @@ impl Broker {
             (is_past || !reader.homes.contains(home)) && reader.until.is_none_or(|until| cx.env.now < until)
         };
         let mut lacking = Vec::new();
-        cx.routes.realms[realm as usize].topics.for_each_match(published.topic, |_, _, &index| {
-            let readers = self.pages.readers.range((index, 0)..=(index, u32::MAX));
+        cx.routes.realms[realm].topics.for_each_match(published.topic, |_, _, &index| {
+            let readers = self.pages.readers.range((index, Slot(0))..=(index, Slot::NONE));
             lacking.extend(readers.filter(|(_, reader)| lacks(reader)).map(|(key, _)| *key));
         });
         for (index, slot) in lacking {
@@ -320,7 +321,7 @@ impl Broker {
     fn send_unless_renewed(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         index: u32,
         published: &Published<'_>,
     ) {

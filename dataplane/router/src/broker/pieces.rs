@@ -10,6 +10,7 @@
 
 use crate::broker::kept::digest;
 use crate::broker::storing::{Key, Storing, TopicUpdate};
+use crate::values::RealmIndex;
 use base::limits::{RETAINED_BYTES_MAX, URI_BYTES_MAX};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -149,7 +150,7 @@ fn name((digest, index): PieceId) -> Box<str> {
     format!("{NAME}{digest} {index}").into()
 }
 
-fn deletion(realm: u32, id: PieceId) -> TopicUpdate {
+fn deletion(realm: RealmIndex, id: PieceId) -> TopicUpdate {
     TopicUpdate { realm, topic: name(id), events: Vec::new(), age_ms: 0, ttl_ms: 1, number: 0 }
 }
 

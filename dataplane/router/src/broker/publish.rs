@@ -10,16 +10,17 @@ use crate::mesh::Item;
 use crate::routes::resolve::Resolved;
 use crate::values::address::Address;
 use crate::values::extra::Extra;
-use crate::values::{Event, Publication, Published};
+use crate::values::{Event, Publication, Published, RealmIndex};
 use base::ids::{Match, RouteKind, ShardSet};
 use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::Frame;
 use std::time::Duration;
 
 #[derive(Clone, Copy)]
 pub struct Publish<'a> {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub topic: &'a str,
     /// Packed [`Extra`]: the receivers and details of the event; empty for most publications.
     pub extra: &'a [u8],
@@ -37,7 +38,7 @@ impl Broker {
     pub fn publish(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         publish: &Publish<'_>,
         guess: &mut u32,
@@ -79,7 +80,7 @@ impl Broker {
             encoded: None,
             is_acknowledged: acknowledge,
         };
-        self.deliver(cx, at, &published, if exclude_me { slot } else { u32::MAX });
+        self.deliver(cx, at, &published, if exclude_me { slot } else { Slot::NONE });
         let wants_ack = acknowledge && deposited != Deposited::Untimed;
         let mut sent = remote.forward(cx, slot, &published, wants_ack);
         if acknowledge && has_groups && deposited != Deposited::Untimed {
@@ -100,8 +101,8 @@ impl Broker {
     pub fn publish_burst(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, from): (u32, Serializer),
-        (realm, topic): (u32, &str),
+        (slot, from): (Slot, Serializer),
+        (realm, topic): (RealmIndex, &str),
         burst: &mut [Plain<'_>],
         guess: &mut u32,
     ) -> bool {
@@ -141,7 +142,13 @@ impl Broker {
 
     /// Delivers to the local subscribers of the cached route `at`, except the session in slot `except`.
     #[inline]
-    fn deliver(&mut self, cx: &mut Context<impl Clients>, at: usize, published: &Published<'_>, except: u32) {
+    fn deliver(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        at: usize,
+        published: &Published<'_>,
+        except: Slot,
+    ) {
         let resolved = cx.routes.cache.get(at);
         if resolved.topics.is_empty() {
             return;
@@ -170,7 +177,7 @@ impl Broker {
         index: u32,
         published: &Published<'_>,
         extra: Option<&Extra<'_>>,
-        except: u32,
+        except: Slot,
     ) {
         let Some(topic) = self.topics.get(index as usize) else { return };
         let is_exact = topic.policy == Match::Exact;
@@ -193,7 +200,7 @@ impl Broker {
             return cx.clients.event(&mut cx.env, &event, &topic.subscribers, except);
         }
         let slots = self.receivers(cx, index, published, extra, except);
-        cx.clients.event(&mut cx.env, &event, &slots, u32::MAX);
+        cx.clients.event(&mut cx.env, &event, &slots, Slot::NONE);
     }
 
     /// The subscribers of a topic that get a restricted event, or one that some of them hold back.
@@ -204,8 +211,8 @@ impl Broker {
         index: u32,
         published: &Published<'_>,
         extra: Option<&Extra<'_>>,
-        except: u32,
-    ) -> Vec<u32> {
+        except: Slot,
+    ) -> Vec<Slot> {
         let resource_key = extra.and_then(|extra| extra.resource_key);
         if resource_key.is_some() {
             self.refresh_keys(&cx.routes, index);
@@ -213,7 +220,7 @@ impl Broker {
         let topic = &self.topics[index as usize];
         let chosen = resource_key.and_then(|key| topic.keys.chosen(key));
         let restricted = extra.filter(|extra| extra.is_restricted());
-        let admits = |slot: &u32| {
+        let admits = |slot: &Slot| {
             let Some(subscriber) = self.subscribers.get(*slot) else { return false };
             *slot != except
                 && restricted.is_none_or(|extra| {
@@ -222,7 +229,7 @@ impl Broker {
                 })
                 && chosen.is_none_or(|key| topic.keys.admits(*slot, key))
         };
-        let mut slots: Vec<u32> = topic.subscribers.iter().copied().filter(admits).collect();
+        let mut slots: Vec<Slot> = topic.subscribers.iter().copied().filter(admits).collect();
         if !topic.is_free(&cx.routes) {
             slots.retain(|slot| self.may_get(cx, *slot, index, published.topic));
         }
@@ -235,13 +242,13 @@ impl Broker {
     pub(crate) fn publish_from_shard(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         published: &Published<'_>,
     ) {
         if let Some((address, published)) = Address::split(published) {
             self.receive_shared(cx, realm, address, &published);
         } else if let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic) {
-            self.deliver(cx, at, published, u32::MAX);
+            self.deliver(cx, at, published, Slot::NONE);
         }
     }
 
@@ -250,7 +257,7 @@ impl Broker {
     pub(crate) fn publish_from_node(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         frame: &Frame<'_>,
         guess: &mut u32,
     ) {
@@ -272,7 +279,7 @@ impl Broker {
             encoded: frame.event,
             is_acknowledged: frame.wants_ack,
         };
-        self.deliver(cx, at, &published, u32::MAX);
+        self.deliver(cx, at, &published, Slot::NONE);
         pass_to_shards(cx, realm, shards, &published);
     }
 
@@ -280,12 +287,12 @@ impl Broker {
     pub fn notify(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, uri): (u32, &str),
+        slot: Slot,
+        (realm, uri): (RealmIndex, &str),
         args: &[u8],
     ) {
         let mut topics = Vec::new();
-        cx.routes.realms[realm as usize].topics.for_each_match(uri, |_, _, index| topics.push(*index));
+        cx.routes.realms[realm].topics.for_each_match(uri, |_, _, index| topics.push(*index));
         let plain = Plain { id: cx.env.global_id(), payload: Payload { args: Some(args), kwargs: None } };
         for index in topics {
             let topic = &self.topics[index as usize];
@@ -294,7 +301,7 @@ impl Broker {
             let is_own =
                 self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
             if is_own && self.wanted(slot, index).is_none() && self.may_get(cx, slot, index, uri) {
-                cx.clients.event(&mut cx.env, &event, &[slot], u32::MAX);
+                cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
             }
         }
     }
@@ -303,8 +310,8 @@ impl Broker {
     pub fn announce(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, topic): (u32, &str),
+        slot: Slot,
+        (realm, topic): (RealmIndex, &str),
         extra: &[u8],
         args: Vec<OwnedValue>,
         named: Option<(&str, &str)>,
@@ -325,20 +332,20 @@ impl Broker {
     pub(super) fn spread(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, at): (u32, usize),
+        slot: Slot,
+        (realm, at): (RealmIndex, usize),
         nodes: NodeSet,
         published: &Published<'_>,
     ) {
         let remote = Remote { nodes, ..Remote::of(realm, cx.routes.cache.at(at)) };
-        self.deliver(cx, at, published, u32::MAX);
+        self.deliver(cx, at, published, Slot::NONE);
         remote.forward(cx, slot, published, false);
     }
 }
 
 /// The other shards and nodes with subscribers of a topic.
 pub(super) struct Remote {
-    realm: u32,
+    realm: RealmIndex,
     shards: ShardSet,
     nodes: NodeSet,
     subscription: u64,
@@ -346,7 +353,7 @@ pub(super) struct Remote {
 
 impl Remote {
     #[inline(always)]
-    pub fn of(realm: u32, resolved: &Resolved) -> Self {
+    pub fn of(realm: RealmIndex, resolved: &Resolved) -> Self {
         Self { realm, shards: resolved.shards, nodes: resolved.nodes, subscription: resolved.subscription }
     }
 
@@ -355,7 +362,7 @@ impl Remote {
     pub fn forward(
         &self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         published: &Published<'_>,
         wants_ack: bool,
     ) -> (NodeSet, Option<u16>) {
@@ -363,7 +370,7 @@ impl Remote {
         if self.nodes.is_empty() {
             return (self.nodes, None);
         }
-        let realm = cx.routes.realms[self.realm as usize].id;
+        let realm = cx.routes.realms[self.realm].id;
         let event = Publication { realm, subscription: self.subscription, published, wants_ack };
         cx.relay.publish(&mut cx.env, slot, self.nodes, &event)
     }
@@ -372,11 +379,11 @@ impl Remote {
 #[inline]
 pub(super) fn pass_to_shards(
     cx: &mut Context<impl Clients>,
-    realm: u32,
+    realm: RealmIndex,
     shards: ShardSet,
     published: &Published<'_>,
 ) {
-    let realm = cx.routes.realms[realm as usize].id;
+    let realm = cx.routes.realms[realm].id;
     let Published { publication, from, payload, is_acknowledged, .. } = *published;
     for shard in shards.iter() {
         let batch = cx.env.mesh(shard);

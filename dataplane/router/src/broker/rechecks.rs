@@ -10,6 +10,7 @@ use crate::rights::rechecks::Rechecks;
 use crate::routes::Routes;
 use base::ids::Match;
 use base::uri::wamp;
+use identity::Slot;
 use model::security::{Coverage, Permission};
 
 /// Estimated cost of looking at a topic, and of checking a subscriber.
@@ -38,15 +39,15 @@ impl Topic {
     /// Whether every subscriber may get every event.
     #[inline]
     pub(super) fn is_free(&self, routes: &Routes) -> bool {
-        self.cut.is_empty() && self.checked_at == routes.realms[self.realm as usize].rights.version
+        self.cut.is_empty() && self.checked_at == routes.realms[self.realm].rights.version
     }
 }
 
 impl Broker {
     /// Whether a subscriber of a topic may get an event that was published to `uri`.
-    pub(super) fn may_get(&self, cx: &mut Context<impl Clients>, slot: u32, index: u32, uri: &str) -> bool {
+    pub(super) fn may_get(&self, cx: &mut Context<impl Clients>, slot: Slot, index: u32, uri: &str) -> bool {
         let topic = &self.topics[index as usize];
-        if topic.checked_at == cx.routes.realms[topic.realm as usize].rights.version {
+        if topic.checked_at == cx.routes.realms[topic.realm].rights.version {
             if !topic.cut.contains(&slot) {
                 return true;
             }
@@ -65,7 +66,7 @@ impl Broker {
     pub fn may_get_kept(
         &self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         subscription: u64,
         uri: Option<&str>,
     ) -> bool {
@@ -81,7 +82,7 @@ impl Broker {
     }
 
     /// Checks the subscriptions of a session again, whose rights have changed.
-    pub fn recheck(&mut self, slot: u32) {
+    pub fn recheck(&mut self, slot: Slot) {
         let Some(subscriber) = self.subscribers.get(slot) else { return };
         for held in subscriber.subscriptions.values() {
             self.topics[held.topic as usize].checked_at = UNCHECKED;
@@ -116,7 +117,7 @@ impl Broker {
         cx.env.budget.spend(TOPIC_NS);
         let index = self.rechecks.topics.next(self.topics.capacity())?;
         let topic = self.topics.get_mut(index as usize)?;
-        let version = cx.routes.realms[topic.realm as usize].rights.version;
+        let version = cx.routes.realms[topic.realm].rights.version;
         let left = topic.subscribers.len();
         (topic.checked_at != version).then_some(TopicCheck {
             topic: index,
@@ -134,7 +135,7 @@ impl Broker {
             if topic.id != check.subscription {
                 return true;
             }
-            let version = cx.routes.realms[topic.realm as usize].rights.version;
+            let version = cx.routes.realms[topic.realm].rights.version;
             if version != check.version {
                 (check.version, check.left) = (version, topic.subscribers.len());
             }

@@ -19,6 +19,7 @@ use crate::values::extra::Extra;
 use crate::values::{Event, Published};
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use foldhash::fast::RandomState;
+use identity::Slot;
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
@@ -91,7 +92,7 @@ impl Held {
 
 impl Broker {
     /// Delivers the retained events of a topic to a session that was just sent SUBSCRIBED.
-    pub(super) fn replay_retained(&mut self, cx: &mut Context<impl Clients>, slot: u32, index: u32) {
+    pub(super) fn replay_retained(&mut self, cx: &mut Context<impl Clients>, slot: Slot, index: u32) {
         let (me, others) = (cx.env.me, cx.env.others());
         let topic = &self.topics[index as usize];
         let (subscription, realm, policy, uri) = (topic.id, topic.realm, topic.policy, topic.uri.clone());
@@ -138,7 +139,7 @@ impl Broker {
             self.send_found(cx, replay, &found);
             self.queue_scan(cx, replay, scan, false);
         }
-        let realm = cx.routes.realms[realm as usize].id;
+        let realm = cx.routes.realms[realm].id;
         for shard in others.iter() {
             let batch = cx.env.mesh(shard);
             let uri = batch.put(uri.as_bytes());
@@ -220,7 +221,7 @@ impl Broker {
     }
 
     /// Remembers events delivered as retained ones, since live copies may still arrive from other nodes.
-    fn remember_replayed(&mut self, cx: &Context<impl Clients>, slot: u32, index: u32, replayed: Vec<u64>) {
+    fn remember_replayed(&mut self, cx: &Context<impl Clients>, slot: Slot, index: u32, replayed: Vec<u64>) {
         if replayed.is_empty() || cx.env.nodes.live().is_empty() {
             return;
         }
@@ -240,7 +241,7 @@ impl Broker {
     fn send_kept(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         index: u32,
         topic: &str,
         kept: &Kept,
@@ -261,7 +262,7 @@ impl Broker {
             payload: kept.payload(),
             encoded: None,
         };
-        cx.clients.event(&mut cx.env, &event, &[slot], u32::MAX);
+        cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
     }
 
     /// Holds an event back if the subscriber still waits for retained ones, or drops it if it was among them.
@@ -270,7 +271,7 @@ impl Broker {
     pub(super) fn hold_back(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         index: u32,
         published: &Published<'_>,
     ) -> bool {
@@ -296,7 +297,7 @@ impl Broker {
     }
 
     /// Drops everything held back for a subscriber that leaves a topic.
-    pub(super) fn forget_held(&mut self, slot: u32, index: u32) {
+    pub(super) fn forget_held(&mut self, slot: Slot, index: u32) {
         let topic = &mut self.topics[index as usize];
         if topic.holding > 0
             && let Some(subscriber) = self.subscribers.get_mut(slot)

@@ -18,10 +18,12 @@ use crate::broker::scans::{ReplayId, Scan};
 use crate::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::env::ShardEnv;
 use crate::env::timers::TICK;
+use crate::values::RealmIndex;
 use base::ids::{Match, ShardId};
 use base::limits::RETAINED_BYTES_MAX;
 use base::pattern::literal_head;
 use base::uri::matches;
+use identity::Slot;
 use model::uplink::RetainedTopic;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -100,9 +102,9 @@ pub struct Retained {
     /// Updates for the control plane.
     pub(crate) storing: Storing,
     /// By slot: the latest time at which the events of an ending connection count as published.
-    pub cutoffs: BTreeMap<u32, u64>,
+    pub cutoffs: BTreeMap<Slot, u64>,
     /// The slot whose will is being published, and its [`Origin::backdated_ticks`].
-    pub backdated: Option<(u32, u16)>,
+    pub backdated: Option<(Slot, u16)>,
     pub(super) pieces: Pieces,
     levels: Levels,
     /// When a refusal was last logged.
@@ -144,7 +146,7 @@ impl Retained {
 
     /// Whether the topic has an event for everybody that another shard received later. Shards have a queue
     /// each to this one, so the first value of a new connection may arrive before the will of the old one.
-    fn has_overtaken(&self, (realm, topic): (u32, &str), origin: Origin) -> bool {
+    fn has_overtaken(&self, (realm, topic): (RealmIndex, &str), origin: Origin) -> bool {
         let Some(held) = self.topics.get(&(realm, topic.into())) else { return false };
         let is_later = |last: Origin| {
             let lead_ms = last.published_ms.saturating_sub(origin.published_ms);
@@ -159,7 +161,7 @@ impl Retained {
     /// A limit is reached; nothing was changed.
     pub fn put(
         &mut self,
-        (realm, topic): (u32, &str),
+        (realm, topic): (RealmIndex, &str),
         (kept, origin): (Kept, Origin),
         waiting: Option<Waiting>,
         now: Instant,
@@ -203,7 +205,7 @@ impl Retained {
 
     /// Replaces a topic's events; an empty list removes it. Returns false if a limit is reached; the topic
     /// then keeps its events.
-    pub fn replace(&mut self, realm: u32, topic: &str, events: Vec<Kept>, bounds: Bounds) -> bool {
+    pub fn replace(&mut self, realm: RealmIndex, topic: &str, events: Vec<Kept>, bounds: Bounds) -> bool {
         let key: Key = (realm, topic.into());
         // A local change that is not sent yet wins; it will come back from the control plane.
         if self.storing.is_pending(&key) {
@@ -293,8 +295,8 @@ impl Retained {
         !self.arrivals.is_empty() || self.resend_from.is_some()
     }
 
-    pub fn forget(&mut self, realm: u32) {
-        let of_realm = (realm, Box::from(""))..(realm + 1, Box::from(""));
+    pub fn forget(&mut self, realm: RealmIndex) {
+        let of_realm = (realm, Box::from(""))..(RealmIndex(realm.0 + 1), Box::from(""));
         let keys: Vec<Key> = self.topics.range(of_realm).map(|(key, _)| key.clone()).collect();
         for key in keys {
             self.remove(&key);
@@ -306,7 +308,7 @@ impl Retained {
     /// `who` may get, if the topic matches.
     pub fn matching<'a>(
         &'a self,
-        (realm, policy, uri): (u32, Match, &'a str),
+        (realm, policy, uri): (RealmIndex, Match, &'a str),
         after: Option<&str>,
         who: &'a Recipient<'a>,
         now: Instant,
@@ -422,7 +424,13 @@ mod tests {
         }
     }
 
-    fn put(retained: &mut Retained, topic: (u32, &str), kept: Kept, now: Instant, bounds: Bounds) -> bool {
+    fn put(
+        retained: &mut Retained,
+        topic: (RealmIndex, &str),
+        kept: Kept,
+        now: Instant,
+        bounds: Bounds,
+    ) -> bool {
         retained
             .put(
                 topic,
@@ -441,7 +449,7 @@ mod tests {
         who: &Recipient<'_>,
         now: Instant,
     ) -> Vec<(String, u64)> {
-        let found = retained.matching((1, policy, uri), None, who, now);
+        let found = retained.matching((RealmIndex(1), policy, uri), None, who, now);
         found.filter_map(|(topic, kept)| Some((topic.to_owned(), kept?.publication))).collect()
     }
 
@@ -452,20 +460,20 @@ mod tests {
             let who = Recipient { session, ..ANYBODY };
             found(retained, Match::Exact, "a.b", &who, now).first().map(|(_, publication)| *publication)
         };
-        put(&mut retained, (1, "a.b"), kept(1, Some(7)), now, BOUNDS);
+        put(&mut retained, (RealmIndex(1), "a.b"), kept(1, Some(7)), now, BOUNDS);
         assert_eq!((get(&retained, 7), get(&retained, 5)), (Some(1), None));
-        put(&mut retained, (1, "a.b"), kept(2, None), now, BOUNDS);
-        put(&mut retained, (1, "a.b"), kept(3, Some(7)), now, BOUNDS);
+        put(&mut retained, (RealmIndex(1), "a.b"), kept(2, None), now, BOUNDS);
+        put(&mut retained, (RealmIndex(1), "a.b"), kept(3, Some(7)), now, BOUNDS);
         assert_eq!((get(&retained, 7), get(&retained, 5)), (Some(3), Some(2)));
         for publication in 10..30 {
-            put(&mut retained, (1, "a.b"), kept(publication, Some(8)), now, BOUNDS);
+            put(&mut retained, (RealmIndex(1), "a.b"), kept(publication, Some(8)), now, BOUNDS);
         }
         assert_eq!(
             (get(&retained, 8), get(&retained, 5)),
             (Some(29), Some(2)),
             "the unrestricted event stays"
         );
-        put(&mut retained, (1, "a.b"), Kept { except: 5, ..kept(40, None) }, now, BOUNDS);
+        put(&mut retained, (RealmIndex(1), "a.b"), Kept { except: 5, ..kept(40, None) }, now, BOUNDS);
         assert_eq!((get(&retained, 8), get(&retained, 5)), (Some(40), None), "its publisher is excluded");
     }
 
@@ -473,9 +481,9 @@ mod tests {
     fn topics_are_found_by_every_policy() {
         let (mut retained, now) = (Retained::default(), Instant::now());
         for (publication, topic) in (1..).zip(["a.b", "a.b.c", "a.x.c", "ab.b.c", "b"]) {
-            put(&mut retained, (1, topic), kept(publication, None), now, BOUNDS);
+            put(&mut retained, (RealmIndex(1), topic), kept(publication, None), now, BOUNDS);
         }
-        put(&mut retained, (2, "a.b"), kept(9, None), now, BOUNDS);
+        put(&mut retained, (RealmIndex(2), "a.b"), kept(9, None), now, BOUNDS);
         let all = |policy, uri: &str| -> Vec<String> {
             found(&retained, policy, uri, &ANYBODY, now).into_iter().map(|(topic, _)| topic).collect()
         };
@@ -486,9 +494,9 @@ mod tests {
         assert_eq!(all(Match::Wildcard, "a..c"), ["a.b.c", "a.x.c"]);
         assert_eq!(all(Match::Wildcard, ".b.c"), ["a.b.c", "ab.b.c"]);
         assert_eq!(all(Match::Wildcard, "a."), ["a.b"]);
-        retained.forget(1);
+        retained.forget(RealmIndex(1));
         assert_eq!((retained.len(), retained.bytes() > 0), (1, true));
-        retained.forget(2);
+        retained.forget(RealmIndex(2));
         assert_eq!((retained.len(), retained.bytes()), (0, 0));
     }
 
@@ -497,51 +505,56 @@ mod tests {
         let (mut retained, now) = (Retained::default(), Instant::now());
         let few = Bounds { topics: 2, bytes: 2_000, event_bytes: 3 };
         assert!(
-            put(&mut retained, (1, "a"), kept(1, None), now, few)
-                && put(&mut retained, (1, "b"), kept(2, None), now, few)
+            put(&mut retained, (RealmIndex(1), "a"), kept(1, None), now, few)
+                && put(&mut retained, (RealmIndex(1), "b"), kept(2, None), now, few)
         );
-        assert!(!put(&mut retained, (1, "c"), kept(3, None), now, few), "a third topic");
-        assert!(put(&mut retained, (1, "b"), kept(4, None), now, few), "no new topic");
+        assert!(!put(&mut retained, (RealmIndex(1), "c"), kept(3, None), now, few), "a third topic");
+        assert!(put(&mut retained, (RealmIndex(1), "b"), kept(4, None), now, few), "no new topic");
         let long = Kept { args: Some(Box::from(&b"[10]"[..])), ..kept(5, None) };
-        assert!(!put(&mut retained, (1, "a"), long, now, few), "too long");
+        assert!(!put(&mut retained, (RealmIndex(1), "a"), long, now, few), "too long");
         let until = Some(now + Duration::from_secs(1));
-        put(&mut retained, (1, "a"), Kept { until, ..kept(6, None) }, now, few);
+        put(&mut retained, (RealmIndex(1), "a"), Kept { until, ..kept(6, None) }, now, few);
         let later = now + Duration::from_secs(1);
         assert_eq!(found(&retained, Match::Exact, "a", &ANYBODY, later), []);
-        assert!(put(&mut retained, (1, "b"), kept(7, None), later, few));
+        assert!(put(&mut retained, (RealmIndex(1), "b"), kept(7, None), later, few));
         assert_eq!(retained.len(), 1, "the expired topic is removed");
     }
 
     #[test]
     fn cluster_updates_replace_events_without_pending_changes() {
         let (mut here, mut there, now) = (Retained::default(), Retained::default(), Instant::now());
-        put(&mut here, (1, "a"), kept(1, None), now, BOUNDS);
+        put(&mut here, (RealmIndex(1), "a"), kept(1, None), now, BOUNDS);
         let TopicUpdate { realm, topic, events: bytes, ttl_ms, number, .. } =
             here.next_update(now, || 0).unwrap();
-        assert_eq!((realm, &*topic, ttl_ms, number), (1, "a", 0, 0));
-        assert!(there.replace(1, "a", unpack(&bytes, 50, now).unwrap(), BOUNDS));
+        assert_eq!((realm, &*topic, ttl_ms, number), (RealmIndex(1), "a", 0, 0));
+        assert!(there.replace(RealmIndex(1), "a", unpack(&bytes, 50, now).unwrap(), BOUNDS));
         assert_eq!(found(&there, Match::Exact, "a", &ANYBODY, now), [("a".to_owned(), 1)]);
-        put(&mut there, (1, "a"), kept(2, None), now, BOUNDS);
-        there.replace(1, "a", unpack(&bytes, 50, now).unwrap(), BOUNDS);
+        put(&mut there, (RealmIndex(1), "a"), kept(2, None), now, BOUNDS);
+        there.replace(RealmIndex(1), "a", unpack(&bytes, 50, now).unwrap(), BOUNDS);
         assert_eq!(found(&there, Match::Exact, "a", &ANYBODY, now), [("a".to_owned(), 2)], "pending");
         assert!(there.next_update(now, || 0).is_some() && there.next_update(now, || 0).is_none());
         there.resend_unconfirmed();
         assert!(there.has_arrivals() && there.next_update(now, || 0).is_none());
         there.queue_unconfirmed(1);
         assert!(there.next_update(now, || 0).is_some(), "it is unconfirmed");
-        there.replace(1, "a", Vec::new(), BOUNDS);
+        there.replace(RealmIndex(1), "a", Vec::new(), BOUNDS);
         assert_eq!((there.len(), there.bytes()), (0, 0));
     }
 
     #[test]
     fn a_topic_keeps_its_events_if_later_ones_do_not_fit() {
         let (mut retained, now) = (Retained::default(), Instant::now());
-        assert!(retained.replace(1, "a", vec![kept(1, None)], BOUNDS));
+        assert!(retained.replace(RealmIndex(1), "a", vec![kept(1, None)], BOUNDS));
         let full = Bounds { topics: 1, bytes: retained.bytes(), ..BOUNDS };
-        assert!(!retained.replace(1, "a", vec![kept(2, None), kept(3, Some(7))], full));
-        assert!(!retained.replace(1, "b", vec![kept(4, None)], full), "a second topic");
+        assert!(!retained.replace(RealmIndex(1), "a", vec![kept(2, None), kept(3, Some(7))], full));
+        assert!(!retained.replace(RealmIndex(1), "b", vec![kept(4, None)], full), "a second topic");
         assert_eq!(found(&retained, Match::Prefix, "", &ANYBODY, now), [("a".to_owned(), 1)]);
-        assert!(retained.replace(1, "a", vec![kept(5, None)], Bounds { topics: 0, bytes: 0, ..BOUNDS }));
+        assert!(retained.replace(
+            RealmIndex(1),
+            "a",
+            vec![kept(5, None)],
+            Bounds { topics: 0, bytes: 0, ..BOUNDS }
+        ));
         assert_eq!(
             (found(&retained, Match::Exact, "a", &ANYBODY, now).len(), retained.bytes()),
             (1, full.bytes)
@@ -555,9 +568,14 @@ mod tests {
             Some(now + Duration::from_secs(3)),
             Origin { shard: ShardId(1), published_ms: 500, backdated_ticks: 0 },
         );
-        retained.put((1, "a"), (Kept { until, ..kept(1, None) }, origin), None, now, BOUNDS).unwrap();
+        retained
+            .put((RealmIndex(1), "a"), (Kept { until, ..kept(1, None) }, origin), None, now, BOUNDS)
+            .unwrap();
         let earlier = |shard| {
-            retained.has_overtaken((1, "a"), Origin { shard: ShardId(shard), published_ms: 499, ..origin })
+            retained.has_overtaken(
+                (RealmIndex(1), "a"),
+                Origin { shard: ShardId(shard), published_ms: 499, ..origin },
+            )
         };
         assert_eq!([earlier(0), earlier(1)], [true, false], "one shard's publications are in order");
         let update = retained.next_update(now, || 700).unwrap();

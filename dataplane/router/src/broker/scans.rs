@@ -7,6 +7,7 @@ use crate::broker::kept::{Kept, Recipient};
 use crate::broker::replay::published;
 use crate::context::{Clients, Context};
 use crate::mesh::{Item, Owner};
+use crate::values::RealmIndex;
 use base::ids::Match;
 use identity::UserName;
 use model::metrics::Counter;
@@ -33,7 +34,7 @@ pub(crate) type Found = Vec<(String, Kept)>;
 /// A search for retained events, and its progress.
 #[derive(Debug)]
 pub struct Scan {
-    realm: u32,
+    realm: RealmIndex,
     policy: Match,
     uri: Box<str>,
     session: u64,
@@ -49,7 +50,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    pub fn new((realm, policy, uri): (u32, Match, &str), who: &Recipient<'_>) -> Self {
+    pub fn new((realm, policy, uri): (RealmIndex, Match, &str), who: &Recipient<'_>) -> Self {
         let Recipient { session, user: UserName { authid, is_stored }, authrole } = *who;
         let (uri, authid, authrole) = (uri.into(), authid.into(), authrole.into());
         Self {

@@ -11,15 +11,16 @@
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
+use crate::values::RealmIndex;
 use base::ids::ShardId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-pub type Key = (u32, Box<str>);
+pub type Key = (RealmIndex, Box<str>);
 
 #[derive(Debug)]
 pub(crate) struct TopicUpdate {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub topic: Box<str>,
     /// All events of the topic, packed.
     pub events: Vec<u8>,
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     fn key(topic: &str) -> Key {
-        (1, topic.into())
+        (RealmIndex(1), topic.into())
     }
 
     fn waiting(publication: u64) -> Waiting {

@@ -13,9 +13,11 @@ use crate::mesh::Owner;
 use crate::rights::forbidden;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw};
 use crate::routes::{creation_topics, endings};
+use crate::values::RealmIndex;
 use crate::values::delivery::Wanted;
 use base::ids::{Match, RouteKind, ShardId, route_id};
 use base::uri::{is_valid_filter, is_valid_pattern};
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
 use model::uplink::Claim;
@@ -26,7 +28,7 @@ const GIVE_UP_NS: usize = 3_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Subscribe<'a> {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub policy: Match,
     pub uri: &'a str,
     pub get_retained: bool,
@@ -42,7 +44,7 @@ impl Broker {
     pub fn subscribe(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
@@ -59,7 +61,7 @@ impl Broker {
             Some(joining) => {
                 self.subscriber(slot).subscriptions.get(&joining.member.id).map(|held| held.topic)
             }
-            None => cx.routes.realms[realm as usize].topics.get(policy, uri).copied(),
+            None => cx.routes.realms[realm].topics.get(policy, uri).copied(),
         };
         let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
         let subscriber = self.subscriber(slot);
@@ -114,11 +116,11 @@ impl Broker {
     pub(super) fn new_topic(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         policy: Match,
         uri: &str,
     ) -> u32 {
-        let realm_id = cx.routes.realms[realm as usize].id;
+        let realm_id = cx.routes.realms[realm].id;
         let index =
             self.add_topic(cx, realm, route_id(realm_id, RouteKind::Topic, policy, uri), (policy, uri));
         let topic = &mut self.topics[index as usize];
@@ -139,7 +141,7 @@ impl Broker {
     pub(super) fn add_topic(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         id: u64,
         (policy, uri): (Match, &str),
     ) -> u32 {
@@ -157,7 +159,7 @@ impl Broker {
             filtered: None,
             membership: None,
             holding: 0,
-            checked_at: cx.routes.realms[realm as usize].rights.version,
+            checked_at: cx.routes.realms[realm].rights.version,
             cut: BTreeSet::new(),
             route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
             deferred: 0,
@@ -194,7 +196,7 @@ impl Broker {
     }
 
     /// Whether a subscriber with options must wait for other nodes. If so, [`Tell::Subscribed`] follows.
-    pub fn awaits_nodes(&mut self, cx: &Context<impl Clients>, slot: u32) -> bool {
+    pub fn awaits_nodes(&mut self, cx: &Context<impl Clients>, slot: Slot) -> bool {
         let subscriber = self.subscriber(slot);
         let (token, session) = (std::mem::take(&mut subscriber.unconfirmed), subscriber.session);
         !cx.relay.is_confirmed(token) && self.confirming.insert((token, slot, session))
@@ -306,7 +308,7 @@ impl Broker {
     }
 
     /// Delivers the retained messages of a subscription that was made without them.
-    pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: u32, subscription: u64) {
+    pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: Slot, subscription: u64) {
         if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
             self.begin_pages(cx, slot, held.topic, None);
         }
@@ -315,7 +317,7 @@ impl Broker {
     pub fn unsubscribe(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         subscription: u64,
     ) {
@@ -337,7 +339,7 @@ impl Broker {
     pub fn revoke(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         subscription: u64,
         reason: &str,
     ) -> bool {
@@ -406,12 +408,12 @@ impl Broker {
             return self.remove_member(cx, topic, &state);
         }
         cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
-        let realm = cx.routes.realms[state.realm as usize].id;
+        let realm = cx.routes.realms[state.realm].id;
         withdraw(&mut cx.env, &mut cx.relay, realm, RouteKind::Topic, state.policy, &state.uri);
     }
 
     /// Ends a session and removes subscriptions within the turn's budget. `silent`: no meta events.
-    pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: u32, silent: bool) {
+    pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: Slot, silent: bool) {
         let Some(subscriber) = self.subscribers.get_mut(slot) else { return };
         (subscriber.has_ended, subscriber.silent) = (true, silent);
         let mut subscriptions: Vec<u64> = subscriber.subscriptions.keys().copied().collect();
@@ -426,7 +428,7 @@ impl Broker {
     }
 
     /// Whether the session in a slot has ended but still holds subscriptions.
-    pub fn is_leaving(&self, slot: u32) -> bool {
+    pub fn is_leaving(&self, slot: Slot) -> bool {
         self.subscribers.get(slot).is_some_and(|subscriber| subscriber.has_ended)
     }
 
@@ -445,7 +447,7 @@ impl Broker {
     }
 
     /// Removes the remaining subscriptions at once, because another session needs the slot.
-    pub fn finish_leaving(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+    pub fn finish_leaving(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         let Some(place) = self.leaving.iter().position(|(other, _)| *other == slot) else { return };
         let (_, mut subscriptions) = self.leaving.remove(place).unwrap_or_default();
         self.give_up(cx, slot, &mut subscriptions, true);
@@ -454,7 +456,7 @@ impl Broker {
     }
 
     /// Removes subscriptions: `all` of those `left`, or as many as the budget allows.
-    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: u32, left: &mut Vec<u64>, all: bool) {
+    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: Slot, left: &mut Vec<u64>, all: bool) {
         // Ask once: each removed topic invalidates the cached routes of the realm.
         let notify = cx.routes.is_any_heard(self.subscriber(slot).realm, endings(RouteKind::Topic));
         while (all || !cx.env.budget.is_spent())

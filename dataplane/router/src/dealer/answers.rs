@@ -9,6 +9,7 @@ use crate::mesh::{Caller, CancelMode, Item, Terms};
 use crate::values::{Answer, Answering, Route};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 
 impl Dealer {
@@ -20,7 +21,7 @@ impl Dealer {
     pub fn answered(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         answering: &Answering<'_>,
     ) -> Result<(), Violation> {
@@ -52,7 +53,7 @@ impl Dealer {
     pub fn take_invocation(
         &mut self,
         cx: &Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         name: &str,
         request: u64,
     ) -> Result<Option<Caller>, Violation> {
@@ -151,7 +152,7 @@ impl Dealer {
 
     /// Updates the counters and deadlines when a call of a local session ends.
     #[inline]
-    pub(super) fn call_ended(&mut self, slot: u32, request: u64, call: &Call) {
+    pub(super) fn call_ended(&mut self, slot: Slot, request: u64, call: &Call) {
         self.open -= 1;
         if call.terms.is(Terms::RECEIVE_PROGRESS) {
             let session = self.party(slot).session;

@@ -5,9 +5,10 @@ use crate::dealer::calls::{ROUTER, is_order};
 use crate::dealer::{Call, Dealer, Invoked};
 use crate::mesh::{Caller, Owner, Terms};
 use crate::routes::resolve::Callee;
-use crate::values::Route;
+use crate::values::{RealmIndex, Route};
 use base::ids::ID_MAX;
 use codec::wamp::{Plain, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 
 impl Dealer {
@@ -16,8 +17,8 @@ impl Dealer {
     pub fn call_burst(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, from): (u32, Serializer),
-        (realm, uri): (u32, &str),
+        (slot, from): (Slot, Serializer),
+        (realm, uri): (RealmIndex, &str),
         burst: &mut [Plain<'_>],
         guess: &mut u32,
     ) -> bool {
@@ -32,7 +33,7 @@ impl Dealer {
         let Some([caller, callee]) = self.parties.get_both([slot, procedure.callee]) else { return false };
         let is_usual = !procedure.detailed
             && procedure.route_acks.missing.is_empty()
-            && procedure.checked_at == cx.routes.realms[realm as usize].rights.version
+            && procedure.checked_at == cx.routes.realms[realm].rights.version
             && !callee.has_ended
             && callee.abilities.is_attached
             && callee.invocations.len() + burst.len() <= callee.abilities.invocations_max as usize
@@ -71,7 +72,7 @@ impl Dealer {
     pub fn answer_burst(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         from: Serializer,
         burst: &mut [Plain<'_>],
     ) -> usize {
@@ -90,7 +91,7 @@ impl Dealer {
     fn answer_caller(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         from: Serializer,
         burst: &mut [Plain<'_>],
     ) -> usize {

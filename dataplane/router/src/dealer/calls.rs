@@ -12,10 +12,11 @@ use crate::relay::lanes::Queued;
 use crate::routes::resolve::Callee;
 use crate::values::details::Details;
 use crate::values::options::is_passthru;
-use crate::values::{Calling, Route};
+use crate::values::{Calling, RealmIndex, Route};
 use base::ids::{ID_MAX, Match, ShardId};
 use base::uri::{order_name, wamp};
 use codec::wamp::Payload;
+use identity::Slot;
 use model::coordination::Procedure;
 use model::metrics::Counter;
 use model::names::is_name_procedure;
@@ -59,8 +60,8 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// Whether the control plane answers these calls. Realms without rules may have such procedures of their own.
 #[inline]
-pub(super) fn is_order(cx: &Context<impl Clients>, realm: u32, procedure: &str) -> bool {
-    !cx.routes.realms[realm as usize].rights.are_open() && order_name(procedure).is_some()
+pub(super) fn is_order(cx: &Context<impl Clients>, realm: RealmIndex, procedure: &str) -> bool {
+    !cx.routes.realms[realm].rights.are_open() && order_name(procedure).is_some()
 }
 
 impl Dealer {
@@ -72,7 +73,7 @@ impl Dealer {
     pub fn call(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
         calling: &Calling<'_>,
         guess: &mut u32,
@@ -140,7 +141,7 @@ impl Dealer {
     }
 
     #[inline]
-    pub fn state_of(&self, slot: u32, request: u64) -> CallState {
+    pub fn state_of(&self, slot: Slot, request: u64) -> CallState {
         let Some(party) = self.parties.get(slot) else { return CallState::New };
         match party.calls.get(&request).map(|call| call.terms.is(Terms::PROGRESS)) {
             _ if party.unfinished.contains(&request) => CallState::Unfinished,
@@ -151,7 +152,7 @@ impl Dealer {
     }
 
     /// Drops a CALL that continues an ended call. `more`: further ones follow.
-    pub fn drop_continuation(&mut self, slot: u32, request: u64, more: bool) {
+    pub fn drop_continuation(&mut self, slot: Slot, request: u64, more: bool) {
         self.party(slot).take_unfinished(request, more);
     }
 
@@ -160,7 +161,7 @@ impl Dealer {
     pub(super) fn call_callee(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
         callee: Option<Callee>,
         calling: &Calling<'_>,
@@ -189,11 +190,11 @@ impl Dealer {
         &mut self,
         cx: &mut Context<impl Clients>,
         node: u16,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
         calling: &Calling<'_>,
     ) -> Option<Route> {
-        let realm = cx.routes.realms[realm as usize].id;
+        let realm = cx.routes.realms[realm].id;
         let outcome = cx.relay.call(&mut cx.env, node, realm, procedure, calling);
         outcome.map_err(|outcome| self.refuse_unsent(cx, calling.caller, outcome)).ok()
     }
@@ -213,7 +214,7 @@ impl Dealer {
     pub fn refuse_new_call(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         (request, in_parts): (u64, bool),
         uri: &str,
         text: &str,
@@ -230,7 +231,7 @@ impl Dealer {
         &mut self,
         cx: &mut Context<impl Clients>,
         callee: Option<Callee>,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
         calling: &Calling<'_>,
         via: Via,
@@ -272,7 +273,7 @@ impl Dealer {
         if party.has_ended {
             return self.call_another(cx, index, uri, calling);
         }
-        if procedure.checked_at != cx.routes.realms[procedure.realm as usize].rights.version
+        if procedure.checked_at != cx.routes.realms[procedure.realm].rights.version
             && !self.may_serve(cx, index)
         {
             return self.call_instead(cx, index, uri, calling);
@@ -330,7 +331,7 @@ impl Dealer {
     pub(super) fn route_again(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         uri: &str,
         calling: &Calling<'_>,
     ) -> Option<Route> {
@@ -345,7 +346,7 @@ impl Dealer {
     /// Refuses a call because its callee is detached or has too many invocations. If others share the
     /// registration, the error makes the call go to one of them.
     #[cold]
-    fn refuse_invocation(&mut self, cx: &mut Context<impl Clients>, slot: u32, caller: Caller) {
+    fn refuse_invocation(&mut self, cx: &mut Context<impl Clients>, slot: Slot, caller: Caller) {
         let abilities = self.party(slot).abilities;
         if !abilities.is_attached {
             let uri = if is_shared(caller) { wamp::UNAVAILABLE } else { wamp::SESSION_UNATTACHED };
@@ -436,7 +437,7 @@ impl Dealer {
 
     /// Whether the callee supports the features that the call uses. If not, answers the call.
     #[cold]
-    fn can_take(&mut self, cx: &mut Context<impl Clients>, slot: u32, calling: &Calling<'_>) -> bool {
+    fn can_take(&mut self, cx: &mut Context<impl Clients>, slot: Slot, calling: &Calling<'_>) -> bool {
         let abilities = self.party(slot).abilities;
         let lacks = if calling.terms.is(Terms::PROGRESS) && !abilities.takes_parts {
             "progressive call invocations"
@@ -453,7 +454,7 @@ impl Dealer {
     #[cold]
     fn details<'a>(
         &self,
-        slot: u32,
+        slot: Slot,
         index: u32,
         uri: &'a str,
         receive_progress: bool,
@@ -493,7 +494,7 @@ impl Dealer {
 
     /// Continues an open call (WAMP, advanced profile, "Progressive Call Invocations").
     #[cold]
-    fn continue_call(&mut self, cx: &mut Context<impl Clients>, slot: u32, calling: &Calling<'_>) {
+    fn continue_call(&mut self, cx: &mut Context<impl Clients>, slot: Slot, calling: &Calling<'_>) {
         let Some(call) = self.party(slot).calls.get_mut(&calling.caller.request) else { return };
         if !calling.terms.is(Terms::PROGRESS) {
             call.terms.flags &= !Terms::PROGRESS;
@@ -552,7 +553,7 @@ impl Dealer {
     }
 
     /// An open invocation, if it belongs to this caller.
-    pub(super) fn open_call(&mut self, slot: u32, invocation: u64, caller: Caller) -> Option<&mut Invoked> {
+    pub(super) fn open_call(&mut self, slot: Slot, invocation: u64, caller: Caller) -> Option<&mut Invoked> {
         let party = self.parties.get_mut(slot)?;
         party.invocations.get_mut(&invocation).filter(|open| open.caller == caller)
     }
@@ -562,7 +563,7 @@ pub fn repeated_call(request: u64) -> Violation {
     Violation::new(format!("CALL.Request {request} is the id of a call that is not yet answered"))
 }
 
-pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str, text: &str) {
+pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: Slot, request: u64, uri: &str, text: &str) {
     cx.env.metrics.count(Counter::CallsFailed);
     cx.tell(slot, Tell::CallFailed { request, uri, text });
 }
@@ -570,13 +571,13 @@ pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: u32, request: u6
 fn pass_call(
     cx: &mut Context<impl Clients>,
     shard: ShardId,
-    realm: u32,
+    realm: RealmIndex,
     procedure: &str,
     calling: &Calling<'_>,
     forwarded: bool,
 ) -> Route {
     let Calling { caller, terms, key, who, ppt, from, payload } = *calling;
-    let realm = cx.routes.realms[realm as usize].id;
+    let realm = cx.routes.realms[realm].id;
     let batch = cx.env.mesh(shard);
     let procedure = batch.put(procedure.as_bytes());
     let who = batch.put(who);

@@ -11,6 +11,7 @@ use crate::env::ShardEnv;
 use crate::mesh::{Caller, CancelMode, Item, Owner};
 use crate::values::Route;
 use base::uri::wamp;
+use identity::Slot;
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
@@ -45,7 +46,7 @@ impl Dealer {
     pub fn give_up_call(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         mode: CancelMode,
         uri: &str,
@@ -64,7 +65,7 @@ impl Dealer {
     pub fn give_up_calls(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         uri: &str,
         text: &str,
     ) -> usize {
@@ -113,7 +114,7 @@ impl Dealer {
     pub(super) fn drop_invocation(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         tells: bool,
         timeout: bool,
@@ -178,7 +179,7 @@ impl Dealer {
     /// Changes the deadline of a call and the time by which each progressive result extends it.
     pub(super) fn move_deadline(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         change: impl FnOnce((Instant, Duration)) -> (Instant, Duration),
     ) {

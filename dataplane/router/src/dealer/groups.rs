@@ -77,7 +77,7 @@ impl Dealer {
         forced: bool,
     ) {
         let (realm, policy, uri) = wanted;
-        let realm_id = cx.routes.realms[realm as usize].id;
+        let realm_id = cx.routes.realms[realm].id;
         let id = route_id(realm_id, RouteKind::Procedure, policy, uri);
         let token = cx.env.token();
         let mut members = Members::new(wish.invoke);
@@ -152,7 +152,7 @@ impl Dealer {
     /// Announces the changed set of callees to other nodes, which confirm it if there is a `token`.
     fn claim_share(&mut self, cx: &mut Context<impl Clients>, index: u32, token: Option<u64>) {
         let group = &self.groups[index as usize];
-        let claim = group.claim(cx.routes.realms[group.realm as usize].id);
+        let claim = group.claim(cx.routes.realms[group.realm].id);
         announce_share(&mut cx.env, &mut cx.relay, claim, token);
     }
 
@@ -221,7 +221,7 @@ impl Dealer {
         lost: Lost,
     ) {
         let (realm, policy, uri) = registration;
-        let id = route_id(cx.routes.realms[realm as usize].id, RouteKind::Procedure, policy, uri);
+        let id = route_id(cx.routes.realms[realm].id, RouteKind::Procedure, policy, uri);
         match self.home(realm).get(policy, uri).copied() {
             Some(Home::Callee { owner, grant }) => {
                 self.home(realm).remove(policy, uri);
@@ -288,7 +288,7 @@ impl Dealer {
         self.home(group.realm).remove(group.policy, &group.uri);
         cx.routes.changing(group.realm).procedures.remove(group.policy, &group.uri);
         self.fail_held(cx, std::mem::take(&mut group.held));
-        let realm = cx.routes.realms[group.realm as usize].id;
+        let realm = cx.routes.realms[group.realm].id;
         let route = (realm, RouteKind::Procedure, group.policy, &*group.uri);
         withdraw_confirmed(&mut cx.env, &mut cx.relay, route, token);
         group
@@ -309,7 +309,7 @@ fn rivals(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wi
 /// still be listed or on their way, so the new one must be forced. A shared registration is never forced:
 /// that would also revoke callees that join it on other nodes.
 fn replaces_stale(cx: &Context<impl Clients>, (realm, policy, uri): Registration<'_>, wish: Wish) -> bool {
-    let withdrawn = cx.routes.realms[realm as usize].provisional.withdrawn(policy, uri);
+    let withdrawn = cx.routes.realms[realm].provisional.withdrawn(policy, uri);
     let holders = cx.routes.holders(realm, policy, uri);
     wish.invoke == Invoke::Single
         && !holders.union(withdrawn).is_empty()

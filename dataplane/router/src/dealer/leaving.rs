@@ -8,6 +8,7 @@ use crate::dealer::Dealer;
 use crate::dealer::lost::LostCalls;
 use crate::mesh::{Item, Owner, Terms};
 use base::uri::wamp;
+use identity::Slot;
 use std::collections::{HashSet, VecDeque};
 
 /// Cost of removing a registration.
@@ -16,7 +17,7 @@ const GIVE_UP_NS: usize = 3_000;
 #[derive(Debug, Default)]
 pub(super) struct Leaving {
     /// Ended sessions of this shard: slot and remaining registration ids.
-    here: VecDeque<(u32, Vec<u64>)>,
+    here: VecDeque<(Slot, Vec<u64>)>,
     /// Session ids of those on other shards.
     elsewhere: HashSet<u64>,
 }
@@ -30,7 +31,7 @@ impl Leaving {
 
 impl Dealer {
     /// Ends a session: cancels calls, removes registrations within the budget. `silent`: no meta events.
-    pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: u32, silent: bool) {
+    pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: Slot, silent: bool) {
         let Some(party) = self.parties.get_mut(slot) else { return };
         (party.has_ended, party.silent) = (true, silent);
         self.names.leave(slot);
@@ -55,7 +56,7 @@ impl Dealer {
     }
 
     /// Whether the session in a slot has ended but still holds registrations.
-    pub fn is_leaving(&self, slot: u32) -> bool {
+    pub fn is_leaving(&self, slot: Slot) -> bool {
         self.parties.get(slot).is_some_and(|party| party.has_ended)
     }
 
@@ -77,14 +78,14 @@ impl Dealer {
     }
 
     /// Removes the remaining registrations at once, because another session needs the slot.
-    pub fn finish_leaving(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+    pub fn finish_leaving(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         let Some(place) = self.leaving.here.iter().position(|(other, _)| *other == slot) else { return };
         let (_, mut registrations) = self.leaving.here.remove(place).unwrap_or_default();
         self.give_up(cx, slot, &mut registrations, true);
         self.left(cx, slot);
     }
 
-    fn left(&mut self, cx: &mut Context<impl Clients>, slot: u32) {
+    fn left(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         if let Some(party) = self.parties.remove(slot) {
             tell_leaving(cx, party.session, true);
             cx.left.push(slot);
@@ -92,7 +93,7 @@ impl Dealer {
     }
 
     /// Removes registrations: `all` of those `left`, or as many as the budget allows.
-    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: u32, left: &mut Vec<u64>, all: bool) {
+    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: Slot, left: &mut Vec<u64>, all: bool) {
         while (all || !cx.env.budget.is_spent())
             && let Some(registration) = left.pop()
         {

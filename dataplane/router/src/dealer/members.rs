@@ -321,6 +321,7 @@ impl Members {
 mod tests {
     use super::*;
     use base::ids::ShardId;
+    use identity::Slot;
     use model::share::routing_key;
 
     const ANY: Key = Key { hash: 7, bound: false };
@@ -328,7 +329,11 @@ mod tests {
     fn members(invoke: Invoke, numbers: impl IntoIterator<Item = u64>) -> Members {
         let mut members = Members::new(invoke);
         for number in numbers {
-            members.insert(number, Owner { shard: ShardId(0), slot: number as u32, session: number }, 0);
+            members.insert(
+                number,
+                Owner { shard: ShardId(0), slot: Slot(number as u32), session: number },
+                0,
+            );
         }
         members
     }
@@ -371,7 +376,7 @@ mod tests {
         let mut members = members(Invoke::RoundRobin, [3, 5, 9]);
         assert_eq!(picks(&mut members, 5), [3, 5, 9, 3, 5]);
         members.remove(9);
-        members.insert(11, Owner { shard: ShardId(0), slot: 0, session: 1 }, 0);
+        members.insert(11, Owner { shard: ShardId(0), slot: Slot(0), session: 1 }, 0);
         assert_eq!(picks(&mut members, 4), [11, 3, 5, 11]);
         members.remove(11);
         assert_eq!(picks(&mut members, 2), [3, 5], "the last callee has left");
@@ -395,7 +400,7 @@ mod tests {
         let mut members = members(Invoke::First, [3, 5]);
         assert_eq!(members.span(), (3, 5));
         members.follow(40);
-        members.insert(6, Owner { shard: ShardId(0), slot: 0, session: 1 }, 0);
+        members.insert(6, Owner { shard: ShardId(0), slot: Slot(0), session: 1 }, 0);
         members.remove(3);
         assert_eq!(members.span(), (5, 41));
     }
@@ -456,7 +461,7 @@ mod tests {
         let after = all(&mut members, false);
         let moved = before.iter().zip(&after).filter(|(old, new)| old != new).count();
         assert!(moved < 5_000 * 3 / 50, "{moved} of 5000 keys moved, two callees' worth at most");
-        members.insert(99, Owner { shard: ShardId(0), slot: 0, session: 1 }, 0);
+        members.insert(99, Owner { shard: ShardId(0), slot: Slot(0), session: 1 }, 0);
         let last = all(&mut members, false);
         let moved = after.iter().zip(&last).filter(|(old, new)| old != new);
         assert!(moved.clone().all(|(_, new)| *new == 99) && moved.count() < 5_000 * 3 / 100);
@@ -467,7 +472,7 @@ mod tests {
         for invoke in Invoke::ALL {
             let mut members = Members::new(invoke);
             for number in 1..=3 {
-                members.insert(number, Owner { shard: ShardId(0), slot: 0, session: number }, 2);
+                members.insert(number, Owner { shard: ShardId(0), slot: Slot(0), session: number }, 2);
             }
             let mut rng = Rng::with_seed(1);
             let mut got = [0; 4];
@@ -502,7 +507,7 @@ mod tests {
                 match (rng.u8(..6), any) {
                     (0 | 1, _) => {
                         next += 1;
-                        let owner = Owner { shard: ShardId(0), slot: 0, session: next };
+                        let owner = Owner { shard: ShardId(0), slot: Slot(0), session: next };
                         members.insert(next, owner, rng.u32(..3));
                     }
                     (2, Some(number)) => assert!(members.remove(number)),

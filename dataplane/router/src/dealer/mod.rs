@@ -29,13 +29,14 @@ use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
 use crate::values::details::KeptDetails;
 use crate::values::options::RegisterOptions;
-use crate::values::{Abilities, Route};
+use crate::values::{Abilities, RealmIndex, Route};
 use base::deadlines::Deadlines;
 use base::ids::{Match, RealmId, RouteKind, ShardId};
 use base::pattern::PatternMap;
 use by_request::ByRequest;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use identity::Slot;
 use leaving::Leaving;
 use lost::LostCalls;
 use members::Members;
@@ -129,14 +130,14 @@ struct Invoked {
 #[derive(Debug)]
 pub struct Procedure {
     id: u64,
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub policy: Match,
     pub uri: Box<str>,
     /// Milliseconds since 1970-01-01 UTC.
     pub(crate) created_ms: u64,
     /// No other callee was known to the home shard.
     is_first: bool,
-    pub callee: u32,
+    pub callee: Slot,
     pub options: RegisterOptions,
     /// The token under which the home shard granted it.
     grant: u64,
@@ -163,7 +164,7 @@ enum Home {
 #[derive(Debug)]
 pub struct Group {
     id: u64,
-    pub realm: u32,
+    pub realm: RealmIndex,
     policy: Match,
     uri: Box<str>,
     members: Members,
@@ -215,7 +216,7 @@ impl Dealer {
     }
 
     /// Adds a session. The previous session of the slot must have left all tables.
-    pub fn join(&mut self, slot: u32, session: u64, abilities: Abilities) {
+    pub fn join(&mut self, slot: Slot, session: u64, abilities: Abilities) {
         let party = Party {
             session,
             abilities,
@@ -231,7 +232,7 @@ impl Dealer {
         self.parties.insert(slot, party);
     }
 
-    pub fn set_abilities(&mut self, slot: u32, abilities: Abilities) {
+    pub fn set_abilities(&mut self, slot: Slot, abilities: Abilities) {
         if let Some(party) = self.parties.get_mut(slot) {
             party.abilities = abilities;
         }
@@ -264,7 +265,7 @@ impl Dealer {
 
     /// The party in a slot. Panics if there is none.
     #[inline]
-    fn party(&mut self, slot: u32) -> &mut Party {
+    fn party(&mut self, slot: Slot) -> &mut Party {
         self.parties.get_mut(slot).expect("a joined session has a party")
     }
 
@@ -274,28 +275,28 @@ impl Dealer {
         self.parties.get_mut(owner.slot).filter(|party| party.session == owner.session && !party.has_ended)
     }
 
-    fn home(&mut self, realm: u32) -> &mut PatternMap<Home> {
-        let realm = realm as usize;
+    fn home(&mut self, realm: RealmIndex) -> &mut PatternMap<Home> {
+        let realm = realm.0 as usize;
         if self.homes.len() <= realm {
             self.homes.resize_with(realm + 1, PatternMap::default);
         }
         &mut self.homes[realm]
     }
 
-    pub(crate) fn of_id(&self, realm: u32, id: u64) -> impl Iterator<Item = &Procedure> {
+    pub(crate) fn of_id(&self, realm: RealmIndex, id: u64) -> impl Iterator<Item = &Procedure> {
         self.ids.of(id).filter_map(move |index| self.listed(realm, index))
     }
 
     /// The registration at an index, if it belongs to this realm.
-    pub(crate) fn listed(&self, realm: u32, index: u32) -> Option<&Procedure> {
+    pub(crate) fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Procedure> {
         self.procedures.get(index as usize).filter(|held| held.realm == realm)
     }
 
-    pub fn has_calls(&self, slot: u32) -> bool {
+    pub fn has_calls(&self, slot: Slot) -> bool {
         self.parties.get(slot).is_some_and(|party| !party.calls.is_empty())
     }
 
-    pub fn is_callee(&self, slot: u32, registration: u64) -> bool {
+    pub fn is_callee(&self, slot: Slot, registration: u64) -> bool {
         self.parties.get(slot).is_some_and(|party| party.registrations.contains_key(&registration))
     }
 }

@@ -5,24 +5,25 @@
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
 use crate::routes::resolve::Callee;
-use crate::values::Calling;
+use crate::values::{Calling, RealmIndex};
 use base::ids::{Match, RouteKind, route_id};
 use base::uri::wamp;
+use identity::Slot;
 use model::names::{Grant, LOCAL_PROCEDURES, PROCEDURES, Scope};
 use std::collections::BTreeMap;
 
 /// The names that sessions of this shard hold, by slot and by the URI that they may register. The control
 /// plane bounds their number.
 #[derive(Debug, Default)]
-pub struct Names(BTreeMap<u32, BTreeMap<String, Vec<Grant>>>);
+pub struct Names(BTreeMap<Slot, BTreeMap<String, Vec<Grant>>>);
 
 impl Names {
-    pub fn all(&self) -> impl Iterator<Item = (u32, &Grant)> {
+    pub fn all(&self) -> impl Iterator<Item = (Slot, &Grant)> {
         self.0.iter().flat_map(|(slot, held)| held.values().flatten().map(|grant| (*slot, grant)))
     }
 
     /// A session's grants for one name. All scopes but the local one share a URI.
-    pub fn held(&self, slot: u32, name: &str) -> impl Iterator<Item = &Grant> {
+    pub fn held(&self, slot: Slot, name: &str) -> impl Iterator<Item = &Grant> {
         [Scope::Local, Scope::Strong]
             .map(|scope| self.grants(slot, &scope.procedure(name)))
             .into_iter()
@@ -30,32 +31,32 @@ impl Names {
     }
 
     /// The URI that the owner of a name means by its [`ALIAS`].
-    pub fn unalias(&self, slot: u32, uri: &str) -> Option<String> {
+    pub fn unalias(&self, slot: Slot, uri: &str) -> Option<String> {
         let name = uri.strip_prefix(ALIAS)?;
         Scope::ALL.iter().rev().map(|scope| scope.procedure(name)).find(|uri| !self.forbid(slot, uri))
     }
 
-    pub(super) fn leave(&mut self, slot: u32) {
+    pub(super) fn leave(&mut self, slot: Slot) {
         self.0.remove(&slot);
     }
 
     /// Whether this is the URI of a name that the session does not own.
-    pub(super) fn forbid(&self, slot: u32, uri: &str) -> bool {
+    pub(super) fn forbid(&self, slot: Slot, uri: &str) -> bool {
         is_of_name(uri) && self.grants(slot, uri).is_empty()
     }
 
-    pub(super) fn is_shadowed(&self, slot: u32, uri: &str) -> bool {
+    pub(super) fn is_shadowed(&self, slot: Slot, uri: &str) -> bool {
         self.grants(slot, uri).iter().any(|grant| grant.is_shadowed)
     }
 
-    fn grants(&self, slot: u32, uri: &str) -> &[Grant] {
+    fn grants(&self, slot: Slot, uri: &str) -> &[Grant] {
         self.0.get(&slot).and_then(|held| held.get(uri)).map_or(&[], Vec::as_slice)
     }
 }
 
 impl Dealer {
     /// Returns the different grant that this one replaces.
-    pub fn grant_name(&mut self, slot: u32, grant: Grant) -> Option<Grant> {
+    pub fn grant_name(&mut self, slot: Slot, grant: Grant) -> Option<Grant> {
         if grant.is_shadowed {
             self.recheck(slot);
         }
@@ -71,7 +72,7 @@ impl Dealer {
     pub fn end_name(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (realm, slot): (u32, u32),
+        (realm, slot): (RealmIndex, Slot),
         name: &str,
         scope: Scope,
     ) -> Option<Grant> {
@@ -81,7 +82,7 @@ impl Dealer {
         let grant = grants.remove(grants.iter().position(|grant| grant.scope == scope)?);
         if grants.is_empty() {
             held.remove(&uri);
-            let id = route_id(cx.routes.realms[realm as usize].id, RouteKind::Procedure, Match::Exact, &uri);
+            let id = route_id(cx.routes.realms[realm].id, RouteKind::Procedure, Match::Exact, &uri);
             self.revoke(cx, slot, id, wamp::UNREGISTERED);
         }
         Some(grant)
@@ -92,7 +93,7 @@ impl Dealer {
     pub(super) fn call_name(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         uri: &str,
         calling: &Calling<'_>,
     ) {

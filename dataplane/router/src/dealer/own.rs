@@ -3,10 +3,10 @@
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
 use crate::mesh::{Caller, Owner, Terms};
-use crate::values::{Answer, Answering, Calling, Route};
+use crate::values::{Answer, Answering, Calling, RealmIndex, Route};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
-use identity::Disclosed;
+use identity::{Disclosed, Slot};
 use model::config::Outbound;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -69,7 +69,7 @@ impl Dealer {
         &mut self,
         cx: &mut Context<impl Clients>,
         token: u64,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
         args: &[u8],
     ) {
@@ -87,7 +87,13 @@ impl Dealer {
     }
 
     /// Has the bridge forward a request. [`OwnCalls::bridge_answers`] has the answer later.
-    pub fn call_bridge(&mut self, cx: &mut Context<impl Clients>, token: u64, realm: u32, args: &[u8]) {
+    pub fn call_bridge(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        token: u64,
+        realm: RealmIndex,
+        args: &[u8],
+    ) {
         self.own.to_bridge.insert(token);
         self.call_own(cx, token, realm, Outbound::FORWARD, args);
     }
@@ -109,7 +115,7 @@ pub(super) fn is_own(caller: Caller) -> bool {
 }
 
 /// Marks the router as the caller; the last slot marks shared calls.
-const OWN_SLOT: u32 = u32::MAX - 1;
+const OWN_SLOT: Slot = Slot(u32::MAX - 1);
 /// The caller id that is disclosed to callees.
 const OWN_SESSION: u64 = 1;
 const RESULT_BYTES_MAX: usize = 16 << 10;

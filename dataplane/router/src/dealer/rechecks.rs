@@ -7,9 +7,10 @@ use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
 use crate::mesh::CancelMode;
 use crate::rights::{UNCHECKED, forbidden};
-use crate::values::{Calling, Route};
+use crate::values::{Calling, RealmIndex, Route};
 use base::ids::Match;
 use base::uri::wamp;
+use identity::Slot;
 use model::security::{Coverage, Permission};
 
 /// Estimated cost of checking a registration.
@@ -18,7 +19,7 @@ const CHECK_NS: usize = 100;
 /// The target of a call with progressive results.
 #[derive(Debug)]
 pub(super) struct Stream {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub procedure: Box<str>,
 }
 
@@ -29,7 +30,7 @@ impl Dealer {
     }
 
     /// Checks the registrations of a session again, whose rights have changed.
-    pub fn recheck(&mut self, slot: u32) {
+    pub fn recheck(&mut self, slot: Slot) {
         let Some(party) = self.parties.get(slot) else { return };
         for index in party.registrations.values() {
             self.procedures[*index as usize].checked_at = UNCHECKED;
@@ -58,7 +59,7 @@ impl Dealer {
     #[cold]
     pub(super) fn may_serve(&mut self, cx: &mut Context<impl Clients>, index: u32) -> bool {
         let procedure = &mut self.procedures[index as usize];
-        let version = cx.routes.realms[procedure.realm as usize].rights.version;
+        let version = cx.routes.realms[procedure.realm].rights.version;
         if procedure.checked_at == version {
             return true;
         }
@@ -102,7 +103,7 @@ impl Dealer {
     pub(super) fn may_go_on(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         (session, request): (u64, u64),
     ) -> bool {
         let Some(Stream { realm, procedure }) = self.streams.get(&(session, request)) else { return true };

@@ -18,16 +18,18 @@ use crate::rights::{UNCHECKED, forbidden};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw_confirmed};
 use crate::routes::{creation_topics, endings};
+use crate::values::RealmIndex;
 use crate::values::options::RegisterOptions;
 use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
 use base::uri::{is_reserved, is_valid_pattern, wamp};
+use identity::Slot;
 use model::config::Outbound;
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Register<'a> {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub policy: Match,
     pub uri: &'a str,
     pub options: RegisterOptions,
@@ -55,7 +57,7 @@ pub(super) enum Awaited {
 #[derive(Debug)]
 pub(super) struct PendingRegister {
     waiting: Waiting,
-    realm: u32,
+    realm: RealmIndex,
     policy: Match,
     uri: Box<str>,
     options: RegisterOptions,
@@ -64,14 +66,14 @@ pub(super) struct PendingRegister {
 }
 
 /// Realm, matching policy and URI of a registration.
-pub type Registration<'a> = (u32, Match, &'a str);
+pub type Registration<'a> = (RealmIndex, Match, &'a str);
 
 impl Dealer {
     /// Handles a REGISTER (WAMP, basic profile, "Registering and Unregistering").
     pub fn register(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         request: u64,
         wanted: &Register<'_>,
     ) {
@@ -97,7 +99,7 @@ impl Dealer {
             let text = format!("this session may hold {registrations_max} registrations");
             return refuse(cx, RouterError::Unavailable, &text);
         }
-        let id = route_id(cx.routes.realms[realm as usize].id, RouteKind::Procedure, policy, uri);
+        let id = route_id(cx.routes.realms[realm].id, RouteKind::Procedure, policy, uri);
         let held_already = party.registrations.get(&id).copied();
         if held_already.is_some_and(|index| *self.procedures[index as usize].uri == *uri)
             && !options.wish.force
@@ -117,7 +119,7 @@ impl Dealer {
         if home == cx.env.me {
             return self.grant(cx, (realm, policy, uri), Asker { shard: home, token }, owner, wish);
         }
-        let realm = cx.routes.realms[realm as usize].id;
+        let realm = cx.routes.realms[realm].id;
         let batch = cx.env.mesh(home);
         let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
         batch.push(Item::RegisterAsk { route, token, owner, wish });
@@ -154,7 +156,7 @@ impl Dealer {
             return cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, &text);
         }
         let detailed = policy != Match::Exact || options.disclose_caller || party.abilities.wants_trust;
-        let realm_id = cx.routes.realms[realm as usize].id;
+        let realm_id = cx.routes.realms[realm].id;
         let registration = route_id(realm_id, RouteKind::Procedure, policy, &uri);
         if let Some(other) = party.registrations.get(&registration).copied() {
             party.pending -= 1;
@@ -181,11 +183,7 @@ impl Dealer {
             options,
             grant,
             detailed,
-            checked_at: if is_of_name(&uri) {
-                UNCHECKED
-            } else {
-                cx.routes.realms[realm as usize].rights.version
-            },
+            checked_at: if is_of_name(&uri) { UNCHECKED } else { cx.routes.realms[realm].rights.version },
             route_acks: RouteAcks { missing, token, waiting: vec![waiting] },
             held: Vec::new(),
         };
@@ -194,8 +192,7 @@ impl Dealer {
         self.ids.insert(registration, index);
         self.party(slot).registrations.insert(registration, index);
         if is_direct {
-            if let Some(Callee::Local(ended)) =
-                cx.routes.realms[realm as usize].procedures.get(policy, &uri).copied()
+            if let Some(Callee::Local(ended)) = cx.routes.realms[realm].procedures.get(policy, &uri).copied()
             {
                 // The home shard granted it to this session because the other one has ended.
                 self.take_away(cx, ended, wamp::UNREGISTERED, "", true);
@@ -275,7 +272,13 @@ impl Dealer {
         }
     }
 
-    pub fn unregister(&mut self, cx: &mut Context<impl Clients>, slot: u32, request: u64, registration: u64) {
+    pub fn unregister(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: Slot,
+        request: u64,
+        registration: u64,
+    ) {
         let held = self.party(slot).registrations.get(&registration).copied();
         // The client does not know of a registration before REGISTERED.
         let known = held.filter(|index| self.procedures[*index as usize].route_acks.missing.is_empty());
@@ -306,7 +309,7 @@ impl Dealer {
         let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.env.token());
         if !procedure.is_shared() {
             cx.routes.changing(procedure.realm).procedures.remove(procedure.policy, &procedure.uri);
-            let realm = cx.routes.realms[procedure.realm as usize].id;
+            let realm = cx.routes.realms[procedure.realm].id;
             let route = (realm, RouteKind::Procedure, procedure.policy, &*procedure.uri);
             withdraw_confirmed(&mut cx.env, &mut cx.relay, route, withdrawal);
         }
@@ -343,7 +346,7 @@ impl Dealer {
         if home == cx.env.me {
             return self.release_for(cx, registration, grant, Asker { shard: home, token }, awaits_nodes);
         }
-        let realm = cx.routes.realms[realm as usize].id;
+        let realm = cx.routes.realms[realm].id;
         let batch = cx.env.mesh(home);
         let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
         batch.push(Item::Unregister { route, grant, token, awaits_nodes });
@@ -412,7 +415,7 @@ impl Dealer {
     pub fn revoke(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         registration: u64,
         reason: &str,
     ) -> bool {
@@ -428,7 +431,7 @@ impl Dealer {
         registration: Registration<'_>,
     ) {
         let (realm, policy, uri) = registration;
-        match cx.routes.realms[realm as usize].procedures.get(policy, uri).copied() {
+        match cx.routes.realms[realm].procedures.get(policy, uri).copied() {
             Some(Callee::Local(index)) => {
                 self.take_away(cx, index, wamp::UNREGISTERED, Lost::OtherNode.message(), false);
             }
@@ -472,7 +475,7 @@ impl Dealer {
     }
 }
 
-fn already_registered(cx: &mut Context<impl Clients>, slot: u32, request: u64, uri: &str) {
+fn already_registered(cx: &mut Context<impl Clients>, slot: Slot, request: u64, uri: &str) {
     let text = format!("procedure {uri} is already registered");
     cx.refuse(slot, Request::Register, request, RouterError::ProcedureExists, &text);
 }

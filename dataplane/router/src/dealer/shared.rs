@@ -15,9 +15,10 @@ use crate::dealer::members::{Key, Picked};
 use crate::dealer::node_choice::Host;
 use crate::mesh::{Caller, CancelMode, Item, Owner, Terms};
 use crate::routes::resolve::Sharer;
-use crate::values::{Answer, Answering, Calling, Route};
+use crate::values::{Answer, Answering, Calling, RealmIndex, Route};
 use base::uri::wamp;
 use codec::wamp::Payload;
+use identity::Slot;
 use kept::{CallCopies, CallCopy};
 use model::metrics::Counter;
 use slab::Slab;
@@ -37,7 +38,7 @@ pub struct SharedCall {
     /// Index of the group, or [`NO_GROUP`] if only other nodes have callees.
     group: u32,
     registration: u64,
-    realm: u32,
+    realm: RealmIndex,
     with: Target,
     pub route: Route,
     /// Numbers of the callees and nodes that could not take it.
@@ -81,7 +82,7 @@ impl Target {
 
 pub(super) const NO_GROUP: u32 = u32::MAX;
 /// Slot number that marks a caller as an entry of [`Shared`].
-const SHARED_SLOT: u32 = u32::MAX;
+const SHARED_SLOT: Slot = Slot::NONE;
 /// Limit on attempts to place one call.
 const TRIES_MAX: usize = 32;
 
@@ -150,7 +151,7 @@ impl Dealer {
     pub(super) fn begin_shared(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (group, registration, realm): (u32, u64, u32),
+        (group, registration, realm): (u32, u64, RealmIndex),
         uri: &str,
         calling: &Calling<'_>,
     ) -> Option<Route> {

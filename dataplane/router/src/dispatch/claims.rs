@@ -4,6 +4,8 @@ use crate::dispatch::Router;
 use crate::env::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::sessions::SessionTable;
 use crate::uplink::FeedUp;
+use crate::values::RealmIndex;
+use identity::Slot;
 use model::metrics::Counter;
 use model::uplink::Claim;
 use std::ops::Range;
@@ -41,7 +43,7 @@ impl<C: SessionTable> Router<C> {
         }
         let mut claims = Vec::new();
         let realms = &self.cx.routes.realms;
-        let realm = |realm: u32| realms[realm as usize].id;
+        let realm = |realm: RealmIndex| realms[realm].id;
         while claims.is_empty() {
             self.cx.env.claims.resync = match self.cx.env.claims.resync {
                 Resync::Idle | Resync::Due => return None,
@@ -49,10 +51,10 @@ impl<C: SessionTable> Router<C> {
                     let clients = &self.cx.clients;
                     let broker = &self.broker;
                     let of_session = |slot: usize| {
-                        let session = clients.info(slot as u32)?;
+                        let session = clients.info(Slot(slot as u32))?;
                         let realm = realm(session.realm);
                         let joined = Claim::Joined { session: session.id, realm };
-                        Some(std::iter::once(joined).chain(broker.claims_of(realm, slot as u32)))
+                        Some(std::iter::once(joined).chain(broker.claims_of(realm, Slot(slot as u32))))
                     };
                     let claim = |slot| of_session(slot).into_iter().flatten();
                     let next = list(&mut claims, from..clients.slots_len(), claim);

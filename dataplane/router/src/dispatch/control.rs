@@ -38,11 +38,11 @@ impl<C: Clients> Router<C> {
                 continue;
             }
             let realm = self.cx.routes.realm_of(change.realm);
-            let overlay = &mut self.cx.routes.realms[realm as usize].overlay;
+            let overlay = &mut self.cx.routes.realms[realm].overlay;
             let route = (change.kind, change.policy, &*change.uri);
             overlay.set_shared(route, source, (change.wanted, change.share), seq);
             if let (Some(node), RouteKind::Procedure, false) = (index, change.kind, change.wanted) {
-                let provisional = &mut self.cx.routes.realms[realm as usize].provisional;
+                let provisional = &mut self.cx.routes.realms[realm].provisional;
                 provisional.removal_reported(node, change.policy, &change.uri);
             }
             self.cx.routes.changed(realm, change.kind, change.policy, &change.uri);

@@ -13,6 +13,7 @@ use crate::values::address::Address;
 use crate::values::extra::Extra;
 use crate::values::{Answer, Answering, Published, Route};
 use base::uri::wamp;
+use identity::Slot;
 use model::relay::{Frame, Kind};
 use std::vec::IntoIter;
 
@@ -53,7 +54,7 @@ impl<C: Clients> Router<C> {
         Ok(())
     }
 
-    pub fn abandon_guest(&mut self, slot: u32, circuit: u64, calls: IntoIter<Option<(u64, Route)>>) {
+    pub fn abandon_guest(&mut self, slot: Slot, circuit: u64, calls: IntoIter<Option<(u64, Route)>>) {
         let owner = Owner { shard: self.cx.env.me, slot, session: circuit };
         self.dealer.lose_calls(&mut self.cx, LostCalls::Guest(owner, calls));
     }

@@ -230,7 +230,7 @@ impl<C: Clients> Router<C> {
 
     fn apply_route(&mut self, from: ShardId, batch: &Batch, route: RouteSpan, wanted: bool, seq: u64) {
         let (index, uri) = (self.cx.routes.realm_of(route.realm), batch.text(route.uri));
-        let realm = &mut self.cx.routes.realms[index as usize];
+        let realm = &mut self.cx.routes.realms[index];
         realm.overlay.set(route.kind, route.policy, uri, Source::Shard(from), wanted, seq);
         if !wanted && realm.overlay.needs_thinning() {
             let (id, folded) = (realm.id, &self.cx.routes.folded);

@@ -12,10 +12,10 @@ use crate::env::config::RouterConfig;
 use crate::mesh::{Caller, Owner, Terms};
 use crate::rights::RealmRights;
 use crate::values::options::RegisterOptions;
-use crate::values::{Abilities, Answer, Answering, Calling, Event};
+use crate::values::{Abilities, Answer, Answering, Calling, Event, RealmIndex};
 use base::ids::{BootEpoch, Match, RealmId, ShardId};
 use codec::wamp::{Payload, Serializer};
-use identity::Identity;
+use identity::{Identity, Slot};
 use model::config::Config;
 use model::security::{Coverage, Permission};
 use std::rc::Rc;
@@ -26,34 +26,34 @@ use std::time::{Duration, Instant};
 pub(crate) struct Lines(Vec<String>);
 
 impl Clients for Lines {
-    fn event(&mut self, _: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
+    fn event(&mut self, _: &mut ShardEnv, event: &Event<'_>, slots: &[Slot], except: Slot) {
         let receivers = slots.iter().filter(|slot| **slot != except);
-        self.0.extend(receivers.map(|slot| format!("{slot}: event {}", text(&event.payload))));
+        self.0.extend(receivers.map(|slot| format!("{slot:?}: event {}", text(&event.payload))));
     }
 
-    fn invocation(&mut self, _: &mut ShardEnv, slot: u32, call: &Invocation<'_>) -> Sent {
-        self.0.push(format!("{slot}: call {} {}", call.request, text(call.payload)));
+    fn invocation(&mut self, _: &mut ShardEnv, slot: Slot, call: &Invocation<'_>) -> Sent {
+        self.0.push(format!("{slot:?}: call {} {}", call.request, text(call.payload)));
         Sent::Yes
     }
 
-    fn answer(&mut self, _: &mut ShardEnv, slot: u32, request: u64, answer: &Answering<'_>) -> Sent {
+    fn answer(&mut self, _: &mut ShardEnv, slot: Slot, request: u64, answer: &Answering<'_>) -> Sent {
         self.0.push(match answer.kind {
-            Answer::Error(uri) => format!("{slot}: refused {request} {uri}"),
-            _ => format!("{slot}: answer to {request} {}", text(answer.payload)),
+            Answer::Error(uri) => format!("{slot:?}: refused {request} {uri}"),
+            _ => format!("{slot:?}: answer to {request} {}", text(answer.payload)),
         });
         Sent::Yes
     }
 
-    fn tell(&mut self, _: &mut ShardEnv, slot: u32, message: Tell<'_>) {
+    fn tell(&mut self, _: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
         let text = match message {
             Tell::Subscribed { request, .. } | Tell::Registered { request, .. } => format!("done {request}"),
             Tell::CallFailed { request, uri, .. } => format!("refused {request} {uri}"),
             other => format!("{other:?}"),
         };
-        self.0.push(format!("{slot}: {text}"));
+        self.0.push(format!("{slot:?}: {text}"));
     }
 
-    fn coverage(&mut self, _: &mut RealmRights, _: u32, _: Permission, _: (Match, &str)) -> Coverage {
+    fn coverage(&mut self, _: &mut RealmRights, _: Slot, _: Permission, _: (Match, &str)) -> Coverage {
         Coverage::Whole
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn config(shards: usize) -> RouterConfig {
 }
 
 /// Broker and dealer, with two sessions of one realm in slots 0 and 1.
-fn shard() -> (Context<Lines>, Broker, Dealer, u32) {
+fn shard() -> (Context<Lines>, Broker, Dealer, RealmIndex) {
     let Router { mut cx, mut broker, mut dealer } =
         Router::new(config(1), None, Lines::default(), Instant::now());
     let realm = cx.routes.realm_of(RealmId::of("letters"));
@@ -96,8 +96,8 @@ fn shard() -> (Context<Lines>, Broker, Dealer, u32) {
     };
     for slot in 0..2 {
         let session = u64::from(slot) + 100;
-        dealer.join(slot, session, abilities);
-        broker.join(slot, (session, realm), Rc::new(Identity::anonymous(session)), 10);
+        dealer.join(Slot(slot), session, abilities);
+        broker.join(Slot(slot), (session, realm), Rc::new(Identity::anonymous(session)), 10);
     }
     (cx, broker, dealer, realm)
 }
@@ -119,7 +119,7 @@ fn events_reach_subscribers_of_another_front_end() {
         options: None,
     };
     for slot in 0..2 {
-        broker.subscribe(&mut cx, slot, 1, &wanted);
+        broker.subscribe(&mut cx, Slot(slot), 1, &wanted);
     }
     let publish = Publish {
         realm,
@@ -131,8 +131,8 @@ fn events_reach_subscribers_of_another_front_end() {
         exclude_me: true,
         retain: None,
     };
-    broker.publish(&mut cx, 0, 2, &publish, &mut 0);
-    assert_eq!(cx.clients.0, ["0: done 1", "1: done 1", "1: event hello"]);
+    broker.publish(&mut cx, Slot(0), 2, &publish, &mut 0);
+    assert_eq!(cx.clients.0, ["Slot(0): done 1", "Slot(1): done 1", "Slot(1): event hello"]);
 }
 
 #[test]
@@ -145,17 +145,22 @@ fn calls_are_answered_by_callees_of_another_front_end() {
         options: RegisterOptions::default(),
         is_bridge: false,
     };
-    dealer.register(&mut cx, 1, 1, &wanted);
-    let caller = Caller { owner: Owner { shard: ShardId(0), slot: 0, session: 100 }, request: 7 };
+    dealer.register(&mut cx, Slot(1), 1, &wanted);
+    let caller = Caller { owner: Owner { shard: ShardId(0), slot: Slot(0), session: 100 }, request: 7 };
     let (terms, from) = (Terms { session: 100, ..Terms::default() }, Serializer::Json);
     let calling = Calling { caller, terms, key: 0, who: &[], ppt: &[], from, payload: &payload("2 + 2") };
     dealer.call(&mut cx, realm, "a.b", &calling, &mut 0).expect("a call");
     let answering = Answering { kind: Answer::Result, ppt: &[], from, payload: &payload("4") };
-    dealer.answered(&mut cx, 1, 1, &answering).expect("an answer");
+    dealer.answered(&mut cx, Slot(1), 1, &answering).expect("an answer");
     let unknown = Calling { caller: Caller { request: 8, ..caller }, ..calling };
     dealer.call(&mut cx, realm, "a.c", &unknown, &mut 0).expect("a call");
     assert_eq!(
         cx.clients.0,
-        ["1: done 1", "1: call 1 2 + 2", "0: answer to 7 4", "0: refused 8 wamp.error.no_such_procedure"]
+        [
+            "Slot(1): done 1",
+            "Slot(1): call 1 2 + 2",
+            "Slot(0): answer to 7 4",
+            "Slot(0): refused 8 wamp.error.no_such_procedure"
+        ]
     );
 }

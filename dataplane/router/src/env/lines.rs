@@ -8,6 +8,7 @@
 
 use crate::env::inbox::InboxChannel;
 use base::ids::RealmId;
+use identity::Slot;
 use model::inbox::{Open, Request, Resumed, Up};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Lines {
     pub channel: InboxChannel,
     lines: BTreeMap<u64, Line>,
-    by_slot: BTreeMap<u32, u64>,
+    by_slot: BTreeMap<Slot, u64>,
     /// The line of publishers that have no persistent session.
     common: Option<u64>,
     last_line: u64,
@@ -26,7 +27,7 @@ pub struct Lines {
 #[derive(Debug, Default)]
 struct Line {
     /// The client's slot, until its connection ends.
-    slot: Option<u32>,
+    slot: Option<Slot>,
     /// Kept until the inbox has opened the line.
     open: Option<Box<Open>>,
     unanswered: VecDeque<(Up, Continuation)>,
@@ -62,7 +63,7 @@ pub enum Continuation {
 
 impl Lines {
     /// Opens a line for the client in `slot`, or for the shard itself.
-    pub fn open(&mut self, slot: Option<u32>, open: Open) -> u64 {
+    pub fn open(&mut self, slot: Option<Slot>, open: Open) -> u64 {
         self.last_line += 1;
         let (connection, open) = (self.last_line, Box::new(open));
         self.channel.send(&Up::Open { connection, open: open.clone() });
@@ -73,7 +74,7 @@ impl Lines {
     }
 
     #[inline]
-    pub fn of_slot(&self, slot: u32) -> Option<u64> {
+    pub fn of_slot(&self, slot: Slot) -> Option<u64> {
         self.by_slot.get(&slot).copied()
     }
 
@@ -83,7 +84,7 @@ impl Lines {
     }
 
     #[inline]
-    pub fn slot(&self, line: u64) -> Option<u32> {
+    pub fn slot(&self, line: u64) -> Option<Slot> {
         self.lines.get(&line)?.slot
     }
 
@@ -112,7 +113,7 @@ impl Lines {
 
     /// Sends a request for the client in `slot`. Returns false if it has no persistent session.
     #[inline]
-    pub fn request_for(&mut self, slot: u32, request: Request, continuation: Continuation) -> bool {
+    pub fn request_for(&mut self, slot: Slot, request: Request, continuation: Continuation) -> bool {
         self.of_slot(slot).map(|line| self.request(line, request, continuation)).is_some()
     }
 
@@ -126,7 +127,7 @@ impl Lines {
 
     /// The unused continuation of the deposit that the client in `slot` has just caused, if any.
     #[inline]
-    pub fn continuation_of_deposit(&mut self, slot: u32) -> Option<&mut Continuation> {
+    pub fn continuation_of_deposit(&mut self, slot: Slot) -> Option<&mut Continuation> {
         let line = self.of_slot(slot).or(self.common).filter(|_| self.channel.is_linked())?;
         match self.lines.get_mut(&line)?.unanswered.back_mut()? {
             (Up::Request { request: Request::Deposit(_), .. }, continuation @ Continuation::Nothing) => {
@@ -149,7 +150,7 @@ impl Lines {
 
     /// Sends the requests that waited for the line. Returns the slot of its client.
     #[inline]
-    pub fn opened(&mut self, connection: u64) -> Option<u32> {
+    pub fn opened(&mut self, connection: u64) -> Option<Slot> {
         let line = self.lines.get_mut(&connection)?;
         self.bytes -= open_bytes(&*line.open.take()?);
         line.unanswered.iter().for_each(|(up, _)| self.channel.send(up));
@@ -170,7 +171,7 @@ impl Lines {
 
     /// Notes a delivery. Returns the slot of the line's client.
     #[inline]
-    pub fn delivered(&mut self, connection: u64, sequence: u64) -> Option<u32> {
+    pub fn delivered(&mut self, connection: u64, sequence: u64) -> Option<Slot> {
         let line = self.lines.get_mut(&connection)?;
         line.delivered = sequence;
         line.slot

@@ -28,7 +28,7 @@ use crate::uplink::FeedUp;
 use base::ids::{ID_MAX, ShardId, ShardSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::{Counter, Gauge, Metrics};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -62,7 +62,7 @@ pub struct ShardEnv {
     /// The connection whose message is being handled, or that caused it.
     pub feeder: Feeder,
     /// Connections whose queued replies exceed the limit, each with the connection that sent one of them.
-    pub crowded: Vec<(u32, Feeder)>,
+    pub crowded: Vec<(Slot, Feeder)>,
     /// Bytes buffered for incomplete messages of all connections.
     pub partial_bytes: usize,
     /// The shard refuses new connections and ends its sessions.
@@ -172,7 +172,7 @@ impl ShardEnv {
 
     /// Records that the current message added to a queue of replies that exceeds its limit.
     #[cold]
-    pub fn crowded(&mut self, slot: u32) {
+    pub fn crowded(&mut self, slot: Slot) {
         let crowded = (slot, self.feeder);
         if self.crowded.last() != Some(&crowded) {
             self.crowded.push(crowded);

@@ -1,6 +1,6 @@
 //! A sparse map from slots to values, and a pool of slots.
 
-use identity::ConnId;
+use identity::{ConnId, Slot};
 
 /// An empty slot costs one pointer.
 #[derive(Debug)]
@@ -21,24 +21,24 @@ impl<T> Slots<T> {
     }
 
     #[inline]
-    pub fn get(&self, slot: u32) -> Option<&T> {
-        self.places.get(slot as usize)?.as_deref()
+    pub fn get(&self, slot: Slot) -> Option<&T> {
+        self.places.get(slot.index())?.as_deref()
     }
 
     #[inline]
-    pub fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
-        self.places.get_mut(slot as usize)?.as_deref_mut()
+    pub fn get_mut(&mut self, slot: Slot) -> Option<&mut T> {
+        self.places.get_mut(slot.index())?.as_deref_mut()
     }
 
     /// `None` also if the two slots are the same.
-    pub(crate) fn get_both(&mut self, slots: [u32; 2]) -> Option<[&mut T; 2]> {
-        let [one, other] = self.places.get_disjoint_mut(slots.map(|slot| slot as usize)).ok()?;
+    pub(crate) fn get_both(&mut self, slots: [Slot; 2]) -> Option<[&mut T; 2]> {
+        let [one, other] = self.places.get_disjoint_mut(slots.map(Slot::index)).ok()?;
         Some([one.as_mut()?, other.as_mut()?])
     }
 
     /// Adds a value to an empty slot.
-    pub fn insert(&mut self, slot: u32, held: T) {
-        let slot = slot as usize;
+    pub fn insert(&mut self, slot: Slot, held: T) {
+        let slot = slot.index();
         if self.places.len() <= slot {
             self.places.resize_with(slot + 1, || None);
         }
@@ -47,8 +47,8 @@ impl<T> Slots<T> {
         self.len += 1;
     }
 
-    pub fn remove(&mut self, slot: u32) -> Option<Box<T>> {
-        let held = self.places.get_mut(slot as usize)?.take();
+    pub fn remove(&mut self, slot: Slot) -> Option<Box<T>> {
+        let held = self.places.get_mut(slot.index())?.take();
         self.len -= usize::from(held.is_some());
         held
     }
@@ -59,7 +59,7 @@ impl<T> Slots<T> {
 pub struct SlotPool {
     /// The generation of the next connection in each slot used so far.
     generations: Vec<u32>,
-    free: Vec<u32>,
+    free: Vec<Slot>,
 }
 
 impl SlotPool {
@@ -73,15 +73,15 @@ impl SlotPool {
             Some(slot) => slot,
             None if self.generations.len() < slots_max as usize => {
                 self.generations.push(0);
-                self.generations.len() as u32 - 1
+                Slot(self.generations.len() as u32 - 1)
             }
             None => return None,
         };
-        Some(ConnId { slot, generation: self.generations[slot as usize] })
+        Some(ConnId { slot, generation: self.generations[slot.index()] })
     }
 
-    pub fn give_back(&mut self, slot: u32) {
-        let generation = &mut self.generations[slot as usize];
+    pub fn give_back(&mut self, slot: Slot) {
+        let generation = &mut self.generations[slot.index()];
         *generation = generation.wrapping_add(1);
         self.free.push(slot);
     }
@@ -94,9 +94,9 @@ mod tests {
     #[test]
     fn slots_are_bounded_and_reused_with_another_generation() {
         let mut slots = SlotPool::default();
-        let id = |slot, generation| Some(ConnId { slot, generation });
+        let id = |slot, generation| Some(ConnId { slot: Slot(slot), generation });
         assert_eq!([slots.take(2), slots.take(2), slots.take(2)], [id(0, 0), id(1, 0), None]);
-        slots.give_back(0);
+        slots.give_back(Slot(0));
         assert_eq!((slots.len(), slots.take(2)), (1, id(0, 1)));
     }
 }

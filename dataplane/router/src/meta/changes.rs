@@ -18,6 +18,7 @@ use crate::routes::spread::Waiting;
 use crate::routes::{creation_topics, endings};
 use crate::sessions::SessionTable;
 use base::ids::RouteKind;
+use identity::Slot;
 
 /// A change that waits for the answers to its query.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl Meta {
         let About { realm, kind, id, .. } = *change.about();
         let slot = match &change {
             PendingChange::End { gone, .. } => gone.slot,
-            PendingChange::Beginning { .. } => 0,
+            PendingChange::Beginning { .. } => Slot(0),
         };
         let number = self.token_for_lane_of(router, slot);
         if matches!(change, PendingChange::End { last: true, .. }) {
@@ -89,10 +90,10 @@ impl Meta {
     }
 
     /// A query token that maps to the same relay lanes as the publications of the session in a slot.
-    fn token_for_lane_of(&mut self, router: &mut Router<impl SessionTable>, slot: u32) -> u64 {
+    fn token_for_lane_of(&mut self, router: &mut Router<impl SessionTable>, slot: Slot) -> u64 {
         loop {
             let token = router.cx.env.token();
-            if router.cx.relay.lane_of(0, token as u32) == router.cx.relay.lane_of(0, slot) {
+            if router.cx.relay.lane_of(0, token as u32) == router.cx.relay.lane_of(0, slot.0) {
                 return token;
             }
         }

@@ -1,5 +1,6 @@
 //! Requests to end sessions: one, or many together.
 
+use crate::values::RealmIndex;
 use base::ids::ShardId;
 use model::metrics::Counter;
 
@@ -17,7 +18,7 @@ pub enum SessionFilter {
 /// A request to end sessions.
 #[derive(Debug)]
 pub struct Ending {
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub whom: SessionFilter,
     /// A session to leave out, or 0.
     pub except: u64,

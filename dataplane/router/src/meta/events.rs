@@ -10,12 +10,13 @@ use crate::meta::procedures::route_details;
 use crate::meta::query::RouteInfo;
 use crate::routes::creation_topics;
 use crate::sessions::SessionTable;
+use crate::values::RealmIndex;
 use base::ids::RouteKind;
 use codec::wamp::OwnedValue;
-use identity::Identity;
+use identity::{Identity, Slot};
 
 /// Identifies a subscription or registration, whoever holds it: kind, realm, id.
-pub(super) type Key = (RouteKind, u32, u64);
+pub(super) type Key = (RouteKind, RealmIndex, u64);
 
 impl About {
     pub(super) const fn key(&self) -> Key {
@@ -28,19 +29,19 @@ impl Meta {
     fn announce(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        slot: u32,
-        realm: u32,
+        slot: Slot,
+        realm: RealmIndex,
         topic: &str,
         args: Vec<OwnedValue>,
         named: Option<(&str, &str)>,
     ) {
-        if let Some(extra) = router.cx.routes.realms[realm as usize].rules.audience_of(topic) {
+        if let Some(extra) = router.cx.routes.realms[realm].rules.audience_of(topic) {
             router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, named);
         }
     }
 
     /// Publishes `on_join` for a session that was just welcomed.
-    pub fn joined(&mut self, router: &mut Router<impl SessionTable>, slot: u32) {
+    pub fn joined(&mut self, router: &mut Router<impl SessionTable>, slot: Slot) {
         let topic = "wamp.session.on_join";
         let realm = router.cx.clients.joined(slot).realm;
         if router.cx.routes.subscribed_router_topic(realm, topic).is_none() {
@@ -54,8 +55,8 @@ impl Meta {
     pub fn left(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        slot: u32,
-        (session, realm): (u64, u32),
+        slot: Slot,
+        (session, realm): (u64, RealmIndex),
         identity: &Identity,
     ) {
         let topic = "wamp.session.on_leave";

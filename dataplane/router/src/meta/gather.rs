@@ -16,10 +16,12 @@ use crate::meta::query::{Op, Part, Query};
 use crate::meta::survey::Survey;
 use crate::meta::{Meta, events};
 use crate::sessions::SessionTable;
+use crate::values::RealmIndex;
 use base::deadlines::Deadlines;
 use base::ids::{RealmId, ShardId, ShardSet};
 use codec::wamp::OwnedValue;
 use foldhash::fast::RandomState;
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
 use std::collections::HashMap;
@@ -48,7 +50,7 @@ pub enum Asker {
     /// A CALL of a local session.
     Session(Caller),
     /// Another node: its circuit and its own query token.
-    Node { slot: u32, circuit: u64, token: u64 },
+    Node { slot: Slot, circuit: u64, token: u64 },
     /// The control plane, by the number of its question.
     Control(u64),
     /// The router itself, for the change with this number, which is also the query token.
@@ -135,7 +137,7 @@ impl Meta {
         &mut self,
         router: &mut Router<impl SessionTable>,
         asker: Asker,
-        realm: u32,
+        realm: RealmIndex,
         query: Query,
     ) -> Option<u64> {
         if !self.queries.has_room(asker, &query) {
@@ -175,12 +177,12 @@ impl Meta {
         &mut self,
         router: &mut Router<impl SessionTable>,
         asker: Asker,
-        realm: u32,
+        realm: RealmIndex,
         token: u64,
         query: &Query,
     ) -> (NodeSet, bool) {
         let packed = query.pack();
-        let realm = router.cx.routes.realms[realm as usize].id;
+        let realm = router.cx.routes.realms[realm].id;
         for shard in router.cx.env.others().iter() {
             let batch = router.cx.env.mesh(shard);
             let query = batch.put(&packed);
@@ -367,7 +369,11 @@ impl Meta {
 }
 
 /// The index of the realm in which a query runs. Surveys of all realms need none to exist.
-pub(super) fn realm_of(router: &mut Router<impl SessionTable>, realm: RealmId, query: &Query) -> Option<u32> {
+pub(super) fn realm_of(
+    router: &mut Router<impl SessionTable>,
+    realm: RealmId,
+    query: &Query,
+) -> Option<RealmIndex> {
     if Survey::of(query).is_some_and(Survey::spans_realms) {
         return Some(router.cx.routes.realm_of(RealmId::of(ADMIN_REALM)));
     }

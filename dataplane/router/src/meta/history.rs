@@ -19,13 +19,14 @@ use crate::meta::gather::Asker;
 use crate::meta::procedures::{Arguments, Refused, send_result};
 use crate::meta::query::{Op, Part, Query};
 use crate::sessions::{SessionInfo, SessionTable};
-use crate::values::Route;
 use crate::values::TRUST;
 use crate::values::extra::Extra;
+use crate::values::{RealmIndex, Route};
 use base::ids::{Match, RouteKind};
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Serializer, transcode};
+use identity::Slot;
 use model::features::Feature;
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
@@ -197,7 +198,7 @@ impl Meta {
     /// Builds the query for `wamp.subscription.get_events`.
     pub fn events_query(
         router: &mut Router<impl SessionTable>,
-        slot: u32,
+        slot: Slot,
         given: &Arguments,
     ) -> Result<Query, Refused> {
         let id = given.id(0, "subscription")?;
@@ -213,7 +214,7 @@ impl Meta {
     /// Starts a search if this shard has the subscription. `count` is 1 if it keeps the history.
     pub(crate) fn start_event_search(
         router: &mut Router<impl SessionTable>,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
     ) -> (Part, Option<Selection>) {
         let mut part = Part::default();
@@ -241,7 +242,7 @@ impl Meta {
         &mut self,
         router: &mut Router<impl SessionTable>,
         caller: Caller,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
         part: &Part,
     ) {
@@ -300,7 +301,7 @@ impl Meta {
         &mut self,
         router: &mut Router<impl SessionTable>,
         caller: Caller,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
         wanted: &Wanted,
     ) {

@@ -10,9 +10,11 @@ use crate::meta::searches::Place;
 use crate::meta::survey::{Subject, Survey};
 use crate::routes::precedence::{Precedence, precedence};
 use crate::sessions::SessionTable;
+use crate::values::RealmIndex;
 use base::ids::{Match, RouteKind, ShardId};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 
 /// With more subscribers than this, they are listed in slices.
@@ -30,7 +32,7 @@ impl Meta {
     pub(crate) fn answer_here(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
         asker: (ShardId, u64),
     ) -> Option<Part> {
@@ -41,7 +43,7 @@ impl Meta {
             }
             // Without a role filter, the realm has the count.
             Op::CountSessions if query.texts.is_empty() => {
-                part.count = router.cx.routes.realms[realm as usize].sessions.into();
+                part.count = router.cx.routes.realms[realm].sessions.into();
                 return Some(part);
             }
             Op::ListRoutes => Place::Routes(query.after, u32::MAX),
@@ -49,7 +51,7 @@ impl Meta {
                 let holders = peers(router, realm, query);
                 part.count = holders.len() as u64;
                 if holders.len() <= PEERS_AT_ONCE {
-                    let id = |slot: &u32| Some(router.cx.clients.info(*slot)?.id);
+                    let id = |slot: &Slot| Some(router.cx.clients.info(*slot)?.id);
                     part.ids[0].extend(holders.iter().filter_map(id).filter(|id| *id > query.after));
                     part.bound(query.limit);
                     return Some(part);
@@ -111,7 +113,7 @@ impl Meta {
 
     /// Requests the end of sessions (WAMP, advanced profile, "Session Meta API"); `asker` is answered
     /// afterwards. False: the query is malformed.
-    fn kill(&mut self, realm: u32, query: &Query, asker: Option<(ShardId, u64)>) -> bool {
+    fn kill(&mut self, realm: RealmIndex, query: &Query, asker: Option<(ShardId, u64)>) -> bool {
         let (whom, reason, message) = match (query.op, &*query.texts) {
             (Op::Kill, [reason, message]) => (SessionFilter::Session(query.session), reason, message),
             (Op::KillAll, [reason, message]) => (SessionFilter::All, reason, message),
@@ -137,7 +139,12 @@ impl Meta {
         true
     }
 
-    fn modify_details(&mut self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
+    fn modify_details(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        realm: RealmIndex,
+        query: &Query,
+    ) -> Part {
         let found = router.cx.clients.slot_of(realm, query.session);
         let Some(slot) = found else { return Part::default() };
         let Some(delta) = query.details.as_dict() else { return Part::default() };
@@ -158,10 +165,10 @@ impl Meta {
     }
 
     /// All subscriptions that match a URI, or this shard's best matching registration.
-    fn match_routes(&self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
+    fn match_routes(&self, router: &mut Router<impl SessionTable>, realm: RealmIndex, query: &Query) -> Part {
         let mut part = Part::default();
         let Some(uri) = query.texts.first() else { return part };
-        let state = &router.cx.routes.realms[realm as usize];
+        let state = &router.cx.routes.realms[realm];
         match query.kind {
             RouteKind::Topic => {
                 state.topics.for_each_match(uri, |_, _, topic| {
@@ -190,7 +197,12 @@ impl Meta {
     }
 
     /// Revokes a route of a session. `count`: the number of holders; `ids[0]`: the session if it was one.
-    fn remove_peer(&mut self, router: &mut Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
+    fn remove_peer(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        realm: RealmIndex,
+        query: &Query,
+    ) -> Part {
         let count = peers(router, realm, query).len() as u64;
         let mut part = Part { count, ..Part::default() };
         if let Some(slot) = router.cx.clients.slot_of(realm, query.session) {
@@ -220,7 +232,7 @@ impl From<&Procedure> for RouteInfo {
 }
 
 /// Slots of the local holders of a subscription or registration.
-fn peers(router: &Router<impl SessionTable>, realm: u32, query: &Query) -> Vec<u32> {
+fn peers(router: &Router<impl SessionTable>, realm: RealmIndex, query: &Query) -> Vec<Slot> {
     match query.kind {
         RouteKind::Topic => {
             router.broker.of_id(realm, query.id).map_or_else(Vec::new, |topic| topic.subscribers.clone())

@@ -308,7 +308,7 @@ impl Meta {
     ) {
         let Some(session) = router.cx.clients.of_owner(caller.owner) else { return };
         let index = session.realm;
-        let realm = router.cx.routes.realms[index as usize].id;
+        let realm = router.cx.routes.realms[index].id;
         let Some(part) = part else {
             let text = "too many questions to the router are under way";
             return router.dealer.answer_error(&mut router.cx, caller, wamp::UNAVAILABLE, text);

@@ -13,6 +13,7 @@ use crate::meta::Meta;
 use crate::meta::query::{Op, Part, Query};
 use crate::meta::survey::Survey;
 use crate::sessions::SessionTable;
+use crate::values::RealmIndex;
 use base::ids::{RouteKind, ShardId};
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
@@ -36,7 +37,7 @@ pub(crate) enum Place {
 /// A query, and the progress of its search.
 #[derive(Debug)]
 pub struct Search {
-    realm: u32,
+    realm: RealmIndex,
     query: Query,
     /// The asking shard and its query token.
     asker: (ShardId, u64),
@@ -51,7 +52,7 @@ impl Meta {
     pub(crate) fn search(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
         asker: (ShardId, u64),
         (place, part): (Place, Part),

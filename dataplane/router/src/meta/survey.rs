@@ -9,10 +9,12 @@ use crate::meta::procedures::{Arguments, Refused, refuse};
 use crate::meta::query::{IDS_MAX, Op, Part, Query, text};
 use crate::meta::traces::SECONDS_MAX;
 use crate::sessions::{SessionInfo, SessionTable};
+use crate::values::RealmIndex;
 use base::ids::{Match, RouteKind};
 use base::pattern::overlap;
 use base::uri::wamp;
 use codec::wamp::OwnedValue;
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::folded;
 
@@ -101,7 +103,7 @@ impl<'a> Survey<'a> {
     pub(crate) fn check_session(
         self,
         router: &Router<impl SessionTable>,
-        slot: u32,
+        slot: Slot,
         session: &SessionInfo<'_>,
         part: &mut Part,
     ) {
@@ -128,7 +130,7 @@ impl<'a> Survey<'a> {
     pub(crate) fn check_route(
         self,
         router: &Router<impl SessionTable>,
-        realm: u32,
+        realm: RealmIndex,
         (id, at): (u64, u32),
         part: &mut Part,
     ) {
@@ -212,7 +214,7 @@ impl<'a> Survey<'a> {
         self.search.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:".contains(&byte))
     }
 
-    fn holds(self, router: &Router<impl SessionTable>, slot: u32, route: u64) -> bool {
+    fn holds(self, router: &Router<impl SessionTable>, slot: Slot, route: u64) -> bool {
         match self.query.kind {
             RouteKind::Topic => router.broker.is_subscribed(slot, route),
             RouteKind::Procedure => router.dealer.is_callee(slot, route),

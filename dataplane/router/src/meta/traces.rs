@@ -7,8 +7,10 @@ use crate::dispatch::Router;
 use crate::meta::query::{Part, Query};
 use crate::meta::survey::ROWS_MAX;
 use crate::sessions::SessionTable;
+use crate::values::RealmIndex;
 use base::ids::RealmId;
 use codec::wamp::{Message, OwnedValue};
+use identity::Slot;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -60,7 +62,7 @@ impl Traces {
     pub fn record(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        slot: u32,
+        slot: Slot,
         message: &Message<'_>,
         bytes: usize,
     ) {
@@ -80,7 +82,7 @@ impl Traces {
     pub fn record_named(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        slot: u32,
+        slot: Slot,
         message: Named<'_>,
         bytes: usize,
     ) {
@@ -96,7 +98,7 @@ impl Traces {
     pub(super) fn start(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        realm: u32,
+        realm: RealmIndex,
         query: &Query,
     ) -> Part {
         let session = query.session;
@@ -111,7 +113,7 @@ impl Traces {
             outdate_rules(router, self.0.remove(ended).session);
         }
         self.0.push(Trace {
-            realm: router.cx.routes.realms[realm as usize].id,
+            realm: router.cx.routes.realms[realm].id,
             session,
             until: Some(router.cx.env.now + Duration::from_secs(query.id.clamp(1, SECONDS_MAX))),
             total: 0,
@@ -122,8 +124,8 @@ impl Traces {
     }
 
     /// The state of a session's trace, and the messages whose keys follow [`Query::after`].
-    pub(super) fn page(&self, router: &Router<impl SessionTable>, realm: u32, query: &Query) -> Part {
-        let (mut part, realm) = (Part::default(), router.cx.routes.realms[realm as usize].id);
+    pub(super) fn page(&self, router: &Router<impl SessionTable>, realm: RealmIndex, query: &Query) -> Part {
+        let (mut part, realm) = (Part::default(), router.cx.routes.realms[realm].id);
         let found = self.0.iter().find(|trace| trace.realm == realm && trace.session == query.session);
         let Some(trace) = found else { return part };
         let limit = query.limit.min(ROWS_MAX as usize + 1);

@@ -72,7 +72,7 @@ impl Relay {
         procedure: &str,
         calling: &Calling<'_>,
     ) -> Result<Route, Queued> {
-        let at = self.lane_of(node, calling.caller.owner.slot);
+        let at = self.lane_of(node, calling.caller.owner.slot.0);
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return Err(Queued::Down) };
         let Some(id) = lane.calls.insert(calling.caller) else {
             env.metrics.count(Counter::LimitReached);
@@ -237,13 +237,14 @@ impl Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use identity::Slot;
 
     #[test]
     fn packed_terms_round_trip() {
         for flags in [Terms::PROGRESS, Terms::PROGRESS | Terms::KEYED] {
             let terms = Terms { session: 1 << 53, timeout_ms: 1_500, flags };
             let key = if terms.is(Terms::KEYED) { u64::MAX - 1 } else { 0 };
-            let owner = Owner { shard: base::ids::ShardId(0), slot: 0, session: 1 };
+            let owner = Owner { shard: base::ids::ShardId(0), slot: Slot(0), session: 1 };
             let calling = Calling {
                 caller: Caller { owner, request: 1 },
                 terms,

@@ -12,6 +12,7 @@ use crate::relay::frames::BadFrame;
 use crate::relay::lanes::{LaneState, Queued};
 use base::ids::RealmId;
 use codec::wamp::{Payload, Serializer};
+use identity::Slot;
 use model::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
 
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
@@ -38,7 +39,7 @@ impl Relay {
     }
 
     /// Answers a query of another node if its circuit still exists.
-    pub fn tell(&mut self, env: &mut ShardEnv, slot: u32, circuit: u64, token: u64, packed: &[u8]) {
+    pub fn tell(&mut self, env: &mut ShardEnv, slot: Slot, circuit: u64, token: u64, packed: &[u8]) {
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
             self.circuit_reply(env, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
         }
@@ -67,7 +68,7 @@ impl Relay {
     pub fn answer_client_ids(
         &mut self,
         env: &mut ShardEnv,
-        (slot, circuit, token): (u32, u64, u64),
+        (slot, circuit, token): (Slot, u64, u64),
         packed: &[u8],
     ) {
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
@@ -108,7 +109,7 @@ impl Relay {
     pub fn send_to_port(
         &mut self,
         env: &mut ShardEnv,
-        (slot, circuit, port): (u32, u64, u64),
+        (slot, circuit, port): (Slot, u64, u64),
         op: ToPort,
         bytes: &[u8],
     ) -> bool {

@@ -3,52 +3,53 @@
 //! Invariant: `places` has for each slot the index of its circuit in `list`, or [`NOWHERE`].
 
 use crate::relay::circuit::Circuit;
+use identity::Slot;
 
 #[derive(Debug, Default)]
 pub(crate) struct Circuits {
     /// Indexed by slots of all connections of the shard, few of which are circuits.
     places: Vec<u32>,
-    list: Vec<(u32, Box<Circuit>)>,
+    list: Vec<(Slot, Box<Circuit>)>,
 }
 
 const NOWHERE: u32 = u32::MAX;
 
 impl Circuits {
     #[inline]
-    fn place(&self, slot: u32) -> usize {
-        self.places.get(slot as usize).map_or(NOWHERE, |place| *place) as usize
+    fn place(&self, slot: Slot) -> usize {
+        self.places.get(slot.index()).map_or(NOWHERE, |place| *place) as usize
     }
 
     #[inline]
-    pub fn get(&self, slot: u32) -> Option<&Circuit> {
+    pub fn get(&self, slot: Slot) -> Option<&Circuit> {
         self.list.get(self.place(slot)).map(|(_, circuit)| &**circuit)
     }
 
     #[inline]
-    pub fn get_mut(&mut self, slot: u32) -> Option<&mut Circuit> {
+    pub fn get_mut(&mut self, slot: Slot) -> Option<&mut Circuit> {
         let place = self.place(slot);
         self.list.get_mut(place).map(|(_, circuit)| &mut **circuit)
     }
 
     /// Adds a circuit. The slot must have none.
-    pub fn insert(&mut self, slot: u32, circuit: Circuit) {
+    pub fn insert(&mut self, slot: Slot, circuit: Circuit) {
         assert!(self.get(slot).is_none(), "the driver reuses a slot only after Output::Close");
-        if self.places.len() <= slot as usize {
-            self.places.resize(slot as usize + 1, NOWHERE);
+        if self.places.len() <= slot.index() {
+            self.places.resize(slot.index() + 1, NOWHERE);
         }
-        self.places[slot as usize] = self.list.len() as u32;
+        self.places[slot.index()] = self.list.len() as u32;
         self.list.push((slot, Box::new(circuit)));
     }
 
-    pub fn remove(&mut self, slot: u32) -> Option<Box<Circuit>> {
+    pub fn remove(&mut self, slot: Slot) -> Option<Box<Circuit>> {
         let place = self.place(slot);
         if place >= self.list.len() {
             return None;
         }
         let (_, circuit) = self.list.swap_remove(place);
-        self.places[slot as usize] = NOWHERE;
+        self.places[slot.index()] = NOWHERE;
         if let Some((moved, _)) = self.list.get(place) {
-            self.places[*moved as usize] = place as u32;
+            self.places[moved.index()] = place as u32;
         }
         Some(circuit)
     }
@@ -58,7 +59,7 @@ impl Circuits {
     }
 
     /// In no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = (u32, &Circuit)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Slot, &Circuit)> {
         self.list.iter().map(|(slot, circuit)| (*slot, &**circuit))
     }
 
@@ -66,7 +67,7 @@ impl Circuits {
         self.list.iter_mut().map(|(_, circuit)| &mut **circuit)
     }
 
-    pub fn slots(&self) -> Vec<u32> {
+    pub fn slots(&self) -> Vec<Slot> {
         self.list.iter().map(|(slot, _)| *slot).collect()
     }
 }
@@ -83,20 +84,22 @@ mod tests {
         let (mut circuits, now) = (Circuits::default(), Instant::now());
         let guest = (Role::Guest, Origin::Hidden);
         for slot in [7, 0, 3, 900] {
-            circuits.insert(slot, Circuit::new(1, u64::from(slot), guest, now, now));
+            circuits.insert(Slot(slot), Circuit::new(1, u64::from(slot), guest, now, now));
         }
-        assert_eq!(circuits.remove(7).map(|circuit| circuit.id), Some(7));
+        assert_eq!(circuits.remove(Slot(7)).map(|circuit| circuit.id), Some(7));
         assert!(
-            circuits.remove(7).is_none() && circuits.remove(5).is_none() && circuits.get(1_000).is_none()
+            circuits.remove(Slot(7)).is_none()
+                && circuits.remove(Slot(5)).is_none()
+                && circuits.get(Slot(1_000)).is_none()
         );
-        circuits.insert(7, Circuit::new(2, 70, guest, now, now));
-        assert_eq!(circuits.remove(900).map(|circuit| circuit.id), Some(900));
+        circuits.insert(Slot(7), Circuit::new(2, 70, guest, now, now));
+        assert_eq!(circuits.remove(Slot(900)).map(|circuit| circuit.id), Some(900));
         let mut slots = circuits.slots();
         slots.sort_unstable();
-        assert_eq!(slots, [0, 3, 7]);
+        assert_eq!(slots, [0, 3, 7].map(Slot));
         for (slot, id) in [(0, 0), (3, 3), (7, 70)] {
-            assert_eq!(circuits.get(slot).map(|circuit| circuit.id), Some(id));
-            assert_eq!(circuits.get_mut(slot).map(|circuit| circuit.id), Some(id));
+            assert_eq!(circuits.get(Slot(slot)).map(|circuit| circuit.id), Some(id));
+            assert_eq!(circuits.get_mut(Slot(slot)).map(|circuit| circuit.id), Some(id));
         }
         assert!(
             circuits

@@ -7,6 +7,7 @@ use crate::relay::{Relay, SCRATCH_KEEP_BYTES_MAX};
 use crate::values::extra::Extra;
 use crate::values::{Publication, Published};
 use bytes::Bytes;
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::{Kind, Publish, put_bare};
 
@@ -19,7 +20,7 @@ impl Relay {
     pub fn publish(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         nodes: NodeSet,
         event: &Publication<'_>,
     ) -> (NodeSet, Option<u16>) {
@@ -37,7 +38,7 @@ impl Relay {
         };
         let one = nodes.only().filter(|_| payload.bytes_len() < SHARE_BYTES_MIN);
         let Some(node) = one else { return self.publish_to_many(env, slot, nodes, &frame) };
-        let at = self.lane_of(node, slot);
+        let at = self.lane_of(node, slot.0);
         let outcome = self.lane_send(env, at, frame.bytes_max(), 1, |out| frame.put(out));
         if count_outcome(env, outcome) { (nodes, None) } else { (NodeSet::EMPTY, Some(node)) }
     }
@@ -46,7 +47,7 @@ impl Relay {
     fn publish_to_many(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         nodes: NodeSet,
         frame: &Publish<'_>,
     ) -> (NodeSet, Option<u16>) {
@@ -56,7 +57,7 @@ impl Relay {
         let shared = (scratch.len() >= SHARE_BYTES_MIN).then(|| Bytes::from(std::mem::take(&mut scratch)));
         let (mut taken, mut refused) = (NodeSet::EMPTY, None);
         for node in nodes.iter() {
-            let at = self.lane_of(node, slot);
+            let at = self.lane_of(node, slot.0);
             let outcome = match &shared {
                 Some(frame) => self.lane_share(env, at, frame, 1),
                 None => self.lane_send(env, at, scratch.len(), 1, |out| out.extend_from_slice(&scratch)),
@@ -72,7 +73,7 @@ impl Relay {
         (taken, refused)
     }
 
-    pub fn acknowledge(&mut self, env: &mut ShardEnv, slot: u32, publication: u64) {
+    pub fn acknowledge(&mut self, env: &mut ShardEnv, slot: Slot, publication: u64) {
         self.circuit_reply(env, slot, |out| put_bare(out, Kind::PublishAck, publication));
     }
 }

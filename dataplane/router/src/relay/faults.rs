@@ -7,6 +7,7 @@ use crate::env::ShardEnv;
 use crate::env::text::shown;
 use crate::relay::Relay;
 use crate::relay::circuit::Role;
+use identity::Slot;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ pub struct Fault {
 impl Relay {
     /// Records why a circuit fails before it is open.
     #[cold]
-    pub(crate) fn circuit_fault(&mut self, env: &mut ShardEnv, slot: u32, reason: &dyn fmt::Display) {
+    pub(crate) fn circuit_fault(&mut self, env: &mut ShardEnv, slot: Slot, reason: &dyn fmt::Display) {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         let from = circuit.origin;
         match circuit.role {

@@ -3,7 +3,9 @@
 use crate::env::ShardEnv;
 use crate::relay::Relay;
 use crate::relay::circuit::{Phase, Role};
+use crate::values::RealmIndex;
 use base::ids::RealmId;
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::{FRAME_BYTES_MAX, FrameError, Kind, LENGTH_BYTES, frame_bytes, put_bare};
 
@@ -23,7 +25,7 @@ pub enum BadFrame {
 
 /// A circuit whose frames are being handled.
 pub struct Frames {
-    pub slot: u32,
+    pub slot: Slot,
     pub role: Role,
     pub id: u64,
     pub guess: Guess,
@@ -38,20 +40,20 @@ const PONG_QUEUE_BYTES_MAX: usize = 1 << 16;
 /// Where the last frame of a circuit found its realm, topic and procedure; the next one usually has the same.
 #[derive(Clone, Copy, Debug)]
 pub struct Guess {
-    pub realm: (RealmId, u32),
+    pub realm: (RealmId, RealmIndex),
     /// Indexes in the route cache.
     pub topic: u32,
     pub procedure: u32,
 }
 
-const NO_REALM: u32 = u32::MAX;
+const NO_REALM: RealmIndex = RealmIndex(u32::MAX);
 
 impl Guess {
     pub(crate) const NONE: Self = Self { realm: (RealmId(0), NO_REALM), topic: 0, procedure: 0 };
 
     /// The index of a realm; calls `find` unless it was the last one.
     #[inline]
-    pub fn realm(&mut self, realm: RealmId, find: impl FnOnce() -> Option<u32>) -> Option<u32> {
+    pub fn realm(&mut self, realm: RealmId, find: impl FnOnce() -> Option<RealmIndex>) -> Option<RealmIndex> {
         if self.realm.0 != realm || self.realm.1 == NO_REALM {
             self.realm = (realm, find()?);
         }
@@ -106,7 +108,7 @@ impl Frames {
 impl Relay {
     /// Takes the state for handling a circuit's frames; [`Relay::put_frames`] returns it.
     #[inline]
-    pub fn take_frames(&mut self, slot: u32) -> Option<Frames> {
+    pub fn take_frames(&mut self, slot: Slot) -> Option<Frames> {
         let circuit = self.circuits.get_mut(slot)?;
         let input = std::mem::take(&mut circuit.input);
         Some(Frames { slot, role: circuit.role, id: circuit.id, guess: circuit.guess, input })
@@ -126,7 +128,7 @@ impl Relay {
     }
 
     /// Answers a ping unless much is queued: then those bytes show the other end that this node is alive.
-    pub(crate) fn circuit_pong(&mut self, env: &mut ShardEnv, slot: u32, id: u64) {
+    pub(crate) fn circuit_pong(&mut self, env: &mut ShardEnv, slot: Slot, id: u64) {
         let waits = self.circuits.get(slot).map_or(0, |circuit| circuit.queued_bytes());
         if waits <= PONG_QUEUE_BYTES_MAX {
             self.circuit_reply(env, slot, |out| put_bare(out, Kind::Pong, id));
@@ -134,7 +136,7 @@ impl Relay {
     }
 
     /// Queues a frame that must not be dropped. Closes the circuit if the other end lets too many pile up.
-    pub(crate) fn circuit_reply(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn circuit_reply(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
         // Allow one more answer of any length after the queue is full: that is when callees are held back.
         let queue_max = self.config.as_ref().map_or(0, |config| config.queue_max + FRAME_BYTES_MAX);
         let queue_max = queue_max.max(self.memory_max / 2);

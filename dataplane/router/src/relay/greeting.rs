@@ -6,6 +6,7 @@ use crate::relay::circuit::{Phase, Role};
 use crate::relay::tls::Tls;
 use crate::relay::{FINISH_TIME, PING_INTERVAL, Relay};
 use base::ids::BootEpoch;
+use identity::Slot;
 use model::metrics::Counter;
 use model::noise::{Handshake, Progress, Refusal};
 use model::relay::{Hello, VERSIONS};
@@ -39,7 +40,7 @@ enum HandshakeStep {
 
 impl Relay {
     /// Starts the handshake of a new circuit, or TLS before it. Returns false if the circuit does not exist.
-    pub fn begin(&mut self, env: &mut ShardEnv, slot: u32) -> bool {
+    pub fn begin(&mut self, env: &mut ShardEnv, slot: Slot) -> bool {
         let Some(circuit) = self.circuits.get_mut(slot) else { return false };
         let Some(config) = &self.config else { return false };
         let Some(tls) = &config.tls else {
@@ -61,7 +62,7 @@ impl Relay {
     }
 
     /// Decrypts the bytes received on a circuit with TLS.
-    pub(crate) fn unseal(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn unseal(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) -> Vec<u8> {
         let Some(circuit) = self.circuits.get_mut(slot) else { return Vec::new() };
         let Some(tls) = &mut circuit.tls else { return Vec::new() };
         let mut plain = Vec::new();
@@ -86,7 +87,7 @@ impl Relay {
     }
 
     /// Starts the handshake, bound to the TLS channel by `binding`.
-    fn begin_handshake(&mut self, env: &mut ShardEnv, slot: u32, binding: &[u8]) {
+    fn begin_handshake(&mut self, env: &mut ShardEnv, slot: Slot, binding: &[u8]) {
         let Some(config) = &mut self.config else { return };
         let (connections, terms, entropy) = (config.connections, config.terms.clone(), config.entropy.draw());
         let Some(role) = self.circuits.get(slot).map(|circuit| circuit.role) else { return };
@@ -106,7 +107,7 @@ impl Relay {
     }
 
     /// Handles bytes received before a circuit is open. Returns how many of the last ones are frames.
-    pub fn greet(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> usize {
+    pub fn greet(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) -> usize {
         let Some(circuit) = self.circuits.get_mut(slot) else { return 0 };
         let role = circuit.role;
         let Phase::Greeting(handshake) = std::mem::replace(&mut circuit.phase, Phase::Closing) else {
@@ -145,7 +146,7 @@ impl Relay {
         0
     }
 
-    pub(crate) fn guest_answer(&mut self, env: &mut ShardEnv, slot: u32, hello: &Hello) {
+    pub(crate) fn guest_answer(&mut self, env: &mut ShardEnv, slot: Slot, hello: &Hello) {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         let Phase::Greeting(handshake) = &mut circuit.phase else { return };
         let mut answer = Vec::new();
@@ -213,7 +214,7 @@ impl Relay {
         if fits { Ok(()) } else { Err(HandshakeFailure::new("another data plane answers at this address")) }
     }
 
-    fn open(&mut self, env: &mut ShardEnv, slot: u32) {
+    fn open(&mut self, env: &mut ShardEnv, slot: Slot) {
         env.metrics.count(Counter::RelayHandshakes);
         let ping_at = env.now + PING_INTERVAL;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };

@@ -14,7 +14,7 @@ use base::backoff::Backoff;
 use base::ids::BootEpoch;
 use base::uri::wamp;
 use bytes::Bytes;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub enum LaneState {
     /// The driver connects it.
     Dialing(Dial),
     /// It has the circuit in this slot, whose handshake may not be complete.
-    Linked { slot: u32, open: bool },
+    Linked { slot: Slot, open: bool },
 }
 
 /// One of the connections to a node.
@@ -80,12 +80,12 @@ impl Lane {
 }
 
 impl Relay {
-    /// The lane for a session's requests to a node.
+    /// The lane to a node for a key, such as a session's slot. Frames of one key stay in order.
     #[inline]
-    pub fn lane_of(&self, node: u16, slot: u32) -> usize {
+    pub fn lane_of(&self, node: u16, key: u32) -> usize {
         match self.config.as_ref().map_or(1, |config| config.connections) {
             1 => usize::from(node),
-            connections => usize::from(node) * connections + slot as usize % connections,
+            connections => usize::from(node) * connections + key as usize % connections,
         }
     }
 
@@ -206,7 +206,7 @@ impl Relay {
     }
 
     /// Uses a circuit that has opened, and sends what was queued.
-    pub(crate) fn lane_ready(&mut self, env: &mut ShardEnv, at: usize, slot: u32) {
+    pub(crate) fn lane_ready(&mut self, env: &mut ShardEnv, at: usize, slot: Slot) {
         self.end_fault(env, at);
         let Some(lane) = self.lanes[at].as_mut() else { return };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };

@@ -46,8 +46,8 @@ use circuit::{Circuit, Phase, Role};
 use circuits::Circuits;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use identity::ConnId;
 use identity::Origin;
+use identity::{ConnId, Slot};
 use lanes::Lane;
 use model::keys::ClusterKeys;
 use model::metrics::{Counter, Gauge};
@@ -96,7 +96,7 @@ pub struct Relay {
     last_ping: u64,
     /// The control plane must be told which data planes are reachable.
     reach_changed: bool,
-    dirty: Vec<u32>,
+    dirty: Vec<Slot>,
     outputs: VecDeque<Output>,
     /// Queued bytes of all circuits and lanes.
     pub queued_bytes: usize,
@@ -121,9 +121,9 @@ pub enum Loss {
     /// The frames of a lane are lost: its open calls get this error.
     Lane { node: u16, at: usize, calls: Vec<Caller>, uri: &'static str, text: &'static str },
     /// A guest is gone: its open calls must be canceled.
-    Guest { slot: u32, circuit: u64, calls: IntoIter<Option<(u64, Route)>> },
+    Guest { slot: Slot, circuit: u64, calls: IntoIter<Option<(u64, Route)>> },
     /// The circuit of a lane is closed.
-    Circuit { slot: u32 },
+    Circuit { slot: Slot },
     /// A guest that has sent routes is gone, so their removals may be lost.
     Routes(RouteSource),
 }
@@ -244,7 +244,7 @@ impl Relay {
         self.circuits.get_mut(conn.slot).filter(|circuit| circuit.generation == conn.generation)
     }
 
-    fn mark_dirty(&mut self, slot: u32) {
+    fn mark_dirty(&mut self, slot: Slot) {
         if let Some(circuit) = self.circuits.get_mut(slot)
             && !circuit.dirty
         {
@@ -270,7 +270,7 @@ impl Relay {
 
     /// A circuit's generation, its queued bytes, and the number beyond which callees are held back.
     #[inline]
-    pub fn queue_state(&self, slot: u32) -> Option<(u32, usize, usize)> {
+    pub fn queue_state(&self, slot: Slot) -> Option<(u32, usize, usize)> {
         let circuit = self.circuits.get(slot)?;
         Some((circuit.generation, circuit.queued_bytes(), self.lane_queue_max))
     }
@@ -404,7 +404,7 @@ impl Relay {
     }
 
     /// Removes a circuit, closes its socket and reports the resulting losses.
-    fn drop_circuit(&mut self, env: &mut ShardEnv, slot: u32) {
+    fn drop_circuit(&mut self, env: &mut ShardEnv, slot: Slot) {
         let Some(mut circuit) = self.circuits.remove(slot) else { return };
         self.queued_bytes -= circuit.out.clear(&mut env.pool) + circuit.sending_bytes;
         env.partial_bytes -= circuit.partial_bytes;
@@ -441,7 +441,7 @@ impl Relay {
     }
 
     /// Closes a circuit once its queued bytes are sent, but no later than `deadline`.
-    fn close(&mut self, slot: u32, deadline: Instant) {
+    fn close(&mut self, slot: Slot, deadline: Instant) {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.phase = Phase::Closing;
         circuit.deadline = deadline;

@@ -154,9 +154,10 @@ mod tests {
     use super::*;
     use crate::mesh::Owner;
     use base::ids::ShardId;
+    use identity::Slot;
 
     fn caller(request: u64) -> Caller {
-        Caller { owner: Owner { shard: ShardId(0), slot: 1, session: 2 }, request }
+        Caller { owner: Owner { shard: ShardId(0), slot: Slot(1), session: 2 }, request }
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::relay::frames::Frames;
 use crate::relay::lanes::Queued;
 use base::ids::{RealmId, ShardId, ShardSet};
 use base::log_limiter::LogLimiter;
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::{BARE_BYTES, Kind, ROUTES_VERSION, RouteUpdate, put_bare};
 use std::collections::BTreeMap;
@@ -50,7 +51,7 @@ struct Sent {
 
 #[derive(Debug)]
 struct Received {
-    slot: u32,
+    slot: Slot,
     circuit: u64,
     id: u64,
     missing: ShardSet,
@@ -160,7 +161,7 @@ impl Relay {
     }
 
     /// Notes that a guest has sent the route frame `id`. Returns the shard that it speaks for.
-    pub(crate) fn route_source(&mut self, slot: u32, id: u64) -> Option<RouteSource> {
+    pub(crate) fn route_source(&mut self, slot: Slot, id: u64) -> Option<RouteSource> {
         let guest = self.circuits.get_mut(slot)?;
         guest.last_route = id;
         guest.route_source()

@@ -14,12 +14,13 @@ use crate::mesh::{Item, LaneName};
 use crate::relay::Relay;
 use crate::relay::circuit::Role;
 use base::ids::{ShardId, ShardSet};
+use identity::Slot;
 use model::relay::Hello;
 
 /// A guest whose handshake waits for the other shards.
 #[derive(Debug)]
 pub(crate) struct Succession {
-    slot: u32,
+    slot: Slot,
     circuit: u64,
     answer: Hello,
     missing: ShardSet,
@@ -29,7 +30,7 @@ pub(crate) struct Succession {
 
 impl Relay {
     /// Handles a guest's hello. `answer` is sent once the lane's previous connection is closed everywhere.
-    pub(crate) fn succeed(&mut self, env: &mut ShardEnv, slot: u32, hello: &Hello, answer: Hello) {
+    pub(crate) fn succeed(&mut self, env: &mut ShardEnv, slot: Slot, hello: &Hello, answer: Hello) {
         let lane = LaneName { epoch: hello.from, shard: hello.shard, lane: hello.lane };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.lane = Some((lane, hello.attempt));
@@ -54,7 +55,7 @@ impl Relay {
             circuit.role == Role::Guest
                 && circuit.lane.is_some_and(|(name, number)| name == lane && number < attempt)
         });
-        let older: Vec<u32> = older.map(|(slot, _)| slot).collect();
+        let older: Vec<Slot> = older.map(|(slot, _)| slot).collect();
         older.iter().for_each(|slot| self.drop_circuit(env, *slot));
         !older.is_empty()
     }

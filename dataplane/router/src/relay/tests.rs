@@ -9,7 +9,7 @@ use crate::relay::output::Dial;
 use crate::relay::*;
 use crate::uplink::FeedUp;
 use base::ids::{BootEpoch, NodeId, ShardId};
-use identity::Origin;
+use identity::{Origin, Slot};
 use model::keys::ClusterKeys;
 use model::noise::{Entropy, Purpose, Terms};
 use model::relay::LENGTH_BYTES;
@@ -18,7 +18,7 @@ use std::io;
 
 const QUEUE_MAX: usize = 100_000;
 const MEMORY_MAX: u64 = 1 << 20;
-const CONN: ConnId = ConnId { slot: 5, generation: 1 };
+const CONN: ConnId = ConnId { slot: Slot(5), generation: 1 };
 
 pub(crate) type Shard = Router<Lines>;
 

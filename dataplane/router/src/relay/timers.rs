@@ -6,6 +6,7 @@ use crate::env::ShardEnv;
 use crate::relay::STALL_MIN;
 use crate::relay::circuit::{Phase, Role};
 use crate::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::{Kind, put_bare};
 use std::time::Instant;
@@ -48,7 +49,7 @@ impl Relay {
     }
 
     /// Handles the expired timers of a circuit. Returns when to call this again.
-    fn circuit_timeout(&mut self, env: &mut ShardEnv, slot: u32) -> Option<Instant> {
+    fn circuit_timeout(&mut self, env: &mut ShardEnv, slot: Slot) -> Option<Instant> {
         let now = env.now;
         let circuit = self.circuits.get_mut(slot)?;
         let silent_at = if circuit.paused { now + SILENCE_MAX } else { circuit.received_at + SILENCE_MAX };
@@ -79,7 +80,7 @@ impl Relay {
     }
 
     /// Pings the other end, and so measures the round trip. Only one ping is under way at a time.
-    fn circuit_ping(&mut self, env: &mut ShardEnv, slot: u32) {
+    fn circuit_ping(&mut self, env: &mut ShardEnv, slot: Slot) {
         let now = env.now;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         if circuit.sending {
@@ -95,7 +96,7 @@ impl Relay {
         self.mark_dirty(slot);
     }
 
-    pub(crate) fn circuit_ponged(&mut self, env: &mut ShardEnv, slot: u32, id: u64) {
+    pub(crate) fn circuit_ponged(&mut self, env: &mut ShardEnv, slot: Slot, id: u64) {
         let now = env.now;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         if let Some((_, since)) = circuit.pinged.take_if(|(pinged, _)| *pinged == id) {

@@ -1,6 +1,7 @@
 //! A cache of resolved URIs. Only valid URIs are cached.
 
 use crate::routes::resolve::Resolved;
+use crate::values::RealmIndex;
 use base::ids::RouteKind;
 use base::uri::is_same;
 use foldhash::fast::RandomState;
@@ -9,7 +10,7 @@ use std::hash::BuildHasher;
 
 #[derive(Debug)]
 struct Entry {
-    realm: u32,
+    realm: RealmIndex,
     kind: RouteKind,
     version: u64,
     uri: Box<str>,
@@ -22,7 +23,7 @@ const USERS_MAX: usize = 2;
 
 impl Entry {
     #[inline(always)]
-    fn is_for(&self, realm: u32, kind: RouteKind, uri: &str) -> bool {
+    fn is_for(&self, realm: RealmIndex, kind: RouteKind, uri: &str) -> bool {
         self.realm == realm && self.kind == kind && is_same(self.uri.as_bytes(), uri.as_bytes())
     }
 }
@@ -58,13 +59,13 @@ impl Cache {
     }
 
     #[inline]
-    fn hash(hasher: &RandomState, realm: u32, kind: RouteKind, uri: &str) -> u64 {
-        hasher.hash_one((u64::from(realm) << 1 | kind as u64, uri.as_bytes()))
+    fn hash(hasher: &RandomState, realm: RealmIndex, kind: RouteKind, uri: &str) -> u64 {
+        hasher.hash_one((u64::from(realm.0) << 1 | kind as u64, uri.as_bytes()))
     }
 
     /// The index of a URI's entry, whatever its version.
     #[inline(always)]
-    fn place(&self, hash: u64, realm: u32, kind: RouteKind, uri: &str) -> Option<usize> {
+    fn place(&self, hash: u64, realm: RealmIndex, kind: RouteKind, uri: &str) -> Option<usize> {
         for &at in self.index.iter_hash(hash) {
             // In a closure this comparison would be a call.
             if self.entries[at as usize].is_for(realm, kind, uri) {
@@ -76,27 +77,27 @@ impl Cache {
 
     /// The index of a URI's entry, if there is one for `version`.
     #[inline(always)]
-    pub fn find(&self, realm: u32, kind: RouteKind, uri: &str, version: u64) -> Option<usize> {
+    pub fn find(&self, realm: RealmIndex, kind: RouteKind, uri: &str, version: u64) -> Option<usize> {
         let at = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri)?;
         (self.entries[at].version == version).then_some(at)
     }
 
     /// Whether the entry at `at`, a guess, is for this URI and `version`.
     #[inline]
-    pub(crate) fn is_at(&self, at: u32, realm: u32, kind: RouteKind, uri: &str, version: u64) -> bool {
+    pub(crate) fn is_at(&self, at: u32, realm: RealmIndex, kind: RouteKind, uri: &str, version: u64) -> bool {
         let entry = self.entries.get(at as usize);
         entry.is_some_and(|entry| entry.version == version && entry.is_for(realm, kind, uri))
     }
 
     /// Whether the entry at `at`, a guess, is for this URI, in any version.
     #[inline]
-    pub fn names(&self, at: u32, realm: u32, kind: RouteKind, uri: &str) -> bool {
+    pub fn names(&self, at: u32, realm: RealmIndex, kind: RouteKind, uri: &str) -> bool {
         self.entries.get(at as usize).is_some_and(|entry| entry.is_for(realm, kind, uri))
     }
 
     /// The index of a URI's entry in any version, if these rights are known to allow its use.
     #[inline]
-    pub fn find_allowed(&self, realm: u32, kind: RouteKind, uri: &str, rights: u64) -> Option<u32> {
+    pub fn find_allowed(&self, realm: RealmIndex, kind: RouteKind, uri: &str, rights: u64) -> Option<u32> {
         let at = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri)?;
         (self.entries[at].users[rights as usize % USERS_MAX] == rights).then_some(at as u32)
     }
@@ -107,7 +108,7 @@ impl Cache {
     }
 
     #[inline]
-    pub fn forget(&mut self, realm: u32, kind: RouteKind, uri: &str) {
+    pub fn forget(&mut self, realm: RealmIndex, kind: RouteKind, uri: &str) {
         if let Some(at) = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri) {
             self.entries[at].version = NEVER;
         }
@@ -123,7 +124,14 @@ impl Cache {
         &self.entries[at].resolved
     }
 
-    pub fn put(&mut self, realm: u32, kind: RouteKind, uri: &str, version: u64, resolved: Resolved) -> usize {
+    pub fn put(
+        &mut self,
+        realm: RealmIndex,
+        kind: RouteKind,
+        uri: &str,
+        version: u64,
+        resolved: Resolved,
+    ) -> usize {
         if self.entries.len() >= self.entries_max {
             self.entries = Vec::new();
             self.index = HashTable::new();
@@ -154,21 +162,25 @@ mod tests {
     fn entries_are_valid_for_one_version_and_limited() {
         let mut cache = Cache::new(RandomState::default());
         let resolved = || Resolved { topics: vec![1], ..Resolved::default() };
-        let at = cache.put(0, RouteKind::Topic, "a", 1, resolved());
-        assert_eq!(cache.find(0, RouteKind::Topic, "a", 1), Some(at));
-        assert_eq!(cache.find(0, RouteKind::Procedure, "a", 1), None);
-        assert_eq!(cache.find(0, RouteKind::Topic, "a", 2), None);
-        cache.forget(0, RouteKind::Topic, "a");
-        cache.forget(0, RouteKind::Topic, "never");
-        assert_eq!(cache.find(0, RouteKind::Topic, "a", 1), None);
-        assert_eq!(cache.put(0, RouteKind::Topic, "a", 2, resolved()), at, "an outdated entry is replaced");
+        let at = cache.put(RealmIndex(0), RouteKind::Topic, "a", 1, resolved());
+        assert_eq!(cache.find(RealmIndex(0), RouteKind::Topic, "a", 1), Some(at));
+        assert_eq!(cache.find(RealmIndex(0), RouteKind::Procedure, "a", 1), None);
+        assert_eq!(cache.find(RealmIndex(0), RouteKind::Topic, "a", 2), None);
+        cache.forget(RealmIndex(0), RouteKind::Topic, "a");
+        cache.forget(RealmIndex(0), RouteKind::Topic, "never");
+        assert_eq!(cache.find(RealmIndex(0), RouteKind::Topic, "a", 1), None);
+        assert_eq!(
+            cache.put(RealmIndex(0), RouteKind::Topic, "a", 2, resolved()),
+            at,
+            "an outdated entry is replaced"
+        );
         cache.fit(20);
         for n in 0..SPARE_ENTRIES + 10 {
-            cache.put(0, RouteKind::Topic, &format!("u{n}"), 2, resolved());
+            cache.put(RealmIndex(0), RouteKind::Topic, &format!("u{n}"), 2, resolved());
         }
         assert_eq!(cache.filling, 1);
         cache.fit(0);
-        cache.put(0, RouteKind::Topic, "b", 2, resolved());
+        cache.put(RealmIndex(0), RouteKind::Topic, "b", 2, resolved());
         assert_eq!(cache.entries.len(), 1);
     }
 }

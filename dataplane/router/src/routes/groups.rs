@@ -11,6 +11,7 @@ use crate::env::nodes::NodeSet;
 use crate::routes::Routes;
 use crate::routes::overlay::Source;
 use crate::routes::resolve::holders;
+use crate::values::RealmIndex;
 use base::ids::{Match, RealmId, RouteKind, route_id};
 use base::limits::URI_BYTES_MAX;
 use base::pattern::PatternMap;
@@ -174,7 +175,7 @@ impl Groups {
 
 impl Routes {
     /// Adds or moves a member, or without a place removes it.
-    pub(crate) fn place_member(&mut self, realm: u32, entry: &Entry<'_>, place: Option<Source>) {
+    pub(crate) fn place_member(&mut self, realm: RealmIndex, entry: &Entry<'_>, place: Option<Source>) {
         self.change_group(realm, entry.group, entry.pattern, |Group { members, .. }| {
             match (members.binary_search_by_key(&entry.member, |(member, _)| *member), place) {
                 (Ok(at), Some(place)) => members[at].1 = place,
@@ -187,20 +188,20 @@ impl Routes {
 
     pub(crate) fn change_group(
         &mut self,
-        realm: u32,
+        realm: RealmIndex,
         id: GroupId,
         pattern: (Match, &str),
         change: impl FnOnce(&mut Group),
     ) {
-        if self.realms[realm as usize].groups.change(id, pattern, change) {
+        if self.realms[realm].groups.change(id, pattern, change) {
             self.changed(realm, RouteKind::Topic, pattern.0, pattern.1);
         }
     }
 
     /// Brings the directory up to date with a route of another shard or node, if it is a member's.
-    pub(super) fn follow_member(&mut self, index: u32, route: &str) {
+    pub(super) fn follow_member(&mut self, index: RealmIndex, route: &str) {
         let Some(entry) = Entry::of_route(route) else { return };
-        let realm = &mut self.realms[index as usize];
+        let realm = &mut self.realms[index];
         let found = holders(realm, &self.folded, (RouteKind::Topic, Match::Exact, route));
         let shard = found.shards.without(self.me).iter().next().map(Source::Shard);
         let place = shard.or(found.nodes.iter().next().map(Source::Node));
@@ -214,8 +215,8 @@ impl Routes {
 
     /// Follows the first route after `last` in directory or snapshot, which may differ without any route
     /// change. Returns false if there is none.
-    pub fn sweep_member(&mut self, index: u32, last: &mut String) -> bool {
-        let (realm, after) = (&self.realms[index as usize], HEAD.max(last));
+    pub fn sweep_member(&mut self, index: RealmIndex, last: &mut String) -> bool {
+        let (realm, after) = (&self.realms[index], HEAD.max(last));
         let known = realm.groups.remote.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).next();
         let listed = self.folded.topic_after(realm.id, after).filter(|route| route.starts_with(HEAD));
         let Some(next) = known.map(|route| &**route).into_iter().chain(listed).min() else { return false };

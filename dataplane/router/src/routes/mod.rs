@@ -19,6 +19,7 @@ pub mod spread;
 use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
 use crate::routes::changes::Changes;
+use crate::values::RealmIndex;
 use base::ids::{Match, RealmId, RouteKind, ShardId, route_id};
 use base::uri::{UriRule, is_reserved, is_valid};
 use cache::Cache;
@@ -33,8 +34,10 @@ use resolve::{
     Callee, Folded, Resolved, Sharer, elsewhere, for_each_remote, resolve_procedure, resolve_topic,
 };
 
-/// Marks the realm of cached routes to the router's own topics, to which clients cannot publish.
-const ROUTER_TOPICS: u32 = 1 << 31;
+/// The cache has routes to the router's own topics under another realm, since clients cannot publish to them.
+const fn router_topics(realm: RealmIndex) -> RealmIndex {
+    RealmIndex(realm.0 | 1 << 31)
+}
 
 /// Meta event topics for the first holder of a subscription or registration, and for each holder.
 pub(crate) const fn creation_topics(kind: RouteKind) -> [&'static str; 2] {
@@ -57,7 +60,7 @@ pub struct Routes {
     me: ShardId,
     shards: usize,
     pub realms: Vec<Realm>,
-    index: HashMap<RealmId, u32, RandomState>,
+    index: HashMap<RealmId, RealmIndex, RandomState>,
     /// The routes of the snapshot in use.
     pub folded: Folded,
     pub changes: Changes,
@@ -86,46 +89,51 @@ impl Routes {
 
     /// The index of a realm, which never changes.
     #[inline]
-    pub fn find(&self, id: RealmId) -> Option<u32> {
+    pub fn find(&self, id: RealmId) -> Option<RealmIndex> {
         self.index.get(&id).copied()
     }
 
     /// The index of a realm. Adds the realm if another shard knows it before its snapshot arrives here.
-    pub fn realm_of(&mut self, id: RealmId) -> u32 {
+    pub fn realm_of(&mut self, id: RealmId) -> RealmIndex {
         if let Some(index) = self.index.get(&id) {
             return *index;
         }
-        let index = self.realms.len() as u32;
+        let index = RealmIndex(self.realms.len() as u32);
         self.realms.push(Realm::new(id));
         self.index.insert(id, index);
         index
     }
 
+    /// The index of the `nth` realm, for work that goes through all realms in slices.
+    pub fn nth(&self, nth: usize) -> Option<RealmIndex> {
+        (nth < self.realms.len()).then_some(RealmIndex(nth as u32))
+    }
+
     /// The home shard of a route, which manages its registrations or stores its events.
-    pub(crate) fn home(&self, realm: u32, kind: RouteKind, policy: Match, uri: &str) -> ShardId {
-        let id = route_id(self.realms[realm as usize].id, kind, policy, uri);
+    pub(crate) fn home(&self, realm: RealmIndex, kind: RouteKind, policy: Match, uri: &str) -> ShardId {
+        let id = route_id(self.realms[realm].id, kind, policy, uri);
         ShardId((id % self.shards as u64) as u8)
     }
 
-    pub fn uri_rule(&self, realm: u32) -> UriRule {
-        let settings = self.realms[realm as usize].settings.as_ref();
+    pub fn uri_rule(&self, realm: RealmIndex) -> UriRule {
+        let settings = self.realms[realm].settings.as_ref();
         settings.map_or_else(Default::default, |settings| settings.uri_rule)
     }
 
     /// The version that a cached route must have. It is the sum of two numbers that only grow.
     #[inline]
-    pub fn version(&self, realm: u32) -> u64 {
-        self.realms[realm as usize].version + self.generation
+    pub fn version(&self, realm: RealmIndex) -> u64 {
+        self.realms[realm].version + self.generation
     }
 
     /// Invalidates cached routes after another shard or node has changed a route.
-    pub fn changed(&mut self, realm: u32, kind: RouteKind, policy: Match, uri: &str) {
+    pub fn changed(&mut self, realm: RealmIndex, kind: RouteKind, policy: Match, uri: &str) {
         match policy {
             Match::Exact => {
                 self.cache.forget(realm, kind, uri);
                 self.follow_member(realm, uri);
                 if is_reserved(uri) {
-                    self.cache.forget(realm | ROUTER_TOPICS, kind, uri);
+                    self.cache.forget(router_topics(realm), kind, uri);
                 }
             }
             Match::Prefix | Match::Wildcard => _ = self.changing(realm),
@@ -133,14 +141,14 @@ impl Routes {
     }
 
     /// Whether another shard or a live node is known to have this route.
-    pub(crate) fn is_elsewhere(&self, realm: u32, route: (RouteKind, Match, &str)) -> bool {
-        let found = elsewhere(&self.realms[realm as usize], &self.folded, route);
+    pub(crate) fn is_elsewhere(&self, realm: RealmIndex, route: (RouteKind, Match, &str)) -> bool {
+        let found = elsewhere(&self.realms[realm], &self.folded, route);
         !found.nodes.is_empty() || !found.shards.without(self.me).is_empty()
     }
 
     /// The cached route of a topic, or `None` if sessions cannot publish to it.
     #[inline]
-    pub fn topic(&mut self, env: &mut ShardEnv, realm: u32, topic: &str) -> Option<usize> {
+    pub fn topic(&mut self, env: &mut ShardEnv, realm: RealmIndex, topic: &str) -> Option<usize> {
         self.find_or_resolve(env, (realm, RouteKind::Topic, topic), resolve_topic)
     }
 
@@ -149,7 +157,7 @@ impl Routes {
     pub fn topic_near(
         &mut self,
         env: &mut ShardEnv,
-        realm: u32,
+        realm: RealmIndex,
         topic: &str,
         guess: &mut u32,
     ) -> Option<usize> {
@@ -163,22 +171,22 @@ impl Routes {
 
     /// Like [`Routes::topic`], but includes the router's own topics.
     #[inline]
-    pub(crate) fn any_topic(&mut self, env: &mut ShardEnv, realm: u32, topic: &str) -> Option<usize> {
+    pub(crate) fn any_topic(&mut self, env: &mut ShardEnv, realm: RealmIndex, topic: &str) -> Option<usize> {
         self.topic(env, realm, topic).or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
     }
 
     /// The cached route of one of the router's own topics.
-    fn router_topic(&mut self, realm: u32, topic: &str) -> usize {
-        let (key, version) = (realm | ROUTER_TOPICS, self.version(realm));
+    fn router_topic(&mut self, realm: RealmIndex, topic: &str) -> usize {
+        let (key, version) = (router_topics(realm), self.version(realm));
         if let Some(at) = self.cache.find(key, RouteKind::Topic, topic, version) {
             return at;
         }
-        let resolved = resolve_topic(&self.realms[realm as usize], &self.folded, self.me, topic);
+        let resolved = resolve_topic(&self.realms[realm], &self.folded, self.me, topic);
         self.cache.put(key, RouteKind::Topic, topic, version, resolved)
     }
 
     /// The cached route of one of the router's own topics, if it has subscribers.
-    pub(crate) fn subscribed_router_topic(&mut self, realm: u32, topic: &str) -> Option<usize> {
+    pub(crate) fn subscribed_router_topic(&mut self, realm: RealmIndex, topic: &str) -> Option<usize> {
         let at = self.router_topic(realm, topic);
         let resolved = self.cache.get(at);
         let subscribed_router_topic =
@@ -187,28 +195,28 @@ impl Routes {
     }
 
     /// Whether one of these [`creation_topics`] or [`endings`] has subscribers.
-    pub(crate) fn is_any_heard(&mut self, realm: u32, topics: [&str; 2]) -> bool {
+    pub(crate) fn is_any_heard(&mut self, realm: RealmIndex, topics: [&str; 2]) -> bool {
         topics.into_iter().any(|topic| self.subscribed_router_topic(realm, topic).is_some())
     }
 
     /// The other live nodes with the route of exactly this topic.
-    pub(crate) fn nodes_with(&self, realm: u32, topic: &str) -> NodeSet {
-        elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Topic, Match::Exact, topic)).nodes
+    pub(crate) fn nodes_with(&self, realm: RealmIndex, topic: &str) -> NodeSet {
+        elsewhere(&self.realms[realm], &self.folded, (RouteKind::Topic, Match::Exact, topic)).nodes
     }
 
     /// The other live nodes with exactly this registration.
-    pub(crate) fn holders(&self, realm: u32, policy: Match, uri: &str) -> NodeSet {
-        elsewhere(&self.realms[realm as usize], &self.folded, (RouteKind::Procedure, policy, uri)).nodes
+    pub(crate) fn holders(&self, realm: RealmIndex, policy: Match, uri: &str) -> NodeSet {
+        elsewhere(&self.realms[realm], &self.folded, (RouteKind::Procedure, policy, uri)).nodes
     }
 
     /// Those of [`Routes::holders`] whose callees share it, by ascending node.
-    pub(crate) fn sharers(&self, realm: u32, policy: Match, uri: &str) -> Vec<Sharer> {
-        resolve::sharers(&self.realms[realm as usize], &self.folded, policy, uri)
+    pub(crate) fn sharers(&self, realm: RealmIndex, policy: Match, uri: &str) -> Vec<Sharer> {
+        resolve::sharers(&self.realms[realm], &self.folded, policy, uri)
     }
 
     /// Calls `found` for each matching topic pattern of other shards and live nodes, for some of them twice.
-    pub(crate) fn for_each_elsewhere(&self, realm: u32, uri: &str, mut found: impl FnMut(&str)) {
-        let realm = &self.realms[realm as usize];
+    pub(crate) fn for_each_elsewhere(&self, realm: RealmIndex, uri: &str, mut found: impl FnMut(&str)) {
+        let realm = &self.realms[realm];
         for_each_remote(realm, &self.folded, RouteKind::Topic, uri, |_, pattern, from| {
             let nodes = from.nodes.intersection(self.folded.live);
             if !from.shards.without(self.me).is_empty() || !nodes.is_empty() {
@@ -218,15 +226,20 @@ impl Routes {
     }
 
     /// A realm whose local topics or procedures are about to change, which invalidates its cached routes.
-    pub(crate) fn changing(&mut self, realm: u32) -> &mut Realm {
-        let realm = &mut self.realms[realm as usize];
+    pub(crate) fn changing(&mut self, realm: RealmIndex) -> &mut Realm {
+        let realm = &mut self.realms[realm];
         realm.version += 1;
         realm
     }
 
     /// The callee of a procedure and the index of its cached route, or `None` if the URI is invalid.
     #[inline]
-    pub fn callee(&mut self, env: &mut ShardEnv, realm: u32, procedure: &str) -> Option<(Callee, usize)> {
+    pub fn callee(
+        &mut self,
+        env: &mut ShardEnv,
+        realm: RealmIndex,
+        procedure: &str,
+    ) -> Option<(Callee, usize)> {
         let at = self.find_or_resolve(env, (realm, RouteKind::Procedure, procedure), resolve_procedure)?;
         Some((self.cache.get(at).callee, at))
     }
@@ -236,7 +249,7 @@ impl Routes {
     pub(crate) fn callee_near(
         &mut self,
         env: &mut ShardEnv,
-        realm: u32,
+        realm: RealmIndex,
         uri: &str,
         guess: &mut u32,
     ) -> Option<Callee> {
@@ -253,7 +266,7 @@ impl Routes {
     pub(crate) fn sharers_of(
         &mut self,
         env: &mut ShardEnv,
-        realm: u32,
+        realm: RealmIndex,
         procedure: &str,
     ) -> (Vec<Sharer>, u32) {
         let Some((_, at)) = self.callee(env, realm, procedure) else { return (Vec::new(), 0) };
@@ -266,7 +279,7 @@ impl Routes {
     fn find_or_resolve(
         &mut self,
         env: &mut ShardEnv,
-        (realm, kind, uri): (u32, RouteKind, &str),
+        (realm, kind, uri): (RealmIndex, RouteKind, &str),
         resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
     ) -> Option<usize> {
         let version = self.version(realm);
@@ -281,7 +294,7 @@ impl Routes {
     fn resolve_anew(
         &mut self,
         env: &mut ShardEnv,
-        (realm, kind, uri): (u32, RouteKind, &str),
+        (realm, kind, uri): (RealmIndex, RouteKind, &str),
         resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
     ) -> Option<usize> {
         // Only the router publishes to its own topics.
@@ -291,7 +304,7 @@ impl Routes {
             return None;
         }
         env.metrics.count(Counter::RouteCacheMisses);
-        let resolved = resolve(&self.realms[realm as usize], &self.folded, self.me, uri);
+        let resolved = resolve(&self.realms[realm], &self.folded, self.me, uri);
         self.cache.fit(self.folded.len());
         Some(self.cache.put(realm, kind, uri, self.version(realm), resolved))
     }

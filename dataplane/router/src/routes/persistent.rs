@@ -52,7 +52,7 @@ impl Routes {
             }
             Interest::Filter { realm, policy, pattern, group: None } => {
                 let realm = self.realm_of(realm);
-                let filters = &mut self.realms[realm as usize].persistent;
+                let filters = &mut self.realms[realm].persistent;
                 if exists {
                     filters.insert(policy, &pattern, list);
                 } else {

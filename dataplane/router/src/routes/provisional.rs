@@ -13,6 +13,7 @@ use crate::env::nodes::NodeSet;
 use crate::mesh::RouteSource;
 use crate::routes::Routes;
 use crate::routes::resolve::listed_holders;
+use crate::values::RealmIndex;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind};
 use base::pattern::{PatternMap, SweepCursor};
 use model::metrics::Counter;
@@ -49,7 +50,7 @@ enum State {
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     /// The realms and kinds that have entries.
-    tables: BTreeSet<(u32, RouteKind)>,
+    tables: BTreeSet<(RealmIndex, RouteKind)>,
     entries: usize,
     /// How many of them are withdrawals.
     withdrawals: usize,
@@ -61,7 +62,7 @@ pub(super) struct Sweeper {
 
 #[derive(Debug)]
 struct Sweep {
-    tables: Vec<(u32, RouteKind)>,
+    tables: Vec<(RealmIndex, RouteKind)>,
     /// Position in the last of `tables`.
     cursor: SweepCursor,
 }
@@ -125,7 +126,7 @@ impl Routes {
         let is_source = |node: &u16| env.nodes.get(*node).is_some_and(|node| node.epoch == source.epoch);
         let node = env.nodes.live().iter().find(is_source);
         let realm = self.realm_of(realm);
-        let routes = &mut self.realms[realm as usize].provisional.routes[kind as usize];
+        let routes = &mut self.realms[realm].provisional.routes[kind as usize];
         let mut entries = routes.remove(policy, uri).unwrap_or_default();
         let before = entries.len();
         self.sweeper.withdrawals -= withdrawals_in(&entries);
@@ -208,11 +209,11 @@ impl Routes {
     fn sweep_table(
         &mut self,
         env: &ShardEnv,
-        (index, kind): (u32, RouteKind),
+        (index, kind): (RealmIndex, RouteKind),
         cursor: &mut SweepCursor,
         budget: usize,
     ) -> usize {
-        let (realm, folded) = (&mut self.realms[index as usize], &self.folded);
+        let (realm, folded) = (&mut self.realms[index], &self.folded);
         let is_valid = |&Entry { node, source: RouteSource { epoch, shard, id }, .. }: &Entry| {
             folded.live.contains(node)
                 && env.nodes.get(node).is_some_and(|node| node.epoch == epoch)

@@ -6,12 +6,14 @@ use crate::routes::overlay::Overlay;
 use crate::routes::provisional::Provisional;
 use crate::routes::resolve::Callee;
 use crate::rules::RealmRules;
+use crate::values::RealmIndex;
 use base::ids::RealmId;
 use base::pattern::PatternMap;
 use base::uri::UriRule;
 use model::history::History;
 use model::security::RealmLimits;
 use model::snapshot::Anonymous;
+use std::ops::{Index, IndexMut};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
@@ -46,6 +48,22 @@ pub struct Realm {
     pub(crate) provisional: Provisional,
     pub groups: Groups,
     pub sessions: u32,
+}
+
+impl Index<RealmIndex> for Vec<Realm> {
+    type Output = Realm;
+
+    #[inline]
+    fn index(&self, realm: RealmIndex) -> &Realm {
+        &self[realm.0 as usize]
+    }
+}
+
+impl IndexMut<RealmIndex> for Vec<Realm> {
+    #[inline]
+    fn index_mut(&mut self, realm: RealmIndex) -> &mut Realm {
+        &mut self[realm.0 as usize]
+    }
 }
 
 impl Realm {

@@ -4,6 +4,7 @@ use crate::mesh::Feeder;
 use crate::values::extra::take;
 /// The delivery level: at most once, at least once or exactly once.
 pub use codec::mqtt::Qos;
+use identity::Slot;
 
 /// Most bytes of properties that a message passes on.
 pub const PROPERTIES_BYTES_MAX: usize = 24 << 10;
@@ -63,7 +64,7 @@ pub struct Wanted {
 /// A subscription that matches a message, and the slot of its session.
 #[derive(Clone, Copy, Debug)]
 pub struct Receiver {
-    pub slot: u32,
+    pub slot: Slot,
     pub wanted: Wanted,
 }
 

@@ -16,6 +16,11 @@ use base::ids::{RealmId, ShardId};
 use codec::mqtt::Qos;
 use codec::wamp::encode::Field;
 use codec::wamp::{Payload, Plain, Serializer};
+use identity::Slot;
+
+/// The index of a realm in the tables of one shard. It never changes, and means nothing to other shards.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+pub struct RealmIndex(pub(crate) u32);
 
 /// Trust level of every publication (WAMP, advanced profile, "Publication Trust Levels"); nothing raises it
 /// yet.
@@ -120,7 +125,7 @@ pub enum Route {
     Nowhere,
     /// To a session of this shard.
     Here {
-        slot: u32,
+        slot: Slot,
         invocation: u64,
     },
     /// Waits until this procedure's REGISTERED has been sent.

@@ -3,7 +3,7 @@
 use crate::conn::Conn;
 use crate::conn::conns::Conns;
 use crate::usage::{Place, Subject};
-use identity::Origin;
+use identity::{Origin, Slot};
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use std::collections::BTreeMap;
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 /// The connections that count against a limit of their address, by slot.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
-    connections: BTreeMap<u32, Place>,
-    logins: BTreeMap<u32, Place>,
+    connections: BTreeMap<Slot, Place>,
+    logins: BTreeMap<Slot, Place>,
     /// The peers of connections whose origin is that of a forwarded request.
-    pub(super) proxies: BTreeMap<u32, Origin>,
+    pub(super) proxies: BTreeMap<Slot, Origin>,
 }
 
 impl Conns {
@@ -35,7 +35,7 @@ impl Conns {
     }
 
     /// Counts a new connection. Returns false if its address has too many, and logs that.
-    pub(crate) fn admit_address(&mut self, env: &mut ShardEnv, slot: u32, origin: Origin) -> bool {
+    pub(crate) fn admit_address(&mut self, env: &mut ShardEnv, slot: Slot, origin: Origin) -> bool {
         let Some(network) = origin.network() else { return true };
         let limits = &env.config.limits;
         let take = |subject, max: u32, refusal| {
@@ -68,7 +68,7 @@ impl Conns {
     }
 
     /// Stops counting a connection as a pending login.
-    pub(crate) fn uncount_login(&mut self, slot: u32) {
+    pub(crate) fn uncount_login(&mut self, slot: Slot) {
         self.logins -= 1;
         self.credentials.remove(&slot);
         self.addresses.logins.remove(&slot);
@@ -76,7 +76,7 @@ impl Conns {
 }
 
 impl Addresses {
-    pub fn closed(&mut self, slot: u32) {
+    pub fn closed(&mut self, slot: Slot) {
         self.connections.remove(&slot);
         self.proxies.remove(&slot);
     }

@@ -8,7 +8,7 @@ use crate::conn::queues::{Queued, Queues};
 use crate::output::Output;
 use base::ids::ShardId;
 use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use model::resume::ResumeToken;
 use router::env::ShardEnv;
@@ -125,9 +125,9 @@ impl Queues<'_> {
 
 impl Conns {
     /// Separates a session from its slot's own connection, which is closed once `last` has been sent.
-    pub fn release_socket(&mut self, env: &mut ShardEnv, slot: u32, last: Outbound) {
+    pub fn release_socket(&mut self, env: &mut ShardEnv, slot: Slot, last: Outbound) {
         _ = self.end_long_batch(env, slot);
-        let conn = self.slots[slot as usize].as_mut().expect("the slot is occupied");
+        let conn = self.slots[slot.index()].as_mut().expect("the slot is occupied");
         let (id, sending, framing) = (conn.id, conn.sending, conn.framing);
         let before = conn.out.bytes() + std::mem::take(&mut conn.sending_bytes) as usize;
         let codecs = &mut self.scratch.codecs;
@@ -166,8 +166,8 @@ impl Conns {
     }
 
     /// Tells the driver to close the slot's own connection but to keep the slot.
-    pub fn park(&mut self, env: &mut ShardEnv, slot: u32) {
-        let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
+    pub fn park(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { return };
         let id = conn.id;
         let Some(away) = conn.away.as_mut().filter(|away| !away.parked) else { return };
         conn.tls = None;
@@ -208,7 +208,7 @@ impl Conns {
     }
 
     /// The session in a slot ends or is resumed: stops counting it as detached.
-    pub(crate) fn clear_detached(&mut self, slot: u32) {
+    pub(crate) fn clear_detached(&mut self, slot: Slot) {
         let conn = self.at(slot);
         let is_detached = conn.is_detached();
         if let Some(away) = conn.away.as_mut().filter(|_| is_detached) {

@@ -4,6 +4,7 @@ use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::transport::Framer;
+use identity::Slot;
 use router::env::ShardEnv;
 
 /// Limits that hold for a connection from now on.
@@ -24,7 +25,7 @@ impl MessageBound {
 
 impl Conns {
     /// Ends a successful login: the connection begins to serve its client.
-    pub(crate) fn logged_in(&mut self, env: &ShardEnv, slot: u32, phase: Phase) {
+    pub(crate) fn logged_in(&mut self, env: &ShardEnv, slot: Slot, phase: Phase) {
         self.at(slot).phase = phase;
         self.uncount_login(slot);
         self.set_deadline(env, slot, self.config.timeouts.ping_interval);
@@ -32,7 +33,7 @@ impl Conns {
     }
 
     /// Sets the maximum message length from now on, even while the framer is in use.
-    pub(crate) fn bound_messages(&mut self, slot: u32) {
+    pub(crate) fn bound_messages(&mut self, slot: Slot) {
         let listener_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
         // Only sessions get an error for messages that are too long.
@@ -50,7 +51,7 @@ impl Conns {
     }
 
     /// Returns the framer to its connection after use.
-    pub fn put_back(&mut self, slot: u32, mut framer: Framer) {
+    pub fn put_back(&mut self, slot: Slot, mut framer: Framer) {
         if let Some(bound) = self.new_bound.take() {
             bound.hold(&mut framer);
         }

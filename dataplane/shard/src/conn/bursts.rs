@@ -6,6 +6,7 @@ use crate::conn::delivery::{RECEIVER_NS, SHARE_BYTES_MIN};
 use codec::transport::{Framing, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Plain, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::env::pool::Segment;
@@ -44,7 +45,7 @@ impl Conn {
 
 impl Conns {
     /// Queues a burst to a connection that [takes it](Conn::takes_burst).
-    pub(crate) fn push_burst(&mut self, env: &mut ShardEnv, slot: u32, burst: &Burst<'_>) {
+    pub(crate) fn push_burst(&mut self, env: &mut ShardEnv, slot: Slot, burst: &Burst<'_>) {
         let conn = self.at(slot);
         let bytes = conn.out.append(&mut env.pool, |out| write(conn.framing, burst, out));
         self.queued_bytes += bytes;
@@ -58,15 +59,15 @@ impl Conns {
         env: &mut ShardEnv,
         of @ (subscription, serializer): (u64, Serializer),
         messages: &[Plain<'_>],
-        slots: &[u32],
-        except: u32,
+        slots: &[Slot],
+        except: Slot,
     ) {
         let burst =
             &Burst { serializer, code: code::EVENT, before: Some(subscription), after: None, messages };
         let (size, mut stragglers) = (Size::of(messages), std::mem::take(&mut self.stragglers));
         let (mut frames, mut receivers) = ([None, None], 0);
         for &slot in slots.iter().filter(|slot| **slot != except) {
-            let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { continue };
+            let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { continue };
             if !conn.takes_plain_events() || !conn.takes_burst(env, serializer, size) {
                 stragglers.push(slot);
                 continue;

@@ -9,6 +9,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::websocket;
 use codec::transport::deflate::{self, DEFLATER_BYTES_MAX, Deflater, INFLATER_BYTES_MAX, Inflater, Params};
 use codec::transport::{FrameError, batch};
+use identity::Slot;
 use model::config::Compression;
 use model::metrics::Counter;
 use router::env::ShardEnv;
@@ -172,7 +173,7 @@ impl Conns {
     }
 
     /// Sets up the compression that the upgrade negotiated. The connection must have its framing already.
-    pub(crate) fn set_up_compression(&mut self, env: &mut ShardEnv, slot: u32, params: Option<Params>) {
+    pub(crate) fn set_up_compression(&mut self, env: &mut ShardEnv, slot: Slot, params: Option<Params>) {
         let Some(params) = params else { return };
         let listener = usize::from(self.at(slot).listener);
         let listener = &self.config.listeners[listener];
@@ -191,12 +192,12 @@ impl Conns {
 
     pub(crate) fn inflate(
         &mut self,
-        slot: u32,
+        slot: Slot,
         payload: &[u8],
         message_bytes_max: usize,
         message: &mut Vec<u8>,
     ) -> Result<(), FrameError> {
-        let conn = self.slots[slot as usize].as_mut().expect("the slot is occupied");
+        let conn = self.slots[slot.index()].as_mut().expect("the slot is occupied");
         let deflate = conn.deflate.as_mut().expect("compressed frames are accepted only after negotiation");
         let bits = deflate.params.client_window_bits();
         let inflater = match deflate.params.client_no_context_takeover {

@@ -20,7 +20,7 @@ use auth::values::Request;
 use base::ids::ShardId;
 use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
 use codec::wamp::{OwnedValue, Payload, Serializer, encode};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::config::Listener;
 use model::metrics::Counter;
 use router::env::ShardEnv;
@@ -42,7 +42,7 @@ pub(crate) struct Conns {
     pub login_requests: VecDeque<Request>,
     pub slots: Vec<Option<Box<Conn>>>,
     /// The slot of each session, for look-ups by id and for listing in pages.
-    pub ids: BTreeMap<u64, u32>,
+    pub ids: BTreeMap<u64, Slot>,
     /// The sessions of users, by a hash of realm and authid.
     pub users: BTreeSet<(u64, u64)>,
     pub sessions: u32,
@@ -55,7 +55,7 @@ pub(crate) struct Conns {
     pub(super) by_listener: Vec<u32>,
     pub addresses: Addresses,
     /// Cookies and tokens of the HTTP requests with which pending logins came, by slot.
-    pub credentials: BTreeMap<u32, Box<Credentials>>,
+    pub credentials: BTreeMap<Slot, Box<Credentials>>,
     /// Bytes queued for all connections.
     pub queued_bytes: usize,
     /// Bytes reserved for the compression contexts of all connections.
@@ -72,12 +72,12 @@ pub(crate) struct Conns {
     pub scratch: Scratch,
     pub post: Post,
     /// Receivers that get the events of a burst one by one; kept for its memory.
-    pub(super) stragglers: Vec<u32>,
+    pub(super) stragglers: Vec<Slot>,
     /// Silent connections under observation, by slot.
-    pub(super) watches: BTreeMap<u32, Watch>,
+    pub(super) watches: BTreeMap<Slot, Watch>,
     pub(super) refusals: Refusals,
     pub pipelines: Pipelines,
-    pub(super) long_batches: BTreeMap<u32, LongBatch>,
+    pub(super) long_batches: BTreeMap<Slot, LongBatch>,
     /// Connections with postponed input, in order of arrival; each once, because it is not read meanwhile.
     pub waiting: VecDeque<ConnId>,
     /// The current input was postponed.
@@ -138,7 +138,7 @@ impl Conns {
     /// The connection, unless it has ended.
     #[inline]
     pub fn get(&mut self, conn: ConnId) -> Option<&mut Conn> {
-        match self.slots.get_mut(conn.slot as usize) {
+        match self.slots.get_mut(conn.slot.index()) {
             Some(Some(state)) if state.id == conn => Some(state),
             _ => None,
         }
@@ -146,38 +146,38 @@ impl Conns {
 
     /// The connection in an occupied slot.
     #[inline]
-    pub fn at(&mut self, slot: u32) -> &mut Conn {
-        self.slots[slot as usize].as_mut().expect("the slot is occupied")
+    pub fn at(&mut self, slot: Slot) -> &mut Conn {
+        self.slots[slot.index()].as_mut().expect("the slot is occupied")
     }
 
     #[inline]
-    pub fn peek(&self, slot: u32) -> &Conn {
-        self.slots[slot as usize].as_ref().expect("the slot is occupied")
+    pub fn peek(&self, slot: Slot) -> &Conn {
+        self.slots[slot.index()].as_ref().expect("the slot is occupied")
     }
 
     /// The configuration of the listener that accepted a connection.
     #[inline]
-    pub fn listener(&self, slot: u32) -> &Listener {
+    pub fn listener(&self, slot: Slot) -> &Listener {
         &self.config.listeners[usize::from(self.peek(slot).listener)]
     }
 
     #[inline]
-    pub fn session(&mut self, slot: u32) -> &mut Session {
+    pub fn session(&mut self, slot: Slot) -> &mut Session {
         self.at(slot).session.as_mut().expect("an open connection has a session")
     }
 
-    pub fn has_session(&self, slot: u32) -> bool {
-        matches!(self.slots.get(slot as usize), Some(Some(conn)) if conn.session.is_some())
+    pub fn has_session(&self, slot: Slot) -> bool {
+        matches!(self.slots.get(slot.index()), Some(Some(conn)) if conn.session.is_some())
     }
 
     /// Address of the session in a slot, to which others send answers.
     #[inline]
-    pub fn owner(&mut self, me: ShardId, slot: u32) -> Owner {
+    pub fn owner(&mut self, me: ShardId, slot: Slot) -> Owner {
         Owner { shard: me, slot, session: self.session(slot).id }
     }
 
     #[inline]
-    pub fn mark_dirty(&mut self, slot: u32) {
+    pub fn mark_dirty(&mut self, slot: Slot) {
         let conn = self.at(slot);
         if !conn.dirty {
             conn.dirty = true;
@@ -206,12 +206,12 @@ impl Conns {
     pub fn push(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         class: Class,
         write: impl FnOnce(Serializer, &mut Vec<u8>),
     ) -> Queued {
         let (conns, _, mut queues) = self.queues(env);
-        let conn = conns[slot as usize].as_mut().expect("the slot is occupied");
+        let conn = conns[slot.index()].as_mut().expect("the slot is occupied");
         let queued = queues.push_with(conn, class, write);
         if class == Class::Reply && queued == Queued::Yes && conn.out.bytes() > env.replies_max() {
             env.crowded(slot);
@@ -220,14 +220,14 @@ impl Conns {
     }
 
     #[inline]
-    pub fn reply(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
+    pub fn reply(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
         self.push(env, slot, Class::Reply, write);
     }
 
     /// Queues a control frame of the transport; the limit is that of replies.
-    pub fn push_control(&mut self, env: &mut ShardEnv, slot: u32, kind: FrameKind, payload: &[u8]) {
+    pub fn push_control(&mut self, env: &mut ShardEnv, slot: Slot, kind: FrameKind, payload: &[u8]) {
         let bytes_max = env.replies_max().max(env.kept_bytes_max());
-        let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
+        let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { return };
         if conn.out.bytes() + payload.len() + HEADER_BYTES_MAX > bytes_max {
             return self.overflowed.push(conn.id);
         }
@@ -238,14 +238,14 @@ impl Conns {
     }
 
     /// Queues the answer to a transport handshake.
-    pub fn push_bytes(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) {
-        let Some(Some(conn)) = self.slots.get_mut(slot as usize) else { return };
+    pub fn push_bytes(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) {
+        let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { return };
         self.queued_bytes += conn.out.append_unframed(&mut env.pool, bytes);
         self.mark_dirty(slot);
     }
 
     /// Queues a part of an HTTP response.
-    pub fn push_unframed(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn push_unframed(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
         self.queued_bytes += self.at(slot).out.write_unframed(&mut env.pool, write);
         self.mark_dirty(slot);
     }
@@ -254,7 +254,7 @@ impl Conns {
     pub fn error(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         kind: u64,
         request: u64,
         uri: &str,
@@ -282,7 +282,7 @@ impl Conns {
     }
 
     /// Sets when to check a connection next.
-    pub fn set_deadline(&mut self, env: &ShardEnv, slot: u32, after: Duration) {
+    pub fn set_deadline(&mut self, env: &ShardEnv, slot: Slot, after: Duration) {
         let deadline = env.tick + ticks(after);
         let conn = self.at(slot);
         conn.deadline = deadline;
@@ -292,18 +292,18 @@ impl Conns {
     }
 
     /// Adds the connection's only valid entry to the timer wheel; earlier entries become stale.
-    pub fn schedule(&mut self, slot: u32, tick: Tick) {
-        let conn = self.slots[slot as usize].as_mut().expect("the slot is occupied");
+    pub fn schedule(&mut self, slot: Slot, tick: Tick) {
+        let conn = self.slots[slot.index()].as_mut().expect("the slot is occupied");
         conn.scheduled = self.timers.add(tick, conn.id);
     }
 
     /// Puts a new connection into its slot.
     pub fn insert(&mut self, env: &ShardEnv, conn: Conn) {
         let slot = conn.id.slot;
-        if self.slots.len() <= slot as usize {
-            self.slots.resize_with(slot as usize + 1, || None);
+        if self.slots.len() <= slot.index() {
+            self.slots.resize_with(slot.index() + 1, || None);
         }
-        let place = &mut self.slots[slot as usize];
+        let place = &mut self.slots[slot.index()];
         assert!(place.is_none(), "the driver reuses a slot only after Output::Close");
         self.by_listener[usize::from(conn.listener)] += u32::from(!conn.is_hosted());
         *place = Some(Box::new(conn));
@@ -315,7 +315,7 @@ impl Conns {
     /// Takes everything queued to a connection for the driver. `None` if no client has this slot.
     #[inline]
     pub fn take_queue(&mut self, env: &mut ShardEnv, id: ConnId) -> Option<SendBuf> {
-        let conn = self.slots.get_mut(id.slot as usize)?.as_mut()?;
+        let conn = self.slots.get_mut(id.slot.index())?.as_mut()?;
         if conn.away.is_some() {
             return Some(self.take_last(env, id));
         }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
 use codec::wamp::encode::{self, Field, Fields};
 use codec::wamp::{Payload, Serializer, transcode};
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::env::pool::Pool;
@@ -235,7 +236,7 @@ impl Scratch {
 impl Conns {
     /// Queues an event to each of these sessions except the one in slot `except`.
     #[inline]
-    pub(crate) fn deliver(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[u32], except: u32) {
+    pub(crate) fn deliver(&mut self, env: &mut ShardEnv, event: &Event<'_>, slots: &[Slot], except: Slot) {
         if event.extra.is_none() && !event.retained {
             return self.deliver_with(env, event, &[], slots, except);
         }
@@ -249,8 +250,8 @@ impl Conns {
         env: &mut ShardEnv,
         event: &Event<'_>,
         details: Fields<'_>,
-        slots: &[u32],
-        except: u32,
+        slots: &[Slot],
+        except: Slot,
     ) {
         let (conns, scratch, mut queues) = self.queues(env);
         scratch.begin(event.publication);
@@ -258,7 +259,7 @@ impl Conns {
         let delivery = Delivery { event, details, receivers, room };
         let mut events = 0;
         for slot in slots.iter().filter(|slot| **slot != except) {
-            let Some(Some(conn)) = conns.get_mut(*slot as usize) else { continue };
+            let Some(Some(conn)) = conns.get_mut(slot.index()) else { continue };
             match queues.queue_event(scratch, &delivery, conn) {
                 Queued::Yes => events += 1,
                 Queued::TooLarge => queues.env.metrics.count(Counter::DroppedTooLarge),

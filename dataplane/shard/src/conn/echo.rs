@@ -6,12 +6,13 @@ use crate::conn::conns::Conns;
 use crate::conn::queues::Class;
 use codec::transport::{Frame, FrameKind};
 use codec::wamp::Serializer;
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 
 impl Conns {
     /// Starts echoing after the upgrade.
-    pub(crate) fn begin_echo(&mut self, env: &ShardEnv, slot: u32) {
+    pub(crate) fn begin_echo(&mut self, env: &ShardEnv, slot: Slot) {
         self.logged_in(env, slot, Phase::Echo);
         if let Some(framer) = &mut self.at(slot).framer {
             framer.accept_any_type();
@@ -20,7 +21,7 @@ impl Conns {
 
     /// Echoes the messages in received bytes.
     #[cold]
-    pub(crate) fn echo(&mut self, env: &mut ShardEnv, slot: u32, mut chunk: &mut [u8]) {
+    pub(crate) fn echo(&mut self, env: &mut ShardEnv, slot: Slot, mut chunk: &mut [u8]) {
         let Some(mut framer) = self.at(slot).framer.take() else { return };
         let id = self.at(slot).id;
         loop {

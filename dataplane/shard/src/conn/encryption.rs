@@ -6,7 +6,7 @@ use crate::conn::{Conn, Phase, mqtt};
 use crate::output::Output;
 use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use router::env::ShardEnv;
 use router::env::pool::{Segment, SendBuf};
 use std::time::Duration;
@@ -145,7 +145,7 @@ impl Conns {
     }
 
     #[cold]
-    fn refuse_tls(&mut self, env: &mut ShardEnv, slot: u32, refusal: &TlsRefusal, bytes: &[u8]) {
+    fn refuse_tls(&mut self, env: &mut ShardEnv, slot: Slot, refusal: &TlsRefusal, bytes: &[u8]) {
         self.refused(env, slot, refusal);
         if *refusal == TlsRefusal::NoTls {
             self.at(slot).tls = None;
@@ -158,7 +158,7 @@ impl Conns {
 
     /// Refuses a client that speaks TLS to a listener without it. Returns false if it does not.
     #[inline]
-    pub(crate) fn refuses_hello(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) -> bool {
+    pub(crate) fn refuses_hello(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) -> bool {
         let conn = self.at(slot);
         let is_hello = bytes.first() == Some(&HELLO) && conn.handshake.is_empty() && conn.tls.is_none();
         if is_hello {

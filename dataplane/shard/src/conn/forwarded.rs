@@ -6,7 +6,7 @@ use crate::conn::Conn;
 use crate::conn::conns::Conns;
 use codec::transport::forwarded;
 use codec::transport::proxy::Source;
-use identity::Origin;
+use identity::{Origin, Slot};
 use model::config::Listener;
 use model::security::Network;
 use router::env::ShardEnv;
@@ -16,7 +16,7 @@ impl Conns {
     /// Sets the origin of a connection by the head of a request, if a trusted proxy has sent it. Returns
     /// whether one has.
     #[inline]
-    pub(crate) fn follow_proxy(&mut self, slot: u32, head: &[u8]) -> bool {
+    pub(crate) fn follow_proxy(&mut self, slot: Slot, head: &[u8]) -> bool {
         let Conn { listener, origin, .. } = *self.peek(slot);
         let listener = &self.config.listeners[usize::from(listener)];
         if listener.trusted_proxies.is_empty() {
@@ -36,21 +36,21 @@ impl Conns {
     }
 
     /// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
-    pub(crate) fn admit_forwarded(&mut self, env: &mut ShardEnv, slot: u32, head: &[u8]) -> bool {
+    pub(crate) fn admit_forwarded(&mut self, env: &mut ShardEnv, slot: Slot, head: &[u8]) -> bool {
         let is_forwarded = self.follow_proxy(slot, head);
         let origin = self.at(slot).origin;
         !is_forwarded || self.admit_address(env, slot, origin)
     }
 
     /// Makes a connection its proxy's again.
-    pub(crate) fn forget_forwarded(&mut self, slot: u32) {
+    pub(crate) fn forget_forwarded(&mut self, slot: Slot) {
         if let Some(peer) = self.addresses.proxies.remove(&slot) {
             self.at(slot).origin = peer;
         }
     }
 
     /// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
-    pub(crate) fn admit_unless_proxy(&mut self, env: &mut ShardEnv, slot: u32) -> bool {
+    pub(crate) fn admit_unless_proxy(&mut self, env: &mut ShardEnv, slot: Slot) -> bool {
         let conn = self.at(slot);
         let origin = conn.origin;
         is_proxy(self.listener(slot), origin) || self.admit_address(env, slot, origin)

@@ -9,7 +9,7 @@ use codec::http;
 use codec::transport::proxy::{self, Source};
 use codec::transport::{Credentials, Framer, Framing, Role, rawsocket, upgrade};
 use codec::wamp::Serializer;
-use identity::Origin;
+use identity::{Origin, Slot};
 use model::config::{Listener, Transport};
 use model::metrics::Counter;
 use router::env::ShardEnv;
@@ -35,7 +35,7 @@ pub(crate) enum Opened<'b> {
 
 impl Conns {
     /// Handles bytes received before the transport handshake is complete.
-    pub(crate) fn open<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    pub(crate) fn open<'b>(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
         let &Listener { transport, proxy_protocol, mqtt, .. } = self.listener(slot);
         let conn = self.at(slot);
         let bytes = match proxy_protocol && !conn.proxy_header_read {
@@ -73,7 +73,7 @@ impl Conns {
     }
 
     /// Lets a connection of the gateway begin a transport handshake; proxies reuse connections for any path.
-    pub(crate) fn reopen(&mut self, env: &mut ShardEnv, slot: u32) {
+    pub(crate) fn reopen(&mut self, env: &mut ShardEnv, slot: Slot) {
         let conn = self.at(slot);
         (conn.phase, conn.http) = (Phase::Opening, None);
         self.forget_forwarded(slot);
@@ -91,7 +91,7 @@ impl Conns {
     pub(super) fn read_proxy_header<'b>(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         bytes: &'b mut [u8],
     ) -> Option<&'b mut [u8]> {
         let conn = self.at(slot);
@@ -123,12 +123,12 @@ impl Conns {
         }
     }
 
-    fn open_mqtt<'b>(&mut self, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    fn open_mqtt<'b>(&mut self, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
         self.begin_mqtt(slot, false);
         Opened::Rest(bytes)
     }
 
-    fn open_rawsocket<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    fn open_rawsocket<'b>(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
         let message_bytes_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
         let taken = (4 - conn.handshake.len()).min(bytes.len());
@@ -160,7 +160,7 @@ impl Conns {
         }
     }
 
-    fn open_websocket<'b>(&mut self, env: &mut ShardEnv, slot: u32, bytes: &'b mut [u8]) -> Opened<'b> {
+    fn open_websocket<'b>(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
         let conn = self.at(slot);
         let listener = usize::from(conn.listener);
         let held = conn.handshake.len();
@@ -228,14 +228,14 @@ impl Conns {
     }
 
     /// Keeps the credentials of a request for its login, unless a foreign page made the browser send them.
-    pub(crate) fn keep_credentials(&mut self, slot: u32, sent: Option<Box<Credentials>>) {
+    pub(crate) fn keep_credentials(&mut self, slot: Slot, sent: Option<Box<Credentials>>) {
         let listener = self.listener(slot);
         if let Some(credentials) = sent.filter(|sent| sent.are_trusted(|origin| listener.names(origin))) {
             self.credentials.insert(slot, credentials);
         }
     }
 
-    fn refuse_upgrade(&mut self, env: &mut ShardEnv, slot: u32, error: upgrade::UpgradeError, head: &[u8]) {
+    fn refuse_upgrade(&mut self, env: &mut ShardEnv, slot: Slot, error: upgrade::UpgradeError, head: &[u8]) {
         match origin_of(head).filter(|_| error == upgrade::UpgradeError::Origin) {
             Some(origin) => self.refused(env, slot, &format_args!("{error}: {}", shorten(origin))),
             None => self.refused(env, slot, &error),
@@ -247,7 +247,7 @@ impl Conns {
     }
 
     /// Sets up framing after the handshake. Until login only short messages are accepted.
-    fn set_framing(&mut self, slot: u32, framing: Framing, serializer: Serializer) {
+    fn set_framing(&mut self, slot: Slot, framing: Framing, serializer: Serializer) {
         let conn = self.at(slot);
         conn.framing = framing;
         conn.serializer = serializer;

@@ -5,7 +5,7 @@ use crate::conn::conns::Conns;
 use codec::http::{Kind, is_transport_path, requested_path};
 use codec::mqtt::upgrade::offers_mqtt;
 use codec::transport::upgrade::MQTT_PATH;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::config::Listener;
 
 /// The paths that the gateway serves without a specification.
@@ -23,7 +23,7 @@ pub(crate) enum Http {
     Gateway,
     /// Has no socket: the front end of the connection in slot `host` speaks for the session. `is_limited`:
     /// its last request or login exceeded a limit.
-    Hosted { host: u32, is_limited: bool },
+    Hosted { host: Slot, is_limited: bool },
 }
 
 /// The end of an HTTP connection or transport, for those that wait for it.

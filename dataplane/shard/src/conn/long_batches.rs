@@ -3,6 +3,7 @@
 use crate::conn::conns::Conns;
 use base::limits::BEGINNING_BYTES_MAX;
 use codec::transport::{BatchPart, FrameError, LongBatch};
+use identity::Slot;
 use router::env::ShardEnv;
 
 impl Conns {
@@ -10,7 +11,7 @@ impl Conns {
     pub(crate) fn split_long_batch(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: Slot,
         piece: &mut &[u8],
     ) -> Option<BatchPart> {
         let conn = self.at(slot);
@@ -23,7 +24,7 @@ impl Conns {
     }
 
     /// Whether the shard has the memory for what a batch has buffered.
-    pub(crate) fn long_batch_fits(&self, env: &ShardEnv, slot: u32) -> bool {
+    pub(crate) fn long_batch_fits(&self, env: &ShardEnv, slot: Slot) -> bool {
         env.partial_bytes as u64 <= env.config.memory_max / 2
             || self.long_batches.get(&slot).is_none_or(|batch| batch.buffered_bytes() <= BEGINNING_BYTES_MAX)
     }
@@ -32,7 +33,7 @@ impl Conns {
     ///
     /// # Errors
     /// The batch has ended inside a message.
-    pub(crate) fn end_long_batch(&mut self, env: &mut ShardEnv, slot: u32) -> Result<(), FrameError> {
+    pub(crate) fn end_long_batch(&mut self, env: &mut ShardEnv, slot: Slot) -> Result<(), FrameError> {
         let Some(batch) = self.long_batches.remove(&slot) else { return Ok(()) };
         env.partial_bytes -= batch.buffered_bytes();
         batch.finish()

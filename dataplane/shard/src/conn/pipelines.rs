@@ -7,12 +7,13 @@
 //! was answered is listed in [`Pipelines::advanced`].
 
 use codec::wamp::message::code;
+use identity::Slot;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(crate) struct Pipelines {
-    by_slot: BTreeMap<u32, Pipeline>,
-    pub advanced: Vec<u32>,
+    by_slot: BTreeMap<Slot, Pipeline>,
+    pub advanced: Vec<Slot>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +43,7 @@ pub(crate) struct Decided {
 }
 
 impl Pipelines {
-    pub fn has(&self, slot: u32) -> bool {
+    pub fn has(&self, slot: Slot) -> bool {
         self.by_slot.contains_key(&slot)
     }
 
@@ -51,7 +52,7 @@ impl Pipelines {
     }
 
     /// Whether a message may be handled now.
-    pub fn admits(&self, slot: u32, code: u64, request: u64) -> bool {
+    pub fn admits(&self, slot: Slot, code: u64, request: u64) -> bool {
         self.by_slot.get(&slot).is_none_or(|Pipeline { order, requests }| {
             requests.values().next().is_some_and(|(other, _)| begins(*other) == begins(code))
                 && order.len() < REQUESTS_MAX
@@ -60,7 +61,7 @@ impl Pipelines {
     }
 
     /// Adds a request that was admitted.
-    pub fn push(&mut self, slot: u32, code: u64, request: u64) {
+    pub fn push(&mut self, slot: Slot, code: u64, request: u64) {
         let pipeline = self.by_slot.entry(slot).or_default();
         if pipeline.requests.insert(request, (code, None)).is_none() {
             pipeline.order.push_back(request);
@@ -68,14 +69,14 @@ impl Pipelines {
     }
 
     /// Keeps the outcome of a request if earlier ones are not answered. Returns whether it did.
-    pub fn keeps(&mut self, slot: u32, request: u64, outcome: impl FnOnce() -> Outcome) -> bool {
+    pub fn keeps(&mut self, slot: Slot, request: u64, outcome: impl FnOnce() -> Outcome) -> bool {
         let pipeline = self.by_slot.get_mut(&slot).filter(|it| it.order.front() != Some(&request));
         let open = pipeline.and_then(|pipeline| pipeline.requests.get_mut(&request));
         open.map(|(_, kept)| *kept = Some(outcome())).is_some()
     }
 
     /// As [`Pipelines::keeps`], for an error. A request that fails the checks is not in the pipeline yet.
-    pub fn keeps_refusal(&mut self, slot: u32, (code, request): (u64, u64), uri: &str, text: &str) -> bool {
+    pub fn keeps_refusal(&mut self, slot: Slot, (code, request): (u64, u64), uri: &str, text: &str) -> bool {
         let Some(pipeline) = self.by_slot.get(&slot).filter(|_| begins(code).is_some()) else { return false };
         if !pipeline.requests.contains_key(&request) {
             self.push(slot, code, request);
@@ -88,7 +89,7 @@ impl Pipelines {
     }
 
     /// Removes the oldest request, whose answer is being sent.
-    pub fn answered(&mut self, slot: u32, request: u64) {
+    pub fn answered(&mut self, slot: Slot, request: u64) {
         let Some(pipeline) = self.by_slot.get_mut(&slot) else { return };
         if pipeline.order.front() != Some(&request) {
             return;
@@ -104,7 +105,7 @@ impl Pipelines {
     }
 
     /// Takes the outcome of the oldest request, if it has one. The request stays until it is answered.
-    pub fn take_due(&mut self, slot: u32) -> Option<Decided> {
+    pub fn take_due(&mut self, slot: Slot) -> Option<Decided> {
         let pipeline = self.by_slot.get_mut(&slot)?;
         let request = *pipeline.order.front()?;
         let (code, outcome) = pipeline.requests.get_mut(&request)?;
@@ -112,7 +113,7 @@ impl Pipelines {
     }
 
     /// Removes a pipeline. Returns the outcomes that it has kept.
-    pub fn remove(&mut self, slot: u32) -> impl Iterator<Item = Decided> + use<> {
+    pub fn remove(&mut self, slot: Slot) -> impl Iterator<Item = Decided> + use<> {
         let requests = self.by_slot.remove(&slot).unwrap_or_default().requests.into_iter();
         requests.filter_map(|(request, (code, outcome))| Some(Decided { code, request, outcome: outcome? }))
     }

@@ -9,7 +9,7 @@ use base::limits::LOGIN_PLACE_BYTES;
 use bytes::Bytes;
 use codec::transport::{FrameKind, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame, write_message};
 use codec::wamp::Serializer;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::config::SlowPolicy;
 use model::metrics::Counter;
 use router::env::ShardEnv;
@@ -176,7 +176,7 @@ impl Queues<'_> {
 
 impl Conns {
     /// Closes a connection without a session after its queue has been sent.
-    pub(crate) fn close(&mut self, env: &mut ShardEnv, slot: u32, close_code: u16) {
+    pub(crate) fn close(&mut self, env: &mut ShardEnv, slot: Slot, close_code: u16) {
         let conn = self.at(slot);
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
@@ -196,7 +196,7 @@ impl Conns {
     }
 
     /// Counts a pending login that ends without a session.
-    pub(crate) fn login_failed(&mut self, env: &mut ShardEnv, slot: u32) {
+    pub(crate) fn login_failed(&mut self, env: &mut ShardEnv, slot: Slot) {
         let conn = self.at(slot);
         if conn.phase.is_login() {
             env.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
@@ -205,15 +205,15 @@ impl Conns {
     }
 
     /// Gives the peer a moment to close its end first, after everything was sent.
-    pub(crate) fn linger(&mut self, env: &ShardEnv, slot: u32) {
+    pub(crate) fn linger(&mut self, env: &ShardEnv, slot: Slot) {
         self.at(slot).phase = Phase::Lingering;
         self.set_deadline(env, slot, LINGER_TIME);
     }
 
     /// Frees the slot of a connection and closes its socket.
-    pub fn remove(&mut self, env: &mut ShardEnv, slot: u32) {
+    pub fn remove(&mut self, env: &mut ShardEnv, slot: Slot) {
         self.login_failed(env, slot);
-        let conn = self.slots[slot as usize].take().expect("the slot is occupied");
+        let conn = self.slots[slot.index()].take().expect("the slot is occupied");
         self.len -= 1;
         self.watches.remove(&slot);
         _ = self.end_long_batch(env, slot);
@@ -259,7 +259,7 @@ impl Conns {
     /// clients before login never use more memory in total than the limit on logins allows. Half of the
     /// places stay reserved for the others. Returns false if not enough places are left.
     #[cold]
-    fn take_login_places(&mut self, env: &ShardEnv, slot: u32, held: usize) -> bool {
+    fn take_login_places(&mut self, env: &ShardEnv, slot: Slot, held: usize) -> bool {
         let conn = self.at(slot);
         let wanted = if conn.phase.is_login() { held.saturating_sub(1) / LOGIN_PLACE_BYTES } else { 0 };
         let before = std::mem::replace(&mut conn.login_places, wanted as u16);

@@ -7,7 +7,7 @@ use crate::conn::conns::Conns;
 use base::log_limiter::LogLimiter;
 use codec::http::Problem;
 use codec::transport::upgrade::UpgradeError;
-use identity::Origin;
+use identity::{Origin, Slot};
 use router::env::ShardEnv;
 use router::env::text::shorten;
 use router::env::text::shown;
@@ -59,7 +59,7 @@ impl Refusals {
 impl Conns {
     /// Logs why a connection is about to be closed if it has no session yet, and ends its login.
     #[cold]
-    pub(crate) fn refused(&mut self, env: &ShardEnv, slot: u32, reason: &dyn fmt::Display) {
+    pub(crate) fn refused(&mut self, env: &ShardEnv, slot: Slot, reason: &dyn fmt::Display) {
         let conn = self.at(slot);
         let claimed = conn.login.take().map(|login| login.claimed).unwrap_or_default();
         if conn.phase.is_login() {
@@ -73,7 +73,7 @@ impl Conns {
     pub(crate) fn refused_as(
         &mut self,
         env: &ShardEnv,
-        slot: u32,
+        slot: Slot,
         claimed: Claimed,
         reason: &dyn fmt::Display,
     ) {
@@ -85,7 +85,7 @@ impl Conns {
     /// Logs an HTTP request that was answered with an error, unless its client had been admitted: its
     /// transport has ended, is busy or has violated the protocol. A refused origin is logged with its name.
     #[cold]
-    pub(crate) fn refused_request(&mut self, env: &ShardEnv, slot: u32, problem: Problem) {
+    pub(crate) fn refused_request(&mut self, env: &ShardEnv, slot: Slot, problem: Problem) {
         if !matches!(problem, Problem::Origin | Problem::Transport | Problem::Busy | Problem::Violation) {
             let client = self.at(slot).origin;
             self.log_refusal(env, client, &problem);
@@ -93,13 +93,13 @@ impl Conns {
     }
 
     #[cold]
-    pub(crate) fn refused_origin(&mut self, env: &ShardEnv, slot: u32, origin: &str) {
+    pub(crate) fn refused_origin(&mut self, env: &ShardEnv, slot: Slot, origin: &str) {
         let client = self.at(slot).origin;
         self.log_refusal(env, client, &format_args!("{}: {}", UpgradeError::Origin, shorten(origin)));
     }
 
     #[cold]
-    pub(crate) fn log_too_large(&mut self, env: &ShardEnv, slot: u32, bytes_max: usize) {
+    pub(crate) fn log_too_large(&mut self, env: &ShardEnv, slot: Slot, bytes_max: usize) {
         if let Some(untold) = self.refusals.log_limiter.admit(env.now, 1) {
             let (conn, untold) = (self.at(slot), Some(untold).filter(|untold| *untold > 0));
             let (client, session) = (conn.origin, conn.session.as_ref().map(|session| session.id));

@@ -4,6 +4,7 @@ use crate::conn::conns::Conns;
 use crate::conn::{Conn, Phase};
 use codec::transport::Framing;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::Slot;
 use router::sessions::{Refusal, SessionInfo, SessionTable};
 use std::collections::BTreeMap;
 
@@ -16,12 +17,12 @@ impl SessionTable for Conns {
         self.sessions
     }
 
-    fn ids(&self) -> &BTreeMap<u64, u32> {
+    fn ids(&self) -> &BTreeMap<u64, Slot> {
         &self.ids
     }
 
-    fn info(&self, slot: u32) -> Option<SessionInfo<'_>> {
-        let conn = self.slots.get(slot as usize)?.as_deref()?;
+    fn info(&self, slot: Slot) -> Option<SessionInfo<'_>> {
+        let conn = self.slots.get(slot.index())?.as_deref()?;
         let session = conn.session.as_deref()?;
         Some(SessionInfo {
             id: session.id,
@@ -37,15 +38,15 @@ impl SessionTable for Conns {
         })
     }
 
-    fn transport(&self, slot: u32) -> Vec<(String, OwnedValue)> {
+    fn transport(&self, slot: Slot) -> Vec<(String, OwnedValue)> {
         transport_details(self.peek(slot))
     }
 
-    fn set_details(&mut self, slot: u32, details: Vec<(String, OwnedValue)>) {
+    fn set_details(&mut self, slot: Slot, details: Vec<(String, OwnedValue)>) {
         self.session(slot).details = details;
     }
 
-    fn outdate_rules(&mut self, slot: u32) {
+    fn outdate_rules(&mut self, slot: Slot) {
         let session = self.session(slot);
         (session.rules_at, session.unrestricted_at) = (0, 0);
     }

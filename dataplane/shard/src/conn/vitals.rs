@@ -17,7 +17,7 @@ use crate::conn::conns::Conns;
 use crate::conn::{Conn, Phase};
 use crate::output::Output;
 use codec::transport::{FrameKind, Framing, HEADER_BYTES_MAX};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::env::timers::{Tick, ticks};
@@ -124,7 +124,7 @@ impl Conns {
     }
 
     /// Queues a ping ahead of all other output.
-    fn push_ping(&mut self, slot: u32) {
+    fn push_ping(&mut self, slot: Slot) {
         const TEXT: &[u8] = b"signalbox";
         let conn = self.at(slot);
         let mut frame = Vec::with_capacity(TEXT.len() + HEADER_BYTES_MAX);

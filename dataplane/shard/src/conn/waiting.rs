@@ -3,7 +3,7 @@
 //! such input is kept, and its connection is not read until it has been handled.
 
 use crate::conn::conns::Conns;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use std::time::Instant;
@@ -15,7 +15,7 @@ impl Conns {
     /// Whether input must be postponed: it may be expensive, and the turn's budget is spent or another such
     /// input has just been handled.
     #[inline]
-    pub(crate) fn must_postpone(&mut self, env: &ShardEnv, slot: u32) -> bool {
+    pub(crate) fn must_postpone(&mut self, env: &ShardEnv, slot: Slot) -> bool {
         (env.budget.is_spent() || env.now < env.long_input_at) && {
             let conn = self.at(slot);
             conn.deflate.is_some() || conn.partial_bytes >= LONG_BYTES_MIN
@@ -23,7 +23,7 @@ impl Conns {
     }
 
     /// Whether a step of a TLS handshake must wait for a later turn.
-    pub(crate) fn must_postpone_greeting(&mut self, env: &ShardEnv, slot: u32) -> bool {
+    pub(crate) fn must_postpone_greeting(&mut self, env: &ShardEnv, slot: Slot) -> bool {
         env.budget.is_spent() && self.at(slot).tls.as_ref().is_some_and(|tls| tls.is_greeting())
     }
 
@@ -34,14 +34,14 @@ impl Conns {
 
     /// Postpones received bytes to a later turn.
     #[cold]
-    pub(crate) fn postpone(&mut self, env: &mut ShardEnv, slot: u32, bytes: &[u8]) {
+    pub(crate) fn postpone(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) {
         self.keep_input(slot, bytes);
         self.wake_input(slot);
         env.metrics.count(Counter::InflatesPutOff);
     }
 
     /// Keeps received bytes, and stops reading, until [`Conns::wake_input`].
-    pub(crate) fn keep_input(&mut self, slot: u32, bytes: &[u8]) {
+    pub(crate) fn keep_input(&mut self, slot: Slot, bytes: &[u8]) {
         let conn = self.at(slot);
         conn.postpone.get_or_insert_default().extend_from_slice(bytes);
         conn.paused = true;
@@ -49,7 +49,7 @@ impl Conns {
     }
 
     /// Has a job handle the input that was kept, if any.
-    pub(crate) fn wake_input(&mut self, slot: u32) {
+    pub(crate) fn wake_input(&mut self, slot: Slot) {
         let conn = self.at(slot);
         let id = conn.postpone.is_some().then_some(conn.id);
         self.waiting.extend(id);

@@ -14,6 +14,7 @@ use apispec::{Operation, Values};
 use base::uri::wamp;
 use bytes::{Buf, BytesMut};
 use codec::http::{Problem, Reader};
+use identity::Slot;
 
 use router::env::ShardEnv;
 use router::env::slots::SlotPool;
@@ -81,7 +82,7 @@ impl Connection {
 
 /// A connection with everything that serving it takes.
 pub(super) struct Exchange<'g, F> {
-    pub slot: u32,
+    pub slot: Slot,
     pub state: &'g mut Connection,
     pub sessions: &'g mut Sessions<F>,
     pub session_slots: &'g mut SlotPool,
@@ -144,7 +145,7 @@ impl<F: Frontends> Exchange<'_, F> {
 
     /// False between the end of a connection and the end of the input that ended it.
     pub fn has_socket(&self) -> bool {
-        self.sessions.router.cx.clients.slots[self.slot as usize].is_some()
+        self.sessions.router.cx.clients.slots[self.slot.index()].is_some()
     }
 
     fn advance(&mut self, bytes: &mut &[u8]) {

@@ -19,7 +19,7 @@ use auth::values as login;
 use auth::values::{Answer, Hello, Password, Presented, Refusal, Step, TICKETS_SINCE};
 use base::limits::LOGIN_PLACE_BYTES;
 use codec::wamp::{OwnedValue, Serializer};
-use identity::{ConnId, Origin};
+use identity::{ConnId, Origin, Slot};
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use router::env::ShardEnv;
@@ -31,7 +31,7 @@ pub(crate) struct Endpoints {
     parked: BTreeMap<u64, Parked>,
     /// Request and keyword of each password that is being checked, by slot and generation. It stays until its
     /// answer, even if the request does not.
-    checks: BTreeMap<(u32, u32), (u64, &'static str)>,
+    checks: BTreeMap<(Slot, u32), (u64, &'static str)>,
     /// Requests of OAuth2 that wait for their turn with the control plane, and those that it has. The latter
     /// stay until their answer, even if the request does not.
     queued: BTreeSet<u64>,

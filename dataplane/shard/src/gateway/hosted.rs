@@ -23,7 +23,7 @@ use base::uri::wamp;
 use codec::transport::{Framer, Framing, Role};
 use codec::wamp::encode::{self, Fields};
 use codec::wamp::{Dict, Message, OwnedValue, Payload, Serializer, Text, Value, decode};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use model::security::opaque;
 use router::env::text::shorten;
@@ -33,7 +33,7 @@ use router::sessions::Claimed;
 /// The client of a hosted session.
 pub(crate) struct Visitor<'a> {
     /// The slot of its socket.
-    pub host: u32,
+    pub host: Slot,
     pub realm: &'a str,
     /// The serializer of all payloads in both directions.
     pub serializer: Serializer,
@@ -104,7 +104,7 @@ pub(super) fn open(sessions: &mut Sessions<impl Frontends>, id: ConnId, visitor:
 
 /// Hands a request of an established session to dealer or broker. Returns false, and does nothing, if its
 /// payload is malformed.
-pub(super) fn submit(sessions: &mut Sessions<impl Frontends>, slot: u32, request: &Submission<'_>) -> bool {
+pub(super) fn submit(sessions: &mut Sessions<impl Frontends>, slot: Slot, request: &Submission<'_>) -> bool {
     let cx = &mut sessions.router.cx;
     let serializer = cx.clients.at(slot).serializer;
     let id = cx.clients.session(slot).last_request % ID_MAX + 1;
@@ -174,7 +174,7 @@ pub(super) fn close(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> bool
     sessions.router.cx.clients.ended_transports.pop_if(|ended| ended.id == id && !ended.keeps_slot).is_some()
 }
 
-fn admit(sessions: &mut Sessions<impl Frontends>, slot: u32, realm: &str) -> Result<Joining, Refused> {
+fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Result<Joining, Refused> {
     sessions.check_realm_name(realm)?;
     let (index, settings) = sessions.find_realm(realm)?;
     if sessions.is_anonymous_in(slot, index) {
@@ -186,7 +186,7 @@ fn admit(sessions: &mut Sessions<impl Frontends>, slot: u32, realm: &str) -> Res
 /// Asks whether the client of a hosted session may log in with the credentials that it has sent.
 fn begin_login(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     realm: &str,
     joining: Joining,
     presented: Presented,
@@ -199,7 +199,7 @@ fn begin_login(
         session: joining.id,
         authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
         client: Client { transport: transport_details(conn), ..client(conn.origin, tls) },
-        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
+        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm], conn.origin),
         ..Hello::default()
     };
     let authid = match &presented {

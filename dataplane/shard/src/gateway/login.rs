@@ -10,7 +10,7 @@ use auth::values::Presented;
 use base::uri::wamp;
 use codec::http::Request;
 use codec::wamp::{Dict, OwnedValue, Serializer};
-use identity::{ConnId, Identity, Origin};
+use identity::{ConnId, Identity, Origin, Slot};
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
 use std::borrow::Cow;
@@ -162,7 +162,7 @@ impl<F: Frontends> Exchange<'_, F> {
             self.env().metrics.count(Counter::LimitReached);
             return Err(Failure::new(503, wamp::UNAVAILABLE, "the node has reached gateway.sessions_max"));
         };
-        session.slot += slots.start;
+        session.slot.0 += slots.start;
         let tls = self.conn().tls_identity().filter(|_| !shown.is_foreign);
         hosted::open(
             self.sessions,
@@ -189,11 +189,11 @@ impl<F: Frontends> Exchange<'_, F> {
     fn is_current(&self, login: &Login) -> bool {
         let cx = &self.sessions.router.cx;
         let session =
-            cx.clients.slots[login.session.slot as usize].as_ref().and_then(|conn| conn.session.as_ref());
+            cx.clients.slots[login.session.slot.index()].as_ref().and_then(|conn| conn.session.as_ref());
         let Some((session, member)) = session.zip(login.member.as_ref()) else { return false };
         cx.env.now < login.since + cx.clients.config.gateway.recheck
             && Rc::ptr_eq(&session.identity, &member.identity)
-            && cx.routes.realms[session.realm as usize].rights.version == member.policy
+            && cx.routes.realms[session.realm].rights.version == member.policy
     }
 
     /// Completes the login, unless its session has ended already.
@@ -205,7 +205,7 @@ impl<F: Frontends> Exchange<'_, F> {
             session: session.id,
             identity: session.identity.clone(),
             authextra: details.get("authextra").map_or(OwnedValue::Null, |extra| extra.to_owned()),
-            policy: cx.routes.realms[session.realm as usize].rights.version,
+            policy: cx.routes.realms[session.realm].rights.version,
         }));
         self.state.step = Step::LoggedIn;
     }
@@ -215,12 +215,12 @@ impl<F: Frontends> Exchange<'_, F> {
             && hosted::close(self.sessions, login.session)
         {
             let first = self.clients().config.hosted_slots().start;
-            self.session_slots.give_back(login.session.slot - first);
+            self.session_slots.give_back(Slot(login.session.slot.0 - first));
         }
     }
 
     /// The slot of the session, after [`Exchange::log_in`] has returned true.
-    pub fn session_slot(&self) -> u32 {
+    pub fn session_slot(&self) -> Slot {
         self.state.login.as_ref().expect("the request has logged in").session.slot
     }
 

@@ -27,6 +27,7 @@ use crate::service::frontends::Frontends;
 use connection::{Connection, Exchange};
 use endpoints::Endpoints;
 use forward::Forwards;
+use identity::Slot;
 use outcome::{Outcome, Token};
 use router::env::slots::{SlotPool, Slots};
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Takes over a connection, whose next request begins with `bytes`.
-    pub fn begin(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
+    pub fn begin(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
         let clients = &mut sessions.router.cx.clients;
         if clients.at(slot).phase.is_login() {
             clients.uncount_login(slot);
@@ -58,7 +59,7 @@ impl Gateway {
     pub fn receive(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         bytes: &[u8],
     ) -> Option<Vec<u8>> {
         let unread = self.exchange(sessions, slot)?.receive(bytes)?;
@@ -69,7 +70,7 @@ impl Gateway {
     }
 
     /// Continues because output was sent, or because the connection's session has a reply.
-    pub fn go_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub fn go_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.go_on();
         }
@@ -84,21 +85,21 @@ impl Gateway {
     }
 
     /// Handles the timer of a connection.
-    pub fn check(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub fn check(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.check();
         }
     }
 
     /// Closes a connection after its current request; `wait` is the time left.
-    pub fn drain(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, wait: Duration) {
+    pub fn drain(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, wait: Duration) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.drain(wait);
         }
     }
 
     /// Refuses an incomplete request because memory is short.
-    pub fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.give_up(codec::http::Problem::Unavailable.into());
         }
@@ -108,16 +109,16 @@ impl Gateway {
     #[cold]
     pub fn ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
         let slots = sessions.router.cx.clients.config.hosted_slots();
-        if !slots.contains(&ended.id.slot) {
+        if !slots.contains(&ended.id.slot.0) {
             self.remove(sessions, ended.id.slot);
         } else if !ended.keeps_slot {
-            self.session_slots.give_back(ended.id.slot - slots.start);
+            self.session_slots.give_back(Slot(ended.id.slot.0 - slots.start));
         }
     }
 
     /// Bytes buffered for requests that have not been handled yet.
     #[inline]
-    pub fn buffered_bytes(&self, slot: u32) -> usize {
+    pub fn buffered_bytes(&self, slot: Slot) -> usize {
         self.connections.get(slot).map_or(0, Connection::buffered_bytes)
     }
 
@@ -130,14 +131,14 @@ impl Gateway {
         self.connections.len()
     }
 
-    fn remove(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    fn remove(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         if let Some(mut exchange) = self.exchange(sessions, slot) {
             exchange.abandon();
         }
         self.connections.remove(slot);
     }
 
-    fn exchange<'g, F>(&'g mut self, sessions: &'g mut Sessions<F>, slot: u32) -> Option<Exchange<'g, F>> {
+    fn exchange<'g, F>(&'g mut self, sessions: &'g mut Sessions<F>, slot: Slot) -> Option<Exchange<'g, F>> {
         let Self { connections, session_slots, endpoints, forwards } = self;
         Some(Exchange {
             slot,

@@ -4,6 +4,7 @@ use apispec::{EvalError, FormError, Headers};
 use base::uri::wamp;
 use codec::http::Problem;
 use codec::wamp::OwnedValue;
+use identity::Slot;
 use std::borrow::Cow;
 
 pub(super) const INVALID_BODY: &str = "invalid_body";
@@ -12,7 +13,7 @@ pub(super) const INVALID_BODY: &str = "invalid_body";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Token {
     /// The slot of its connection.
-    pub slot: u32,
+    pub slot: Slot,
     /// Unique in the shard.
     pub number: u64,
 }

@@ -13,7 +13,7 @@ use codec::http::{
 };
 use codec::transport::Credentials;
 use codec::wamp::Serializer;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::config::Http as Settings;
 use model::metrics::Counter;
 use router::env::timers::{Tick, ticks};
@@ -92,7 +92,7 @@ impl HttpConnection {
 
 impl Transports {
     /// Treats a new connection as HTTP. It keeps its deadline for the first request.
-    pub(crate) fn begin_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn begin_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let cx = &mut sessions.router.cx;
         cx.clients.uncount_login(slot);
         let conn = cx.clients.at(slot);
@@ -101,12 +101,12 @@ impl Transports {
         self.connections.insert(slot, HttpConnection::default());
     }
 
-    fn connection(&mut self, slot: u32) -> &mut HttpConnection {
+    fn connection(&mut self, slot: Slot) -> &mut HttpConnection {
         self.connections.get_mut(slot).expect("an HTTP connection has a connection")
     }
 
     #[cold]
-    pub(crate) fn http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, mut bytes: &[u8]) {
+    pub(crate) fn http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, mut bytes: &[u8]) {
         let id = sessions.conn(slot).id;
         while sessions.router.cx.clients.is_read(id) {
             if !self.connection(slot).is_reading() {
@@ -121,12 +121,12 @@ impl Transports {
     }
 
     /// Gives up a connection whose next request is for the gateway, and returns its unread bytes.
-    pub(crate) fn take_misdirected(&mut self, slot: u32) -> Option<Vec<u8>> {
+    pub(crate) fn take_misdirected(&mut self, slot: Slot) -> Option<Vec<u8>> {
         self.connections.get(slot).filter(|connection| connection.step == Step::Misdirected)?;
         self.connections.remove(slot).map(|connection| connection.held)
     }
 
-    fn hold(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
+    fn hold(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
         let connection = self.connection(slot);
         let cx = &mut sessions.router.cx;
         if connection.held.len() + bytes.len() > HELD_BYTES_MAX {
@@ -140,7 +140,7 @@ impl Transports {
     fn next_request(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         bytes: &mut &[u8],
     ) -> Result<bool, Problem> {
         let connection = self.connection(slot);
@@ -178,7 +178,7 @@ impl Transports {
     fn take_head(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         head: &Head,
     ) -> Result<(), Problem> {
         let cx = &mut sessions.router.cx;
@@ -265,7 +265,7 @@ impl Transports {
     fn serve_request(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         target: Target,
         content: Content,
         body: &[u8],
@@ -289,12 +289,12 @@ impl Transports {
         self.send_request(sessions, from, (kind, id), ask, body);
     }
 
-    fn requester(&self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> Requester {
+    fn requester(&self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> Requester {
         let cx = &mut sessions.router.cx;
         Requester { shard: cx.env.me, conn: cx.clients.at(slot).id }
     }
 
-    fn open_for(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, kind: Kind, body: &[u8]) {
+    fn open_for(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, kind: Kind, body: &[u8]) {
         let credentials = self.connection(slot).credentials.take();
         let opening = match http::parse_open(kind, body) {
             Ok(opening) => opening,
@@ -304,8 +304,8 @@ impl Transports {
             None => self.refuse_with(sessions, slot, Problem::Unavailable, true),
             Some(id) => {
                 let cx = &mut sessions.router.cx;
-                cx.clients.keep_credentials(id.slot, credentials);
-                let transport = cx.clients.at(id.slot);
+                cx.clients.keep_credentials(Slot(id.slot), credentials);
+                let transport = cx.clients.at(Slot(id.slot));
                 transport.origin = transport.origin.for_page(self.connection(slot).is_foreign_page);
                 let body = http::opened(opening, id);
                 self.answer(sessions, slot, "200 OK", media_type(Serializer::Json), body.as_bytes());
@@ -374,7 +374,7 @@ impl Transports {
     fn answer(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         status: &str,
         media_type: &str,
         body: &[u8],
@@ -389,7 +389,7 @@ impl Transports {
     fn refuse_with(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         problem: Problem,
         is_whole: bool,
     ) {
@@ -404,7 +404,7 @@ impl Transports {
     }
 
     /// Queues the last part of the response to the current request.
-    fn answer_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
+    fn answer_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
         let cx = &mut sessions.router.cx;
         cx.env.metrics.count(Counter::HttpRequests);
         cx.clients.push_bytes(&mut cx.env, slot, bytes);
@@ -420,7 +420,7 @@ impl Transports {
 
     /// Called when output was sent.
     #[cold]
-    pub(crate) fn sent_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn sent_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let cx = &mut sessions.router.cx;
         let conn = cx.clients.at(slot);
         if !conn.out.is_empty() || conn.transport_kind().is_some() {
@@ -449,7 +449,7 @@ impl Transports {
         }
     }
 
-    pub(crate) fn check_connection(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn check_connection(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let cx = &mut sessions.router.cx;
         let tick = cx.env.tick;
         let conn = cx.clients.at(slot);
@@ -508,7 +508,7 @@ impl Transports {
     pub(crate) fn drain_connection(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         wait: Duration,
     ) {
         let connection = self.connection(slot);
@@ -519,7 +519,7 @@ impl Transports {
     }
 
     /// Refuses an incomplete request because memory is short.
-    pub(crate) fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let connection = self.connection(slot);
         if connection.is_reading() {
             self.refuse_with(sessions, slot, Problem::Unavailable, false);

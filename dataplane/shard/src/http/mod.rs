@@ -24,7 +24,7 @@ use crate::service::frontends::Frontends;
 use base::ids::ShardId;
 use codec::http::{Kind, TransportId};
 use connection::HttpConnection;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use router::env::slots::{SlotPool, Slots};
 use router::mesh::{Batch, Item, TransportAnswer, TransportRequest};
 use transport::Transport;
@@ -41,7 +41,7 @@ pub(crate) struct Transports {
 impl Transports {
     /// Bytes buffered for an incomplete request.
     #[inline]
-    pub fn buffered_bytes(&self, slot: u32) -> usize {
+    pub fn buffered_bytes(&self, slot: Slot) -> usize {
         self.connections.get(slot).map_or(0, HttpConnection::buffered_bytes)
     }
 
@@ -120,7 +120,7 @@ impl Transports {
 
     /// Handles the timer of an HTTP connection or transport.
     #[cold]
-    pub(crate) fn check_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn check_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         match sessions.conn(slot).http {
             Some(Http::Requests { .. }) => self.check_connection(sessions, slot),
             Some(Http::Transport { .. }) => self.check_transport(sessions, slot),

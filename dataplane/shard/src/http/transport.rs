@@ -11,6 +11,7 @@ use crate::wamp::messages;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
 use codec::transport::{Framer, Framing, Role, batch};
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::timers::{Tick, ticks};
 use router::mesh::{TransportAnswer, TransportRequest};
@@ -58,7 +59,7 @@ impl Transports {
     pub(crate) fn open_transport(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        connection: u32,
+        connection: Slot,
         kind: Kind,
         opening: Opening,
     ) -> Option<TransportId> {
@@ -104,7 +105,7 @@ impl Transports {
         self.open.insert(id.slot, transport);
         cx.clients.insert(&cx.env, conn);
         cx.env.metrics.count(Counter::HttpTransportsOpened);
-        Some(TransportId { shard: cx.env.me.0, slot: id.slot, secret })
+        Some(TransportId { shard: cx.env.me.0, slot: id.slot.0, secret })
     }
 
     /// Whether this shard has a transport with this id.
@@ -114,8 +115,9 @@ impl Transports {
         kind: Kind,
         id: TransportId,
     ) -> bool {
-        let transport = self.open.get(id.slot);
-        let conn = sessions.router.cx.clients.slots.get(id.slot as usize).and_then(Option::as_ref);
+        let slot = Slot(id.slot);
+        let transport = self.open.get(slot);
+        let conn = sessions.router.cx.clients.slots.get(slot.index()).and_then(Option::as_ref);
         transport.is_some_and(|transport| transport.secret == id.secret && transport.kind == kind)
             && conn.is_some_and(|conn| !conn.gone)
     }
@@ -135,24 +137,25 @@ impl Transports {
             }
             return;
         }
-        let conn = sessions.router.cx.clients.at(id.slot);
+        let slot = Slot(id.slot);
+        let conn = sessions.router.cx.clients.at(slot);
         conn.last_heard = sessions.router.cx.env.tick;
         match ask {
-            TransportRequest::Send(content) => self.handle_send(sessions, from, id.slot, content, body),
-            TransportRequest::Receive => self.handle_receive(sessions, from, id.slot),
+            TransportRequest::Send(content) => self.handle_send(sessions, from, slot, content, body),
+            TransportRequest::Receive => self.handle_receive(sessions, from, slot),
             TransportRequest::Close => {
                 conn.note_close(1000);
-                let polls = self.open.get_mut(id.slot).filter(|_| kind == Kind::LongPoll);
+                let polls = self.open.get_mut(slot).filter(|_| kind == Kind::LongPoll);
                 let waiting = polls.and_then(|transport| transport.waiting.take());
                 self.respond(sessions, from, TransportAnswer::Accepted, &[]);
                 // The client closed the transport itself, so its poll ends without an error.
                 if let Some(waiting) = waiting {
                     self.respond(sessions, waiting, TransportAnswer::Empty, &[]);
                 }
-                sessions.forget(id.slot);
+                sessions.forget(slot);
             }
-            TransportRequest::Taken => self.messages_sent(sessions, from, id.slot),
-            TransportRequest::Gone => self.request_ended(sessions, from, id.slot),
+            TransportRequest::Taken => self.messages_sent(sessions, from, slot),
+            TransportRequest::Gone => self.request_ended(sessions, from, slot),
         }
     }
 
@@ -160,7 +163,7 @@ impl Transports {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         from: Requester,
-        slot: u32,
+        slot: Slot,
         content: Content,
         body: &[u8],
     ) {
@@ -201,7 +204,7 @@ impl Transports {
     }
 
     /// Handles the message or batch in a request body. Stops when the session no longer accepts input.
-    fn take_messages(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, body: &[u8]) {
+    fn take_messages(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, body: &[u8]) {
         let conn = sessions.conn(slot);
         let (id, serializer) = (conn.id, conn.serializer);
         let Some(transport) = self.open.get_mut(slot) else { return };
@@ -220,13 +223,13 @@ impl Transports {
     }
 
     /// Accepts the request that was held back, now that there is room.
-    pub(crate) fn resume(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn resume(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         if let Some(held) = self.open.get_mut(slot).and_then(|transport| transport.held.take()) {
             self.respond(sessions, held, TransportAnswer::Accepted, &[]);
         }
     }
 
-    fn handle_receive(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
+    fn handle_receive(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
         let env = &sessions.router.cx.env;
         let http = sessions
             .router
@@ -259,7 +262,7 @@ impl Transports {
     }
 
     /// Removes messages that were sent and continues with the next ones.
-    fn messages_sent(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
+    fn messages_sent(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
         let transport = self.open.get_mut(slot);
         let Some(transport) = transport.filter(|transport| transport.serving == Some(from)) else { return };
         transport.serving = None;
@@ -275,7 +278,7 @@ impl Transports {
     }
 
     /// Handles the end of a connection that had a request for this transport.
-    fn request_ended(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: u32) {
+    fn request_ended(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
         let Some(transport) = self.open.get_mut(slot) else { return };
         // The messages of a broken response are still staged, and are sent again with another one.
         for request in [&mut transport.serving, &mut transport.waiting, &mut transport.held] {
@@ -288,8 +291,8 @@ impl Transports {
     }
 
     /// Sends queued messages if a request waits for them, or closes a transport with nothing left to send.
-    pub(crate) fn ready(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
-        let Some(Some(conn)) = sessions.router.cx.clients.slots.get_mut(slot as usize) else { return };
+    pub(crate) fn ready(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
+        let Some(Some(conn)) = sessions.router.cx.clients.slots.get_mut(slot.index()) else { return };
         let (serializer, phase, queued) = (conn.serializer, conn.phase, conn.out.bytes());
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.serving.is_some() {
@@ -323,7 +326,7 @@ impl Transports {
         self.respond(sessions, to, tell, &bytes);
     }
 
-    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let tick = sessions.router.cx.env.tick;
         let Some(transport) = self.open.get_mut(slot) else { return };
         if transport.poll_until.is_some_and(|until| until <= tick) {
@@ -343,7 +346,7 @@ impl Transports {
     }
 
     /// Handles the deadline of a transport. Returns false if the transport was removed.
-    fn handle_deadline(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
+    fn handle_deadline(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
         let Some(transport) = self.open.get(slot) else { return false };
         let cx = &mut sessions.router.cx;
         let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");

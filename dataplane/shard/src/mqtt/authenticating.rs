@@ -13,12 +13,13 @@ use auth::sasl::{self, ClientFirst};
 use auth::values::{Admitted, Client, Hello, Outcome, Password, Proof, Refusal, Step};
 use codec::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
 use codec::wamp::{OwnedValue, Serializer};
-use identity::{Identity, NAME_BYTES_MAX};
+use identity::{Identity, NAME_BYTES_MAX, Slot};
 use model::metrics::Counter;
 use model::security::Method;
 use model::security::token::TOKEN_BYTES_MAX;
 use router::env::text::shorten;
 use router::sessions::Claimed;
+use router::values::RealmIndex;
 use std::rc::Rc;
 
 /// The proof that a client offers first.
@@ -32,7 +33,7 @@ enum Offer {
 /// Begins the login of CONNECT.
 pub(super) fn log_in(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     connect: Connect,
 ) -> Result<(), Error> {
     let method = connect.properties.auth_method.as_deref().map(method_named).transpose()?;
@@ -50,7 +51,7 @@ pub(super) fn log_in(
     let (realm, _) = sessions.find_realm(&name).map_err(|(_, words)| refused(words))?;
     let cx = &mut sessions.router.cx;
     cx.clients.mqtt(slot).auth_method = method;
-    let (id, conn, state) = (cx.env.global_id(), cx.clients.at(slot), &cx.routes.realms[realm as usize]);
+    let (id, conn, state) = (cx.env.global_id(), cx.clients.at(slot), &cx.routes.realms[realm]);
     let claimed = Claimed { realm: shorten(&name).to_owned(), authid: shorten(user).to_owned() };
     let joining = Joining { id, realm, ..Joining::default() };
     conn.login = Some(LoggingIn::new(joining, None, claimed));
@@ -68,7 +69,7 @@ pub(super) fn log_in(
 /// The realm is that of the listener, of a user name `REALM/user`, of TLS, or of the configuration.
 fn realm_and_user<'n>(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     user_name: &'n str,
 ) -> (String, &'n str) {
     let conn = sessions.conn(slot);
@@ -85,8 +86,8 @@ fn realm_and_user<'n>(
 
 fn check_offer(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
-    (realm, session): (u32, u64),
+    slot: Slot,
+    (realm, session): (RealmIndex, u64),
     user: &str,
     offer: Offer,
 ) -> Result<(), Error> {
@@ -97,7 +98,7 @@ fn check_offer(
         ));
     }
     let cx = &mut sessions.router.cx;
-    let (conn, realm) = (cx.clients.at(slot), &cx.routes.realms[realm as usize]);
+    let (conn, realm) = (cx.clients.at(slot), &cx.routes.realms[realm]);
     let mut hello = Box::new(Hello {
         realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
         session,
@@ -131,7 +132,7 @@ fn check_offer(
 /// Handles AUTH. Other packets wait while the router checks it.
 pub(super) fn handle_auth(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     Notice { reason, properties }: Notice,
 ) -> Result<(), Error> {
     let mqtt = client_of(sessions, slot);
@@ -163,7 +164,7 @@ pub(super) fn handle_auth(
 }
 
 /// Handles an answer of [`auth`], unless the connection has ended.
-pub(crate) fn take_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outcome: Outcome) {
+pub(crate) fn take_login(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, outcome: Outcome) {
     let cx = &mut sessions.router.cx;
     let mqtt = cx.clients.mqtt(slot);
     let Some(greeting) = &mut mqtt.greeting else { return };
@@ -189,7 +190,7 @@ pub(crate) fn take_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outc
     }
 }
 
-fn admit(sessions: &mut Sessions<impl WithMqtt>, slot: u32, Admitted { user, .. }: Admitted) {
+fn admit(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, Admitted { user, .. }: Admitted) {
     let clients = &mut sessions.router.cx.clients;
     if let Some(login) = clients.at(slot).login.take() {
         let user = user.map(|user| Rc::new(Identity::of_user(user)));
@@ -207,7 +208,7 @@ fn admit(sessions: &mut Sessions<impl WithMqtt>, slot: u32, Admitted { user, .. 
     send_auth(sessions, slot, Notice { reason: Reason::SUCCESS, properties });
 }
 
-fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) {
+fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice) {
     if sessions.router.cx.clients.send_packet(&mut sessions.router.cx.env, slot, &Packet::Auth(notice)) {
         input::release(&mut sessions.router.cx, slot);
     } else {
@@ -220,7 +221,12 @@ fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) 
     }
 }
 
-pub(super) fn refuse_login(sessions: &mut Sessions<impl WithMqtt>, slot: u32, refusal: Refusal, words: &str) {
+pub(super) fn refuse_login(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    refusal: Refusal,
+    words: &str,
+) {
     let mqtt = client_of(sessions, slot);
     // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
     if refusal == Refusal::Busy && mqtt.stage == Stage::Login {

@@ -3,6 +3,7 @@
 //! Each user of a realm has client ids of its own, so nobody can end another user's connection.
 
 use base::ids::RealmId;
+use identity::Slot;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -36,7 +37,7 @@ pub(super) const CLAIM_BYTES: usize = 28;
 struct Holder {
     connected_ms: u64,
     lot: u32,
-    slot: u32,
+    slot: Slot,
 }
 
 impl ClientIds {
@@ -45,15 +46,15 @@ impl ClientIds {
     }
 
     /// The slot that holds a name, and its rank.
-    pub(super) fn get(&self, name: Name) -> Option<(u32, Rank)> {
+    pub(super) fn get(&self, name: Name) -> Option<(Slot, Rank)> {
         self.0.get(&name).map(|holder| (holder.slot, holder.rank()))
     }
 
-    pub(super) fn insert(&mut self, ClientIdClaim { name, rank }: ClientIdClaim, slot: u32) {
+    pub(super) fn insert(&mut self, ClientIdClaim { name, rank }: ClientIdClaim, slot: Slot) {
         self.0.insert(name, Holder { connected_ms: rank.connected_ms, lot: rank.lot, slot });
     }
 
-    pub(super) fn remove(&mut self, name: Name, slot: u32) {
+    pub(super) fn remove(&mut self, name: Name, slot: Slot) {
         if self.get(name).is_some_and(|(holder, _)| holder == slot) {
             self.0.remove(&name);
         }

@@ -7,6 +7,7 @@ use crate::mqtt::{WithMqtt, authenticating, client_of, ending, input, keep_alive
 use crate::service::Sessions;
 use crate::session::joining::Joining;
 use codec::mqtt::{Connack, Connect, Error, Frame, Header, Packet, Properties, Reason, Version};
+use identity::Slot;
 use model::features::Feature;
 use router::context::Context;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const VERSION_TIME: Duration = Duration::from_millis(500);
 /// Handles the first packet. Those behind it wait for CONNACK.
 pub(super) fn handle_connect(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     frame: Frame<'_>,
 ) -> Result<(), Error> {
     let mqtt = client_of(sessions, slot);
@@ -43,7 +44,7 @@ pub(super) fn handle_connect(
 #[cold]
 pub(super) fn refuse_long_connect(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     beginning: &[u8],
     error: &Error,
 ) -> bool {
@@ -67,7 +68,7 @@ pub(super) fn refuse_long_connect(
 }
 
 /// Keeps the wishes of the client, and prepares the properties of CONNACK.
-fn negotiate(cx: &mut Context<Conns>, slot: u32, connect: &mut Connect) -> Result<(), Error> {
+fn negotiate(cx: &mut Context<Conns>, slot: Slot, connect: &mut Connect) -> Result<(), Error> {
     let expiry_max_s = session_expiry_max_s(cx);
     let (conn, asked, is_v5) = (cx.clients.at(slot), &connect.properties, connect.version.is_v5());
     conn.peer_message_max = asked.maximum_packet_size.unwrap_or(u32::MAX);
@@ -111,15 +112,15 @@ pub(super) fn session_expiry_max_s(cx: &Context<Conns>) -> u32 {
 }
 
 /// Gives a session to a client that has logged in.
-pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &Joining) {
+pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, joining: &Joining) {
     let cx = &mut sessions.router.cx;
     if cx.env.draining {
         return ending::redirect(sessions, slot);
     }
-    if cx.routes.realms[joining.realm as usize].settings.is_none() {
+    if cx.routes.realms[joining.realm].settings.is_none() {
         return ending::close(sessions, slot, Reason::NOT_AUTHORIZED, "the realm was removed");
     }
-    if cx.routes.realms[joining.realm as usize].rules.space().is_off {
+    if cx.routes.realms[joining.realm].rules.space().is_off {
         return ending::close(sessions, slot, Reason::NOT_AUTHORIZED, "this realm admits no MQTT clients");
     }
     cx.clients.mqtt(slot).stage = Stage::Claim;
@@ -133,7 +134,7 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: u32, joining: &
 
 /// Goes on when no other connection has the client id. Limits on sessions apply only now, so that a
 /// client's own dead connection does not keep it out.
-pub(super) fn client_id_claimed(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn client_id_claimed(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let session = sessions.session(slot);
     let (realm, identity) = (session.realm, session.identity.clone());
     if sessions.admit_session(slot, realm, &identity) {
@@ -143,7 +144,7 @@ pub(super) fn client_id_claimed(sessions: &mut Sessions<impl WithMqtt>, slot: u3
 }
 
 /// Queues CONNACK and lets the packets behind CONNECT in.
-pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: u32, session_present: bool) {
+pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, session_present: bool) {
     let cx = &mut sessions.router.cx;
     let mqtt = cx.clients.mqtt(slot);
     let Some(greeting) = mqtt.greeting.take() else { return };
@@ -169,7 +170,7 @@ pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: u32, session_
 }
 
 /// The user among whose client ids that of the session is; empty for all anonymous clients.
-pub(super) fn user_of(cx: &mut Context<Conns>, slot: u32) -> String {
+pub(super) fn user_of(cx: &mut Context<Conns>, slot: Slot) -> String {
     cx.clients.session(slot).identity.owner()
 }
 

@@ -9,16 +9,17 @@ use crate::service::frontends::End;
 use crate::service::joining::SHUTTING_DOWN;
 use base::uri::wamp;
 use codec::mqtt::{Connack, Error, Notice, Packet, Reason};
+use identity::Slot;
 use router::context::Context;
 use router::sessions::Claimed;
 
 /// Tells the client why its connection ends, as far as its version allows, and closes it.
-pub(super) fn close(sessions: &mut Sessions<impl WithMqtt>, slot: u32, reason: Reason, words: &str) {
+pub(super) fn close(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, reason: Reason, words: &str) {
     end_with(sessions, slot, Notice::new(reason, words), words);
 }
 
 /// Ends a connection of a node that shuts down, and names another server if there is one.
-pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let mut notice = Notice::new(Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN);
     let server = &sessions.router.cx.clients.config.mqtt.redirect;
     if !server.is_empty() {
@@ -29,7 +30,7 @@ pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 }
 
 /// `cause` is for the operator.
-pub(super) fn end_with(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice, cause: &str) {
+pub(super) fn end_with(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice, cause: &str) {
     if client_of(sessions, slot).stage != Stage::Ended {
         queue_farewell(sessions, slot, notice, cause);
         sessions.hang_up(slot, 1000);
@@ -37,7 +38,7 @@ pub(super) fn end_with(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice
 }
 
 /// Ends the session, if any, and queues the last packet.
-fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice, cause: &str) {
+fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice, cause: &str) {
     let cx = &mut sessions.router.cx;
     let mqtt = cx.clients.mqtt(slot);
     let (stage, version) = (mqtt.stage, mqtt.version);
@@ -62,15 +63,15 @@ fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Not
     sessions.router.cx.clients.send_packet(&mut sessions.router.cx.env, slot, &packet);
 }
 
-fn claimed_by_session(cx: &mut Context<Conns>, slot: u32) -> Option<Claimed> {
-    let realm = &cx.routes.realms[cx.clients.at(slot).session.as_ref()?.realm as usize];
+fn claimed_by_session(cx: &mut Context<Conns>, slot: Slot) -> Option<Claimed> {
+    let realm = &cx.routes.realms[cx.clients.at(slot).session.as_ref()?.realm];
     Some(Claimed { realm: realm.settings.as_ref()?.name.to_string(), authid: connect::user_of(cx, slot) })
 }
 
 /// Handles the client's DISCONNECT (MQTT 5, 3.14).
 pub(super) fn handle_disconnect(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     notice: &Notice,
 ) -> Result<(), Error> {
     let expiry_max_s = connect::session_expiry_max_s(&sessions.router.cx);
@@ -90,7 +91,7 @@ pub(super) fn handle_disconnect(
 }
 
 /// The first step of every end of a connection.
-pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let clients = &mut sessions.router.cx.clients;
     let mqtt = clients.mqtt(slot);
     let stage = std::mem::replace(&mut mqtt.stage, Stage::Ended);
@@ -114,7 +115,7 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 }
 
 /// Ends a connection for a reason of the session service.
-pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: u32, end: End<'_>) {
+pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, end: End<'_>) {
     match end {
         End::Abort { reason, message, cause } => {
             queue_farewell(sessions, slot, Notice::new(reason_of(reason), message), cause);
@@ -136,7 +137,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: u32, end: End<'_
 }
 
 /// Runs once at the end of a connection, while its session still exists.
-fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let sent = outbox::sent_tokens(&mut sessions.router.cx.clients, slot);
     sessions.router.broker.hand_on(&mut sessions.router.cx, slot, &sent);
     attach::detach_session(sessions, slot);

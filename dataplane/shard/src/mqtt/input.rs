@@ -10,12 +10,13 @@ use crate::service::Sessions;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::mqtt::{Error, Frame, Header, Kind, Packet, Reason};
 use codec::transport::{self, FrameError, FrameKind, Framer};
+use identity::Slot;
 use model::metrics::Counter;
 use router::context::Context;
 
 /// Handles received bytes, if the connection speaks MQTT.
 #[inline(never)]
-pub(crate) fn receive(sessions: &mut Sessions<impl WithMqtt>, slot: u32, mut chunk: &mut [u8]) {
+pub(crate) fn receive(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, mut chunk: &mut [u8]) {
     let clients = &mut sessions.router.cx.clients;
     let conn = clients.at(slot);
     let Some(mqtt) = &mut conn.mqtt else { return };
@@ -46,11 +47,11 @@ pub(crate) fn receive(sessions: &mut Sessions<impl WithMqtt>, slot: u32, mut chu
 }
 
 /// Lets the packets behind the current one wait until [`release`] was called as often.
-pub(super) fn hold(cx: &mut Context<Conns>, slot: u32) {
+pub(super) fn hold(cx: &mut Context<Conns>, slot: Slot) {
     cx.clients.mqtt(slot).holds += 1;
 }
 
-pub(super) fn release(cx: &mut Context<Conns>, slot: u32) {
+pub(super) fn release(cx: &mut Context<Conns>, slot: Slot) {
     let mqtt = cx.clients.mqtt(slot);
     mqtt.holds = mqtt.holds.saturating_sub(1);
     if mqtt.holds == 0 {
@@ -60,7 +61,7 @@ pub(super) fn release(cx: &mut Context<Conns>, slot: u32) {
 
 /// The longest packet that the client may send now; `None` if its packets are not handled now.
 #[inline]
-pub(super) fn packet_max(cx: &mut Context<Conns>, slot: u32) -> Option<usize> {
+pub(super) fn packet_max(cx: &mut Context<Conns>, slot: Slot) -> Option<usize> {
     let bytes_max = cx.clients.listener(slot).message_max as usize;
     let conn = cx.clients.at(slot);
     match conn.mqtt.as_ref().filter(|mqtt| mqtt.holds == 0)?.stage {
@@ -73,7 +74,7 @@ pub(super) fn packet_max(cx: &mut Context<Conns>, slot: u32) -> Option<usize> {
 /// Takes the stream out of WebSocket messages, whose borders mean nothing (MQTT 5, 6).
 fn take_frames(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     framer: &mut Framer,
     kept: &mut Vec<u8>,
     chunk: &mut &mut [u8],
@@ -114,7 +115,7 @@ fn take_frames(
 
 /// Handles the packets in `kept` followed by `bytes`, and leaves the rest in `kept`.
 #[inline]
-fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: u32, kept: &mut Vec<u8>, mut bytes: &[u8]) {
+fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, kept: &mut Vec<u8>, mut bytes: &[u8]) {
     while !kept.is_empty() {
         let used = take_packets(sessions, slot, kept);
         kept.drain(..used);
@@ -144,7 +145,7 @@ fn take_stream(sessions: &mut Sessions<impl WithMqtt>, slot: u32, kept: &mut Vec
 }
 
 /// Handles whole packets until the client is held or has ended. Returns their length.
-fn take_packets(sessions: &mut Sessions<impl WithMqtt>, slot: u32, bytes: &[u8]) -> usize {
+fn take_packets(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, bytes: &[u8]) -> usize {
     use Kind::{Puback, Pubcomp, Publish, Pubrec, Pubrel, Subscribe, Unsubscribe};
     let mut rest = bytes;
     while let Some(&first) = rest.first()
@@ -183,7 +184,7 @@ fn take_packets(sessions: &mut Sessions<impl WithMqtt>, slot: u32, bytes: &[u8])
 #[inline(never)]
 fn rare_packet(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     stage: Stage,
     frame: Frame<'_>,
 ) -> Result<(), Error> {
@@ -209,7 +210,7 @@ fn rare_packet(
 
 /// Ends the connection of a client that has broken the protocol.
 #[cold]
-pub(super) fn bad_packet(sessions: &mut Sessions<impl WithMqtt>, slot: u32, error: &Error) {
+pub(super) fn bad_packet(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, error: &Error) {
     sessions.count(Counter::ProtocolViolations);
     ending::close(sessions, slot, error.reason, &error.words);
 }

@@ -9,7 +9,7 @@ use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
 use crate::service::Sessions;
 use codec::mqtt::Reason;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::context::Context;
 use router::env::timers::{TICK, Tick, ticks};
@@ -51,7 +51,7 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
 }
 
 /// Ends a connection whose time is over, unless the kernel has input of it.
-fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) {
+fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, vitals: Vitals) {
     if vitals.unread {
         sessions.conn(slot).last_heard = sessions.router.cx.env.tick;
     } else if silence_left(&mut sessions.router.cx, slot) == Some(0) {
@@ -63,7 +63,7 @@ fn end_if_silent(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vita
     }
 }
 
-pub(super) fn begin_keep_alive(cx: &mut Context<Conns>, slot: u32) {
+pub(super) fn begin_keep_alive(cx: &mut Context<Conns>, slot: Slot) {
     cx.clients.at(slot).last_heard = cx.env.tick;
     if let Some(left) = silence_left(cx, slot) {
         cx.clients.set_deadline(&cx.env, slot, TICK * left);
@@ -71,7 +71,7 @@ pub(super) fn begin_keep_alive(cx: &mut Context<Conns>, slot: u32) {
 }
 
 /// How much longer the client may stay silent; `None` without a keep-alive.
-fn silence_left(cx: &mut Context<Conns>, slot: u32) -> Option<Tick> {
+fn silence_left(cx: &mut Context<Conns>, slot: Slot) -> Option<Tick> {
     let (tick, conn) = (cx.env.tick, cx.clients.at(slot));
     let mqtt = conn.mqtt.as_ref().filter(|mqtt| mqtt.keep_alive_s > 0)?;
     if conn.paused || mqtt.stage != Stage::Connected {

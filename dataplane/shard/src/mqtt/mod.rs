@@ -31,6 +31,7 @@ use crate::mqtt::outranked::Outranked;
 use crate::mqtt::takeover::Takeovers;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use identity::Slot;
 
 /// The state that the MQTT sessions of a shard share.
 #[derive(Debug, Default)]
@@ -59,6 +60,6 @@ impl Mqtt {
 
 /// The state of the client in a slot.
 #[inline]
-fn client_of<F>(sessions: &mut Sessions<F>, slot: u32) -> &mut MqttConn {
+fn client_of<F>(sessions: &mut Sessions<F>, slot: Slot) -> &mut MqttConn {
     sessions.router.cx.clients.mqtt(slot)
 }

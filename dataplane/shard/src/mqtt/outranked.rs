@@ -17,7 +17,7 @@ use crate::mqtt::client_ids::Name;
 use crate::mqtt::{WithMqtt, takeover};
 use crate::output::Output;
 use crate::service::Sessions;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use router::Router;
 use router::env::timers::ticks;
 use std::collections::{BTreeMap, VecDeque};
@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Default)]
 pub(super) struct Outranked {
     /// The name of an outranked connection, and when it ends at the latest.
-    by_slot: BTreeMap<u32, (Name, Instant)>,
+    by_slot: BTreeMap<Slot, (Name, Instant)>,
     /// When to examine them again, in order.
     looks: VecDeque<(Instant, ConnId)>,
 }
 
 /// Ends an accepted connection once its input is handled. Its successor connected at `successor_ms`.
-pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, successor_ms: u64) {
+pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, successor_ms: u64) {
     let now = sessions.now();
     sessions.frontends.mqtt().client_ids.remove(name, slot);
     sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX));
@@ -41,7 +41,7 @@ pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: 
     look_for_input(sessions, slot);
 }
 
-fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let cx = &mut sessions.router.cx;
     let (id, next) = (cx.clients.at(slot).id, cx.env.now + LOOK_INTERVAL);
     cx.env.budget.spend(EXAMINE_NS);
@@ -51,7 +51,7 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 }
 
 /// Ends an outranked connection that has no input left. Returns whether it has.
-pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: u32, vitals: Vitals) -> bool {
+pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, vitals: Vitals) -> bool {
     let conn = sessions.conn(slot);
     let is_held = conn.postpone.is_some() || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.holds > 0);
     let ends = sessions.frontends.mqtt().outranked.by_slot.contains_key(&slot) && !vitals.unread && !is_held;
@@ -86,7 +86,7 @@ pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
 
 /// Precedes the will of a connection. That will is older than whatever its client publishes next, even
 /// within the same millisecond.
-pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let before_ms = sessions.router.cx.env.unix_ms().saturating_sub(1);
     let cutoff = sessions.router.broker.retained.cutoffs.entry(slot).or_insert(before_ms);
     *cutoff = before_ms.min(*cutoff);
@@ -103,7 +103,7 @@ pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     }
 }
 
-pub(super) fn end_cutoff(router: &mut Router<Conns>, slot: u32) {
+pub(super) fn end_cutoff(router: &mut Router<Conns>, slot: Slot) {
     router.broker.retained.cutoffs.remove(&slot);
     router.broker.retained.backdated = None;
 }

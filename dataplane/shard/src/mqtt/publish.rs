@@ -15,15 +15,16 @@ use arrayvec::ArrayVec;
 use base::ids::{Match, RouteKind};
 use codec::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
 use codec::wamp::BURST_MAX;
+use identity::Slot;
 use model::metrics::Counter;
 use router::Router;
 use router::broker::publish::Publish as Publication;
 use router::context::{Context, Request};
 use router::env::text::shorten;
 use router::rights::forbidden;
-use router::values::Published;
 use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Source};
 use router::values::extra::{pack_publisher, with_delivery};
+use router::values::{Published, RealmIndex};
 use std::time::Duration;
 
 /// Buffers reused from message to message.
@@ -36,9 +37,9 @@ pub(super) struct Scratch {
 /// Where a message goes, and in whose name.
 #[derive(Clone, Copy)]
 struct Target<'a> {
-    /// `u32::MAX` if no session publishes it.
-    slot: u32,
-    realm: u32,
+    /// [`Slot::NONE`] if no session publishes it.
+    slot: Slot,
+    realm: RealmIndex,
     uri: &'a str,
     /// The likely place of the URI in the route cache.
     near: u32,
@@ -51,7 +52,7 @@ struct Target<'a> {
 /// The connection must end.
 pub(super) fn handle_message(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     frame: Frame<'_>,
     rest: &mut &[u8],
     turn: Turn,
@@ -89,7 +90,7 @@ pub(super) fn handle_message(
 }
 
 /// Whether a message with an id is to be published. A repetition is only acknowledged.
-fn is_new(cx: &mut Context<Conns>, slot: u32, publish: &Publish<'_>) -> Result<bool, Error> {
+fn is_new(cx: &mut Context<Conns>, slot: Slot, publish: &Publish<'_>) -> Result<bool, Error> {
     let receive_max = cx.clients.config.mqtt.receive_max;
     let client = cx.clients.mqtt(slot);
     let busy = client.flow.busy();
@@ -113,7 +114,7 @@ fn is_new(cx: &mut Context<Conns>, slot: u32, publish: &Publish<'_>) -> Result<b
 #[inline(always)]
 pub(super) fn route_message(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     received: &Received<'_>,
     rest: &[u8],
     turn: Turn,
@@ -175,7 +176,7 @@ fn check_repeat(
     }
     let (mut extra, mut args) = (Vec::new(), Vec::new());
     with_delivery(&[], delivery, &mut extra);
-    let format = cx.routes.realms[realm as usize].rules.space().format(uri);
+    let format = cx.routes.realms[realm].rules.space().format(uri);
     let (from, payload) = format.payload(payload, &mut args);
     let published = Published::new(uri, cx.env.global_id(), &extra, from, payload);
     router.broker.retain(cx, (slot, realm), &published, 0, None, true);
@@ -187,11 +188,11 @@ fn check_repeat(
 #[inline]
 pub(super) fn uri_of<'u>(
     cx: &Context<Conns>,
-    realm: u32,
+    realm: RealmIndex,
     topic: &str,
     uri: &'u mut String,
 ) -> Result<&'u str, Error> {
-    let space = cx.routes.realms[realm as usize].rules.space();
+    let space = cx.routes.realms[realm].rules.space();
     space.uri(topic, uri).map_err(|error| Error::new(Reason::TOPIC_NAME_INVALID, error.to_string()))
 }
 
@@ -199,8 +200,8 @@ pub(super) fn uri_of<'u>(
 #[inline]
 fn find_route(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
-    (realm, uri): (u32, &str),
+    slot: Slot,
+    (realm, uri): (RealmIndex, &str),
     passage: Passage,
 ) -> Result<u32, Error> {
     let is_guarded = passage == Passage::ByGrants && sessions.is_guarded(slot);
@@ -263,7 +264,7 @@ fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Messag
         publisher = pack_publisher(&session.identity.disclosed(session.id));
     }
     with_delivery(&publisher, delivery, &mut extra);
-    let format = cx.routes.realms[realm as usize].rules.space().format(uri);
+    let format = cx.routes.realms[realm].rules.space().format(uri);
     let (from, payload) = format.payload(message.payload, &mut args);
     let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.env.unix_ms()).max(1));
     let publication = Publication {
@@ -273,7 +274,7 @@ fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Messag
         from,
         payload,
         acknowledge: request.is_some(),
-        exclude_me: slot != u32::MAX,
+        exclude_me: slot != Slot::NONE,
         retain: delivery.retain.then(|| (delivery.expires_ms != 0).then(lifetime)),
     };
     router.broker.publish(cx, slot, request.unwrap_or(0), &publication, &mut near);
@@ -281,8 +282,13 @@ fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Messag
     cx.env.pool.put_back(extra);
 }
 
-/// Publishes a message without checks or an answer. `slot` is `u32::MAX` if its session has ended.
-pub(super) fn publish_unasked(router: &mut Router<Conns>, slot: u32, realm: u32, message: &Message<'_>) {
+/// Publishes a message without checks or an answer. `slot` is [`Slot::NONE`] if its session has ended.
+pub(super) fn publish_unasked(
+    router: &mut Router<Conns>,
+    slot: Slot,
+    realm: RealmIndex,
+    message: &Message<'_>,
+) {
     match uri_of(&router.cx, realm, message.topic, &mut String::new()) {
         Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
             publish_one(router, &Target { slot, realm, uri, near: 0, disclose: false }, message, None);
@@ -296,7 +302,7 @@ pub(super) fn publish_unasked(router: &mut Router<Conns>, slot: u32, realm: u32,
 #[cold]
 fn refuse_packet(
     cx: &mut Context<Conns>,
-    slot: u32,
+    slot: Slot,
     publish: &Publish<'_>,
     topic: &str,
     error: Error,
@@ -310,7 +316,7 @@ fn refuse_packet(
     Ok(())
 }
 
-pub(super) fn handle_release(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+pub(super) fn handle_release(cx: &mut Context<Conns>, slot: Slot, frame: Frame<'_>) -> Result<(), Error> {
     let client = cx.clients.mqtt(slot);
     let id = Ack::read(frame, client.version)?.id;
     let is_known = client.flow.busy().unreleased.remove(&id);
@@ -326,7 +332,7 @@ pub(super) fn handle_release(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_
 /// Sends an acknowledgement behind those that are owed.
 pub(super) fn acknowledge(
     cx: &mut Context<Conns>,
-    slot: u32,
+    slot: Slot,
     kind: Kind,
     id: u16,
     outcome: Result<(), Error>,
@@ -337,7 +343,7 @@ pub(super) fn acknowledge(
 }
 
 /// Has the packets of a client wait while it is owed too many acknowledgements.
-pub(super) fn bound_answers(cx: &mut Context<Conns>, slot: u32) {
+pub(super) fn bound_answers(cx: &mut Context<Conns>, slot: Slot) {
     let receive_max = cx.clients.config.mqtt.receive_max;
     let answers = &mut cx.clients.mqtt(slot).flow.busy().answers;
     if answers.len() > receive_max.into() && !answers.holds_input {

@@ -21,6 +21,7 @@ use base::ids::Match;
 use base::uri::order_name;
 use codec::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
 use router::Router;
@@ -29,7 +30,7 @@ use router::mesh::{Caller, Terms};
 use router::rights::forbidden;
 use router::routes::resolve::Callee;
 use router::values::delivery::{Delivery, Message};
-use router::values::{Answer, Answering, Calling};
+use router::values::{Answer, Answering, Calling, RealmIndex};
 use std::time::Duration;
 
 /// Handles a message with a response topic.
@@ -39,7 +40,7 @@ use std::time::Duration;
 #[inline(never)]
 pub(super) fn route_request(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     received: &Received<'_>,
     mut turn: Turn,
     buffer: &mut String,
@@ -83,24 +84,24 @@ pub(super) fn route_request(
 }
 
 /// The router's own procedures are not for MQTT clients.
-fn has_callee(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
+fn has_callee(cx: &mut Context<Conns>, realm: RealmIndex, uri: &str) -> bool {
     let callee = cx.routes.callee(&mut cx.env, realm, uri);
     order_name(uri).is_none() && callee.is_some_and(|(callee, _)| callee != Callee::Nobody)
 }
 
-fn is_heard(cx: &mut Context<Conns>, realm: u32, uri: &str) -> bool {
+fn is_heard(cx: &mut Context<Conns>, realm: RealmIndex, uri: &str) -> bool {
     cx.routes.topic(&mut cx.env, realm, uri).is_some_and(|at| cx.routes.cache.at(at).has_receivers())
 }
 
-fn is_granted(cx: &mut Context<Conns>, slot: u32, permission: Permission, uri: &str) -> bool {
+fn is_granted(cx: &mut Context<Conns>, slot: Slot, permission: Permission, uri: &str) -> bool {
     let realm = cx.clients.session(slot).realm;
     cx.coverage(slot, realm, permission, (Match::Exact, uri)) == Coverage::Whole
 }
 
 fn try_call(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
-    (realm, uri): (u32, &str),
+    slot: Slot,
+    (realm, uri): (RealmIndex, &str),
     received: &Received<'_>,
     turn: Turn,
 ) -> Result<Progress, Error> {
@@ -148,8 +149,8 @@ fn try_call(
 
 fn reply_for(
     router: &mut Router<Conns>,
-    slot: u32,
-    (realm, uri): (u32, &str),
+    slot: Slot,
+    (realm, uri): (RealmIndex, &str),
     delivery: &Delivery<'_>,
 ) -> Result<Reply, Error> {
     let properties = PublishProperties::read(delivery.properties)?;
@@ -169,19 +170,19 @@ fn reply_for(
         topic: topic.to_owned(),
         correlation_data: properties.correlation_data.map(<[u8]>::to_vec),
         qos: delivery.qos,
-        format: router.cx.routes.realms[realm as usize].rules.space().format(uri),
+        format: router.cx.routes.realms[realm].rules.space().format(uri),
     })
 }
 
 /// Publishes the response to a request of the client in `slot`, or sends it to that client alone.
-pub(super) fn respond(router: &mut Router<Conns>, slot: u32, response: &mqtt::Message) {
+pub(super) fn respond(router: &mut Router<Conns>, slot: Slot, response: &mqtt::Message) {
     let (realm, mut uri) = (router.cx.clients.session(slot).realm, String::new());
     let Ok(uri) = publish::uri_of(&router.cx, realm, &response.topic, &mut uri) else { return };
     let properties = response.properties.encode();
     let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
     let message = Message { topic: &response.topic, delivery, payload: &response.payload };
     if is_granted(&mut router.cx, slot, Permission::Publish, uri) {
-        publish::publish_unasked(router, u32::MAX, realm, &message);
+        publish::publish_unasked(router, Slot::NONE, realm, &message);
     } else {
         let cx = &mut router.cx;
         let receivers = router.broker.own_receivers(cx, slot, (realm, uri));
@@ -189,13 +190,13 @@ pub(super) fn respond(router: &mut Router<Conns>, slot: u32, response: &mqtt::Me
     }
 }
 
-fn calls_of(conns: &mut Conns, slot: u32) -> &mut Calls {
+fn calls_of(conns: &mut Conns, slot: Slot) -> &mut Calls {
     conns.mqtt(slot).flow.calls.get_or_insert_default()
 }
 
 /// Turns the answer to a call of an MQTT client into its response.
 #[cold]
-pub(crate) fn answer(conns: &mut Conns, slot: u32, request: u64, answering: &Answering<'_>) -> Sent {
+pub(crate) fn answer(conns: &mut Conns, slot: Slot, request: u64, answering: &Answering<'_>) -> Sent {
     let (calls, mut out) = (calls_of(conns, slot), Vec::new());
     let Some(Reply { format, .. }) = calls.get(request) else { return Sent::Yes };
     let Some(payload) = format.bytes(answering.from, *answering.payload, &mut out) else {
@@ -215,7 +216,7 @@ pub(crate) fn answer(conns: &mut Conns, slot: u32, request: u64, answering: &Ans
 }
 
 /// Responds with an error of the router.
-pub(super) fn fail_request(conns: &mut Conns, slot: u32, request: u64, uri: &str, text: &str) {
+pub(super) fn fail_request(conns: &mut Conns, slot: Slot, request: u64, uri: &str, text: &str) {
     let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
     let payload = &Payload { args: Some(&args), kwargs: None };
     answer(conns, slot, request, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });

@@ -9,6 +9,7 @@ use base::ids::{Match, RouteKind};
 use base::uri::wamp;
 use codec::mqtt::{Error, Frame, Reason};
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Slot;
 use model::features::{Feature, FeatureSet};
 use model::security::Permission;
 use router::context::Request;
@@ -47,7 +48,7 @@ pub(super) enum Passage {
 #[inline(never)]
 pub(super) fn screen(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     request: &Screened<'_>,
     turn: Turn,
 ) -> Result<Passage, Error> {
@@ -98,7 +99,7 @@ pub(super) fn screen(
 
 pub(super) fn check_rules(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     what: Request,
     (policy, uri): (Match, &str),
     retain: bool,
@@ -121,7 +122,7 @@ pub(super) fn check_rules(
 /// Goes on with a request that has waited in its hold queue: a will, the PUBLISH in `held`, or a filter.
 pub(crate) fn release_held(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     held: &[u8],
     verdict: Option<Verdict>,
 ) {

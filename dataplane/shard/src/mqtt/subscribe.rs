@@ -15,6 +15,7 @@ use base::ids::{Match, RouteKind, route_id};
 use codec::mqtt::{
     Error, Filter, Frame, Kind, Options, Packet, Properties, Qos, Reason, RetainHandling, Suback,
 };
+use identity::Slot;
 use model::features::Feature;
 use model::inbox::client_key;
 use model::metrics::Counter;
@@ -35,7 +36,7 @@ const JOINED_FILTERS: usize = 256;
 /// Handles a packet, and in a cluster the SUBSCRIBE packets that follow it at the start of `rest`.
 pub(super) fn handle_filters(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     frame: Frame<'_>,
     rest: &mut &[u8],
 ) -> Result<(), Error> {
@@ -59,7 +60,7 @@ pub(super) fn handle_filters(
     Ok(())
 }
 
-fn read_filters(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<Filters, Error> {
+fn read_filters(cx: &mut Context<Conns>, slot: Slot, frame: Frame<'_>) -> Result<Filters, Error> {
     let client = cx.clients.mqtt(slot);
     let is_persistent = cx.env.lines.of_slot(slot).is_some();
     let ask = |filter: String, options, identifier| {
@@ -93,7 +94,7 @@ fn read_filters(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<
 /// Subscribes to the filters of a stored session, with the usual checks.
 pub(super) fn restore_filters(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     filters: Vec<(String, Wanted)>,
 ) {
     let ask = |(filter, wanted)| AskedFilter { filter, wanted, retain_handling: RetainHandling::Never };
@@ -104,17 +105,17 @@ pub(super) fn restore_filters(
     );
 }
 
-fn begin_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32, filters: Filters) {
+fn begin_filters(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, filters: Filters) {
     client_of(sessions, slot).flow.filters = Some(Box::new(filters));
     continue_filters(sessions, slot, Turn::First);
 }
 
-pub(super) fn filters_of(cx: &mut Context<Conns>, slot: u32) -> Option<&mut Filters> {
+pub(super) fn filters_of(cx: &mut Context<Conns>, slot: Slot) -> Option<&mut Filters> {
     cx.clients.mqtt(slot).flow.filters.as_deref_mut()
 }
 
 /// Goes on with the current filter, whose turn this is.
-pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32, mut turn: Turn) {
+pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, mut turn: Turn) {
     for count in 0.. {
         let Some(filters) = filters_of(&mut sessions.router.cx, slot) else { return };
         let Some(asked) = filters.current().cloned() else { return conclude(sessions, slot) };
@@ -146,14 +147,14 @@ pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32
 /// Hands a filter to the broker, unless it is refused or must wait.
 fn take_filter(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     asked: &AskedFilter,
     unsubscribes: bool,
     turn: Turn,
 ) -> Result<Passage, Error> {
     let (filter, mut uri) = (Filter::parse(&asked.filter)?, String::new());
     let cx = &mut sessions.router.cx;
-    let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
+    let space = cx.routes.realms[cx.clients.session(slot).realm].rules.space();
     let pattern @ (policy, uri) = space
         .pattern(filter.filter, &mut uri)
         .map_err(|error| Error::new(Reason::TOPIC_FILTER_INVALID, error.to_string()))?;
@@ -178,7 +179,7 @@ fn take_filter(
 
 fn subscribe_filter(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     asked: &AskedFilter,
     (policy, uri): (Match, &str),
     shared: Option<Joining<'_>>,
@@ -204,23 +205,23 @@ fn subscribe_filter(
 
 fn membership<'a>(
     cx: &mut Context<Conns>,
-    slot: u32,
+    slot: Slot,
     AskedFilter { filter: text, wanted, .. }: &'a AskedFilter,
 ) -> Joining<'a> {
     let session = cx.clients.session(slot);
-    let realm = cx.routes.realms[session.realm as usize].id;
+    let realm = cx.routes.realms[session.realm].id;
     let id = member_id(realm, session.id, text);
     let client = (wanted.is_persistent && wanted.qos != Qos::Zero)
         .then(|| client_key(realm, &attach::stored_name(cx, slot)));
     Joining { text, member: Member { id, client, is_busy: false } }
 }
 
-fn subscription_of(cx: &mut Context<Conns>, slot: u32, (policy, uri): (Match, &str)) -> u64 {
-    route_id(cx.routes.realms[cx.clients.session(slot).realm as usize].id, RouteKind::Topic, policy, uri)
+fn subscription_of(cx: &mut Context<Conns>, slot: Slot, (policy, uri): (Match, &str)) -> u64 {
+    route_id(cx.routes.realms[cx.clients.session(slot).realm].id, RouteKind::Topic, policy, uri)
 }
 
 /// All filters have their outcomes.
-fn conclude(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+fn conclude(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     if sessions.router.broker.awaits_nodes(&sessions.router.cx, slot)
         && let Some(filters) = filters_of(&mut sessions.router.cx, slot)
     {
@@ -234,7 +235,7 @@ fn conclude(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 }
 
 /// Sends SUBACK or UNSUBACK, and then the messages that have waited for it.
-pub(super) fn answer_filters(cx: &mut Context<Conns>, slot: u32) {
+pub(super) fn answer_filters(cx: &mut Context<Conns>, slot: Slot) {
     let bytes_max = cx.clients.at(slot).peer_message_max as usize;
     let client = cx.clients.mqtt(slot);
     let Some(filters) = client.flow.filters.take() else { return };

@@ -21,6 +21,7 @@ use crate::mqtt::{Mqtt, WithMqtt, client_of, connect, ending, outranked};
 use crate::service::Sessions;
 use base::ids::{ShardId, ShardSet};
 use codec::mqtt::Reason;
+use identity::Slot;
 use model::metrics::Counter;
 use model::relay::Frame;
 use router::context::Context;
@@ -55,18 +56,18 @@ struct Round {
 
 #[derive(Debug)]
 enum Asker {
-    Slot(u32),
+    Slot(Slot),
     /// Another shard with its token. It has no rival here.
     Shard(ShardId, u64),
     /// The slot and the id of a circuit with the token of its node, and the answer so far.
     Node {
-        guest: (u32, u64, u64),
+        guest: (Slot, u64, u64),
         rivals: Vec<u8>,
     },
 }
 
 /// Ends other connections with the client id of a new session, then goes on with its CONNECT.
-pub(super) fn take_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn take_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let name = name_of(&mut sessions.router.cx, slot);
     let rival = sessions.frontends.mqtt().client_ids.get(name).map(|(holder, rank)| {
         outrank(sessions, holder, name, sessions.router.cx.env.unix_ms());
@@ -75,14 +76,14 @@ pub(super) fn take_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
     announce(sessions, slot, name, rival);
 }
 
-fn name_of(cx: &mut Context<Conns>, slot: u32) -> Name {
+fn name_of(cx: &mut Context<Conns>, slot: Slot) -> Name {
     let user = connect::user_of(cx, slot);
-    let realm = cx.routes.realms[cx.clients.session(slot).realm as usize].id;
+    let realm = cx.routes.realms[cx.clients.session(slot).realm].id;
     Name::of(realm, &user, &cx.clients.mqtt(slot).client_id)
 }
 
 /// Begins a round with a rank above that of `rival`.
-fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, rival: Option<Rank>) {
+fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, rival: Option<Rank>) {
     let cx = &mut sessions.router.cx;
     let Some(greeting) = &mut cx.clients.mqtt(slot).greeting else { return };
     let connected_ms = cx.env.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
@@ -152,7 +153,7 @@ fn await_will(sessions: &mut Sessions<impl WithMqtt>, token: u64, packed: &[u8])
 }
 
 /// Follows the will that a connection has just published, if it goes to the inbox.
-pub(super) fn raise_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn raise_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let name = name_of(&mut sessions.router.cx, slot);
     if let Some(continuation) = sessions.router.cx.env.lines.continuation_of_deposit(slot) {
         *continuation = Continuation::Successor(name.0);
@@ -271,14 +272,14 @@ fn end_round(sessions: &mut Sessions<impl WithMqtt>, token: u64) {
 }
 
 /// Stops waiting for answers, if a connection whose timer has expired does.
-pub(super) fn end_late_round(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn end_late_round(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     if let Some(token) = client_of(sessions, slot).greeting.as_ref().map(|greeting| greeting.round) {
         end_round(sessions, token);
     }
 }
 
 /// Ends the holder of a name, whose successor connected at `successor_ms`.
-fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, successor_ms: u64) {
+fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, successor_ms: u64) {
     if client_of(sessions, slot).stage == Stage::Connected {
         outranked::hear_out(sessions, slot, name, successor_ms);
     } else {
@@ -286,12 +287,12 @@ fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: u32, name: Name, succes
     }
 }
 
-pub(super) fn end_taken_over(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(super) fn end_taken_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     sessions.count(Counter::MqttTakeovers);
     ending::close(sessions, slot, Reason::SESSION_TAKEN_OVER, "another connection has taken this client id");
 }
 
-pub(super) fn give_up_claim(sessions: &mut Sessions<impl WithMqtt>, slot: u32, round: u64) {
+pub(super) fn give_up_claim(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, round: u64) {
     let name = name_of(&mut sessions.router.cx, slot);
     sessions.frontends.mqtt().client_ids.remove(name, slot);
     sessions.frontends.mqtt().takeovers.rounds.remove(&round);

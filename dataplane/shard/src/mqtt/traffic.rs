@@ -8,6 +8,7 @@ use crate::mqtt::screening::Turn;
 use crate::mqtt::{WithMqtt, ending, input, publish, requests, subscribe};
 use crate::service::Sessions;
 use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
+use identity::Slot;
 use model::metrics::Counter;
 use router::context::{Context, Request, RouterError, Tell};
 use router::env::ShardEnv;
@@ -17,7 +18,7 @@ use router::env::ShardEnv;
 #[inline]
 pub(super) fn handle_traffic(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     bytes: &[u8],
     frame: Frame<'_>,
     length: usize,
@@ -43,7 +44,7 @@ pub(super) fn handle_traffic(
     bytes.len() - rest.len()
 }
 
-fn handle_ack(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<(), Error> {
+fn handle_ack(cx: &mut Context<Conns>, slot: Slot, frame: Frame<'_>) -> Result<(), Error> {
     let ack = Ack::read(frame, cx.clients.mqtt(slot).version)?;
     outbox::take_ack(&mut cx.clients, &mut cx.env, slot, ack)?;
     outbox::refill(&mut cx.clients, &mut cx.env, slot);
@@ -51,7 +52,7 @@ fn handle_ack(cx: &mut Context<Conns>, slot: u32, frame: Frame<'_>) -> Result<()
 }
 
 #[inline]
-pub(super) fn end_packet(sessions: &mut Sessions<impl WithMqtt>, slot: u32, outcome: Result<(), Error>) {
+pub(super) fn end_packet(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, outcome: Result<(), Error>) {
     if let Err(error) = outcome {
         input::bad_packet(sessions, slot, &error);
     }
@@ -78,7 +79,7 @@ fn take_each_notice(sessions: &mut Sessions<impl WithMqtt>) {
     sessions.router.cx.clients.post.notices = notices;
 }
 
-fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice) {
+fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice) {
     match notice {
         Notice::Room => sessions.router.broker.resume_pages(&mut sessions.router.cx, slot),
         Notice::Response(response) => requests::respond(&mut sessions.router, slot, &response),
@@ -104,7 +105,7 @@ fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: u32, notice: Notice
 
 /// [`Clients::tell`](router::context::Clients::tell) for an MQTT client.
 #[inline(never)]
-pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
+pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
     match message {
         Tell::Published { request, .. } => answers::answer_owed(conns, env, slot, request, Ok(())),
         Tell::Refused { what: what @ Request::Publish, request, error: cause, text } => {
@@ -130,7 +131,7 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Te
 }
 
 /// Records the outcome of the current filter of a client.
-pub(super) fn decide_filter(conns: &mut Conns, slot: u32, outcome: Result<(), Error>) {
+pub(super) fn decide_filter(conns: &mut Conns, slot: Slot, outcome: Result<(), Error>) {
     let Some(filters) = &mut conns.mqtt(slot).flow.filters else { return };
     let refusal = outcome.as_ref().err().filter(|error| error.reason.is_error());
     let refused = filters.current().zip(refusal).map(|(asked, error)| (asked.filter.clone(), error.clone()));

@@ -9,16 +9,18 @@ use crate::service::Sessions;
 use crate::service::held::Verdict;
 use base::ids::Match;
 use codec::mqtt::{Error, PublishProperties, Reason};
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::Permission;
 use router::Router;
 use router::context::Request;
 use router::env::text::shorten;
 use router::rights::forbidden;
+use router::values::RealmIndex;
 use router::values::delivery::{Delivery, Message, PROPERTIES_BYTES_MAX};
 
 /// Goes on with a CONNECT if its will may be published. `verdict`: the authorizer's, after a wait.
-pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, verdict: Option<Verdict>) {
+pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, verdict: Option<Verdict>) {
     let will = client_of(sessions, slot).will.take();
     let passage = will.as_ref().map(|will| screen_will(sessions, slot, will, verdict));
     client_of(sessions, slot).will = will;
@@ -33,7 +35,7 @@ pub(super) fn admit_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, verd
 
 fn screen_will(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     will: &Will,
     verdict: Option<Verdict>,
 ) -> Result<Passage, Error> {
@@ -57,7 +59,7 @@ fn screen_will(
 }
 
 /// Whether rules and permissions allow the will of a session now.
-pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) -> bool {
+pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, will: &Will) -> bool {
     sessions.renew_rules(slot);
     let (realm, mut uri) = (sessions.session(slot).realm, String::new());
     let Ok(uri) = publish::uri_of(&sessions.router.cx, realm, &will.topic, &mut uri) else { return false };
@@ -71,7 +73,7 @@ pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32
 }
 
 /// Publishes a will in the name of its session, if it may.
-pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, will: &Will) {
+pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, will: &Will) {
     if may_publish_will(sessions, slot, will) {
         let realm = sessions.session(slot).realm;
         execute(&mut sessions.router, slot, realm, will);
@@ -80,11 +82,11 @@ pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: u32, wi
 }
 
 /// Publishes a will whose session has ended.
-pub(super) fn publish_unowned(router: &mut Router<Conns>, realm: u32, will: &Will) {
-    execute(router, u32::MAX, realm, will);
+pub(super) fn publish_unowned(router: &mut Router<Conns>, realm: RealmIndex, will: &Will) {
+    execute(router, Slot::NONE, realm, will);
 }
 
-fn execute(router: &mut Router<Conns>, slot: u32, realm: u32, will: &Will) {
+fn execute(router: &mut Router<Conns>, slot: Slot, realm: RealmIndex, will: &Will) {
     let Ok(read) = PublishProperties::read(&will.properties) else { return };
     let (env, mut properties) = (&mut router.cx.env, Vec::new());
     read.forward(&mut properties);

@@ -57,7 +57,7 @@ impl Memory for Context<Conns> {
         let (is_short, tick) = (!has_room_again(self), self.env.tick);
         let Conns { slots, post, overflowed, .. } = &mut self.clients;
         post.lagging.retain(|slot| {
-            let Some(Some(conn)) = slots.get(*slot as usize) else { return false };
+            let Some(Some(conn)) = slots.get(slot.index()) else { return false };
             if is_short && conn.blocked_since().is_some_and(|since| tick - since >= ticks(STALL_TIME_MIN)) {
                 overflowed.push(conn.id);
             }

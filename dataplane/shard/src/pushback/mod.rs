@@ -32,7 +32,7 @@ use crate::conn::vitals::{STALL_TIME_MIN, Vitals};
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
 use base::log_limiter::LogLimiter;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::Router;
 use router::broker::deposits::INBOX;
@@ -95,17 +95,17 @@ struct Hold {
 /// The crowded and the paused connections of a shard, by slot.
 #[derive(Debug, Default)]
 pub(crate) struct Pushback {
-    crowds: BTreeMap<u32, Crowd>,
+    crowds: BTreeMap<Slot, Crowd>,
     /// When to check the progress of crowded connections next.
     next_check: Option<Instant>,
     /// Neither that nor a [`Crowd::due`] is earlier.
     next: Option<Instant>,
     log_limiter: LogLimiter<1>,
-    holds: BTreeMap<u32, Hold>,
+    holds: BTreeMap<Slot, Hold>,
     /// Publishers that are paused until the inbox has caught up.
     depositors: Vec<Feeder>,
     /// Bytes that MQTT publishers have added to crowded slots since the last check.
-    added: BTreeMap<(u32, u64, u64), usize>,
+    added: BTreeMap<(Slot, u64, u64), usize>,
     /// When pauses end at the latest, in order.
     ends: VecDeque<(Instant, ConnId)>,
     /// Only part of a crowded connection's output went to the driver, so the shard must run again at once.
@@ -119,7 +119,7 @@ impl Pushback {
     }
 
     /// Forgets a connection that has ended.
-    pub fn forget(&mut self, slot: u32) {
+    pub fn forget(&mut self, slot: Slot) {
         self.holds.remove(&slot);
     }
 
@@ -144,8 +144,8 @@ impl Pushback {
     }
 
     /// The connection of a client or node in a slot, the bytes queued for it and its limit.
-    fn queue_state(&self, cx: &Context<Conns>, slot: u32) -> Option<(ConnId, usize, usize)> {
-        if let Some(Some(conn)) = cx.clients.slots.get(slot as usize) {
+    fn queue_state(&self, cx: &Context<Conns>, slot: Slot) -> Option<(ConnId, usize, usize)> {
+        if let Some(Some(conn)) = cx.clients.slots.get(slot.index()) {
             return (!conn.has_no_client())
                 .then(|| (conn.id, conn.out.bytes() + conn.backlog_bytes(), cx.env.replies_max()));
         }
@@ -174,7 +174,7 @@ impl Pushback {
         }
     }
 
-    fn crowded(&mut self, cx: &mut Context<Conns>, slot: u32, feeder: Feeder) {
+    fn crowded(&mut self, cx: &mut Context<Conns>, slot: Slot, feeder: Feeder) {
         let Some((id, bytes, _)) = self.queue_state(cx, slot) else { return };
         let (now, tick, extended_max) = (cx.env.now, cx.env.tick, self.extended_max(cx));
         let hold_max = cx.env.config.slow_receiver.hold_max;
@@ -309,14 +309,14 @@ impl Pushback {
 
     /// Called when queued bytes of a connection were sent.
     #[inline]
-    pub(crate) fn relieve(&mut self, cx: &mut Context<Conns>, slot: u32) {
+    pub(crate) fn relieve(&mut self, cx: &mut Context<Conns>, slot: Slot) {
         if !self.crowds.is_empty() {
             self.relieve_crowd(cx, slot);
         }
     }
 
     #[cold]
-    fn relieve_crowd(&mut self, cx: &mut Context<Conns>, slot: u32) {
+    fn relieve_crowd(&mut self, cx: &mut Context<Conns>, slot: Slot) {
         let (tick, extended_max) = (cx.env.tick, self.extended_max(cx));
         let Some((_, bytes, bytes_max)) = self.queue_state(cx, slot) else { return };
         // Answers to other callers wait in a callee's socket behind megabytes of results for this one. They
@@ -333,7 +333,7 @@ impl Pushback {
         }
     }
 
-    fn resume_feeders(&mut self, cx: &mut Context<Conns>, slot: u32) {
+    fn resume_feeders(&mut self, cx: &mut Context<Conns>, slot: Slot) {
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
         for feeder in std::mem::take(&mut crowd.feeders) {
             self.hold_feeder(cx, feeder, false);
@@ -341,7 +341,7 @@ impl Pushback {
     }
 
     /// Resumes all senders paused for a connection, because it has room or has ended.
-    pub(crate) fn clear_congestion(&mut self, cx: &mut Context<Conns>, slot: u32) {
+    pub(crate) fn clear_congestion(&mut self, cx: &mut Context<Conns>, slot: Slot) {
         if !self.crowds.is_empty() {
             self.resume_feeders(cx, slot);
             self.crowds.remove(&slot);
@@ -376,7 +376,7 @@ impl Pushback {
 
     #[cold]
     fn check_crowds(&mut self, router: &mut Router<Conns>) {
-        let slots: Vec<u32> = self.crowds.keys().copied().collect();
+        let slots: Vec<Slot> = self.crowds.keys().copied().collect();
         slots.iter().for_each(|slot| self.end_stage(router, *slot));
         let cx = &mut router.cx;
         if self.next_check.take_if(|at| *at <= cx.env.now).is_some() {
@@ -391,7 +391,7 @@ impl Pushback {
     }
 
     /// Resumes the senders of a connection that has not made room in time.
-    fn end_stage(&mut self, router: &mut Router<Conns>, slot: u32) {
+    fn end_stage(&mut self, router: &mut Router<Conns>, slot: Slot) {
         let Some(crowd) = self.crowds.get_mut(&slot) else { return };
         if crowd.due.take_if(|due| *due <= router.cx.env.now).is_none() {
             return;
@@ -406,7 +406,7 @@ impl Pushback {
         self.resume_feeders(&mut router.cx, slot);
     }
 
-    fn check_crowd(&mut self, cx: &mut Context<Conns>, slot: u32) {
+    fn check_crowd(&mut self, cx: &mut Context<Conns>, slot: Slot) {
         let Some((id, ..)) = self.queue_state(cx, slot) else { return self.clear_congestion(cx, slot) };
         let stall_time = match cx.is_short_of_memory() {
             true => STALL_TIME_MIN,

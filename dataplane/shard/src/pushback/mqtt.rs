@@ -2,6 +2,7 @@
 
 use crate::conn::conns::Conns;
 use crate::pushback::{FEEDERS_MAX, Pushback};
+use identity::Slot;
 use router::context::Context;
 use router::mesh::Feeder;
 use router::values::delivery::Source;
@@ -21,7 +22,7 @@ impl Pushback {
     }
 
     /// Counts a publisher's bytes. Many small publishers are a flood too, so the room for them has an end.
-    fn spares(&mut self, cx: &Context<Conns>, slot: u32, source: Source, bytes: usize) -> bool {
+    fn spares(&mut self, cx: &Context<Conns>, slot: Slot, source: Source, bytes: usize) -> bool {
         let room = self.extended_max(cx) / 4 * 5;
         if self.added.len() >= FEEDERS_MAX
             || self.queue_state(cx, slot).is_none_or(|(_, queued, _)| queued > room)

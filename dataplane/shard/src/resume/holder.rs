@@ -11,7 +11,7 @@ use crate::service::frontends::Frontends;
 use crate::service::procedures::{coordination, testaments};
 use crate::wamp::{login, messages, refused};
 use codec::transport::{FrameKind, write_header};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
 use router::env::timers::{TICK, Tick, ticks};
@@ -23,7 +23,7 @@ const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Resumption {
     /// Handles a broken connection: detaches its session if it can be resumed, otherwise ends it.
-    pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let has_left = sessions.conn(slot).away.is_some();
         if has_left || self.detach(sessions, slot, Outbound::default()) {
             sessions.router.cx.clients.park(&mut sessions.router.cx.env, slot);
@@ -37,7 +37,7 @@ impl Resumption {
     pub(crate) fn detach(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         last: Outbound,
     ) -> bool {
         if !self.may_wait(sessions, slot) {
@@ -49,7 +49,7 @@ impl Resumption {
             return false;
         }
         let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
-        if let Some(conn) = &mut conns[slot as usize] {
+        if let Some(conn) = &mut conns[slot.index()] {
             let bytes_max = queues.kept_room(0);
             queues.drop_kept(conn, bytes_max);
         }
@@ -69,7 +69,7 @@ impl Resumption {
         sessions.set_abilities(slot);
         let cx = &mut sessions.router.cx;
         let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
-        if let Some(conn) = &mut conns[slot as usize] {
+        if let Some(conn) = &mut conns[slot.index()] {
             queues.count_kept(conn);
         }
         cx.clients.set_deadline(&cx.env, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
@@ -77,7 +77,7 @@ impl Resumption {
         true
     }
 
-    fn may_wait(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
+    fn may_wait(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
         let conn = sessions.conn(slot);
         let session = conn.session.as_ref().filter(|_| conn.phase == Phase::Open);
         if !session.is_some_and(|session| session.token.is_some() && !session.is_detached) {
@@ -149,16 +149,16 @@ impl Resumption {
     }
 
     /// The slot of the requested session if the client may resume it.
-    fn resumable_slot(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<u32> {
+    fn resumable_slot(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<Slot> {
         let cx = &mut sessions.router.cx;
         let slot = *cx.clients.ids.get(&ask.session)?;
-        let conn = cx.clients.slots.get(slot as usize)?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
+        let conn = cx.clients.slots.get(slot.index())?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
         let session = conn.session.as_ref()?;
         let is_on = !session.rules.off.has(Feature::SessionResumption);
         let before = conn.away.as_ref().and_then(|away| away.token_before);
         let is_right = is_on
             && [session.token, before].into_iter().flatten().any(|token| token.is(&ask.token))
-            && cx.routes.realms[session.realm as usize].id == ask.realm
+            && cx.routes.realms[session.realm].id == ask.realm
             && conn.serializer == ask.serializer
             && session.identity.pack_for_call(session.id) == ask.who;
         (is_right && !cx.env.draining).then_some(slot)
@@ -168,7 +168,7 @@ impl Resumption {
     fn take_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         carrier: Carrier,
         ask: &Ask<'_>,
     ) {
@@ -222,7 +222,7 @@ impl Resumption {
     fn holder_message(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         carrier: Carrier,
         bytes: &[u8],
     ) {
@@ -270,9 +270,9 @@ impl Resumption {
 
     /// Sends queued frames of a carried session to its tunnel, up to the window.
     #[cold]
-    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let cx = &mut sessions.router.cx;
-        let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
+        let conn = cx.clients.slots[slot.index()].as_mut().expect("the slot is occupied");
         let (phase, framing) = (conn.phase, conn.framing);
         let Some(away) = &mut conn.away else { return };
         let Some(carrier) = away.carrier.filter(|_| away.in_flight || !conn.out.is_empty()) else {
@@ -292,9 +292,9 @@ impl Resumption {
     }
 
     /// Tells the tunnel that carries a session that the session's slot is about to be freed.
-    pub(crate) fn leave_holder(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn leave_holder(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let cx = &mut sessions.router.cx;
-        let Some(Some(conn)) = cx.clients.slots.get_mut(slot as usize) else { return };
+        let Some(Some(conn)) = cx.clients.slots.get_mut(slot.index()) else { return };
         let Some(away) = &mut conn.away else { return };
         let (carrier, code) = (away.carrier.take(), away.close_code);
         cx.clients.queued_bytes -= away.last.clear(&mut cx.env.pool);
@@ -305,7 +305,7 @@ impl Resumption {
     }
 
     /// Handles a WebSocket close frame without GOODBYE.
-    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, code: u16) {
+    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, code: u16) {
         let conn = sessions.conn(slot);
         let (framing, serializer) = (conn.framing, conn.serializer);
         if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {

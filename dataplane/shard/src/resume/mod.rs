@@ -22,7 +22,7 @@ pub(crate) mod tunnel;
 use crate::conn::away::Carrier;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use router::env::IdMap;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(crate) struct Resumption {
     /// Holders with delayed acknowledgements.
     pub unacked_holders: Vec<ConnId>,
     /// Slots of carried sessions, by the connection that carries them.
-    holders: HashMap<Carrier, u32, RandomState>,
+    holders: HashMap<Carrier, Slot, RandomState>,
     pub tunnels: IdMap<Tunnel>,
     /// Tunnels for connections of other nodes, by circuit and the tunnel's number on that node.
     guests: HashMap<(u64, u64), u64, RandomState>,
@@ -93,7 +93,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Instant;
 
-    const CONN: ConnId = ConnId { slot: 0, generation: 1 };
+    const CONN: ConnId = ConnId { slot: Slot(0), generation: 1 };
 
     fn shard(now: Instant) -> Shard {
         let config = Config { listeners: vec![Listener::of(Transport::RawSocket)], ..Config::default() };
@@ -196,7 +196,7 @@ mod tests {
                     _ => {
                         _ = shard.resumption.guest_to_holder(
                             &mut shard.sessions,
-                            (9, 1 << 60, carrier.tunnel),
+                            (Slot(9), 1 << 60, carrier.tunnel),
                             to_holder,
                             &bytes,
                         )
@@ -293,7 +293,7 @@ mod tests {
         );
         assert!(shard.resumption.guest_to_holder(
             &mut shard.sessions,
-            (9, 1 << 60, 1),
+            (Slot(9), 1 << 60, 1),
             ToSession::Ask,
             &ask.pack()
         ));

@@ -11,6 +11,7 @@ use crate::session::joining::Joining;
 use auth::values::UserChanges;
 use base::ids::ShardId;
 use codec::transport::{FrameError, Framing, walk_own_frame, write_message};
+use identity::Slot;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
 use router::mesh::{Item, ToPort, ToSession};
@@ -24,11 +25,11 @@ const RESTART_CODE: u16 = 1_012;
 #[derive(Clone, Copy, Debug)]
 enum Near {
     /// A connection of this shard that requests a session; it gets a new one if that is refused.
-    Asking { slot: u32 },
+    Asking { slot: Slot },
     /// A connection of this shard that carries a session.
-    Conn { slot: u32 },
+    Conn { slot: Slot },
     /// A connection of another node, with its tunnel number there.
-    Guest { slot: u32, circuit: u64, id: u64 },
+    Guest { slot: Slot, circuit: u64, id: u64 },
 }
 
 /// The location of the holder.
@@ -78,7 +79,7 @@ impl Resumption {
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
         self.tunnels.insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
         cx.clients.set_deadline(&cx.env, slot, ASK_TIME);
-        let realm = cx.routes.realms[joining.realm as usize].id;
+        let realm = cx.routes.realms[joining.realm].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
         let ask = Ask { session, token, realm, peer_message_max, serializer, framing, origin, who };
         self.send_to_holder(sessions, number, ToSession::Ask, &ask.pack());
@@ -213,12 +214,12 @@ impl Resumption {
     fn receive_frames(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         number: u64,
         mut frames: &[u8],
     ) {
         let cx = &mut sessions.router.cx;
-        let conn = cx.clients.slots[slot as usize].as_mut().expect("a port has its connection");
+        let conn = cx.clients.slots[slot.index()].as_mut().expect("a port has its connection");
         let (framing, serializer, message_max) = (conn.framing, conn.serializer, conn.peer_message_max);
         let pool = &mut cx.env.pool;
         while let Some((bytes, payload)) = walk_own_frame(Framing::RawSocket, frames) {
@@ -245,7 +246,7 @@ impl Resumption {
     }
 
     /// Asks the holder for more frames once everything has been sent to the client.
-    pub(crate) fn tunnel_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn tunnel_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let conn = sessions.conn(slot);
         let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
         let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
@@ -255,14 +256,19 @@ impl Resumption {
     }
 
     /// Whether the connection in a slot carries a session of this node.
-    pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
+    pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
         let number = sessions.conn(slot).tunnel;
         self.tunnels.get(&number).is_some_and(|tunnel| matches!(tunnel.far, Far::Shard(_)))
     }
 
     /// Forwards a message from the client to the holder.
     #[cold]
-    pub(crate) fn carry_message(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
+    pub(crate) fn carry_message(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        slot: Slot,
+        bytes: &[u8],
+    ) {
         let number = sessions.conn(slot).tunnel;
         let Some(tunnel) = self.tunnels.get_mut(&number) else { return };
         tunnel.unhandled += bytes.len();
@@ -277,7 +283,7 @@ impl Resumption {
     pub(crate) fn carry_too_large(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         beginning: &[u8],
         message_max: usize,
     ) {
@@ -299,7 +305,7 @@ impl Resumption {
     pub(crate) fn carry_broken(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        slot: u32,
+        slot: Slot,
         error: &FrameError,
     ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
@@ -308,7 +314,7 @@ impl Resumption {
     }
 
     /// Removes the tunnel, if any, of a connection that is about to end.
-    pub(crate) fn leave_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn leave_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         let number = std::mem::take(&mut sessions.conn(slot).tunnel);
         if number != 0
             && let Some(tunnel) = self.remove_tunnel(number)
@@ -394,7 +400,7 @@ impl Resumption {
     pub(crate) fn guest_to_holder(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        (slot, circuit, id): (u32, u64, u64),
+        (slot, circuit, id): (Slot, u64, u64),
         op: ToSession,
         bytes: &[u8],
     ) -> bool {
@@ -415,7 +421,7 @@ impl Resumption {
     fn guest_asks_for_session(
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
-        (slot, circuit, id): (u32, u64, u64),
+        (slot, circuit, id): (Slot, u64, u64),
         bytes: &[u8],
     ) -> bool {
         let Some(ask) = Ask::unpack(bytes) else { return false };
@@ -438,13 +444,13 @@ impl Resumption {
     }
 
     /// Ends a connection's session or its tunnel, and closes the connection after its queue has been sent.
-    pub(crate) fn hang_up(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32, close_code: u16) {
+    pub(crate) fn hang_up(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, close_code: u16) {
         self.leave_tunnel(sessions, slot);
         sessions.hang_up(slot, close_code);
     }
 
     /// Removes a connection immediately and closes its socket.
-    pub(crate) fn forget(&mut self, sessions: &mut Sessions<impl Frontends>, slot: u32) {
+    pub(crate) fn forget(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
         self.leave_tunnel(sessions, slot);
         sessions.finish_held(slot);
         sessions.end_session(slot);

@@ -21,6 +21,7 @@ use base::ids::{Match, RouteKind, route_id};
 use base::uri::wamp;
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 use model::rules::Bound;
 use model::security::{AuthCallback, Permission, PermissionSet};
@@ -48,11 +49,11 @@ pub(crate) enum Ruling {
 /// Passes a request to `handle`, or has it wait. `fresh`: the verdict that it has waited for.
 pub(crate) fn authorize<F: Frontends>(
     sessions: &mut Sessions<F>,
-    slot: u32,
+    slot: Slot,
     bytes: &[u8],
     request: &Request<'_>,
     fresh: Option<Verdict>,
-    handle: impl FnOnce(&mut Sessions<F>, u32, &Request<'_>) -> Result<(), Violation>,
+    handle: impl FnOnce(&mut Sessions<F>, Slot, &Request<'_>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
     let Some((action, is_kept)) = undecided(&mut sessions.router, slot, request) else {
         return handle(sessions, slot, request);
@@ -76,7 +77,7 @@ pub(crate) fn authorize<F: Frontends>(
 /// Applies a fresh or cached verdict to an action, or asks for one. `is_kept`: an approval is kept.
 pub(crate) fn rule_on(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     action: Action,
     is_kept: bool,
     fresh: Option<Verdict>,
@@ -111,15 +112,15 @@ pub(crate) fn rule_on(
 /// The action to ask the authorizer about, unless there is none or grants and denials decide.
 pub(crate) fn undecided_action(
     cx: &Context<Conns>,
-    slot: u32,
+    slot: Slot,
     permission: Permission,
     policy: Match,
     uri: &str,
     options: &[u8],
 ) -> Option<Action> {
-    let session = cx.clients.slots[slot as usize].as_ref()?.session.as_ref()?;
+    let session = cx.clients.slots[slot.index()].as_ref()?.session.as_ref()?;
     let rights = session.rights.as_ref().filter(|rights| rights.approvals.is_some())?;
-    let realm = &cx.routes.realms[session.realm as usize].rights;
+    let realm = &cx.routes.realms[session.realm].rights;
     let is_open = realm.may_approve(permission, policy, uri) && rights.is_undecided(permission, policy, uri);
     is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
 }
@@ -127,11 +128,11 @@ pub(crate) fn undecided_action(
 /// Handles a request that the authorizer has allowed. `disclose`: its receivers learn who sent it.
 fn pass<F: Frontends>(
     sessions: &mut Sessions<F>,
-    slot: u32,
+    slot: Slot,
     request: &Request<'_>,
     permission: Permission,
     disclose: bool,
-    handle: impl FnOnce(&mut Sessions<F>, u32, &Request<'_>) -> Result<(), Violation>,
+    handle: impl FnOnce(&mut Sessions<F>, Slot, &Request<'_>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
     let (mut bytes, mut request) = (Vec::new(), *request);
     let disclosure = match (request.verb, permission) {
@@ -157,7 +158,7 @@ fn pass<F: Frontends>(
 }
 
 /// Records an approval for later checks. Returns false if the session has too many.
-fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -> bool {
+fn approve(sessions: &mut Sessions<impl Frontends>, slot: Slot, action: Action) -> bool {
     let count = sessions.session(slot).approvals().map_or(0, |it| it.borrow().len());
     let now = sessions.now();
     let bounds = sessions.session(slot).rules.bounds;
@@ -175,12 +176,12 @@ fn approve(sessions: &mut Sessions<impl Frontends>, slot: u32, action: Action) -
         .is_some()
 }
 
-fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
+fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot) {
     let (cx, broker, dealer) = (&mut sessions.router.cx, &sessions.router.broker, &sessions.router.dealer);
     let has_will = F::has_will(cx.clients.at(slot));
     let session = cx.clients.session(slot);
     let Some(approvals) = session.approvals() else { return };
-    let realm = cx.routes.realms[session.realm as usize].id;
+    let realm = cx.routes.realms[session.realm].id;
     cx.env.budget.spend(approvals.borrow().len() * APPROVAL_NS);
     approvals.borrow_mut().retain(|permission, policy, uri, at| {
         let id = |kind| route_id(realm, kind, policy, uri);
@@ -197,15 +198,15 @@ fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
     });
 }
 
-fn queue_of(sessions: &mut Sessions<impl Frontends>, slot: u32) -> &mut HoldQueue {
+fn queue_of(sessions: &mut Sessions<impl Frontends>, slot: Slot) -> &mut HoldQueue {
     sessions.holds.get_or_make(slot, sessions.router.cx.clients.session(slot).realm)
 }
 
-fn authorizer_of(cx: &mut Context<Conns>, slot: u32) -> Option<&AuthCallback> {
-    cx.routes.realms[cx.clients.session(slot).realm as usize].rights.authorizer().map(|it| &it.callback)
+fn authorizer_of(cx: &mut Context<Conns>, slot: Slot) -> Option<&AuthCallback> {
+    cx.routes.realms[cx.clients.session(slot).realm].rights.authorizer().map(|it| &it.callback)
 }
 
-fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &Action) {
+fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: Slot, action: &Action) {
     let Some(callback) = authorizer_of(&mut sessions.router.cx, slot).cloned() else {
         return take_verdict(sessions, slot, &Decision::Unavailable);
     };
@@ -216,7 +217,7 @@ fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &A
         Ok(OwnedValue::Dict(entries)) => entries,
         _ => Vec::new(),
     };
-    let realm = cx.routes.realms[session.realm as usize].settings.as_ref().map_or("", |it| &it.name);
+    let realm = cx.routes.realms[session.realm].settings.as_ref().map_or("", |it| &it.name);
     let mut details = cx.clients.describe(slot);
     set(&mut details, "authextra", session.identity.authextra());
     set(&mut details, "realm", realm.into());
@@ -233,7 +234,7 @@ fn ask_authorizer(sessions: &mut Sessions<impl Frontends>, slot: u32, action: &A
     questions::ask(sessions, slot, Question { callback, args: args.to_bytes(Serializer::MsgPack) }, None);
 }
 
-pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: u32, decision: &Decision) {
+pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: Slot, decision: &Decision) {
     let Some(queue) = sessions.holds.get(slot) else { return };
     queue.is_asking = false;
     queue.verdict = Some(match decision {
@@ -245,7 +246,7 @@ pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: u32, d
 }
 
 /// Keeps a message until its turn. A client that is far ahead is read no further.
-pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8], fate: Fate) {
+pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8], fate: Fate) {
     let held = Held { bytes: bytes.to_vec(), fate };
     let (size, queue) = (held.size(), queue_of(sessions, slot));
     queue.held_bytes += size;
@@ -266,12 +267,12 @@ pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: u32, byte
 }
 
 /// Has a long request go on in a later turn.
-pub(crate) fn defer(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(crate) fn defer(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     hold_back(sessions, slot, &[], Fate::Unchecked);
     sessions.holds.ready.push_back(slot);
 }
 
-fn set_paused(sessions: &mut Sessions<impl Frontends>, slot: u32, on: bool) {
+fn set_paused(sessions: &mut Sessions<impl Frontends>, slot: Slot, on: bool) {
     let cx = &mut sessions.router.cx;
     let feeder = cx.env.feeder_of(cx.clients.at(slot).id);
     queue_of(sessions, slot).is_paused = on;
@@ -307,7 +308,7 @@ pub(crate) fn release_ready(sessions: &mut Sessions<impl Frontends>) {
 }
 
 /// Forgets all verdicts. The session keeps what it holds until the authorizer has been asked again.
-fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     questions::withdraw_question(sessions, slot);
     drop_unused_approvals(sessions, slot);
     let approvals = sessions.session(slot).approvals();
@@ -320,7 +321,7 @@ fn begin_reviews(sessions: &mut Sessions<impl Frontends>, slot: u32) {
     }
 }
 
-fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+fn review(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let queue = queue_of(sessions, slot);
     let Some(action) = queue.reviews.last().cloned() else { return };
     let lost = match queue.verdict.take() {
@@ -341,7 +342,7 @@ fn review(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 }
 
 /// Handles the oldest message of a hold queue.
-fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
+fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot) {
     let queue = queue_of(sessions, slot);
     let Some(held) = queue.held.pop_front() else { return };
     let verdict = queue.verdict.take();
@@ -356,7 +357,7 @@ fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: u32) {
 }
 
 /// Drops the messages of a session that has ended.
-pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let Some(queue) = sessions.holds.remove(slot) else { return };
     let cx = &mut sessions.router.cx;
     cx.env.partial_bytes -= queue.held_bytes;
@@ -369,7 +370,7 @@ pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 /// Holds a message back if it must wait for earlier ones. Returns whether it did.
 pub(crate) fn holds_back(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     (code, request): (u64, u64),
     bytes: &[u8],
     fate: impl FnOnce() -> Fate,
@@ -390,12 +391,12 @@ pub(crate) fn holds_back(
     true
 }
 
-pub(super) fn has_authorizer(cx: &mut Context<Conns>, slot: u32) -> bool {
+pub(super) fn has_authorizer(cx: &mut Context<Conns>, slot: Slot) -> bool {
     cx.clients.session(slot).approvals().is_some()
 }
 
 /// Returns a session to the quick path if nothing of it waits any more.
-fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let clients = &mut sessions.router.cx.clients;
     if !clients.has_session(slot)
         || sessions.holds.is_busy(slot)
@@ -410,7 +411,7 @@ fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 }
 
 /// Goes on with the held messages of a session after an earlier request was answered.
-pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let pipelines = &sessions.router.cx.clients.pipelines;
     let is_admitted = |&mut (code, request): &mut _| pipelines.admits(slot, code, request);
     if sessions.holds.get(slot).is_some_and(|queue| queue.next_in_line.take_if(is_admitted).is_some()) {
@@ -422,14 +423,14 @@ pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: u
 }
 
 /// Takes all held messages of a session.
-pub(crate) fn take_held(sessions: &mut Sessions<impl Frontends>, slot: u32) -> VecDeque<Held> {
+pub(crate) fn take_held(sessions: &mut Sessions<impl Frontends>, slot: Slot) -> VecDeque<Held> {
     let held = sessions.holds.get(slot).map(|queue| std::mem::take(&mut queue.held)).unwrap_or_default();
     close_queue(sessions, slot);
     held
 }
 
 /// Whether a new message of the session must wait behind held ones.
-pub(crate) fn is_holding(sessions: &Sessions<impl Frontends>, slot: u32) -> bool {
+pub(crate) fn is_holding(sessions: &Sessions<impl Frontends>, slot: Slot) -> bool {
     sessions.holds.is_busy(slot)
 }
 
@@ -438,7 +439,7 @@ pub(crate) fn has_ready_queues(sessions: &Sessions<impl Frontends>) -> bool {
 }
 
 /// The action to ask the authorizer about, and whether the request has effects that last.
-fn undecided(router: &mut Router<Conns>, slot: u32, request: &Request<'_>) -> Option<(Action, bool)> {
+fn undecided(router: &mut Router<Conns>, slot: Slot, request: &Request<'_>) -> Option<(Action, bool)> {
     let Request { verb, id, ref options, uri, payload } = *request;
     let session = router.cx.clients.session(slot);
     let strict = session.approvals().map(|_| session.strict)?;

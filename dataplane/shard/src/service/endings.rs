@@ -8,6 +8,7 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
 use crate::session::Session;
+use identity::Slot;
 use model::metrics::Counter;
 use router::meta::endings::{Ending, SessionFilter};
 use router::meta::query::Part;
@@ -95,10 +96,10 @@ fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut Endin
 
 fn is_target<F: Frontends>(
     sessions: &Sessions<F>,
-    slot: u32,
+    slot: Slot,
     EndingProgress { ending, before, .. }: &EndingProgress,
 ) -> bool {
-    let Some(Some(conn)) = sessions.router.cx.clients.slots.get(slot as usize) else { return false };
+    let Some(Some(conn)) = sessions.router.cx.clients.slots.get(slot.index()) else { return false };
     let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else {
         return false;
     };
@@ -113,7 +114,7 @@ fn is_target<F: Frontends>(
     realm == ending.realm && join_order < *before && id != ending.except && is_whom
 }
 
-fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, ending: &Ending) {
+fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, ending: &Ending) {
     if ending.whom == SessionFilter::Refused {
         sessions.spend(RECHECK_NS);
         return revoking::recheck_login(sessions, slot);

@@ -6,33 +6,34 @@ use crate::service::held::{Held, Verdict};
 use crate::session::joining::Joining;
 use auth::values::Refusal;
 use codec::wamp::OwnedValue;
+use identity::Slot;
 use router::context::Violation;
 use router::mesh::Owner;
 
 /// Hands each call to the front end of the connection in `slot`. A front end may call the service again.
 pub(crate) trait Frontends: Sized {
     /// Sends a challenge that the client must answer to log in.
-    fn challenge(sessions: &mut Sessions<Self>, slot: u32, method: &str, extra: &OwnedValue);
+    fn challenge(sessions: &mut Sessions<Self>, slot: Slot, method: &str, extra: &OwnedValue);
 
     /// Tells a client that has joined through [`Sessions::join`] about its new session.
-    fn welcome(sessions: &mut Sessions<Self>, slot: u32, joining: &Joining);
+    fn welcome(sessions: &mut Sessions<Self>, slot: Slot, joining: &Joining);
 
     /// Handles a held message whose turn has come. `verdict`: the authorizer's, if it was asked.
     fn release(
         sessions: &mut Sessions<Self>,
-        slot: u32,
+        slot: Slot,
         held: Held,
         verdict: Option<Verdict>,
     ) -> Result<(), Violation>;
 
     /// Handles held messages at once, because the connection ends. Returns whether that ended the session.
-    fn finish_held(sessions: &mut Sessions<Self>, slot: u32) -> bool;
+    fn finish_held(sessions: &mut Sessions<Self>, slot: Slot) -> bool;
 
     /// Ends the session, if any, and tells the client why.
-    fn end(sessions: &mut Sessions<Self>, slot: u32, end: End<'_>);
+    fn end(sessions: &mut Sessions<Self>, slot: Slot, end: End<'_>);
 
     /// Runs first at the end of a connection or of a session without testaments, while the session exists.
-    fn ending(sessions: &mut Sessions<Self>, slot: u32);
+    fn ending(sessions: &mut Sessions<Self>, slot: Slot);
 
     /// Runs when a session has left broker and dealer.
     fn ended(sessions: &mut Sessions<Self>, owner: Owner);

@@ -5,22 +5,24 @@
 //! either waits or is listed as ready.
 
 use codec::wamp::OwnedValue;
+use identity::Slot;
 use router::rights::approvals::Action;
+use router::values::RealmIndex;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct HoldQueues {
-    by_slot: BTreeMap<u32, HoldQueue>,
+    by_slot: BTreeMap<Slot, HoldQueue>,
     /// Slots whose hold queues have work to do.
-    pub(super) ready: VecDeque<u32>,
+    pub(super) ready: VecDeque<Slot>,
     /// The slot whose oldest message is being handled, ahead of the others.
-    pub(super) releasing: Option<u32>,
+    pub(super) releasing: Option<Slot>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct HoldQueue {
-    realm: u32,
+    realm: RealmIndex,
     pub held: VecDeque<Held>,
     pub held_bytes: usize,
     /// Approvals to ask about again, before any message.
@@ -85,31 +87,31 @@ impl Verdict {
 }
 
 impl HoldQueues {
-    pub(super) fn get(&mut self, slot: u32) -> Option<&mut HoldQueue> {
+    pub(super) fn get(&mut self, slot: Slot) -> Option<&mut HoldQueue> {
         self.by_slot.get_mut(&slot)
     }
 
-    pub(super) fn get_or_make(&mut self, slot: u32, realm: u32) -> &mut HoldQueue {
+    pub(super) fn get_or_make(&mut self, slot: Slot, realm: RealmIndex) -> &mut HoldQueue {
         self.by_slot.entry(slot).or_insert_with(|| HoldQueue { realm, ..HoldQueue::default() })
     }
 
-    pub(super) fn remove(&mut self, slot: u32) -> Option<HoldQueue> {
+    pub(super) fn remove(&mut self, slot: Slot) -> Option<HoldQueue> {
         self.by_slot.remove(&slot)
     }
 
     /// Whether a new message of this session must wait.
-    pub fn is_busy(&self, slot: u32) -> bool {
+    pub fn is_busy(&self, slot: Slot) -> bool {
         self.releasing != Some(slot) && self.by_slot.get(&slot).is_some_and(HoldQueue::is_busy)
     }
 
-    pub fn outdate(&mut self, slot: u32) {
+    pub fn outdate(&mut self, slot: Slot) {
         if let Some(queue) = self.get(slot) {
             queue.is_outdated = true;
             self.ready.push_back(slot);
         }
     }
 
-    pub fn outdate_realm(&mut self, realm: u32) {
+    pub fn outdate_realm(&mut self, realm: RealmIndex) {
         for (slot, queue) in self.by_slot.iter_mut().filter(|(_, queue)| queue.realm == realm) {
             queue.is_outdated = true;
             self.ready.push_back(*slot);

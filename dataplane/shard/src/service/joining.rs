@@ -10,7 +10,7 @@ use crate::session::joining::{Former, Joining};
 use auth::values::Refusal;
 use base::ids::{RealmId, is_wamp_id};
 use base::uri::{UriRule, is_valid, wamp};
-use identity::Identity;
+use identity::{Identity, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
@@ -20,6 +20,7 @@ use model::uplink::Claim;
 use router::env::text::shorten;
 use router::meta::procedures::{Refused, refuse};
 use router::routes::realm::Settings;
+use router::values::RealmIndex;
 use std::rc::Rc;
 
 pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
@@ -27,7 +28,7 @@ pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 /// A request to resume a session. The client gets a new one if the old one cannot be found.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
-    pub slot: u32,
+    pub slot: Slot,
     pub joining: Joining,
     pub session: u64,
     pub token: ResumeToken,
@@ -46,25 +47,25 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// The index and the settings of an open realm.
-    pub(crate) fn find_realm(&self, name: &str) -> Result<(u32, &Settings), Refused> {
+    pub(crate) fn find_realm(&self, name: &str) -> Result<(RealmIndex, &Settings), Refused> {
         let routes = &self.router.cx.routes;
-        let open = |index| Some((index, routes.realms[index as usize].settings.as_ref()?));
+        let open = |index: RealmIndex| Some((index, routes.realms[index].settings.as_ref()?));
         let found = routes.find(RealmId::of(name)).and_then(open).filter(|(_, it)| *it.name == *name);
         found.ok_or_else(|| (wamp::NO_SUCH_REALM, format!("there is no realm {:?} here", shorten(name))))
     }
 
-    pub(crate) fn needs_login(&self, realm: u32) -> bool {
-        self.router.cx.routes.realms[realm as usize].needs_login
+    pub(crate) fn needs_login(&self, realm: RealmIndex) -> bool {
+        self.router.cx.routes.realms[realm].needs_login
     }
 
     /// Draws the id of a new session. The listener of the bridge vouches for its clients.
-    pub(crate) fn new_joining(&mut self, slot: u32, realm: u32) -> Joining {
+    pub(crate) fn new_joining(&mut self, slot: Slot, realm: RealmIndex) -> Joining {
         let user = self.router.cx.clients.listener(slot).is_of_bridge().then(|| Rc::new(Identity::bridge()));
         Joining { id: self.router.cx.env.global_id(), realm, user, ..Joining::default() }
     }
 
     /// Whether a client can only join a realm anonymously.
-    pub(crate) fn is_anonymous_in(&self, slot: u32, realm: u32) -> bool {
+    pub(crate) fn is_anonymous_in(&self, slot: Slot, realm: RealmIndex) -> bool {
         !self.router.cx.clients.listener(slot).is_of_bridge() && !self.needs_login(realm)
     }
 
@@ -74,7 +75,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Opens a new session, or looks for the one to resume.
-    pub(crate) fn join(&mut self, slot: u32, joining: Joining, former: Former) {
+    pub(crate) fn join(&mut self, slot: Slot, joining: Joining, former: Former) {
         match former {
             None => self.welcome(slot, joining),
             Some((session, token)) if self.can_resume(slot) => {
@@ -88,16 +89,16 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Whether sessions on this connection can be resumed. HTTP transports already outlive connections.
-    fn can_resume(&mut self, slot: u32) -> bool {
+    fn can_resume(&mut self, slot: Slot) -> bool {
         !self.router.cx.clients.config.resume.window.is_zero() && self.conn(slot).transport_kind().is_none()
     }
 
     /// Opens a new session because the requested one cannot be resumed.
-    pub(crate) fn welcome_new_session(&mut self, slot: u32, joining: Joining) {
+    pub(crate) fn welcome_new_session(&mut self, slot: Slot, joining: Joining) {
         self.conn(slot).phase = Phase::Login;
         if self.router.cx.env.draining {
             self.abort(slot, wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
-        } else if self.router.cx.routes.realms[joining.realm as usize].settings.is_none() {
+        } else if self.router.cx.routes.realms[joining.realm].settings.is_none() {
             self.abort(slot, wamp::NO_SUCH_REALM, "the realm was removed");
         } else if revoking::is_barred(self, slot, &joining) {
             self.refuse_login(slot, Refusal::Failed);
@@ -106,7 +107,7 @@ impl<F: Frontends> Sessions<F> {
         }
     }
 
-    fn welcome(&mut self, slot: u32, joining: Joining) {
+    fn welcome(&mut self, slot: Slot, joining: Joining) {
         let identity = joining.identity();
         if self.admit_session(slot, joining.realm, &identity) {
             self.open_session(slot, &joining, identity);
@@ -116,18 +117,16 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Makes the session of a client of any protocol. The caller tells the client and the meta API.
-    pub(crate) fn open_session(&mut self, slot: u32, joining: &Joining, identity: Rc<Identity>) {
+    pub(crate) fn open_session(&mut self, slot: Slot, joining: &Joining, identity: Rc<Identity>) {
         let Joining { id, realm, features, resumable, .. } = *joining;
         debug_assert!(is_wamp_id(id));
-        let strict = self.router.cx.routes.realms[realm as usize]
-            .settings
-            .as_ref()
-            .is_some_and(|settings| settings.strict);
+        let strict =
+            self.router.cx.routes.realms[realm].settings.as_ref().is_some_and(|settings| settings.strict);
         let (rules, version) = self.rules_of(realm, &identity.authrole);
         let is_off = rules.off.has(Feature::SessionResumption);
         let mut session = Session::new(id, identity, realm, strict, features, (rules, version));
         session.join_order = self.router.cx.env.token();
-        session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
+        session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
             session.token = Some(self.router.cx.clients.config.resume_token());
         }
@@ -144,7 +143,7 @@ impl<F: Frontends> Sessions<F> {
         cx.clients.logged_in(&cx.env, slot, Phase::Open);
         cx.clients.sessions += 1;
         cx.env.metrics.count(Counter::SessionsOpened);
-        let joined = &mut cx.routes.realms[realm as usize];
+        let joined = &mut cx.routes.realms[realm];
         joined.sessions += 1;
         cx.env.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.env.metrics);
         cx.clients.ids.insert(id, slot);

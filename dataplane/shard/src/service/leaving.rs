@@ -7,6 +7,7 @@ use crate::service::procedures::testaments;
 use crate::service::{Sessions, authorizer, questions, users};
 use base::uri::wamp;
 use codec::transport::FrameError;
+use identity::Slot;
 use model::metrics::Counter;
 use model::uplink::Claim;
 use router::context::Violation;
@@ -17,7 +18,7 @@ const END_SESSION_NS: usize = 12_000;
 
 impl<F: Frontends> Sessions<F> {
     /// Ends the session, if any, removes the connection and closes its socket.
-    pub(crate) fn forget(&mut self, slot: u32) {
+    pub(crate) fn forget(&mut self, slot: Slot) {
         self.finish_held(slot);
         self.end_session(slot);
         if self.is_leaving(slot) {
@@ -30,19 +31,19 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Ends the session, if any, and closes the connection after its queue has been sent.
-    pub(crate) fn hang_up(&mut self, slot: u32, close_code: u16) {
+    pub(crate) fn hang_up(&mut self, slot: Slot, close_code: u16) {
         self.finish_held(slot);
         self.end_session(slot);
         self.router.cx.clients.close(&mut self.router.cx.env, slot, close_code);
     }
 
     /// Ends the session in an orderly way. The caller sets the deadline for the client's answer.
-    pub(crate) fn leave(&mut self, slot: u32, reason: &str, message: &str) {
+    pub(crate) fn leave(&mut self, slot: Slot, reason: &str, message: &str) {
         F::end(self, slot, End::Leave { reason, message });
     }
 
     /// Disconnects a client that reads too slowly.
-    pub(crate) fn end_slow(&mut self, slot: u32) {
+    pub(crate) fn end_slow(&mut self, slot: Slot) {
         let conn = self.conn(slot);
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
@@ -54,7 +55,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Handles a framing error: aborts the session, then closes the connection with the transport's code.
-    pub(crate) fn bad_frame(&mut self, slot: u32, error: &FrameError) {
+    pub(crate) fn bad_frame(&mut self, slot: Slot, error: &FrameError) {
         self.finish_held(slot);
         if matches!(self.conn(slot).phase, Phase::Open | Phase::Login) {
             self.count(Counter::ProtocolViolations);
@@ -66,34 +67,34 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Aborts the session with `wamp.error.protocol_violation`.
-    pub(crate) fn violation(&mut self, slot: u32, text: &str) {
+    pub(crate) fn violation(&mut self, slot: Slot, text: &str) {
         self.count(Counter::ProtocolViolations);
         self.conn(slot).note_violation();
         self.abort(slot, wamp::PROTOCOL_VIOLATION, text);
     }
 
-    pub(super) fn report_violation(&mut self, slot: u32, Violation { text, is_tolerated }: Violation) {
+    pub(super) fn report_violation(&mut self, slot: Slot, Violation { text, is_tolerated }: Violation) {
         if !is_tolerated || self.session(slot).strict {
             self.violation(slot, &text);
         }
     }
 
     /// Tells the client of a fault, then closes the connection.
-    pub(crate) fn abort(&mut self, slot: u32, reason: &str, message: &str) {
+    pub(crate) fn abort(&mut self, slot: Slot, reason: &str, message: &str) {
         self.abort_for(slot, reason, message, message);
     }
 
     /// Like [`Self::abort`], but logs a cause that the client must not learn.
-    pub(crate) fn abort_for(&mut self, slot: u32, reason: &str, message: &str, cause: &str) {
+    pub(crate) fn abort_for(&mut self, slot: Slot, reason: &str, message: &str, cause: &str) {
         F::end(self, slot, End::Abort { reason, message, cause });
         self.hang_up(slot, 1002);
     }
 
     /// Ends a session: its subscriptions, registrations and calls. The connection stays open.
-    pub(crate) fn end_session(&mut self, slot: u32) {
+    pub(crate) fn end_session(&mut self, slot: Slot) {
         questions::withdraw_question(self, slot);
         questions::withdraw_login(self, slot);
-        let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize) else { return };
+        let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot.index()) else { return };
         if conn.session.as_ref().is_some_and(|session| !session.testaments.is_empty()) {
             testaments::publish_testaments(self, slot, true);
         } else {
@@ -121,7 +122,7 @@ impl<F: Frontends> Sessions<F> {
         // Not a pending login; the caller sets the final phase.
         conn.phase = Phase::Leaving;
         cx.clients.sessions -= 1;
-        cx.routes.realms[session.realm as usize].sessions -= 1;
+        cx.routes.realms[session.realm].sessions -= 1;
         cx.env.metrics.count(Counter::SessionsClosed);
         cx.clients.ids.remove(&session.id);
         cx.env.claims.push(Claim::Left { session: session.id }, &mut cx.env.metrics);
@@ -138,12 +139,12 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Whether the last session in a slot still holds subscriptions or registrations.
-    fn is_leaving(&self, slot: u32) -> bool {
+    fn is_leaving(&self, slot: Slot) -> bool {
         self.router.dealer.is_leaving(slot) || self.router.broker.is_leaving(slot)
     }
 
     /// Removes everything the last session held, because a new session begins on its connection.
-    pub(crate) fn finish_leaving(&mut self, slot: u32) {
+    pub(crate) fn finish_leaving(&mut self, slot: Slot) {
         self.router.dealer.finish_leaving(&mut self.router.cx, slot);
         self.router.broker.finish_leaving(&mut self.router.cx, slot);
         self.free_slots();
@@ -154,7 +155,7 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn free_slots(&mut self) {
         while let Some(slot) = self.router.cx.left.pop() {
             if !self.is_leaving(slot)
-                && let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot as usize)
+                && let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot.index())
             {
                 conn.dropped = 0;
                 if conn.gone {
@@ -165,10 +166,10 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Marks a connection as ended. Its slot is freed when its session has left all tables.
-    fn forget_later(&mut self, slot: u32) {
+    fn forget_later(&mut self, slot: Slot) {
         let cx = &mut self.router.cx;
         cx.clients.login_failed(&mut cx.env, slot);
-        let conn = cx.clients.slots[slot as usize].as_mut().expect("the slot is occupied");
+        let conn = cx.clients.slots[slot.index()].as_mut().expect("the slot is occupied");
         conn.gone = true;
         cx.clients.ended_transports.extend(conn.http_end(true));
         cx.clients.queued_bytes -= conn.out.clear(&mut cx.env.pool);
@@ -176,7 +177,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Has the front end handle held messages at once. Returns whether that has ended the session.
-    pub(crate) fn finish_held(&mut self, slot: u32) -> bool {
+    pub(crate) fn finish_held(&mut self, slot: Slot) -> bool {
         self.holds.is_busy(slot)
             && !authorizer::has_authorizer(&mut self.router.cx, slot)
             && F::finish_held(self, slot)

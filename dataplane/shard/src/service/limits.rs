@@ -5,11 +5,12 @@ use crate::service::frontends::Frontends;
 use crate::session::request::{Request, Verb};
 use crate::usage::{Place, Subject};
 use base::uri::wamp;
-use identity::Identity;
+use identity::{Identity, Slot};
 use model::metrics::Counter;
 use router::context::Violation;
 use router::env::slots::Slots;
 use router::rights::rechecks::Rechecks;
+use router::values::RealmIndex;
 
 /// The sessions to which a limit applies.
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ impl Limited {
         self.uncounted.add_all(slots);
     }
 
-    pub fn forget(&mut self, slot: u32) {
+    pub fn forget(&mut self, slot: Slot) {
         self.sessions.remove(slot);
     }
 
@@ -43,9 +44,9 @@ impl Limited {
 
 impl<F: Frontends> Sessions<F> {
     /// Counts a session against each limit that is set for it, once.
-    pub(super) fn count_session(&mut self, slot: u32, realm: u32, identity: &Identity) {
+    pub(super) fn count_session(&mut self, slot: Slot, realm: RealmIndex, identity: &Identity) {
         let cx = &mut self.router.cx;
-        let (env, realm) = (&cx.env, &cx.routes.realms[realm as usize]);
+        let (env, realm) = (&cx.env, &cx.routes.realms[realm]);
         let limits = realm.limits;
         let network = cx.clients.at(slot).origin.network();
         let by_address = network.filter(|_| env.config.limits.address_message_rate_max > 0);
@@ -68,10 +69,10 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Counts a new session. Returns false if it is one too many; its client has been refused then.
-    pub(crate) fn admit_session(&mut self, slot: u32, realm: u32, identity: &Identity) -> bool {
+    pub(crate) fn admit_session(&mut self, slot: Slot, realm: RealmIndex, identity: &Identity) -> bool {
         self.count_session(slot, realm, identity);
         let Some(places) = self.limited.sessions.get(slot) else { return true };
-        let limits = self.router.cx.routes.realms[realm as usize].limits;
+        let limits = self.router.cx.routes.realms[realm].limits;
         let all = [
             (&places.user, limits.user_sessions_max, Counter::LimitedUserSessions, "user"),
             (&places.realm, limits.sessions_max, Counter::LimitedRealmSessions, "realm"),
@@ -92,7 +93,7 @@ impl<F: Frontends> Sessions<F> {
 
     pub(crate) fn count_more_sessions(&mut self) {
         while !self.is_budget_spent()
-            && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots.len())
+            && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots.len()).map(Slot)
         {
             self.spend(COUNT_NS);
             if self.router.cx.clients.has_session(slot) {
@@ -102,14 +103,14 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Requests a second of the session's address, user and realm; 0 is no limit.
-    pub(super) fn rates(&mut self, slot: u32) -> [u32; 3] {
+    pub(super) fn rates(&mut self, slot: Slot) -> [u32; 3] {
         let cx = &mut self.router.cx;
-        let limits = &cx.routes.realms[cx.clients.session(slot).realm as usize].limits;
+        let limits = &cx.routes.realms[cx.clients.session(slot).realm].limits;
         [cx.env.config.limits.address_message_rate_max, limits.user_message_rate_max, limits.message_rate_max]
     }
 
     /// Counts a request. Returns false if it is one too many; it has been refused then.
-    pub(crate) fn admit_request(&mut self, slot: u32, request: &Request<'_>) -> Result<bool, Violation> {
+    pub(crate) fn admit_request(&mut self, slot: Slot, request: &Request<'_>) -> Result<bool, Violation> {
         // The traffic of others must not let a session expire.
         if request.verb == Verb::Call && request.uri == "wamp.session.renew_token" {
             return Ok(true);
@@ -119,7 +120,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Counts a request against the rates of its session. Returns the words for one too many.
-    pub(crate) fn spend_request(&mut self, slot: u32) -> Option<&'static str> {
+    pub(crate) fn spend_request(&mut self, slot: Slot) -> Option<&'static str> {
         let rates = self.rates(slot);
         let Places { address, user, realm } = self.limited.sessions.get(slot)?;
         let env = &mut self.router.cx.env;

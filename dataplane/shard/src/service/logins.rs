@@ -8,7 +8,7 @@ use crate::session::joining::LoggingIn;
 use crate::tls::client::TlsIdentity;
 use auth::values::{Admitted, Answer, Client, Outcome, Refusal, Request, Step};
 use base::uri::wamp;
-use identity::{Identity, Origin};
+use identity::{Identity, Origin, Slot};
 use model::metrics::Counter;
 use model::snapshot::Anonymous;
 use router::routes::realm::Realm;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 pub(crate) const LATER_CODE: u16 = 1_013;
 
 impl<F: Frontends> Sessions<F> {
-    pub(crate) fn request_login(&mut self, slot: u32, step: Step) {
+    pub(crate) fn request_login(&mut self, slot: Slot, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.env.me, cx.clients.at(slot).id);
         self.rotations.submit(cx, Request { shard, conn, step });
@@ -52,7 +52,7 @@ impl<F: Frontends> Sessions<F> {
         }
     }
 
-    fn admit_user(&mut self, slot: u32, login: LoggingIn, admitted: Admitted) {
+    fn admit_user(&mut self, slot: Slot, login: LoggingIn, admitted: Admitted) {
         let LoggingIn { mut joining, former, .. } = login;
         let Admitted { user, authextra } = admitted;
         self.count(Counter::LoginsAccepted);
@@ -61,14 +61,14 @@ impl<F: Frontends> Sessions<F> {
         // The node drains, or the realm was removed or closed, since HELLO.
         if self.router.cx.env.draining
             || revoking::is_barred(self, slot, &joining)
-            || self.router.cx.routes.realms[joining.realm as usize].settings.is_none()
+            || self.router.cx.routes.realms[joining.realm].settings.is_none()
         {
             return self.welcome_new_session(slot, joining);
         }
         self.join(slot, joining, former);
     }
 
-    pub(crate) fn refuse_login(&mut self, slot: u32, refusal: Refusal) {
+    pub(crate) fn refuse_login(&mut self, slot: Slot, refusal: Refusal) {
         let (counter, reason, text) = match refusal {
             Refusal::Failed | Refusal::Disallowed(_) => {
                 let text = "the login failed: there is no such user, or the proof is wrong";

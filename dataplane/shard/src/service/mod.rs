@@ -36,6 +36,7 @@ use crate::service::questions::Questions;
 use crate::service::rotation::KeyRotations;
 use crate::service::users::Users;
 use crate::session::Session;
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::order::Reply;
 use router::Router;
@@ -87,12 +88,12 @@ impl<F: Frontends> Sessions<F> {
 
     /// The connection in an occupied slot.
     #[inline]
-    pub(crate) fn conn(&mut self, slot: u32) -> &mut Conn {
+    pub(crate) fn conn(&mut self, slot: Slot) -> &mut Conn {
         self.router.cx.clients.at(slot)
     }
 
     #[inline]
-    pub(crate) fn session(&mut self, slot: u32) -> &mut Session {
+    pub(crate) fn session(&mut self, slot: Slot) -> &mut Session {
         self.router.cx.clients.session(slot)
     }
 
@@ -118,7 +119,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Sets when to check a connection next.
-    pub(crate) fn set_deadline(&mut self, slot: u32, after: Duration) {
+    pub(crate) fn set_deadline(&mut self, slot: Slot, after: Duration) {
         self.router.cx.clients.set_deadline(&self.router.cx.env, slot, after);
     }
 

@@ -9,6 +9,7 @@ use base::ids::{Match, RouteKind};
 use base::uri::wamp;
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue};
+use identity::Slot;
 use model::metrics::Counter;
 use model::names::is_name_procedure;
 use model::security::{Coverage, Permission};
@@ -22,7 +23,7 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn take_policy(&mut self, policy: &RealmPolicy) {
         self.rotations.follow(policy);
         let routes = &mut self.router.cx.routes;
-        let index = routes.realm_of(policy.realm) as usize;
+        let index = routes.realm_of(policy.realm);
         let realm = &mut routes.realms[index];
         realm.needs_login = policy.needs_login;
         if std::mem::replace(&mut realm.limits, policy.limits) != policy.limits {
@@ -35,7 +36,7 @@ impl<F: Frontends> Sessions<F> {
         let authorizer = realm.rights.authorizer().cloned();
         realm.rights.set(policy.policy.clone());
         if realm.rights.authorizer() != authorizer.as_ref() {
-            self.holds.outdate_realm(index as u32);
+            self.holds.outdate_realm(index);
         }
         // Each session gets its new rights before its next message.
         realm.rules.renew();
@@ -45,14 +46,14 @@ impl<F: Frontends> Sessions<F> {
 
     /// Whether the session in a slot has to be checked at all.
     #[inline]
-    pub(crate) fn is_guarded(&mut self, slot: u32) -> bool {
+    pub(crate) fn is_guarded(&mut self, slot: Slot) -> bool {
         self.session(slot).rights.is_some()
     }
 
     /// Whether a session may publish to a topic or call a procedure. For the last one that it used, this is a
     /// comparison. For others it is a look-up in the route cache, which the message would need anyway.
     #[inline]
-    pub(crate) fn may_use(&mut self, slot: u32, kind: RouteKind, uri: &str) -> bool {
+    pub(crate) fn may_use(&mut self, slot: Slot, kind: RouteKind, uri: &str) -> bool {
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
         let (last, noted, permission) = match kind {
@@ -73,7 +74,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Remembers the place in the route cache of a URI that the session may use.
     #[inline]
-    pub(crate) fn note_use(&mut self, slot: u32, kind: RouteKind, uri: &str, at: u32) {
+    pub(crate) fn note_use(&mut self, slot: Slot, kind: RouteKind, uri: &str, at: u32) {
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
         let (last, noted) = match kind {
@@ -95,7 +96,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline]
     pub(super) fn permits_publish(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         topic: &str,
@@ -122,7 +123,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     #[cold]
-    fn refuse_publish(&mut self, slot: u32, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
+    fn refuse_publish(&mut self, slot: Slot, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
         self.count(Counter::ForbiddenPublishes);
         if is_set(options, "acknowledge") {
             self.router.cx.clients.error(&mut self.router.cx.env, slot, code::PUBLISH, request, uri, text);
@@ -136,7 +137,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline]
     pub(super) fn permits_call(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         procedure: &str,
@@ -166,7 +167,7 @@ impl<F: Frontends> Sessions<F> {
     #[cold]
     fn refuse_forbidden_call(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         uri: &str,
@@ -180,7 +181,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     #[cold]
-    fn may_disclose(&mut self, slot: u32, permission: Permission, uri: &str) -> bool {
+    fn may_disclose(&mut self, slot: Slot, permission: Permission, uri: &str) -> bool {
         let rights = &self.session(slot).rights;
         rights.as_ref().is_none_or(|rights| rights.allows(permission, uri))
     }
@@ -191,7 +192,7 @@ impl<F: Frontends> Sessions<F> {
     /// The session may not call it.
     pub(super) fn permit_router_call(
         &mut self,
-        slot: u32,
+        slot: Slot,
         procedure: &str,
         given: &Arguments,
     ) -> Result<(), Refused> {
@@ -209,22 +210,22 @@ impl<F: Frontends> Sessions<F> {
 
     /// Gives a session the rights that follow from its identity, whose groups have changed. They hold at
     /// once; what the session may not hold any more is revoked in slices.
-    pub(super) fn groups_changed(&mut self, slot: u32) {
+    pub(super) fn groups_changed(&mut self, slot: Slot) {
         let cx = &mut self.router.cx;
         let session = cx.clients.session(slot);
-        let rights = cx.routes.realms[session.realm as usize].rights.of(&session.identity);
+        let rights = cx.routes.realms[session.realm].rights.of(&session.identity);
         session.set_rights(rights);
         self.router.broker.recheck(slot);
         self.router.dealer.recheck(slot);
     }
 
     /// Drops events that were kept for a detached session and that it may not get any more.
-    pub(crate) fn drop_forbidden_events(&mut self, slot: u32, kept: &mut Outbound) {
+    pub(crate) fn drop_forbidden_events(&mut self, slot: Slot, kept: &mut Outbound) {
         let (cx, broker) = (&mut self.router.cx, &self.router.broker);
         let conn = cx.clients.at(slot);
         let form = (conn.framing, conn.serializer);
         let realm = cx.clients.session(slot).realm;
-        if cx.routes.realms[realm as usize].rights.are_open() {
+        if cx.routes.realms[realm].rights.are_open() {
             return;
         }
         kept.retain_events(form, |subscription, topic| broker.may_get_kept(cx, slot, subscription, topic));
@@ -234,7 +235,7 @@ impl<F: Frontends> Sessions<F> {
     /// subscription, its events are checked one by one, but a registration must be allowed as a whole.
     pub(crate) fn permits_holding(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         kind: RouteKind,
         (policy, uri): (Match, &str),

@@ -10,6 +10,7 @@ use base::deadlines::Deadlines;
 use base::ids::RealmId;
 use base::log_limiter::LogLimiter;
 use base::uri::wamp;
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::text::shown;
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
     open: BTreeMap<u64, Open>,
-    by_slot: BTreeMap<(u32, bool), u64>,
+    by_slot: BTreeMap<(Slot, bool), u64>,
     /// When each is due, with its token.
     timers: Deadlines<u64>,
     log_limiter: LogLimiter<1>,
@@ -27,7 +28,7 @@ pub(crate) struct Questions {
 
 #[derive(Debug)]
 struct Open {
-    slot: u32,
+    slot: Slot,
     question: Question,
     /// The login that waits; `None` for a question to the authorizer.
     login: Option<Box<Challenge>>,
@@ -61,7 +62,7 @@ impl Questions {
 
 pub(crate) fn ask(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     question: Question,
     login: Option<Box<Challenge>>,
 ) {
@@ -78,16 +79,16 @@ fn call_procedure(sessions: &mut Sessions<impl Frontends>, open: Open) {
 }
 
 /// Cancels a slot's question to the authorizer, if it has one.
-pub(super) fn withdraw_question(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(super) fn withdraw_question(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     withdraw(sessions, (slot, false));
 }
 
 /// Cancels a slot's question to the authenticator, if it has one.
-pub(super) fn withdraw_login(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(super) fn withdraw_login(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     withdraw(sessions, (slot, true));
 }
 
-fn withdraw(sessions: &mut Sessions<impl Frontends>, key: (u32, bool)) {
+fn withdraw(sessions: &mut Sessions<impl Frontends>, key: (Slot, bool)) {
     if let Some(&token) = sessions.questions.by_slot.get(&key) {
         sessions.questions.remove(token);
         sessions.router.dealer.cancel_own(&mut sessions.router.cx, token);

@@ -12,6 +12,7 @@ use base::limits::AUDIENCE_ENTRIES_MAX;
 use base::uri::wamp;
 use codec::wamp::message::{self, code};
 use codec::wamp::{Dict, Payload};
+use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::Publish;
 use router::context::Violation;
@@ -28,7 +29,7 @@ pub(crate) fn unannounced(message: &str, feature: &str) -> Violation {
 
 impl<F: Frontends> Sessions<F> {
     /// Takes a publication or a call through all checks. `held` is its form for [`Frontends::release`].
-    pub(crate) fn submit(&mut self, slot: u32, held: &[u8], request: &Request<'_>) -> Result<(), Violation> {
+    pub(crate) fn submit(&mut self, slot: Slot, held: &[u8], request: &Request<'_>) -> Result<(), Violation> {
         if !self.needs_check(slot) {
             return self.route(slot, request);
         }
@@ -50,7 +51,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Publishes or calls if the rules of the session allow it.
     #[inline]
-    pub(crate) fn route(&mut self, slot: u32, request: &Request<'_>) -> Result<(), Violation> {
+    pub(crate) fn route(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
         let Request { verb, id, options, uri, payload } = request;
         if self.needs_check(slot) && !self.allows(slot, request)? {
             return Ok(());
@@ -62,7 +63,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     #[inline(always)]
-    pub(crate) fn end_request(&mut self, slot: u32, outcome: Result<(), Violation>) {
+    pub(crate) fn end_request(&mut self, slot: Slot, outcome: Result<(), Violation>) {
         if let Err(violation) = outcome {
             self.report_violation(slot, violation);
         }
@@ -72,7 +73,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline(always)]
     pub(crate) fn handle_publish(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         topic: &str,
@@ -85,7 +86,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline(always)]
     pub(super) fn publish(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         topic: &str,
@@ -125,7 +126,7 @@ impl<F: Frontends> Sessions<F> {
     #[cold]
     fn pack_extra(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         asked: &mut PublishOptions,
         options: &Dict<'_>,
@@ -171,7 +172,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline]
     pub(crate) fn handle_call(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: u64,
         options: &Dict<'_>,
         procedure: &str,
@@ -218,7 +219,7 @@ impl<F: Frontends> Sessions<F> {
     #[inline]
     fn read_call_options(
         &mut self,
-        slot: u32,
+        slot: Slot,
         options: &Dict<'_>,
     ) -> Result<(Terms, u64, Vec<u8>), Violation> {
         if options.is_empty() {
@@ -249,7 +250,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Whether a CALL continues a call in progress, in which case it repeats that call's id.
     #[inline]
-    fn continues(&mut self, slot: u32, request: u64) -> bool {
+    fn continues(&mut self, slot: Slot, request: u64) -> bool {
         let session = self.session(slot);
         session.strict
             && matches!(
@@ -260,7 +261,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Checks that request ids in a strict realm are 1, 2, 3 ... 2^53, 1 (WAMP, basic profile, "IDs").
     #[inline]
-    pub(crate) fn in_sequence(&mut self, slot: u32, message: &str, request: u64) -> Result<(), Violation> {
+    pub(crate) fn in_sequence(&mut self, slot: Slot, message: &str, request: u64) -> Result<(), Violation> {
         let session = self.session(slot);
         if !session.strict {
             return Ok(());

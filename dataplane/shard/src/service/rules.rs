@@ -9,40 +9,42 @@ use crate::session::rules::{call_features, is_set, publish_features, register_fe
 use base::ids::RouteKind;
 use base::uri::wamp;
 use codec::wamp::message;
+use identity::Slot;
 use model::metrics::Counter;
 use model::rules::{Bound, Bounds};
 use router::context::Violation;
 use router::dealer::calls::{CallState, repeated_call};
 use router::mesh::CancelMode;
 use router::rules::SessionRules;
+use router::values::RealmIndex;
 use std::rc::Rc;
 
 impl<F: Frontends> Sessions<F> {
     /// The rules of a role in a realm and their version.
-    pub(super) fn rules_of(&mut self, realm: u32, role: &str) -> (Rc<SessionRules>, u32) {
-        let rules = &mut self.router.cx.routes.realms[realm as usize].rules;
+    pub(super) fn rules_of(&mut self, realm: RealmIndex, role: &str) -> (Rc<SessionRules>, u32) {
+        let rules = &mut self.router.cx.routes.realms[realm].rules;
         (rules.of_role(role, || Bounds::of(&self.router.cx.env.config.limits)), rules.version)
     }
 
     /// Whether PUBLISH, CALL, YIELD and ERROR of a session must be checked.
     #[inline]
-    pub(crate) fn needs_check(&mut self, slot: u32) -> bool {
+    pub(crate) fn needs_check(&mut self, slot: Slot) -> bool {
         let Session { realm, unrestricted_at, .. } = *self.session(slot);
-        unrestricted_at != self.router.cx.routes.realms[realm as usize].rules.version
+        unrestricted_at != self.router.cx.routes.realms[realm].rules.version
     }
 
     /// Applies changed rules to a session.
-    pub(crate) fn renew_rules(&mut self, slot: u32) {
+    pub(crate) fn renew_rules(&mut self, slot: Slot) {
         let session = self.router.cx.clients.session(slot);
         let (realm, held) = (session.realm, session.rules_at);
-        if held == self.router.cx.routes.realms[realm as usize].rules.version {
+        if held == self.router.cx.routes.realms[realm].rules.version {
             return;
         }
         let identity = session.identity.clone();
         let (rules, version) = self.rules_of(realm, &identity.authrole);
         let session = self.router.cx.clients.session(slot);
         session.apply_rules(rules, version);
-        session.renew_rights(&mut self.router.cx.routes.realms[realm as usize].rights);
+        session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
         let wants_trust_level = session.features.has(Features::SUBSCRIBER_TRUST);
         self.router.cx.clients.at(slot).wants_trust_level = wants_trust_level;
         self.set_abilities(slot);
@@ -51,7 +53,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Takes a session off the quick path if each of its requests must be counted, authorised or traced.
-    pub(super) fn restrict_if_screened(&mut self, slot: u32) {
+    pub(super) fn restrict_if_screened(&mut self, slot: Slot) {
         let is_asked = self.router.cx.clients.session(slot).approvals().is_some();
         let is_traced = self.meta.traces.screens(self.router.cx.clients.session(slot).id);
         let waits = self.holds.is_busy(slot) || self.router.cx.clients.pipelines.has(slot);
@@ -61,7 +63,7 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Tells broker and dealer what the session in a slot can and may do now.
-    pub(crate) fn set_abilities(&mut self, slot: u32) {
+    pub(crate) fn set_abilities(&mut self, slot: Slot) {
         let session = self.session(slot);
         let (abilities, subscriptions) =
             (session.abilities(), session.rules.bounds.get(Bound::Subscriptions));
@@ -72,7 +74,7 @@ impl<F: Frontends> Sessions<F> {
     /// Answers a request with an error if its client expects an answer. It has still used its id.
     pub(crate) fn refuse_request(
         &mut self,
-        slot: u32,
+        slot: Slot,
         (code, request): (u64, u64),
         is_answered: bool,
         uri: &str,
@@ -88,7 +90,7 @@ impl<F: Frontends> Sessions<F> {
     /// Refuses a new CALL, or ends the call that it continues. `more`: further parts follow.
     pub(crate) fn refuse_call(
         &mut self,
-        slot: u32,
+        slot: Slot,
         (request, more): (u64, bool),
         uri: &str,
         text: &str,
@@ -118,7 +120,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Whether the session's rules allow a request. If not, it has been answered where possible.
     #[cold]
-    pub(crate) fn allows(&mut self, slot: u32, request: &Request<'_>) -> Result<bool, Violation> {
+    pub(crate) fn allows(&mut self, slot: Slot, request: &Request<'_>) -> Result<bool, Violation> {
         self.renew_rules(slot);
         let Request { verb, id, ref options, uri, payload } = *request;
         let rules = &self.session(slot).rules;
@@ -148,7 +150,7 @@ impl<F: Frontends> Sessions<F> {
 
     pub(super) fn refuse_any(
         &mut self,
-        slot: u32,
+        slot: Slot,
         request: &Request<'_>,
         uri: &str,
         text: &str,

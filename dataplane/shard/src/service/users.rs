@@ -12,7 +12,7 @@ use base::deadlines::Deadlines;
 use base::ids::RealmId;
 use base::uri::wamp;
 use certificates::Certificates;
-use identity::{AdmittedUser, Identity};
+use identity::{AdmittedUser, Identity, Slot};
 use model::metrics::Counter;
 use model::security::{Method, RealmSecurity, User, folded};
 use router::context::Context;
@@ -20,6 +20,7 @@ use router::mesh::Caller;
 use router::meta::Meta;
 use router::meta::procedures::{Arguments, Refused, refuse};
 use router::meta::query::Part;
+use router::values::RealmIndex;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
@@ -55,12 +56,12 @@ struct Following {
     after: u64,
 }
 
-fn user_key(cx: &Context<Conns>, realm: u32, authid: &str) -> u64 {
+fn user_key(cx: &Context<Conns>, realm: RealmIndex, authid: &str) -> u64 {
     cx.env.hasher.hash_one((realm, folded(authid)))
 }
 
 /// Makes the new session of a user known here.
-pub(super) fn index_user(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(super) fn index_user(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     sessions.users.certificates.joined(sessions.router.cx.clients.at(slot));
     let session = sessions.router.cx.clients.session(slot);
     let (id, realm, identity) = (session.id, session.realm, session.identity.clone());
@@ -139,7 +140,7 @@ fn follow(sessions: &mut Sessions<impl Frontends>, following: &mut Following) ->
 }
 
 /// The session's authid is `name`, or a subject of an issuer that differs from it in case.
-fn follow_record(sessions: &mut Sessions<impl Frontends>, slot: u32, name: &str, record: Option<&User>) {
+fn follow_record(sessions: &mut Sessions<impl Frontends>, slot: Slot, name: &str, record: Option<&User>) {
     let identity = sessions.session(slot).identity.clone();
     if let Err(cause) = identity.check_record(name, record) {
         revoking::revoke(sessions, slot, cause);
@@ -153,7 +154,7 @@ fn follow_record(sessions: &mut Sessions<impl Frontends>, slot: u32, name: &str,
     }
 }
 
-fn set_identity(sessions: &mut Sessions<impl Frontends>, slot: u32, identity: Rc<Identity>) {
+fn set_identity(sessions: &mut Sessions<impl Frontends>, slot: Slot, identity: Rc<Identity>) {
     let session = sessions.router.cx.clients.session(slot);
     let [old, new] = [&session.identity, &identity].map(|it| it.user.as_ref().map(|user| &user.groups));
     if old != new {
@@ -182,7 +183,7 @@ pub(super) fn renew_login(
     if sessions.users.renewals.contains_key(&session.id) {
         return refuse(wamp::UNAVAILABLE, "another token of this session is being checked");
     }
-    let settings = cx.routes.realms[session.realm as usize].settings.as_ref();
+    let settings = cx.routes.realms[session.realm].settings.as_ref();
     let hello = Hello {
         realm: settings.map_or_else(String::new, |settings| settings.name.to_string()),
         session: session.id,
@@ -198,7 +199,7 @@ pub(super) fn renew_login(
 }
 
 /// Gives a session the time and the groups of its new token, and answers its call.
-pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: u32, outcome: Outcome) {
+pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: Slot, outcome: Outcome) {
     let session = sessions.session(slot);
     let id = session.id;
     let renewed = match outcome {
@@ -220,7 +221,7 @@ pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: u32, o
 }
 
 /// Gives a session the time and the groups of a later login of its user.
-pub(crate) fn renew_user(sessions: &mut Sessions<impl Frontends>, slot: u32, user: AdmittedUser) {
+pub(crate) fn renew_user(sessions: &mut Sessions<impl Frontends>, slot: Slot, user: AdmittedUser) {
     let session = sessions.session(slot);
     let id = session.id;
     let before = session.identity.user.as_ref().and_then(|user| user.expires_ms);
@@ -248,7 +249,7 @@ pub(crate) fn end_expired_logins(sessions: &mut Sessions<impl Frontends>) {
     }
 }
 
-fn end_login<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, end: End<'_>) {
+fn end_login<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, end: End<'_>) {
     sessions.count(Counter::KilledUser);
     F::end(sessions, slot, end);
 }

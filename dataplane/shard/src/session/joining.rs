@@ -8,6 +8,7 @@ use identity::Revocation;
 use model::resume::ResumeToken;
 use model::security::folded;
 use router::sessions::Claimed;
+use router::values::RealmIndex;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -15,7 +16,7 @@ use std::sync::{Arc, Weak};
 pub(crate) struct Joining {
     pub id: u64,
     /// The realm's index in this shard.
-    pub realm: u32,
+    pub realm: RealmIndex,
     pub features: Features,
     /// Whether the client wants a resumable session; `None` if HELLO does not mention resumption.
     pub resumable: Option<bool>,

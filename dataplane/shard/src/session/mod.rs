@@ -9,7 +9,7 @@ use model::rules::Bound;
 use router::rights::approvals::Approvals;
 use router::rights::{RealmRights, Rights};
 use router::rules::SessionRules;
-use router::values::Abilities;
+use router::values::{Abilities, RealmIndex};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ pub(crate) mod rules;
 pub(crate) struct Session {
     pub id: u64,
     /// The realm's index in this shard.
-    pub realm: u32,
+    pub realm: RealmIndex,
     /// Positions of the last topic and the last procedure in the route cache.
     pub last_topic: u32,
     pub last_procedure: u32,
@@ -70,7 +70,7 @@ impl Session {
     pub fn new(
         id: u64,
         identity: Rc<Identity>,
-        realm: u32,
+        realm: RealmIndex,
         strict: bool,
         announced: Features,
         (rules, version): (Rc<SessionRules>, u32),

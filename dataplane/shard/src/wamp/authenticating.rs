@@ -12,7 +12,7 @@ use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Serializer, Value};
-use identity::NAME_BYTES_MAX;
+use identity::{NAME_BYTES_MAX, Slot};
 use model::security::Method;
 use router::context::Context;
 use router::env::text::shorten;
@@ -28,7 +28,7 @@ const ALL_ROLES: [&str; 3] = ["", "all", "default"];
 /// Asks whether the client may log in.
 pub(super) fn begin_login(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     realm: &str,
     details: &Dict<'_>,
     joining: Joining,
@@ -95,7 +95,7 @@ pub(super) fn begin_login(
             transport: transport_details(conn),
             ..client(conn.origin, conn.tls_identity())
         },
-        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm as usize], conn.origin),
+        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm], conn.origin),
     };
     let [realm, authid] =
         [realm, hello.authid.as_deref().unwrap_or_default()].map(|name| shorten(name).to_owned());
@@ -107,7 +107,7 @@ pub(super) fn begin_login(
 /// Passes on the answer to a challenge, which can be answered once.
 pub(super) fn authenticate(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     signature: &str,
     extra: &Dict<'_>,
 ) {
@@ -128,7 +128,7 @@ pub(super) fn authenticate(
     sessions.request_login(slot, Step::Authenticate(challenge, proof));
 }
 
-pub(crate) fn challenge(cx: &mut Context<Conns>, slot: u32, method: &str, extra: &OwnedValue) {
+pub(crate) fn challenge(cx: &mut Context<Conns>, slot: Slot, method: &str, extra: &OwnedValue) {
     let entries = extra.as_dict().unwrap_or_default();
     let fields: Vec<_> = entries.iter().map(|(key, value)| (key.as_str(), Field::Value(value))).collect();
     cx.clients.reply(&mut cx.env, slot, |serializer, out| {

@@ -9,11 +9,12 @@ use crate::wamp::requests;
 use base::ids::RouteKind;
 use codec::wamp::message::code;
 use codec::wamp::{Dict, Plain};
+use identity::Slot;
 use model::metrics::Counter;
 
 pub(super) fn handle_burst(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     code: u64,
     uri: &str,
     burst: &mut [Plain<'_>],
@@ -44,7 +45,7 @@ pub(super) fn handle_burst(
 /// Returns how many requests were handled: all or none.
 fn request_burst(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     kind: RouteKind,
     uri: &str,
     burst: &mut [Plain<'_>],

@@ -9,7 +9,7 @@ use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Payload, Plain, Serializer};
-use identity::Disclosed;
+use identity::{Disclosed, Slot};
 use router::context::{Invocation, Request, RouterError, Sent, Tell};
 use router::env::ShardEnv;
 use router::values::details::Details;
@@ -20,7 +20,7 @@ use router::values::{Answer, Answering, TRUST};
 pub(crate) fn invocation(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     invocation: &Invocation<'_>,
 ) -> Sent {
     let Invocation { request, registration, ref details, more, from, payload } = *invocation;
@@ -39,7 +39,7 @@ pub(crate) fn invocation(
 pub(crate) fn answer(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     request: u64,
     answering: &Answering<'_>,
 ) -> Sent {
@@ -59,7 +59,7 @@ pub(crate) fn answer(
 pub(crate) fn send_burst(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     registration: Option<u64>,
     messages: &[Plain<'_>],
 ) {
@@ -69,7 +69,7 @@ pub(crate) fn send_burst(
 }
 
 #[inline]
-pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Tell<'_>) {
+pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
     match message {
         Tell::Ended { request, .. } if conns.pipelines.keeps(slot, request, || Outcome::Ended) => return,
         Tell::Subscribed { request, .. } | Tell::Registered { request, .. } | Tell::Ended { request, .. } => {
@@ -129,7 +129,7 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: u32, message: Te
 fn pass_payload(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     class: Class,
     from: Serializer,
     payload: &Payload<'_>,

@@ -10,9 +10,10 @@ use auth::values::Refusal;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
+use identity::Slot;
 use router::context::Context;
 
-pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'_>) {
+pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<'_>) {
     match end {
         End::Abort { reason, message, cause } => {
             sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &cause);
@@ -45,7 +46,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: u32, end: End<'
 }
 
 /// Ends the session with GOODBYE and waits for the client's answer.
-fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: u32, reason: &str, message: &str) {
+fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: Slot, reason: &str, message: &str) {
     sessions.end_session(slot);
     push_goodbye(&mut sessions.router.cx, slot, reason, message);
     let conn = sessions.conn(slot);
@@ -57,7 +58,7 @@ fn say_goodbye(sessions: &mut Sessions<impl Frontends>, slot: u32, reason: &str,
 }
 
 /// Queues a GOODBYE, with details only if `message` is not empty.
-pub(super) fn push_goodbye(cx: &mut Context<Conns>, slot: u32, reason: &str, message: &str) {
+pub(super) fn push_goodbye(cx: &mut Context<Conns>, slot: Slot, reason: &str, message: &str) {
     let details = [("message", Field::Str(message))];
     let details = if message.is_empty() { &[] } else { &details[..] };
     cx.clients.reply(&mut cx.env, slot, |serializer, out| {

@@ -14,6 +14,7 @@ use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Value};
+use identity::Slot;
 use model::resume::ResumeToken;
 use router::context::Context;
 use router::env::text::shorten;
@@ -31,7 +32,7 @@ const AGENT: &str = concat!("Signalbox-", env!("CARGO_PKG_VERSION"));
 /// that HELLO names, in realms with users after a login.
 pub(super) fn handle_hello(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     realm: &str,
     details: &Dict<'_>,
 ) {
@@ -48,7 +49,7 @@ pub(super) fn handle_hello(
 /// Queues WELCOME. `resumed`: whether the session was resumed; `None` leaves resumption out.
 pub(crate) fn push_welcome(
     cx: &mut Context<Conns>,
-    slot: u32,
+    slot: Slot,
     resumed: Option<bool>,
     authextra: &[(String, OwnedValue)],
 ) {
@@ -56,7 +57,7 @@ pub(crate) fn push_welcome(
     let rules = session.rules.clone();
     let (id, realm, identity, token) = (session.id, session.realm, session.identity.clone(), session.token);
     let token = token.map(|token| token.text());
-    let settings = cx.routes.realms[realm as usize].settings.as_ref();
+    let settings = cx.routes.realms[realm].settings.as_ref();
     let name = settings.map_or_else(Box::default, |settings| settings.name.clone());
     let mut details = vec![
         ("roles", Field::Value(rules.announced.get_or_init(|| roles::roles(rules.off)))),
@@ -97,7 +98,7 @@ pub(crate) fn push_welcome(
 }
 
 /// Allows another session on the connection after GOODBYE (WAMP, basic profile, "Session Closing").
-pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     if sessions.conn(slot).away.is_some() {
         return sessions.hang_up(slot, 1000);
     }
@@ -113,7 +114,7 @@ pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: u32) {
 /// Checks HELLO.
 fn admit(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     realm: &str,
     details: &Dict<'_>,
 ) -> Result<(Joining, Former), Refused> {

@@ -8,11 +8,12 @@ use crate::session::request::{Request, Verb};
 use crate::wamp::{authenticating, bursts, ending, login, refused, requests, sequence};
 use base::uri::wamp;
 use codec::wamp::{Dict, Message, Payload, Plain, Serializer, Traffic, decode, take_traffic};
+use identity::Slot;
 use model::metrics::Counter;
 use router::context::Violation;
 
 #[inline]
-pub(crate) fn handle_message(sessions: &mut Sessions<impl Frontends>, slot: u32, bytes: &[u8]) {
+pub(crate) fn handle_message(sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
     handle_messages(sessions, slot, &[bytes]);
 }
 
@@ -20,7 +21,7 @@ pub(crate) fn handle_message(sessions: &mut Sessions<impl Frontends>, slot: u32,
 #[inline]
 pub(crate) fn handle_messages(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     messages: &[&[u8]],
 ) -> usize {
     let conn = sessions.conn(slot);
@@ -38,7 +39,7 @@ pub(crate) fn handle_messages(
 /// Handles any message in any phase.
 fn other_message(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     phase: Phase,
     serializer: Serializer,
     bytes: &[u8],
@@ -67,7 +68,7 @@ fn other_message(
     }
 }
 
-fn login_message(sessions: &mut Sessions<impl Frontends>, slot: u32, message: &Message<'_>) {
+fn login_message(sessions: &mut Sessions<impl Frontends>, slot: Slot, message: &Message<'_>) {
     let is_logging_in = sessions.conn(slot).login.is_some();
     match message {
         Message::Hello { realm, details } if !is_logging_in => {
@@ -90,7 +91,7 @@ fn login_message(sessions: &mut Sessions<impl Frontends>, slot: u32, message: &M
 /// Handles a message of a session whose rules have changed or restrict it.
 fn screened_message(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     bytes: &[u8],
     message: &Message<'_>,
 ) -> Result<(), Violation> {
@@ -108,7 +109,7 @@ fn screened_message(
 /// Handles a held message whose turn has come.
 pub(crate) fn release_held(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     Held { bytes, fate }: Held,
     verdict: Option<Verdict>,
 ) -> Result<(), Violation> {
@@ -129,7 +130,7 @@ pub(crate) fn release_held(
 /// Handles a message of an established session.
 pub(super) fn session_message(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     message: &Message<'_>,
 ) -> Result<(), Violation> {
     if let Some(request) = Request::of(message) {
@@ -153,7 +154,7 @@ pub(super) fn session_message(
 
 fn named_request(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     request: &Request<'_>,
 ) -> Result<(), Violation> {
     let Request { verb, id, ref options, uri, .. } = *request;
@@ -171,7 +172,7 @@ fn named_request(
 
 fn rare_request(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     message: &Message<'_>,
 ) -> Result<(), Violation> {
     sessions.renew_rules(slot);
@@ -210,7 +211,7 @@ fn rare_request(
 /// The established session in `slot`, whose rules restrict none of these messages.
 struct Unrestricted<'s, F> {
     sessions: &'s mut Sessions<F>,
-    slot: u32,
+    slot: Slot,
 }
 
 impl<F: Frontends> Traffic for Unrestricted<'_, F> {

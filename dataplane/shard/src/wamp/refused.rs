@@ -10,6 +10,7 @@ use base::uri::wamp;
 use codec::transport::FrameError;
 use codec::wamp::message::{self, code};
 use codec::wamp::{Head, Value, WireError, decode, transcode};
+use identity::Slot;
 use model::metrics::Counter;
 use router::context::Violation;
 use router::dealer::calls::CallState;
@@ -18,7 +19,7 @@ use router::dealer::calls::CallState;
 #[cold]
 pub(super) fn undecodable(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     bytes: &[u8],
     mut error: WireError,
 ) {
@@ -49,7 +50,7 @@ pub(super) fn undecodable(
 /// Refuses a message that exceeds the length limit. `beginning`: its first bytes.
 pub(crate) fn refuse_too_large(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     beginning: &[u8],
     message_max: usize,
 ) {
@@ -66,7 +67,7 @@ pub(crate) fn refuse_too_large(
 /// it cannot be known whether it expects an answer.
 pub(super) fn refuse_message(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     beginning: &[u8],
     uri: &'static str,
     text: &str,

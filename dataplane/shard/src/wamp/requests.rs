@@ -11,6 +11,7 @@ use base::ids::RouteKind;
 use base::uri::{UriRule, is_valid, wamp};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, Message, Payload};
+use identity::Slot;
 use model::features::Feature;
 use model::metrics::Counter;
 use router::Router;
@@ -23,7 +24,7 @@ use router::values::{Answer, Answering};
 
 pub(super) fn subscribe(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     request: u64,
     options: &Dict<'_>,
     uri: &str,
@@ -49,7 +50,7 @@ pub(super) fn subscribe(
 
 pub(super) fn register(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     request: u64,
     options: &Dict<'_>,
     uri: &str,
@@ -71,7 +72,7 @@ pub(super) fn register(
 /// Ignored if the call has ended; in a strict realm a violation if there never was such a call.
 pub(super) fn cancel(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     request: u64,
     options: &Dict<'_>,
 ) -> Result<(), Violation> {
@@ -93,7 +94,7 @@ pub(super) fn cancel(
 #[inline]
 pub(super) fn handle_yield(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     request: u64,
     options: &Dict<'_>,
     payload: &Payload<'_>,
@@ -117,7 +118,7 @@ pub(super) fn handle_yield(
 /// ERROR, which clients may only send in answer to an INVOCATION.
 pub(super) fn handle_error(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     (kind, request): (u64, u64),
     details: &Dict<'_>,
     uri: &str,
@@ -142,7 +143,7 @@ pub(super) fn handle_error(
 /// The error URI for a callee's `wamp.error.unavailable`, which allows the call to go to another callee
 /// (WAMP, advanced profile, "Call Re-Routing"). If the callee did not announce this in a strict realm, or
 /// the feature is off, it is an error like any other.
-fn unavailable(cx: &mut Context<Conns>, slot: u32) -> &'static str {
+fn unavailable(cx: &mut Context<Conns>, slot: Slot) -> &'static str {
     let session = cx.clients.session(slot);
     let unannounced = session.strict && !session.features.has(Features::CALLEE_REROUTE);
     if unannounced || session.rules.off.has(Feature::CallReroute) {
@@ -154,7 +155,7 @@ fn unavailable(cx: &mut Context<Conns>, slot: u32) -> &'static str {
 /// Ends the call of an answer that cannot be accepted with an error.
 pub(super) fn refuse_answer(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     message: &str,
     request: u64,
     uri: &str,
@@ -171,7 +172,7 @@ pub(super) fn refuse_answer(
 #[cold]
 pub(super) fn allows_answer(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     message: &Message<'_>,
 ) -> Result<bool, Violation> {
     sessions.renew_rules(slot);

@@ -17,6 +17,7 @@ use crate::wamp::messages;
 use base::ids::RouteKind;
 use codec::wamp::message::{self, code};
 use codec::wamp::{Message, decode};
+use identity::Slot;
 use router::Router;
 use router::context::{Tell, Violation};
 use router::mesh::Owner;
@@ -25,7 +26,7 @@ use router::routes::spread::Waiting;
 /// Handles a request that begins or ends a subscription or registration.
 pub(super) fn pipelined<F: Frontends>(
     sessions: &mut Sessions<F>,
-    slot: u32,
+    slot: Slot,
     (code, request): (u64, u64),
     handle: impl FnOnce(&mut Sessions<F>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
@@ -41,7 +42,7 @@ pub(super) fn pipelined<F: Frontends>(
 /// Holds a message back if it must wait for earlier ones. Returns whether it did.
 pub(super) fn waits_its_turn(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     bytes: &[u8],
     message: &Message<'_>,
 ) -> bool {
@@ -108,7 +109,7 @@ pub(crate) fn drop_pipeline(router: &mut Router<Conns>, owner: Owner) {
 
 /// Handles the messages that wait for answers now, since the connection ends: a client may subscribe,
 /// publish and close without reading. Returns whether that has ended the session.
-pub(crate) fn finish_held(sessions: &mut Sessions<impl Frontends>, slot: u32) -> bool {
+pub(crate) fn finish_held(sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
     let held = authorizer::take_held(sessions, slot);
     let serializer = sessions.conn(slot).serializer;
     for Held { bytes, fate } in held {

@@ -337,10 +337,11 @@ fn is_flood(filled: &[ConnId], took: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use identity::Slot;
 
     #[test]
     fn one_stream_floods_only_with_dear_messages() {
-        let (conn, ms) = (|slot| ConnId { slot, generation: 1 }, Duration::from_millis);
+        let (conn, ms) = (|slot| ConnId { slot: Slot(slot), generation: 1 }, Duration::from_millis);
         assert!(!is_flood(&[conn(0); 100], ms(10)));
         assert!(is_flood(&[conn(0)], ms(10)));
         assert!(is_flood(&[0, 1, 2].map(conn).repeat(30), ms(1)));

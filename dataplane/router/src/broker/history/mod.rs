@@ -19,8 +19,8 @@ pub(crate) mod stamp;
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
-use crate::values::Published;
 use crate::values::extra::{Extra, with_stamp};
+use crate::values::{Published, RealmIndex};
 use base::ids::RouteKind;
 use base::uri::is_reserved;
 pub(crate) use event::{Event, Key};
@@ -103,12 +103,12 @@ impl Broker {
     }
 
     /// Creates and discards histories so that this shard has those of the realm's settings whose home it is.
-    pub fn keep_histories(&mut self, cx: &mut Context<impl Clients>, realm: u32) {
-        let settings = cx.routes.realms[realm as usize].settings.as_ref();
+    pub fn keep_histories(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex) {
+        let settings = cx.routes.realms[realm].settings.as_ref();
         let wanted: Vec<History> = settings.map_or_else(Vec::new, |settings| settings.histories.clone());
         let home = |history: &History| cx.routes.home(realm, RouteKind::Topic, history.policy, &history.uri);
         let mine: Vec<History> = wanted.into_iter().filter(|history| home(history) == cx.env.me).collect();
-        for topic in std::mem::take(&mut cx.routes.realms[realm as usize].kept) {
+        for topic in std::mem::take(&mut cx.routes.realms[realm].kept) {
             let state = &mut self.topics[topic as usize];
             if !mine.iter().any(|history| history.policy == state.policy && *history.uri == *state.uri) {
                 state.kept = false;
@@ -123,8 +123,8 @@ impl Broker {
     }
 
     /// Creates or updates a history and returns its topic.
-    fn keep_history(&mut self, cx: &mut Context<impl Clients>, realm: u32, bounds: History) -> u32 {
-        let topic = match cx.routes.realms[realm as usize].topics.get(bounds.policy, &bounds.uri) {
+    fn keep_history(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex, bounds: History) -> u32 {
+        let topic = match cx.routes.realms[realm].topics.get(bounds.policy, &bounds.uri) {
             Some(topic) => *topic,
             None => self.new_topic(cx, realm, bounds.policy, &bounds.uri),
         };
@@ -137,7 +137,7 @@ impl Broker {
     }
 
     /// The log of a subscription, if this shard keeps its history.
-    pub(crate) fn log_of(&self, realm: u32, id: u64) -> Option<&Log> {
+    pub(crate) fn log_of(&self, realm: RealmIndex, id: u64) -> Option<&Log> {
         self.histories.logs.get(&self.index_of(realm, id)?)
     }
 
@@ -145,7 +145,7 @@ impl Broker {
     pub(crate) fn select_events(
         &mut self,
         env: &ShardEnv,
-        (realm, id): (u32, u64),
+        (realm, id): (RealmIndex, u64),
         filter: Filter,
         bounds: (usize, usize),
     ) -> Option<Selection> {

@@ -9,9 +9,10 @@ use crate::broker::storing::{Key, TopicUpdate, Waiting};
 use crate::context::{Clients, Context};
 use crate::mesh::Item;
 use crate::uplink::FeedUp;
-use crate::values::Published;
+use crate::values::{Published, RealmIndex};
 use base::ids::{Match, RealmId, RouteKind};
 use codec::wamp::Serializer;
+use identity::Slot;
 use model::metrics::Counter;
 use model::uplink::RetainedTopic;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ impl Broker {
     pub fn retain(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, realm): (u32, u32),
+        (slot, realm): (Slot, RealmIndex),
         published: &Published<'_>,
         except: u64,
         ttl: Option<Duration>,
@@ -44,7 +45,7 @@ impl Broker {
             let origin = Origin { shard: home, published_ms, backdated_ticks };
             return self.retain_here(cx, realm, published, except, ttl_ms, (origin, is_awaited));
         }
-        let realm = cx.routes.realms[realm as usize].id;
+        let realm = cx.routes.realms[realm].id;
         let batch = cx.env.mesh(home);
         let topic = batch.put(published.topic.as_bytes());
         let extra = batch.put(published.extra);
@@ -67,7 +68,7 @@ impl Broker {
     pub(crate) fn retain_here(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         published: &Published<'_>,
         except: u64,
         ttl_ms: u64,
@@ -168,7 +169,7 @@ impl Broker {
     pub(crate) fn next_retained_update(&mut self, cx: &Context<impl Clients>) -> Option<FeedUp> {
         let TopicUpdate { realm, topic, events, age_ms, ttl_ms, number } =
             self.retained.next_update(cx.env.now, || cx.env.unix_ms())?;
-        let realm: RealmId = cx.routes.realms[realm as usize].id;
+        let realm: RealmId = cx.routes.realms[realm].id;
         let topic = RetainedTopic { realm, topic: topic.into(), age_ms, bytes: events };
         let published_ms = cx.env.unix_ms().saturating_sub(age_ms);
         Some(FeedUp::Retain { shard: cx.env.me, number, topic, published_ms, ttl_ms })

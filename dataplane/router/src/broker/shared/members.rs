@@ -8,7 +8,9 @@ use crate::context::{Clients, Context, Request};
 use crate::routes::groups::{Entry, GroupId, Member, PATTERN_BYTES_MAX};
 use crate::routes::overlay::Source;
 use crate::routes::spread::{announce, withdraw};
+use crate::values::RealmIndex;
 use base::ids::{Match, RealmId, RouteKind, route_id};
+use identity::Slot;
 use model::metrics::Counter;
 use model::uplink::Claim;
 
@@ -30,7 +32,7 @@ pub struct Joining<'a> {
 #[derive(Debug)]
 pub(crate) struct Membership {
     group: GroupId,
-    slot: u32,
+    slot: Slot,
     pub(super) member: Member,
     pub(super) unacknowledged_bytes: usize,
 }
@@ -53,7 +55,7 @@ impl Broker {
     pub(crate) fn add_member(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, request): (u32, u64),
+        (slot, request): (Slot, u64),
         &Subscribe { realm, policy, uri, .. }: &Subscribe<'_>,
         Joining { text, member }: Joining<'_>,
         known: Option<u32>,
@@ -62,7 +64,7 @@ impl Broker {
             self.change_member(cx, index, |own| own.client = member.client);
             return known;
         }
-        let state = &mut cx.routes.realms[realm as usize];
+        let state = &mut cx.routes.realms[realm];
         let (realm_id, pattern) = (state.id, (policy, uri));
         let group = GroupId::of(realm_id, text, pattern);
         let limit = match state.groups.get(group).map(|group| group.size()) {
@@ -97,15 +99,14 @@ impl Broker {
     /// Ends the membership of a topic that was removed.
     pub(crate) fn remove_member(&mut self, cx: &mut Context<impl Clients>, index: u32, topic: &Topic) {
         let Some((membership, entry)) = topic.membership.as_ref().zip(topic.entry()) else { return };
-        let pattern =
-            route_id(cx.routes.realms[topic.realm as usize].id, RouteKind::Topic, topic.policy, &topic.uri);
+        let pattern = route_id(cx.routes.realms[topic.realm].id, RouteKind::Topic, topic.policy, &topic.uri);
         self.shared.members.remove(&(membership.slot, pattern, index));
         remove(cx, topic.realm, &entry);
         self.release_group(&mut cx.env, entry.group);
     }
 
     /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
-    pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, slot: u32) {
+    pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, slot: Slot) {
         for &(.., index) in self.shared.members.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
             let topic = &self.topics[index as usize];
             topic.entry().iter().for_each(|entry| cx.routes.place_member(topic.realm, entry, None));
@@ -113,7 +114,7 @@ impl Broker {
     }
 
     /// Whether a session is in a group whose pattern has this route id.
-    pub fn is_in_group(&self, slot: u32, pattern: u64) -> bool {
+    pub fn is_in_group(&self, slot: Slot, pattern: u64) -> bool {
         self.shared.members.range((slot, pattern, 0)..=(slot, pattern, u32::MAX)).next().is_some()
     }
 
@@ -136,10 +137,10 @@ impl Broker {
     }
 }
 
-fn enter(cx: &mut Context<impl Clients>, index: u32, entry: &Entry<'_>, token: u64) {
+fn enter(cx: &mut Context<impl Clients>, index: RealmIndex, entry: &Entry<'_>, token: u64) {
     cx.routes.place_member(index, entry, Some(Source::Shard(cx.env.me)));
     let (realm, kind, policy, uri) =
-        (cx.routes.realms[index as usize].id, RouteKind::Topic, Match::Exact, entry.route());
+        (cx.routes.realms[index].id, RouteKind::Topic, Match::Exact, entry.route());
     announce(
         &mut cx.env,
         &mut cx.relay,
@@ -149,12 +150,12 @@ fn enter(cx: &mut Context<impl Clients>, index: u32, entry: &Entry<'_>, token: u
     );
 }
 
-fn remove(cx: &mut Context<impl Clients>, realm: u32, entry: &Entry<'_>) {
+fn remove(cx: &mut Context<impl Clients>, realm: RealmIndex, entry: &Entry<'_>) {
     cx.routes.place_member(realm, entry, None);
     withdraw(
         &mut cx.env,
         &mut cx.relay,
-        cx.routes.realms[realm as usize].id,
+        cx.routes.realms[realm].id,
         RouteKind::Topic,
         Match::Exact,
         &entry.route(),

@@ -23,9 +23,10 @@ use crate::values::address::Address;
 use crate::values::delivery::Qos;
 use crate::values::delivery::{Message, Receiver};
 use crate::values::extra::Extra;
-use crate::values::{Publication, Published};
+use crate::values::{Publication, Published, RealmIndex};
 use base::ids::ShardSet;
 use codec::wamp::{Payload, Serializer};
+use identity::Slot;
 use model::inbox::Share;
 use model::metrics::Counter;
 use queue::Keepers;
@@ -35,13 +36,11 @@ use unacknowledged::Unacknowledged;
 
 /// Estimated cost of choosing and trying a member.
 const TRY_NS: usize = 100;
-/// Stands for the publisher's slot when a message is passed on.
-const NO_SLOT: u32 = u32::MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     /// Slot, route id of the pattern, and topic of each local member.
-    members: BTreeSet<(u32, u64, u32)>,
+    members: BTreeSet<(Slot, u64, u32)>,
     unacknowledged: Unacknowledged,
     keepers: Keepers,
     /// The groups that get the current publication through the inbox.
@@ -54,9 +53,9 @@ pub(super) struct Shared {
 
 /// A group's copy of a publication.
 struct Offer<'a> {
-    realm: u32,
+    realm: RealmIndex,
     /// The publisher's, which selects the lane.
-    slot: u32,
+    slot: Slot,
     address: Address,
     published: &'a Published<'a>,
 }
@@ -81,7 +80,7 @@ impl Broker {
     pub(super) fn share(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
+        slot: Slot,
         (at, publication): (usize, u64),
         publish: &Publish<'_>,
     ) {
@@ -104,8 +103,8 @@ impl Broker {
     pub(super) fn await_members(
         &self,
         cx: &mut Context<impl Clients>,
-        slot: u32,
-        (realm, publication): (u32, u64),
+        slot: Slot,
+        (realm, publication): (RealmIndex, u64),
         (taken, refused): (NodeSet, Option<u16>),
     ) -> (NodeSet, Option<u16>) {
         let (nodes, refused) = (self.shared.relayed.0.minus(taken), refused.or(self.shared.relayed.1));
@@ -119,12 +118,8 @@ impl Broker {
             Serializer::MsgPack,
             Payload { args: None, kwargs: None },
         );
-        let event = Publication {
-            realm: cx.routes.realms[realm as usize].id,
-            subscription: 0,
-            published,
-            wants_ack: true,
-        };
+        let event =
+            Publication { realm: cx.routes.realms[realm].id, subscription: 0, published, wants_ack: true };
         let sent = cx.relay.publish(&mut cx.env, slot, nodes, &event);
         (taken.union(sent.0), refused.or(sent.1))
     }
@@ -134,19 +129,19 @@ impl Broker {
     pub(crate) fn receive_shared(
         &mut self,
         cx: &mut Context<impl Clients>,
-        realm: u32,
+        realm: RealmIndex,
         address: Address,
         published: &Published<'_>,
     ) {
-        let mut offer = Offer { realm, slot: NO_SLOT, address, published };
-        let group = cx.routes.realms[realm as usize].groups.get(GroupId(address.group));
+        let mut offer = Offer { realm, slot: Slot::NONE, address, published };
+        let group = cx.routes.realms[realm].groups.get(GroupId(address.group));
         match group.and_then(|group| group.place_of(address.member)) {
             Some(place @ Source::Shard(_)) if self.send_to_member(cx, &mut offer, place) => {}
             _ => self.pass_on(cx, offer),
         }
     }
 
-    fn first_address(&self, group: GroupId, slot: u32, topic: &str) -> Address {
+    fn first_address(&self, group: GroupId, slot: Slot, topic: &str) -> Address {
         let key = if group.is_ordered() { self.hasher.hash_one((slot, topic)) } else { 0 };
         Address { group: group.0, key, ..Address::default() }
     }
@@ -154,7 +149,7 @@ impl Broker {
     /// Tries the members after that of the address until one takes the copy.
     fn offer(&mut self, cx: &mut Context<impl Clients>, mut offer: Offer<'_>) -> Outcome {
         let (id, published, mut refused) = (GroupId(offer.address.group), offer.published, None);
-        while let Some(group) = cx.routes.realms[offer.realm as usize].groups.get(id) {
+        while let Some(group) = cx.routes.realms[offer.realm].groups.get(id) {
             cx.env.budget.spend(TRY_NS);
             let chosen = choice::next(group, &mut offer.address, cx.routes.folded.live, &mut cx.env);
             let queue = group.queue.as_deref().filter(|_| published.delivery().qos != Qos::Zero);
@@ -200,7 +195,7 @@ impl Broker {
                 true
             }
             Source::Node(node) => {
-                let (realm, mut nodes) = (cx.routes.realms[offer.realm as usize].id, NodeSet::EMPTY);
+                let (realm, mut nodes) = (cx.routes.realms[offer.realm].id, NodeSet::EMPTY);
                 nodes.insert(node);
                 let event = Publication { realm, subscription: 0, published, wants_ack: false };
                 let (taken, _) = cx.relay.publish(&mut cx.env, offer.slot, nodes, &event);
@@ -224,7 +219,7 @@ impl Broker {
             offer.address.was_denied = true;
             return None;
         }
-        let (space, delivery) = (cx.routes.realms[offer.realm as usize].rules.space(), published.delivery());
+        let (space, delivery) = (cx.routes.realms[offer.realm].rules.space(), published.delivery());
         let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.env.pool.buffer());
         let payload = space.format(published.topic).bytes(published.from, published.payload, &mut bytes);
         if let Some((topic, payload)) = space.topic(published.topic, &mut name).zip(payload) {

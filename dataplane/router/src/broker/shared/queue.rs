@@ -6,13 +6,14 @@
 
 use crate::broker::Broker;
 use crate::broker::deposits::deposit_of;
-use crate::broker::shared::{NO_SLOT, Offer, Outcome, choice};
+use crate::broker::shared::{Offer, Outcome, choice};
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
 use crate::env::lines::Continuation;
 use crate::routes::groups::{Entry, GroupId, filter_of};
-use crate::values::Published;
+use crate::values::{Published, RealmIndex};
 use base::ids::RealmId;
+use identity::Slot;
 use model::inbox::{Body, Deposit, Filter, Handed, Open, Request};
 use model::metrics::Counter;
 use std::collections::BTreeMap;
@@ -43,15 +44,11 @@ impl Broker {
                 cx.env.metrics.count(Counter::DroppedTranscode);
                 return Some(Handed::Sent);
             };
-            let address = self.first_address(id, NO_SLOT, published.topic);
-            if !choice::has_room(
-                cx.routes.realms[realm as usize].groups.get(id)?,
-                &address,
-                cx.routes.folded.live,
-            ) {
+            let address = self.first_address(id, Slot::NONE, published.topic);
+            if !choice::has_room(cx.routes.realms[realm].groups.get(id)?, &address, cx.routes.folded.live) {
                 return None;
             }
-            match self.offer(cx, Offer { realm, slot: NO_SLOT, address, published }) {
+            match self.offer(cx, Offer { realm, slot: Slot::NONE, address, published }) {
                 Outcome::Deposit(share) => share.member.map(Handed::Member),
                 Outcome::Sent | Outcome::Dropped => Some(Handed::Sent),
             }
@@ -61,7 +58,7 @@ impl Broker {
 
     /// Finds another place for a copy whose publisher no longer waits.
     pub(super) fn pass_on(&mut self, cx: &mut Context<impl Clients>, offer: Offer<'_>) {
-        let (realm, published) = (cx.routes.realms[offer.realm as usize].id, offer.published);
+        let (realm, published) = (cx.routes.realms[offer.realm].id, offer.published);
         let Outcome::Deposit(share) = self.offer(cx, offer) else { return };
         if cx.env.lines.is_full() {
             return cx.env.metrics.count(Counter::DroppedNoMember);
@@ -128,9 +125,9 @@ impl Broker {
     }
 }
 
-fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<(u32, GroupId)> {
+fn find_group(cx: &Context<impl Clients>, realm: RealmId, name: &str) -> Option<(RealmIndex, GroupId)> {
     let (index, filter, mut buffer) = (cx.routes.find(realm)?, filter_of(name)?, String::new());
-    let pattern = cx.routes.realms[index as usize].rules.space().pattern(filter, &mut buffer).ok()?;
+    let pattern = cx.routes.realms[index].rules.space().pattern(filter, &mut buffer).ok()?;
     Some((index, GroupId::of(realm, name, pattern)))
 }
 

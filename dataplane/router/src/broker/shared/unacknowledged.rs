@@ -4,24 +4,25 @@
 //! persistent sessions itself.
 
 use crate::broker::Broker;
-use crate::broker::shared::{NO_SLOT, Offer};
+use crate::broker::shared::Offer;
 use crate::context::{Clients, Context};
-use crate::values::Published;
 use crate::values::address::Address;
 use crate::values::delivery::Qos;
+use crate::values::{Published, RealmIndex};
+use identity::Slot;
 use model::inbox::Body;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Unacknowledged {
     /// By slot and token; tokens rise.
-    copies: BTreeMap<(u32, u64), Kept>,
+    copies: BTreeMap<(Slot, u64), Kept>,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Kept {
-    realm: u32,
+    realm: RealmIndex,
     address: Address,
     /// As the member gets it.
     qos: Qos,
@@ -39,7 +40,7 @@ impl Unacknowledged {
         self.copies.len()
     }
 
-    fn remove(&mut self, key: (u32, u64)) -> Option<Kept> {
+    fn remove(&mut self, key: (Slot, u64)) -> Option<Kept> {
         self.copies.remove(&key).inspect(|kept| self.bytes -= kept.bytes())
     }
 }
@@ -49,7 +50,7 @@ impl Broker {
     pub(super) fn keep_copy(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, index): (u32, u32),
+        (slot, index): (Slot, u32),
         offer: &Offer<'_>,
         qos: Qos,
     ) -> u64 {
@@ -74,7 +75,7 @@ impl Broker {
     }
 
     /// Drops the copy of a message that a client has acknowledged or refused, or that has expired.
-    pub fn drop_copy(&mut self, cx: &mut Context<impl Clients>, slot: u32, token: u64) {
+    pub fn drop_copy(&mut self, cx: &mut Context<impl Clients>, slot: Slot, token: u64) {
         if let Some(kept) = self.shared.unacknowledged.remove((slot, token))
             && let Some(index) = self.index_of(kept.realm, kept.address.member)
         {
@@ -84,7 +85,7 @@ impl Broker {
 
     /// Gives the messages of a client whose connection ends to the other members, in order. `sent` has the
     /// tokens of those that it may have received, which at QoS 2 nobody else may get.
-    pub fn hand_on(&mut self, cx: &mut Context<impl Clients>, slot: u32, sent: &BTreeSet<u64>) {
+    pub fn hand_on(&mut self, cx: &mut Context<impl Clients>, slot: Slot, sent: &BTreeSet<u64>) {
         self.retire_members(cx, slot);
         while let Some((&key, _)) =
             self.shared.unacknowledged.copies.range((slot, 0)..=(slot, u64::MAX)).next()
@@ -96,7 +97,7 @@ impl Broker {
                 // A WAMP publication has QoS 1 by this flag alone.
                 let published = &Published { is_acknowledged: true, ..published };
                 let address = Address { tries: 0, was_denied: false, ..address };
-                self.pass_on(cx, Offer { realm, slot: NO_SLOT, address, published });
+                self.pass_on(cx, Offer { realm, slot: Slot::NONE, address, published });
             }
         }
     }

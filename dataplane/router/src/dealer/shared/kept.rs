@@ -102,9 +102,10 @@ mod tests {
     use super::*;
     use crate::mesh::Owner;
     use base::ids::ShardId;
+    use identity::Slot;
 
     fn calling<'a>(payload: &'a Payload<'a>) -> Calling<'a> {
-        let owner = Owner { shard: ShardId(0), slot: 1, session: 2 };
+        let owner = Owner { shard: ShardId(0), slot: Slot(1), session: 2 };
         let terms = Terms { session: 9, timeout_ms: 5, flags: Terms::KEYED };
         let caller = Caller { owner, request: 3 };
         Calling { caller, terms, key: 7, who: b"who", ppt: b"", from: Serializer::Json, payload }

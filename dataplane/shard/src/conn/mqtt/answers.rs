@@ -5,6 +5,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Notice;
 use crate::conn::mqtt::outbox;
 use codec::mqtt::{Ack, Error, Kind, Reason};
+use identity::Slot;
 use model::inbox::Request;
 use router::env::ShardEnv;
 use router::env::lines::Continuation;
@@ -51,7 +52,7 @@ impl Answers {
 
 /// Reserves the place of an acknowledgement. Returns the request for [`answer_owed`], whose low 16
 /// bits are the packet id.
-pub(crate) fn owe(conns: &mut Conns, slot: u32, kind: Kind, id: u16) -> u64 {
+pub(crate) fn owe(conns: &mut Conns, slot: Slot, kind: Kind, id: u16) -> u64 {
     let answers = &mut conns.mqtt(slot).flow.busy().answers;
     let number = answers.first.wrapping_add(answers.owed.len() as u32);
     answers.owed.push_back(Owed { kind, id, outcome: None });
@@ -62,7 +63,7 @@ pub(crate) fn owe(conns: &mut Conns, slot: u32, kind: Kind, id: u16) -> u64 {
 pub(crate) fn answer_owed(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     request: u64,
     outcome: Result<(), Error>,
 ) {
@@ -96,14 +97,14 @@ pub(crate) fn answer_owed(
 }
 
 /// Keeps a client's acknowledgements back, or sends them again.
-pub(crate) fn withhold_answers(conns: &mut Conns, env: &mut ShardEnv, slot: u32, on: bool) {
+pub(crate) fn withhold_answers(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, on: bool) {
     if let Some(busy) = conns.at(slot).mqtt.as_mut().and_then(|client| client.flow.busy.as_mut()) {
         busy.answers.is_withheld = on;
         send_answers(conns, env, slot);
     }
 }
 
-fn send_answers(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
+fn send_answers(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) {
     let owed_max = usize::from(conns.config.mqtt.receive_max);
     while let Some(Owed { kind, id, outcome }) = conns.mqtt(slot).flow.busy().answers.take(owed_max) {
         match outcome {
@@ -119,7 +120,7 @@ fn send_answers(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
     }
 }
 
-pub(crate) fn push_ack(conns: &mut Conns, env: &mut ShardEnv, slot: u32, ack: Ack, words: &str) {
+pub(crate) fn push_ack(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, ack: Ack, words: &str) {
     let bytes_max = conns.at(slot).peer_message_max as usize;
     let client = conns.mqtt(slot);
     let (version, has_words) = (client.version, client.wants_problems && !words.is_empty());

@@ -7,6 +7,7 @@
 use crate::conn::conns::Conns;
 use base::log_limiter::LogLimiter;
 use codec::mqtt::{Error, Reason};
+use identity::Slot;
 use router::env::ShardEnv;
 use router::env::text::shown;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub(super) struct Log {
 }
 
 #[cold]
-pub(crate) fn end(conns: &mut Conns, env: &ShardEnv, slot: u32, reason: Reason, cause: &str) {
+pub(crate) fn end(conns: &mut Conns, env: &ShardEnv, slot: Slot, reason: Reason, cause: &str) {
     log_line(conns, env, slot, "closed an MQTT connection", None, reason, cause);
 }
 
@@ -27,7 +28,7 @@ pub(crate) fn end(conns: &mut Conns, env: &ShardEnv, slot: u32, reason: Reason, 
 pub(crate) fn refused_message(
     conns: &mut Conns,
     env: &ShardEnv,
-    slot: u32,
+    slot: Slot,
     topic: Option<&str>,
     error: &Error,
 ) {
@@ -35,14 +36,14 @@ pub(crate) fn refused_message(
 }
 
 #[cold]
-pub(crate) fn refused_filter(conns: &mut Conns, env: &ShardEnv, slot: u32, filter: &str, error: &Error) {
+pub(crate) fn refused_filter(conns: &mut Conns, env: &ShardEnv, slot: Slot, filter: &str, error: &Error) {
     log_line(conns, env, slot, "refused an MQTT filter", Some(filter), error.reason, &error.words);
 }
 
 fn log_line(
     conns: &mut Conns,
     env: &ShardEnv,
-    slot: u32,
+    slot: Slot,
     line: &'static str,
     topic: Option<&str>,
     reason: Reason,

@@ -27,6 +27,7 @@ use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::mqtt::{Packet, Properties, Version};
 use codec::transport::{Framer, Framing, Role};
 use codec::wamp::Serializer;
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 
@@ -131,17 +132,17 @@ impl MqttConn {
 impl Conns {
     /// The state of a slot that speaks MQTT.
     #[inline]
-    pub fn mqtt(&mut self, slot: u32) -> &mut MqttConn {
+    pub fn mqtt(&mut self, slot: Slot) -> &mut MqttConn {
         self.at(slot).mqtt.as_mut().expect("the connection speaks MQTT")
     }
 
     #[inline]
-    pub fn is_mqtt(&self, slot: u32) -> bool {
+    pub fn is_mqtt(&self, slot: Slot) -> bool {
         self.peek(slot).mqtt.is_some()
     }
 
     /// Ends the transport's handshake: CONNECT is expected.
-    pub(super) fn begin_mqtt(&mut self, slot: u32, is_websocket: bool) {
+    pub(super) fn begin_mqtt(&mut self, slot: Slot, is_websocket: bool) {
         let conn = self.at(slot);
         // As with WAMP's batches, a message is binary and is put together when it is sent.
         conn.framing = if is_websocket { Framing::Batched } else { Framing::RawSocket };
@@ -157,7 +158,7 @@ impl Conns {
 
     /// Queues packets that are never dropped. Their cause is paused while too many wait.
     #[inline]
-    pub fn push_packet(&mut self, env: &mut ShardEnv, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn push_packet(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
         let conn = self.at(slot);
         let bytes = conn.out.append(&mut env.pool, write);
         let (id, queued) = (conn.id, conn.out.bytes());
@@ -170,7 +171,7 @@ impl Conns {
     }
 
     /// Queues a packet, without its words if need be. False: it is longer than the client accepts.
-    pub fn send_packet(&mut self, env: &mut ShardEnv, slot: u32, packet: &Packet) -> bool {
+    pub fn send_packet(&mut self, env: &mut ShardEnv, slot: Slot, packet: &Packet) -> bool {
         let (version, bytes_max) = (self.mqtt(slot).version, self.at(slot).peer_message_max as usize);
         let mut fits = false;
         self.push_packet(env, slot, |out| fits = packet.write_within(version, bytes_max, out));

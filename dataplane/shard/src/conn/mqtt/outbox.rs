@@ -6,6 +6,7 @@ use crate::conn::mqtt::answers;
 use crate::conn::mqtt::flow::{Notice, Step};
 use crate::conn::mqtt::outlet::{Outlet, PreparedRun, Sending};
 use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
+use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::values::delivery::{Message, Receiver, Run};
@@ -85,7 +86,7 @@ pub(crate) fn deliver_shared(
 }
 
 /// The tokens of the messages that a client has been sent and has not acknowledged.
-pub(crate) fn sent_tokens(conns: &mut Conns, slot: u32) -> BTreeSet<u64> {
+pub(crate) fn sent_tokens(conns: &mut Conns, slot: Slot) -> BTreeSet<u64> {
     conns.mqtt(slot).flow.busy.iter().flat_map(|busy| busy.window.tokens.values().copied()).collect()
 }
 
@@ -93,7 +94,7 @@ pub(crate) fn sent_tokens(conns: &mut Conns, slot: u32) -> BTreeSet<u64> {
 pub(crate) fn send_message(
     conns: &mut Conns,
     env: &mut ShardEnv,
-    slot: u32,
+    slot: Slot,
     message: &Message<'_>,
     sending: &Sending<'_>,
 ) {
@@ -108,14 +109,14 @@ pub(crate) fn send_message(
 }
 
 /// Sends PUBREL for a message of a persistent session, which may be of an earlier connection.
-pub(crate) fn resend_release(conns: &mut Conns, env: &mut ShardEnv, slot: u32, id: u16) {
+pub(crate) fn resend_release(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, id: u16) {
     conns.mqtt(slot).flow.busy().window.open_stored(id, Kind::Pubcomp);
     answers::push_ack(conns, env, slot, Ack::new(Kind::Pubrel, id), "");
 }
 
 /// Whether few messages wait ahead of a further page of retained ones. If not, [`Notice::Room`] follows
 /// when that is so. The first pages may wait behind their SUBACK.
-pub(crate) fn has_page_room(conns: &mut Conns, slot: u32) -> bool {
+pub(crate) fn has_page_room(conns: &mut Conns, slot: Slot) -> bool {
     let queued = conns.at(slot).out.bytes();
     let flow = &mut conns.mqtt(slot).flow;
     let ahead = flow.busy.as_ref().and_then(|busy| busy.open_replay_bytes()).unwrap_or(flow.backlog_bytes());
@@ -125,7 +126,7 @@ pub(crate) fn has_page_room(conns: &mut Conns, slot: u32) -> bool {
 }
 
 /// See [`Clients::expect_pages`](router::context::Clients::expect_pages).
-pub(crate) fn set_replay(conns: &mut Conns, env: &mut ShardEnv, slot: u32, is_open: bool) {
+pub(crate) fn set_replay(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, is_open: bool) {
     with_outlet(conns, env, slot, |outlet| {
         if is_open {
             outlet.open_replay();
@@ -137,7 +138,7 @@ pub(crate) fn set_replay(conns: &mut Conns, env: &mut ShardEnv, slot: u32, is_op
 }
 
 /// Goes on with the messages that wait for a client.
-pub(crate) fn refill(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
+pub(crate) fn refill(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) {
     if conns.at(slot).backlog_bytes() > 0 {
         with_outlet(conns, env, slot, |outlet| outlet.refill());
     }
@@ -148,12 +149,12 @@ pub(crate) fn refill(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
 
 /// Takes the PUBACKs at the start of `bytes` that need no closer look. Returns how many they are.
 #[inline]
-pub(crate) fn take_pubacks(conns: &mut Conns, slot: u32, bytes: &[u8]) -> usize {
+pub(crate) fn take_pubacks(conns: &mut Conns, slot: Slot, bytes: &[u8]) -> usize {
     conns.mqtt(slot).flow.busy().window.take_pubacks(bytes)
 }
 
 /// Handles PUBACK, PUBREC or PUBCOMP. Those for unknown ids may be of an earlier session.
-pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: u32, ack: Ack) -> Result<(), Error> {
+pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, ack: Ack) -> Result<(), Error> {
     let (Ack { kind, id, reason }, is_persistent) = (ack, conns.mqtt(slot).flow.is_persistent);
     let window = &mut conns.mqtt(slot).flow.busy().window;
     let goes_on = kind == Kind::Pubrec && !reason.is_error();
@@ -192,13 +193,13 @@ pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: u32, ack: Ac
     Ok(())
 }
 
-pub(crate) fn notify(conns: &mut Conns, slot: u32, notice: Notice) {
+pub(crate) fn notify(conns: &mut Conns, slot: Slot, notice: Notice) {
     let id = conns.at(slot).id;
     conns.post.notices.push((id, notice));
 }
 
 /// Drops the state of a client whose session has ended.
-pub(crate) fn end_flow(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
+pub(crate) fn end_flow(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) {
     let flow = std::mem::take(&mut conns.mqtt(slot).flow);
     conns.queued_bytes -= flow.backlog_bytes();
     env.metrics.add(Counter::DroppedSlow, flow.busy.map_or(0, |busy| busy.backlog.len() as u64));
@@ -206,8 +207,8 @@ pub(crate) fn end_flow(conns: &mut Conns, env: &mut ShardEnv, slot: u32) {
 
 /// Calls `act` unless the session has ended, and accounts for the bytes that it queues.
 #[inline(always)]
-fn with_outlet(conns: &mut Conns, env: &mut ShardEnv, slot: u32, act: impl FnOnce(&mut Outlet<'_>)) {
-    let Some(Some(conn)) = conns.slots.get_mut(slot as usize) else { return };
+fn with_outlet(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, act: impl FnOnce(&mut Outlet<'_>)) {
+    let Some(Some(conn)) = conns.slots.get_mut(slot.index()) else { return };
     let (Some(client), Some(_)) = (&mut conn.mqtt, &conn.session) else { return };
     let mut outlet = Outlet {
         env,

@@ -15,7 +15,7 @@ use crate::conn::mqtt::log::Log;
 use crate::conn::mqtt::window::first_ack;
 use crate::conn::outbound::Outbound;
 use codec::mqtt::{Hop, Publish, Qos, Version};
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use model::config::SlowPolicy;
 use model::inbox::{Body, Delivery, Request};
 use model::metrics::Counter;
@@ -47,9 +47,9 @@ pub(crate) struct Sending<'a> {
 pub(crate) struct Post {
     pub notices: Vec<(ConnId, Notice)>,
     /// Slots with a new backlog, or with too long a one and a publisher that has added so many bytes.
-    pub crowded: Vec<(u32, Option<(Source, usize)>)>,
+    pub crowded: Vec<(Slot, Option<(Source, usize)>)>,
     /// Slots that have had a backlog since they were last checked.
-    pub lagging: BTreeSet<u32>,
+    pub lagging: BTreeSet<Slot>,
     pub(super) encodings: Encodings,
     pub(super) log: Log,
     /// Kept for its memory.

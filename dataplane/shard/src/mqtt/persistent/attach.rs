@@ -6,6 +6,7 @@ use crate::mqtt::persistent::{Restoring, stored_wills};
 use crate::mqtt::{WithMqtt, client_of, connect, ending, subscribe, wills};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
+use identity::Slot;
 use model::inbox::{Open, Opened, client_key};
 use router::context::Context;
 
@@ -13,11 +14,11 @@ use router::context::Context;
 const WINDOW_MAX: u16 = 1_024;
 
 /// Goes on with a client that has logged in. Only one that has or wants a stored session needs the inbox.
-pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let (client, user) =
         (stored_name(&mut sessions.router.cx, slot), connect::user_of(&mut sessions.router.cx, slot));
     let cx = &mut sessions.router.cx;
-    let realm = cx.routes.realms[cx.clients.session(slot).realm as usize].id;
+    let realm = cx.routes.realms[cx.clients.session(slot).realm].id;
     let mqtt = cx.clients.mqtt(slot);
     let (clean_start, expiry_s) = (mqtt.clean_start, mqtt.session_expiry_s);
     if expiry_s == 0 && !cx.routes.interests.has_client(|| client_key(realm, &client)) {
@@ -34,13 +35,13 @@ pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) 
 }
 
 /// The name of a client's session in the inbox. Each user has client ids of its own.
-pub(crate) fn stored_name(cx: &mut Context<Conns>, slot: u32) -> String {
+pub(crate) fn stored_name(cx: &mut Context<Conns>, slot: Slot) -> String {
     let user = connect::user_of(cx, slot);
     let id = &cx.clients.mqtt(slot).client_id;
     if user.is_empty() { id.to_string() } else { format!("{id}\0{user}") }
 }
 
-pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32, opened: Opened) {
+pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, opened: Opened) {
     let Opened { is_present, expiry_s, filters, held, sent } = opened;
     let cx = &mut sessions.router.cx;
     let mqtt = cx.clients.mqtt(slot);
@@ -66,7 +67,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32,
 
 /// Leaves the session of an ending connection to the inbox, with its will if that has a delay. Other
 /// wills are published here, so they precede whatever the client's next connection publishes.
-pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     sessions.frontends.mqtt().persistent.restoring.remove(&slot);
     let Some(line) = sessions.router.cx.env.lines.of_slot(slot) else { return };
     let mqtt = client_of(sessions, slot);

@@ -6,6 +6,7 @@ use crate::mqtt::{WithMqtt, connect, ending, input, subscribe};
 use crate::service::Sessions;
 use codec::mqtt::{self, Error, Qos, Reason};
 use codec::topics::Space;
+use identity::Slot;
 use model::inbox::{Filter, Request};
 use model::metrics::Counter;
 use router::env::lines::Continuation;
@@ -14,7 +15,7 @@ use router::values::delivery::Wanted;
 /// Refuses a new filter beyond the limit. Stored ones stay even if the limit was lowered.
 pub(crate) fn check_room_to_store(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     subscription: u64,
 ) -> Result<(), Error> {
     let (broker, env) = (&sessions.router.broker, &mut sessions.router.cx.env);
@@ -31,9 +32,9 @@ pub(crate) fn check_room_to_store(
 }
 
 /// Goes on when all filters of a persistent session's packet, or all restored ones, have their outcomes.
-pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
+pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let cx = &mut sessions.router.cx;
-    let space = cx.routes.realms[cx.clients.session(slot).realm as usize].rules.space();
+    let space = cx.routes.realms[cx.clients.session(slot).realm].rules.space();
     let Some(filters) = cx.clients.mqtt(slot).flow.filters.as_deref() else { return };
     let outcomes = filters.asked.iter().zip(&filters.reasons);
     let granted = outcomes.map(|(asked, reason)| stored(space, asked).filter(|_| !reason.is_error()));
@@ -56,7 +57,7 @@ pub(crate) fn store_filters(sessions: &mut Sessions<impl WithMqtt>, slot: u32) {
 }
 
 /// Answers the client's packet. Retained messages are read only now that the queue gets all later ones.
-pub(super) fn filters_stored(sessions: &mut Sessions<impl WithMqtt>, slot: u32, is_stored: bool) {
+pub(super) fn filters_stored(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, is_stored: bool) {
     if !is_stored {
         let words = "the session would have more subscriptions than can be stored for it";
         return ending::close(sessions, slot, Reason::QUOTA_EXCEEDED, words);
@@ -73,7 +74,7 @@ pub(super) fn filters_stored(sessions: &mut Sessions<impl WithMqtt>, slot: u32, 
 /// Accepts the client. `granted` has each stored filter as today's permissions and topic rule make it.
 fn filters_restored(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: u32,
+    slot: Slot,
     restoring: Restoring,
     granted: Vec<Option<Filter>>,
 ) {

@@ -18,6 +18,7 @@ use crate::mqtt::client_ids::Name;
 use crate::mqtt::{WithMqtt, client_of, ending, takeover};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
+use identity::Slot;
 use model::inbox::{Down, Filter, Reason as Cause, Up};
 use router::env::inbox::Change;
 use router::env::lines::Continuation;
@@ -26,7 +27,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct Persistent {
     /// By slot.
-    restoring: BTreeMap<u32, Restoring>,
+    restoring: BTreeMap<Slot, Restoring>,
     /// Kept for its memory.
     topic: String,
 }
@@ -110,7 +111,7 @@ fn line_answered(sessions: &mut Sessions<impl WithMqtt>, line: u64, number: u64,
 
 fn take_continuation(
     sessions: &mut Sessions<impl WithMqtt>,
-    slot: Option<u32>,
+    slot: Option<Slot>,
     continuation: Continuation,
     refusal: Option<&str>,
 ) {

@@ -8,6 +8,7 @@ use crate::mqtt::{WithMqtt, ending, publish};
 use crate::service::Sessions;
 use base::ids::Match;
 use codec::mqtt::{Frame, Kind, PACKET_BYTES_MAX, Publish, Qos, Reason, Version};
+use identity::Slot;
 use model::inbox::{Body, Delivery, Down, PACKET_ID_MAX, Request};
 use model::security::{Coverage, Permission};
 use router::broker::deposits::INBOX;
@@ -43,12 +44,12 @@ pub(super) fn take_queued(sessions: &mut Sessions<impl WithMqtt>, line: u64, seq
 }
 
 /// `None`: the client may not get the message, or it has no form in MQTT.
-fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: u32, queued: &Delivery) -> Option<()> {
+fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, queued: &Delivery) -> Option<()> {
     let (cx, name, mut converted) =
         (&mut sessions.router.cx, &mut sessions.frontends.mqtt().persistent.topic, Vec::new());
     let session = cx.clients.session(slot);
     let (realm, who) = (session.realm, &session.identity);
-    let space = cx.routes.realms[realm as usize].rules.space();
+    let space = cx.routes.realms[realm].rules.space();
     let (uri, message) = if queued.packet > PACKET_ID_MAX {
         let message = sent_before(&queued.body)?;
         (space.uri(message.topic, name).ok()?, message)
@@ -69,7 +70,7 @@ fn send_queued(sessions: &mut Sessions<impl WithMqtt>, slot: u32, queued: &Deliv
 }
 
 /// Answers the client's PUBREL once the id is free on disk: the client may then use it for a new message.
-pub(crate) fn store_release(cx: &mut Context<Conns>, slot: u32, line: u64, id: u16) {
+pub(crate) fn store_release(cx: &mut Context<Conns>, slot: Slot, line: u64, id: u16) {
     cx.env.lines.request(
         line,
         Request::Free(id),
@@ -78,7 +79,7 @@ pub(crate) fn store_release(cx: &mut Context<Conns>, slot: u32, line: u64, id: u
     publish::bound_answers(cx, slot);
 }
 
-pub(crate) fn store_step(sessions: &mut Sessions<impl WithMqtt>, slot: u32, id: u16, step: Step) {
+pub(crate) fn store_step(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, id: u16, step: Step) {
     let (request, continuation) = match step {
         Step::Received => (Request::Received(id), Continuation::Release(id)),
         Step::Done => (Request::Acknowledged(id), Continuation::Nothing),

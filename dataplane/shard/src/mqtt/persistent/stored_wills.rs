@@ -15,7 +15,7 @@ use router::env::lines::Continuation;
 /// Publishes wills that are due. The inbox offers them again if this shard cannot, or dies first.
 pub(super) fn publish_wills(router: &mut Router<Conns>, ticket: u64, realm: RealmId, wills: &[(u8, Body)]) {
     let cx = &router.cx;
-    let realm = cx.routes.find(realm).filter(|realm| cx.routes.realms[*realm as usize].settings.is_some());
+    let realm = cx.routes.find(realm).filter(|realm| cx.routes.realms[*realm].settings.is_some());
     let Some(realm) = realm.filter(|_| !cx.env.draining && !cx.env.lines.is_crowded()) else {
         return report_wills(&mut router.cx, ticket, 0);
     };

@@ -6,7 +6,7 @@ use auth::values::Step;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId, SnapshotVersion, route_id};
 use codec::transport::rawsocket::{Handshake, write};
 use codec::wamp::Serializer;
-use identity::ConnId;
+use identity::{ConnId, Slot};
 use identity::{Identity, UserLogin};
 use model::config::{Config, Listener, Transport};
 use model::security::{
@@ -60,7 +60,7 @@ impl World {
 
     fn receives(&mut self, slot: u32, bytes: &mut [u8]) -> String {
         self.now += Duration::from_nanos(1);
-        self.shard.receive(self.now, ConnId { slot, generation: 1 }, bytes);
+        self.shard.receive(self.now, ConnId { slot: Slot(slot), generation: 1 }, bytes);
         self.sent()
     }
 
@@ -76,7 +76,7 @@ impl World {
     }
 
     fn connects(&mut self, slot: u32) {
-        let conn = ConnId { slot, generation: 1 };
+        let conn = ConnId { slot: Slot(slot), generation: 1 };
         assert!(self.shard.accept(self.now, conn, 0, IpAddr::V4(Ipv4Addr::LOCALHOST).into()));
         let handshake = Handshake { serializer: Serializer::Json, message_bytes_max: 1 << 24 };
         self.receives(slot, &mut write(handshake));
@@ -92,13 +92,13 @@ impl World {
     fn belongs(&mut self, slot: u32, group: &str) {
         let user = UserLogin { groups: Arc::new([group.to_owned()]), ..UserLogin::default() };
         let identity = Identity { authid: "joe".into(), authrole: "user".into(), user: Some(user.into()) };
-        self.shard.sessions.session(slot).identity = Rc::new(identity);
-        self.shard.sessions.groups_changed(slot);
+        self.shard.sessions.session(Slot(slot)).identity = Rc::new(identity);
+        self.shard.sessions.groups_changed(Slot(slot));
     }
 
     fn holds(&self, slot: u32, topic: &str) -> bool {
         let id = route_id(RealmId::of(REALM), RouteKind::Topic, Match::Exact, topic);
-        self.shard.sessions.router.broker.is_subscribed(slot, id)
+        self.shard.sessions.router.broker.is_subscribed(Slot(slot), id)
     }
 
     fn pass_turns(&mut self) -> String {
@@ -203,6 +203,6 @@ fn asked_login(details: &str) -> Option<Step> {
     world.connects(0);
     let hello = format!(r#"[1,"{REALM}",{{"roles":{{"caller":{{}}}},{details}}}]"#);
     let mut bytes = [&(hello.len() as u32).to_be_bytes(), hello.as_bytes()].concat();
-    world.shard.receive(world.now, ConnId { slot: 0, generation: 1 }, &mut bytes);
+    world.shard.receive(world.now, ConnId { slot: Slot(0), generation: 1 }, &mut bytes);
     world.shard.take_login().map(|request| request.step)
 }

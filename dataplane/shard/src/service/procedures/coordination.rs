@@ -5,6 +5,7 @@ use crate::feed::Coordinated;
 use crate::service::procedures::{groups, names};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Slot;
 use model::coordination::{
     ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, MESSAGE_BYTES_MAX, Procedure, Response, TOPICS, UNKNOWN,
     split_details,
@@ -22,7 +23,7 @@ use router::values::{Answer, Answering, Calling, Route};
 
 pub(super) fn call_coordination(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     procedure: &'static Procedure,
     calling: &Calling<'_>,
 ) -> Result<Option<Route>, Refused> {
@@ -47,7 +48,7 @@ pub(super) fn call_coordination(
 /// Whether the call can only end a holding of this session, which needs no permission.
 fn gives_up_its_own(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     procedure: &Procedure,
     [args, kwargs]: &[OwnedValue; 2],
 ) -> bool {
@@ -70,7 +71,7 @@ fn gives_up_its_own(
 
 fn pass_up(
     cx: &mut Context<Conns>,
-    slot: u32,
+    slot: Slot,
     procedure: &'static Procedure,
     calling: &Calling<'_>,
 ) -> Result<Route, Refused> {
@@ -98,7 +99,7 @@ fn pass_up(
         OwnedValue::Null => String::new(),
         part => String::from_utf8_lossy(&part.to_bytes(Serializer::Json)).into_owned(),
     });
-    let realm = &cx.routes.realms[cx.clients.session(slot).realm as usize];
+    let realm = &cx.routes.realms[cx.clients.session(slot).realm];
     let Some(realm) = &realm.settings else {
         return refuse(wamp::NO_SUCH_REALM, "the realm was removed");
     };
@@ -162,7 +163,7 @@ fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
     };
     let Some(&slot) = cx.clients.ids.get(&caller.owner.session) else { return };
     let session = cx.clients.session(slot);
-    session.renew_rights(&mut cx.routes.realms[session.realm as usize].rights);
+    session.renew_rights(&mut cx.routes.realms[session.realm].rights);
     if let Some(uri) = session.rights.as_ref().and_then(|rights| stream.as_ref()?.forbidden(rights)) {
         return give_up(router, caller, wamp::NOT_AUTHORIZED, &forbidden("call", &uri));
     }
@@ -173,7 +174,7 @@ fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
     answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
 }
 
-fn coordination_event(router: &mut Router<Conns>, slot: u32, topic: &str, json: &str) {
+fn coordination_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json: &str) {
     if !names::name_event(router, slot, topic, json) {
         return;
     }
@@ -189,7 +190,7 @@ fn coordination_event(router: &mut Router<Conns>, slot: u32, topic: &str, json: 
 }
 
 /// Ends the streams of a session that has lost its connection, and perhaps results with it.
-pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: u32) {
+pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: Slot) {
     let cx = &mut router.cx;
     for caller in cx.coordination.streams_of(cx.clients.session(slot).id) {
         give_up(router, caller, INTERRUPTED, "results may have been lost with the connection; call again");

@@ -3,6 +3,7 @@
 use crate::conn::conns::Conns;
 use base::uri::{is_valid, wamp};
 use codec::wamp::{OwnedValue, Value};
+use identity::Slot;
 use model::coordination::BUSY;
 use model::metrics::Counter;
 use router::Router;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 /// Answers a permitted call. False: the procedure is none of these.
 pub(super) fn serve_group(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     name: &str,
     calling: &Calling<'_>,
 ) -> Result<bool, Refused> {
@@ -32,7 +33,7 @@ pub(super) fn serve_group(
     Ok(true)
 }
 
-fn join_groups(router: &mut Router<Conns>, slot: u32, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
+fn join_groups(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
     let groups = group_names(&mut router.cx, slot, calling)?;
     let (broker, cx) = (&mut router.broker, &mut router.cx);
     if cx.clients.at(slot).is_hosted() {
@@ -46,7 +47,11 @@ fn join_groups(router: &mut Router<Conns>, slot: u32, calling: &Calling<'_>) -> 
     Ok(joins(groups.iter().map(|group| (group, broker.join_group(cx, slot, group)))))
 }
 
-fn leave_groups(router: &mut Router<Conns>, slot: u32, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
+fn leave_groups(
+    router: &mut Router<Conns>,
+    slot: Slot,
+    calling: &Calling<'_>,
+) -> Result<OwnedValue, Refused> {
     let groups = group_names(&mut router.cx, slot, calling)?;
     let (broker, cx) = (&mut router.broker, &mut router.cx);
     let left: Vec<_> =
@@ -59,7 +64,7 @@ fn leave_groups(router: &mut Router<Conns>, slot: u32, calling: &Calling<'_>) ->
 
 fn broadcast(
     router: &mut Router<Conns>,
-    slot: u32,
+    slot: Slot,
     calling: &Calling<'_>,
     is_local: bool,
 ) -> Result<OwnedValue, Refused> {
@@ -75,7 +80,7 @@ fn broadcast(
     Ok(OwnedValue::dict([("publication", publication)]))
 }
 
-fn group_names(cx: &mut Context<Conns>, slot: u32, calling: &Calling<'_>) -> Result<Vec<String>, Refused> {
+fn group_names(cx: &mut Context<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<Vec<String>, Refused> {
     let given = Arguments::read(calling.from, *calling.payload)?;
     if given.at(1).is_some() {
         return refuse(wamp::INVALID_ARGUMENT, "give several groups as one list");
@@ -88,7 +93,7 @@ fn group_names(cx: &mut Context<Conns>, slot: u32, calling: &Calling<'_>) -> Res
     names.iter().map(|name| group_name(cx, slot, name.as_str()).map(str::to_owned)).collect()
 }
 
-fn group_name<'a>(cx: &mut Context<Conns>, slot: u32, name: Option<&'a str>) -> Result<&'a str, Refused> {
+fn group_name<'a>(cx: &mut Context<Conns>, slot: Slot, name: Option<&'a str>) -> Result<&'a str, Refused> {
     let rule = cx.routes.uri_rule(cx.clients.session(slot).realm);
     match name {
         Some(name) if name.len() <= NAME_BYTES_MAX && is_valid(&topic(name), rule) => Ok(name),

@@ -11,6 +11,7 @@ use crate::service::procedures::testaments::scope;
 use crate::service::{Sessions, users};
 use base::ids::RouteKind;
 use base::uri::{order_name, wamp};
+use identity::Slot;
 use model::coordination::Procedure;
 use model::metrics::Counter;
 use router::meta::Meta;
@@ -23,7 +24,7 @@ use router::values::{Calling, Route};
 #[cold]
 pub(super) fn call_router(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     procedure: &str,
     calling: &Calling<'_>,
 ) -> Option<Route> {
@@ -35,7 +36,7 @@ pub(super) fn call_router(
 
 fn serve(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     procedure: &str,
     calling: &Calling<'_>,
 ) -> Result<Option<Route>, Refused> {
@@ -74,7 +75,7 @@ fn serve(
             return users::renew_login(sessions, calling.caller, &given).map(|()| Some(Route::Nowhere));
         }
         "wamp.subscription.get_events" => Some(Meta::events_query(&mut sessions.router, slot, &given)?),
-        _ => question(procedure, me, sessions.router.cx.routes.realms[realm as usize].id, &given)?,
+        _ => question(procedure, me, sessions.router.cx.routes.realms[realm].id, &given)?,
     };
     let Some(query) = query else {
         return refuse(wamp::NO_SUCH_PROCEDURE, format!("the router has no procedure {procedure}"));

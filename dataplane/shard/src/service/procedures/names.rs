@@ -1,12 +1,13 @@
 //! Keeps the grants of names in step with the control plane.
 
 use crate::conn::conns::Conns;
+use identity::Slot;
 use model::names::{Ended, GRANTED, Grant, RELEASED, RESTORE, REVOKED};
 use router::Router;
 use router::coordination::Open;
 
 /// Applies an event about a name. False if the session must not get it: it has had this revocation.
-pub(super) fn name_event(router: &mut Router<Conns>, slot: u32, topic: &str, json: &str) -> bool {
+pub(super) fn name_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json: &str) -> bool {
     let (cx, broker, dealer) = (&mut router.cx, &mut router.broker, &mut router.dealer);
     match topic {
         GRANTED => {
@@ -37,7 +38,7 @@ pub(super) fn restore_names(router: &mut Router<Conns>) {
     let cx = &mut router.cx;
     for (slot, grant) in router.dealer.names.all() {
         let session = cx.clients.session(slot);
-        if let Some(realm) = &cx.routes.realms[session.realm as usize].settings {
+        if let Some(realm) = &cx.routes.realms[session.realm].settings {
             let open = Open { session: Some(session.id), ..Open::default() };
             cx.coordination.call(&realm.name, RESTORE, [String::new(), grant.to_json()], open);
         }

@@ -15,6 +15,7 @@ use apispec::SPEC_BYTES_MAX;
 use base::ids::RealmId;
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use router::mesh::Caller;
@@ -43,7 +44,7 @@ impl Orders {
 /// Passes a call on. `name` is the procedure without its first component.
 pub(super) fn place_order(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     name: &str,
     calling: &Calling<'_>,
 ) -> Result<Option<Route>, Refused> {
@@ -75,7 +76,7 @@ pub(super) fn place_order(
     let cx = &mut sessions.router.cx;
     let origin = cx.clients.at(slot).origin.to_string();
     let session = cx.clients.session(slot);
-    let realm = &cx.routes.realms[session.realm as usize];
+    let realm = &cx.routes.realms[session.realm];
     let asker = Asker {
         realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
         authid: session.identity.authid.to_string(),

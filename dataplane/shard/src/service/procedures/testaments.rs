@@ -12,6 +12,7 @@ use crate::session::rules::publish_features;
 use base::uri::{is_reserved, is_valid, wamp};
 use codec::wamp::message::code;
 use codec::wamp::{Message, OwnedValue, decode};
+use identity::Slot;
 use model::metrics::Counter;
 use model::security::Permission;
 use router::context::Context;
@@ -41,7 +42,7 @@ pub(crate) fn scope(given: &Arguments) -> Result<usize, Refused> {
 /// `wamp.session.add_testament`.
 pub(super) fn add_testament(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     given: &Arguments,
 ) -> Result<(), Refused> {
     let topic = given.text(0, "a topic")?;
@@ -60,7 +61,7 @@ pub(super) fn add_testament(
     };
     let cx = &mut sessions.router.cx;
     let session = cx.clients.session(slot);
-    let realm = session.realm as usize;
+    let realm = session.realm;
     let rule = cx.routes.realms[realm].settings.as_ref().map_or_else(Default::default, |set| set.uri_rule);
     if is_reserved(topic) || !is_valid(topic, rule) {
         let text = format!("topic {:?} cannot be published to", shorten(topic));
@@ -87,7 +88,7 @@ pub(super) fn add_testament(
 }
 
 /// Makes the testament at this place, if there is one, tell who its publisher is.
-pub(crate) fn disclose_testament(cx: &mut Context<Conns>, slot: u32, at: usize) {
+pub(crate) fn disclose_testament(cx: &mut Context<Conns>, slot: Slot, at: usize) {
     let conn = cx.clients.at(slot);
     let Some((_, publish)) = conn.session.as_mut().and_then(|it| it.testaments.get_mut(at)) else {
         return;
@@ -104,7 +105,7 @@ pub(crate) fn disclose_testament(cx: &mut Context<Conns>, slot: u32, at: usize) 
 /// Checks that the session may publish the testament, since an error could not be reported later.
 fn check_testament(
     sessions: &mut Sessions<impl Frontends>,
-    slot: u32,
+    slot: Slot,
     publish: &[u8],
 ) -> Result<(), Refused> {
     let serializer = sessions.conn(slot).serializer;
@@ -144,7 +145,7 @@ fn check_testament(
 /// Publishes the testaments of a session that is about to end, or only those of scope `detached` if it is
 /// about to be detached.
 #[cold]
-pub(crate) fn publish_testaments(sessions: &mut Sessions<impl Frontends>, slot: u32, is_ending: bool) {
+pub(crate) fn publish_testaments(sessions: &mut Sessions<impl Frontends>, slot: Slot, is_ending: bool) {
     sessions.renew_rules(slot);
     let conn = sessions.conn(slot);
     let (serializer, scopes) = (conn.serializer, if is_ending { SCOPES.len() } else { 1 });

@@ -6,7 +6,7 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
 
-use identity::Revocation;
+use identity::{Revocation, Slot};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ const VERIFY_NS: usize = 200_000;
 pub(super) struct Certificates {
     /// The listeners whose clients are being checked.
     listeners: BTreeSet<u16>,
-    next_slot: u32,
+    next_slot: Slot,
     /// The chains of sessions that can outlive their connections.
     resumable: BTreeMap<u64, Vec<Vec<u8>>>,
 }
@@ -56,20 +56,20 @@ pub(crate) fn renew(sessions: &mut Sessions<impl Frontends>, renewal: &Renewal) 
         let [old, new] = [&before, &config.tls].map(|tls| tls.clients(listener).map(|it| it.digest));
         if new.is_some() && old != new {
             check.listeners.insert(listener as u16);
-            check.next_slot = 0;
+            check.next_slot = Slot(0);
         }
     }
 }
 
 /// Ends sessions whose certificate is refused, as far as this turn's budget allows. Returns a connection
 /// without a session of its own that the caller must close.
-pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> Option<u32> {
+pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> Option<Slot> {
     while sessions.users.certificates.is_checking() && !sessions.is_budget_spent() {
         let (cx, check) = (&mut sessions.router.cx, &mut sessions.users.certificates);
         let slot = check.next_slot;
-        check.next_slot += 1;
+        check.next_slot.0 += 1;
         cx.env.budget.spend(LOOK_NS);
-        let Some(conn) = cx.clients.slots.get(slot as usize) else {
+        let Some(conn) = cx.clients.slots.get(slot.index()) else {
             check.listeners.clear();
             break;
         };

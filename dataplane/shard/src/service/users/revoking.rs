@@ -5,9 +5,10 @@ use crate::service::logins::{admits_anonymous, client};
 use crate::service::{Sessions, users};
 use crate::session::joining::Joining;
 use auth::standing::Login;
-use identity::{Evidence, Identity, Origin, Revocation};
+use identity::{Evidence, Identity, Origin, Revocation, Slot};
 use model::security::Method;
 use router::meta::endings::{Ending, SessionFilter};
+use router::values::RealmIndex;
 use std::rc::Rc;
 
 /// Procedures with which a session can replace or revoke the secret of its own login.
@@ -17,8 +18,8 @@ const CHANGING_SECRETS: [&str; 4] =
 const ANSWER_MS: u64 = 5_000;
 
 /// Checks all sessions of a realm, in this and later turns.
-pub(crate) fn recheck_logins(sessions: &mut Sessions<impl Frontends>, realm: u32) {
-    if sessions.router.cx.routes.realms[realm as usize].sessions > 0 {
+pub(crate) fn recheck_logins(sessions: &mut Sessions<impl Frontends>, realm: RealmIndex) {
+    if sessions.router.cx.routes.realms[realm].sessions > 0 {
         sessions.meta.endings.push(Ending {
             realm,
             whom: SessionFilter::Refused,
@@ -34,7 +35,7 @@ pub(crate) fn recheck_logins(sessions: &mut Sessions<impl Frontends>, realm: u32
 }
 
 /// Ends a session if its realm would refuse its login.
-pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: u32) {
+pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let conn = sessions.conn(slot);
     let Some(session) = &conn.session else { return };
     let (realm, identity, origin) = (session.realm, session.identity.clone(), conn.origin);
@@ -44,18 +45,18 @@ pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: u32) 
 }
 
 /// Whether the user or the realm has changed for the worse while a login was under way.
-pub(crate) fn is_barred(sessions: &mut Sessions<impl Frontends>, slot: u32, joining: &Joining) -> bool {
+pub(crate) fn is_barred(sessions: &mut Sessions<impl Frontends>, slot: Slot, joining: &Joining) -> bool {
     let origin = sessions.conn(slot).origin;
     joining.is_barred || check_login(sessions, joining.realm, joining.user.as_deref(), origin).is_err()
 }
 
 fn check_login(
     sessions: &Sessions<impl Frontends>,
-    realm: u32,
+    realm: RealmIndex,
     identity: Option<&Identity>,
     origin: Origin,
 ) -> Result<(), Revocation> {
-    let realm = &sessions.router.cx.routes.realms[realm as usize];
+    let realm = &sessions.router.cx.routes.realms[realm];
     // The sessions of a removed realm end with another reason.
     if realm.settings.is_none() || identity.is_some_and(Identity::is_bridge) {
         return Ok(());
@@ -81,7 +82,7 @@ fn check_login(
 }
 
 /// Notes that a session calls a procedure of the control plane.
-pub(crate) fn note_order(sessions: &mut Sessions<impl Frontends>, slot: u32, procedure: &str) {
+pub(crate) fn note_order(sessions: &mut Sessions<impl Frontends>, slot: Slot, procedure: &str) {
     let cx = &mut sessions.router.cx;
     let session = cx.clients.session(slot);
     if CHANGING_SECRETS.contains(&procedure) && !session.identity.is_anonymous() {
@@ -89,7 +90,7 @@ pub(crate) fn note_order(sessions: &mut Sessions<impl Frontends>, slot: u32, pro
     }
 }
 
-pub(super) fn revoke<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, cause: Revocation) {
+pub(super) fn revoke<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, cause: Revocation) {
     if cause == Revocation::Secret && sessions.users.spares_old_secrets {
         return;
     }
@@ -105,7 +106,7 @@ pub(super) fn revoke<F: Frontends>(sessions: &mut Sessions<F>, slot: u32, cause:
     }
 }
 
-fn expire_by(sessions: &mut Sessions<impl Frontends>, slot: u32, at_ms: u64) {
+fn expire_by(sessions: &mut Sessions<impl Frontends>, slot: Slot, at_ms: u64) {
     let session = sessions.router.cx.clients.session(slot);
     let mut identity = Identity::clone(&session.identity);
     let Some(user) = identity.user.as_mut().filter(|user| user.expires_ms.is_none_or(|ms| at_ms < ms)) else {

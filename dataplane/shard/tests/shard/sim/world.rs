@@ -10,7 +10,7 @@ use model::metrics::Gauge;
 use rig::client::{Client, Mark, Request};
 use rig::shards::{self, Mesh, conn_of};
 use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
-use shard::{ConnId, Flow, Machine, Output, SendBuf, Shard, ShardConfig, Vitals};
+use shard::{ConnId, Flow, Machine, Output, SendBuf, Shard, ShardConfig, Slot, Vitals};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, Ipv4Addr};
@@ -131,7 +131,7 @@ impl World {
         let serializer = Serializer::ALL[self.rng.usize(0..3)];
         let shard = self.rng.usize(0..self.shards.len());
         self.next_name += 1;
-        let conn = ConnId { slot: self.next_slot, generation: self.next_name as u32 };
+        let conn = ConnId { slot: Slot(self.next_slot), generation: self.next_name as u32 };
         self.next_slot += 1;
         let listener = usize::from(framing.is_websocket());
         let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
