@@ -10,7 +10,6 @@
 pub mod boot;
 pub mod cpus;
 pub mod io;
-mod orders;
 mod reload;
 pub mod uplink;
 

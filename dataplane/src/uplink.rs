@@ -12,14 +12,10 @@
 //! frames, so a shard has those of a realm before the snapshot that opens it. The outbox holds at most
 //! [`OUTBOX_FRAMES_MAX`] frames plus those of one report.
 //!
-//! Control planes that speak only [`LINK_PROTOCOL_MIN`] refuse every other version. After such a refusal the
-//! data plane offers that version.
+//! Requests, replies and confirmations name the uplink that they are for, and are dropped if it is gone. The
+//! shards learn of the loss, and fail their pending requests themselves.
 
-use crate::orders::{Orders, away, told};
 use crate::uplink::apis::Apis;
-use crate::uplink::confirms::Confirms;
-use crate::uplink::coordination::Batches;
-use crate::uplink::inbox::InboxPackets;
 use crate::uplink::policies::Policies;
 use base::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
 use base::limits::LINK_FRAME_BYTES_MAX;
@@ -27,7 +23,9 @@ use model::config::Logins;
 use model::metrics::{Counter, Gauge};
 use model::security::SecurityChange;
 use model::snapshot::Delta;
-use model::uplink::{Claim, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Up};
+use model::uplink::{
+    Decoder, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, ReplyTo, ToControl, ToData, UPGRADE_ADVICE, Up, UplinkId,
+};
 use shard::Renewal;
 use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
 use std::collections::VecDeque;
@@ -46,7 +44,7 @@ pub const DRAIN_GRACE: Duration = Duration::from_secs(1);
 pub const OUTBOX_FRAMES_MAX: usize = 64;
 /// Longest reason sent in `Refused`, bytes.
 const REASON_BYTES_MAX: usize = 1_024;
-/// How a control plane of any release begins its refusal of a protocol version.
+/// How control planes that are older than release 0.1.0 begin their refusal of our protocol version.
 const PROTOCOL_REFUSED: &str = "link protocol ";
 
 /// Describes this data plane in `Hello` and `Listening`.
@@ -81,9 +79,7 @@ pub enum Output {
 pub enum LoginChange {
     Security(SecurityChange),
     /// Sends [`FeedDown::Confirm`] to all shards, after the messages that earlier changes caused.
-    Confirm {
-        number: u64,
-    },
+    Confirm(ReplyTo),
     Limits(Logins),
 }
 
@@ -108,7 +104,9 @@ enum Drain {
 pub struct Uplink {
     identity: Identity,
     phase: Phase,
-    /// The version that `Hello` offers and, after `Welcome`, the one in use.
+    /// The current or last connection.
+    link: UplinkId,
+    /// The version that `Welcome` named.
     protocol: u32,
     drain: Drain,
     drained: ShardSet,
@@ -122,10 +120,9 @@ pub struct Uplink {
     awaiting_reset: ShardSet,
     policies: Policies,
     apis: Apis,
-    confirms: Confirms,
-    orders: Orders,
-    batches: Batches,
-    inbox: InboxPackets,
+    /// The latest barrier of this connection that each shard has confirmed.
+    confirmed: Vec<Option<u64>>,
+    decoder: Decoder,
     outbox: VecDeque<Vec<u8>>,
     outputs: VecDeque<Output>,
 }
@@ -137,6 +134,7 @@ impl Uplink {
         Self {
             identity,
             phase: Phase::Away { retry_at: now },
+            link: UplinkId(0),
             protocol: LINK_PROTOCOL,
             drain: Drain::No,
             drained: ShardSet::EMPTY,
@@ -146,10 +144,8 @@ impl Uplink {
             awaiting_reset: ShardSet::EMPTY,
             policies: Policies::default(),
             apis: Apis::default(),
-            confirms: Confirms::new(shards),
-            orders: Orders::default(),
-            batches: Batches::new(),
-            inbox: InboxPackets::default(),
+            confirmed: vec![None; shards],
+            decoder: Decoder::default(),
             outbox: VecDeque::new(),
             outputs: VecDeque::new(),
         }
@@ -159,9 +155,8 @@ impl Uplink {
         matches!(self.phase, Phase::Away { retry_at } if retry_at <= now)
     }
 
-    /// Whether the uplink is established with this protocol version or a later one.
-    pub fn speaks(&self, protocol: u32) -> bool {
-        self.is_established() && self.protocol >= protocol
+    pub fn link(&self) -> UplinkId {
+        self.link
     }
 
     pub fn connect_failed(&mut self, now: Instant) {
@@ -170,23 +165,23 @@ impl Uplink {
 
     pub fn connected(&mut self, now: Instant) {
         self.phase = Phase::Greeting { until: now + WELCOME_TIMEOUT };
-        self.outbox.clear();
-        self.push(&Up::Hello {
-            protocol: self.protocol,
+        self.link.0 += 1;
+        self.push(Up::Hello {
+            protocol: LINK_PROTOCOL,
             epoch: self.identity.epoch,
             pid: self.identity.pid,
             shards: self.identity.shards as u8,
             version: self.identity.version.clone(),
         });
-        self.push(&Up::Listening { listeners: self.identity.listeners.clone() });
+        self.push(Up::Listening { listeners: self.identity.listeners.clone() });
         if self.drain != Drain::No {
-            self.push(&Up::Draining);
+            self.push(Up::Draining);
         }
     }
 
     /// The connection was lost. Unsent frames are dropped; the resync after the next `Welcome` repairs that.
     pub fn disconnected(&mut self, now: Instant) {
-        // After a refusal, the time and protocol of the next attempt are already set.
+        // After a refusal, the time of the next attempt is already set.
         if !matches!(self.phase, Phase::Away { .. }) {
             self.leave(now + RETRY_INTERVAL);
         }
@@ -222,25 +217,23 @@ impl Uplink {
     /// [`Uplink::snapshot`].
     pub fn received(&mut self, now: Instant, down: Down) {
         match (down, self.phase) {
-            (Down::Refuse { reason }, Phase::Greeting { .. })
-                if self.protocol > LINK_PROTOCOL_MIN && reason.starts_with(PROTOCOL_REFUSED) =>
-            {
-                self.close(now, format!("trying link protocol {LINK_PROTOCOL_MIN} next: {reason}"));
-                self.phase = Phase::Away { retry_at: now };
-                self.protocol = LINK_PROTOCOL_MIN;
+            (Down::Refuse { reason }, _) if reason.starts_with(PROTOCOL_REFUSED) => {
+                self.close(now, format!("the control plane refused the link: {reason}; {UPGRADE_ADVICE}"));
             }
             (Down::Refuse { reason }, _) => {
                 self.close(now, format!("the control plane refused the link: {reason}"))
             }
-            (Down::Welcome { protocol, .. }, _)
-                if !(LINK_PROTOCOL_MIN..=self.protocol).contains(&protocol) =>
-            {
-                let text = format!(
-                    "the control plane answered uplink protocol {} with {protocol}, this data plane speaks \
-                     {LINK_PROTOCOL_MIN} to {LINK_PROTOCOL}",
-                    self.protocol
+            (Down::Welcome { protocol, .. }, _) if protocol < LINK_PROTOCOL_MIN => {
+                self.close(
+                    now,
+                    format!("the control plane speaks uplink protocol {protocol}; {UPGRADE_ADVICE}"),
                 );
-                self.close(now, text);
+            }
+            (Down::Welcome { protocol, .. }, _) if protocol > LINK_PROTOCOL => {
+                self.close(
+                    now,
+                    format!("the control plane answered uplink protocol {LINK_PROTOCOL} with {protocol}"),
+                );
             }
             (Down::Welcome { protocol, pid }, Phase::Greeting { .. }) => {
                 tracing::info!(pid, protocol, "linked to the control plane");
@@ -248,14 +241,25 @@ impl Uplink {
                 self.phase = Phase::Established { stats_at: now + STATS_INTERVAL };
                 self.awaiting_reset = ShardSet::first(self.identity.shards);
                 self.taken_reported = SnapshotVersion::default();
-                self.forward(FeedDown::Resync);
+                self.forward(FeedDown::Linked(self.link));
                 self.forward(FeedDown::Stats);
                 self.report_taken();
             }
             (Down::Welcome { .. }, _) | (_, Phase::Away { .. } | Phase::Greeting { .. }) => {
                 self.close(now, "the control plane sent a frame out of turn".to_owned());
             }
-            (down, Phase::Established { .. }) => self.established(now, down),
+            (down, Phase::Established { .. }) => match self.decoder.down(down) {
+                Ok(None) => {}
+                Ok(Some(ToData::Frame(down))) => self.established(now, down),
+                Ok(Some(ToData::Answers { shard, answers })) => {
+                    self.forward_to(shard, FeedDown::Answers(answers))
+                }
+                Ok(Some(ToData::Order { id, order })) => {
+                    self.forward_to(ShardId(0), FeedDown::Order(ReplyTo { link: self.link, id }, order));
+                }
+                Ok(Some(ToData::Security(change))) => self.security(change),
+                Err(error) => self.close(now, error.to_string()),
+            },
         }
     }
 
@@ -268,55 +272,32 @@ impl Uplink {
             Down::Unroute { seq, node } => FeedDown::Unroute { seq, node },
             Down::Revoke { realm, policy, uri } => FeedDown::Revoke { realm, policy, uri: uri.into() },
             Down::Retained { topics } => FeedDown::Retained(topics.into()),
-            Down::Stored { shard, numbers, refusal } => {
-                let (numbers, refusal) = (numbers.into(), refusal.map(Into::into));
-                return self.outputs.push_back(Output::Shard(shard, FeedDown::Stored { numbers, refusal }));
-            }
-            Down::Answer { shard, number, bytes, more } => {
-                return match self.orders.answer(shard, number, bytes, more) {
-                    Ok(down) => self.outputs.extend(down.map(|down| Output::Shard(shard, down))),
-                    Err(reason) => self.close(now, reason),
-                };
-            }
-            Down::Ask { number, bytes, more } => {
-                return match self.orders.ask(number, bytes, more) {
-                    Ok(down) => self.outputs.extend(down.map(|down| Output::Shard(ShardId(0), down))),
-                    Err(reason) => self.close(now, reason),
-                };
-            }
-            Down::Coordination { shard, bytes, more } => {
-                return match self.batches.take(shard, bytes, more) {
-                    Ok(output) => self.outputs.extend(output),
-                    Err(reason) => self.close(now, reason),
-                };
-            }
-            Down::Inbox { shard, packet } => return self.outputs.push_back(self.inbox.take(shard, packet)),
+            Down::Inbox { shard, packet } => return self.forward_to(shard, FeedDown::Inbox(packet)),
             Down::Delta(delta) => return self.delta(delta),
             Down::Drain => return self.drain(now),
             Down::Confirm { number } => {
-                let number = self.confirms.ask(number);
-                return self.outputs.push_back(Output::Logins(LoginChange::Confirm { number }));
+                let barrier = ReplyTo { link: self.link, id: number };
+                return self.outputs.push_back(Output::Logins(LoginChange::Confirm(barrier)));
             }
-            Down::Security { bytes, more } => return self.security(now, bytes, more),
-            Down::Snapshot { .. } | Down::Welcome { .. } | Down::Refuse { .. } => return,
+            // A snapshot that is not wanted. The decoder and `received` take all other frames.
+            _ => return,
         };
         self.forward(down);
     }
 
-    /// Takes a part of a change of rules, users or API specifications.
-    fn security(&mut self, now: Instant, bytes: Vec<u8>, more: bool) {
-        match self.policies.take(bytes, more) {
-            Ok(Some((change, policies))) => {
-                if let Some(table) = self.apis.apply(&change) {
-                    self.forward(FeedDown::Apis(table));
-                }
-                // It is known before a shard can ask.
-                self.outputs.push_back(Output::Logins(LoginChange::Security(change)));
-                policies.into_iter().for_each(|policy| self.forward(FeedDown::Policy(policy)));
-            }
-            Ok(None) => {}
-            Err(reason) => self.close(now, reason),
+    /// Applies a change of rules, users or API specifications.
+    fn security(&mut self, change: SecurityChange) {
+        let (change, policies) = self.policies.apply(change);
+        if let Some(table) = self.apis.apply(&change) {
+            self.forward(FeedDown::Apis(table));
         }
+        // It is known before a shard can ask.
+        self.outputs.push_back(Output::Logins(LoginChange::Security(change)));
+        policies.into_iter().for_each(|policy| self.forward(FeedDown::Policy(policy)));
+    }
+
+    fn forward_to(&mut self, shard: ShardId, down: FeedDown) {
+        self.outputs.push_back(Output::Shard(shard, down));
     }
 
     fn forward(&mut self, down: FeedDown) {
@@ -329,7 +310,7 @@ impl Uplink {
     }
 
     /// Handles a report of a shard. Reports for the control plane are dropped while there is none.
-    pub fn reported(&mut self, up: FeedUp) {
+    pub fn reported(&mut self, now: Instant, up: FeedUp) {
         match up {
             FeedUp::Taken { shard, version } => {
                 if let Some(taken) = self.taken.get_mut(shard.index()) {
@@ -337,72 +318,34 @@ impl Uplink {
                     self.report_taken();
                 }
             }
-            FeedUp::Confirmed { shard, number } => {
-                for number in self.confirms.confirmed(shard, number) {
-                    self.push(&Up::Confirmed { number });
-                }
-            }
             FeedUp::Drained { shard } => {
                 self.drained = self.drained.with(shard);
                 self.finish_drain();
             }
-            FeedUp::Order { shard, number, order } => {
-                if self.speaks(6) {
-                    self.orders.send(shard, number, &order).iter().for_each(|up| self.push(up));
-                } else {
-                    self.outputs.push_back(Output::Shard(shard, away(number)));
-                }
-            }
-            FeedUp::Told { number, reply } => {
-                if self.speaks(6) {
-                    told(number, &reply).iter().for_each(|up| self.push(up));
-                }
-            }
             _ if !self.is_established() => {}
-            FeedUp::Coordination { shard, link, requests } => {
-                self.batches.frames(shard, link, &requests).iter().for_each(|up| self.push(up));
-            }
-            FeedUp::Inbox { link, .. } if link != self.inbox.link => {}
-            FeedUp::Inbox { shard, packet: Ok(packet), .. } => self.push(&Up::Inbox { shard, packet }),
-            FeedUp::Inbox { packet: Err(reason), .. } => self.inbox.fault = Some(reason),
+            FeedUp::Send { link, .. }
+            | FeedUp::Close { link, .. }
+            | FeedUp::Confirmed { barrier: ReplyTo { link, .. }, .. }
+                if link != self.link => {}
+            FeedUp::Send { message, .. } => message.encode(self.protocol, &mut self.outbox),
+            FeedUp::Close { reason, .. } => self.close(now, reason),
+            FeedUp::Confirmed { shard, barrier } => self.confirm(shard, barrier.id),
             FeedUp::Stats { shard, cpu, metrics } => {
                 let (counters, gauges) = (metrics.counters.to_vec(), metrics.gauges.to_vec());
-                self.push(&Up::Stats { shard, cpu, counters, gauges });
+                self.push(Up::Stats { shard, cpu, counters, gauges });
             }
-            FeedUp::Reached { shard, nodes } => {
-                if self.speaks(5) {
-                    self.push(&Up::Reached { shard, nodes });
-                }
-            }
-            FeedUp::Retain { shard, number, topic, published_ms, ttl_ms } if self.speaks(9) => {
-                self.push(&Up::StoreAt { shard, number, published_ms, ttl_ms, topic: Box::new(topic) });
-            }
-            FeedUp::Retain { shard, number, topic, ttl_ms, .. } if number != 0 && self.speaks(5) => {
-                self.push(&Up::Store { shard, number, ttl_ms, topic: Box::new(topic) });
-            }
-            FeedUp::Retain { shard, number, topic, ttl_ms, .. } => {
-                self.push(&Up::Retain { topic, ttl_ms });
-                if number != 0 {
-                    // This control plane does not confirm storage, so the request counts as stored once it is
-                    // sent.
-                    let down = FeedDown::Stored { numbers: [number].into(), refusal: None };
-                    self.outputs.push_back(Output::Shard(shard, down));
-                }
-            }
+            FeedUp::Reached { shard, nodes } => self.push(Up::Reached { shard, nodes }),
             FeedUp::ClaimsReset { shard } => {
                 self.awaiting_reset = self.awaiting_reset.without(shard);
-                self.push(&Up::ClaimsReset { shard });
-                if self.speaks(7) {
-                    self.outputs.extend(self.batches.open(shard));
-                }
+                self.push(Up::ClaimsReset { shard });
             }
             FeedUp::Claims { shard, .. }
             | FeedUp::ClaimsPart { shard, .. }
             | FeedUp::ClaimsEnd { shard, .. }
                 if self.awaiting_reset.contains(shard) => {}
-            FeedUp::Claims { shard, first_seq, claims } => self.push_claims(shard, Some(first_seq), claims),
-            FeedUp::ClaimsPart { shard, claims } => self.push_claims(shard, None, claims),
-            FeedUp::ClaimsEnd { shard, seq } => self.push(&Up::ClaimsEnd { shard, seq }),
+            FeedUp::Claims { shard, first_seq, claims } => self.push(Up::Claims { shard, first_seq, claims }),
+            FeedUp::ClaimsPart { shard, claims } => self.push(Up::ClaimsPart { shard, claims }),
+            FeedUp::ClaimsEnd { shard, seq } => self.push(Up::ClaimsEnd { shard, seq }),
         }
     }
 
@@ -421,7 +364,7 @@ impl Uplink {
         self.drain = Drain::Until(now + self.identity.drain_timeout + DRAIN_GRACE);
         self.forward(FeedDown::Drain);
         if !matches!(self.phase, Phase::Away { .. }) {
-            self.push(&Up::Draining);
+            self.push(Up::Draining);
         }
         self.finish_drain();
     }
@@ -457,9 +400,6 @@ impl Uplink {
 
     /// Handles expired timers.
     pub fn timeout(&mut self, now: Instant) {
-        if let Some(reason) = self.inbox.fault.take() {
-            self.close(now, reason);
-        }
         match self.phase {
             Phase::Greeting { until } if until <= now => {
                 self.close(now, "the control plane did not send Welcome".to_owned());
@@ -496,44 +436,38 @@ impl Uplink {
         let end = (0..=REASON_BYTES_MAX.min(reason.len())).rev().find(|&end| reason.is_char_boundary(end));
         reason.truncate(end.unwrap_or(0));
         tracing::warn!(version = version.0, reason, "refused a snapshot; the last good one stays in use");
-        self.push(&Up::Refused { version, reason });
+        self.push(Up::Refused { version, reason });
     }
 
     fn report_taken(&mut self) {
         let version = self.taken.iter().copied().min().unwrap_or_default();
         if self.is_established() && version > self.taken_reported {
             self.taken_reported = version;
-            self.push(&Up::Taken { version });
+            self.push(Up::Taken { version });
         }
     }
 
-    /// Splits the claims into as many frames as they need. A single claim always fits, because its URI is
-    /// bounded.
-    fn push_claims(&mut self, shard: ShardId, first_seq: Option<u64>, claims: Vec<Claim>) {
-        let count = claims.len();
-        let up = match first_seq {
-            Some(first_seq) => Up::Claims { shard, first_seq, claims },
-            None => Up::ClaimsPart { shard, claims },
-        };
-        let frame = up.encode();
-        if frame.len() <= LINK_FRAME_BYTES_MAX || count <= 1 {
-            return self.outbox.push_back(frame);
+    /// Confirms a barrier once all shards have passed it.
+    fn confirm(&mut self, shard: ShardId, number: u64) {
+        let by_all = |confirmed: &[Option<u64>]| confirmed.iter().copied().min().flatten();
+        let before = by_all(&self.confirmed);
+        if let Some(confirmed) = self.confirmed.get_mut(shard.index()) {
+            *confirmed = Some(number);
         }
-        let (Up::Claims { mut claims, .. } | Up::ClaimsPart { mut claims, .. }) = up else { return };
-        let half = claims.split_off(count / 2);
-        self.push_claims(shard, first_seq, claims);
-        self.push_claims(shard, first_seq.map(|seq| seq + (count / 2) as u64), half);
+        if let Some(number) = by_all(&self.confirmed).filter(|number| Some(*number) > before) {
+            self.push(Up::Confirmed { number });
+        }
     }
 
-    fn push(&mut self, up: &Up) {
-        self.outbox.push_back(up.encode());
+    fn push(&mut self, frame: Up) {
+        ToControl::Frame(frame).encode(self.protocol, &mut self.outbox);
     }
 
     fn finish_drain(&mut self) {
         let all = ShardSet::first(self.identity.shards);
         // The outbox may hold retained events that are stored nowhere else.
-        let is_told = self.outbox.is_empty() || !self.is_established();
-        if matches!(self.drain, Drain::Until(_)) && is_told && all.minus(self.drained).is_empty() {
+        let is_flushed = self.outbox.is_empty() || !self.is_established();
+        if matches!(self.drain, Drain::Until(_)) && is_flushed && all.minus(self.drained).is_empty() {
             self.drain = Drain::Over;
             self.outputs.push_back(Output::Exit { clean: true });
         }
@@ -546,15 +480,13 @@ impl Uplink {
     }
 
     fn leave(&mut self, retry_at: Instant) {
+        if self.is_established() {
+            self.forward(FeedDown::LinkLost);
+        }
         self.phase = Phase::Away { retry_at };
-        // The next control plane may be of another release.
-        self.protocol = LINK_PROTOCOL;
-        self.policies.disconnected();
-        self.confirms.clear();
-        self.outputs.extend(self.batches.close());
-        self.outputs.extend(self.inbox.close());
+        self.decoder = Decoder::default();
+        self.confirmed.fill(None);
         self.outbox.clear();
-        self.outputs.extend(self.orders.lose().map(|(shard, down)| Output::Shard(shard, down)));
         self.finish_drain();
     }
 }
@@ -567,9 +499,6 @@ const _: () = assert!(
 const _: () = assert!(base::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
 
 mod apis;
-mod confirms;
-mod coordination;
-mod inbox;
 mod policies;
 #[cfg(test)]
 mod tests;

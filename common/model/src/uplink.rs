@@ -1,4 +1,6 @@
-//! Messages between the planes: claims and measurements go up, snapshots and deltas go down.
+//! The link between the planes: claims and measurements go up, snapshots and deltas go down, and both planes
+//! make requests through a [`Channel`]. This file has the frames. Requests, answers and long messages are
+//! [`ToControl`] and [`ToData`] values, and only `codec` names their frames.
 //!
 //! The link is a Unix `SOCK_SEQPACKET` socket; one packet is one frame, an archived [`Up`] or [`Down`], at
 //! most [`base::limits::LINK_FRAME_BYTES_MAX`] long. The control plane listens, the data plane connects and
@@ -26,8 +28,10 @@ use rkyv::{Archive, Deserialize, Portable, Serialize};
 /// The newest version of the frames that this build speaks. The data plane says it in `Hello`, and the
 /// control plane answers with the newest that both know.
 pub const LINK_PROTOCOL: u32 = 9;
-/// The oldest one, so that the planes of a node can be upgraded one after the other.
-pub const LINK_PROTOCOL_MIN: u32 = 4;
+/// The version of release 0.1.0, so that the planes of a node can be upgraded one after the other.
+pub const LINK_PROTOCOL_MIN: u32 = 8;
+/// The advice for a plane that speaks an older version.
+pub const UPGRADE_ADVICE: &str = "upgrade both planes to release 0.1.0 first";
 
 /// The version to use with a data plane that speaks up to `protocol`; none: they have none in common.
 pub fn agreed_protocol(protocol: u32) -> Option<u32> {
@@ -66,114 +70,47 @@ pub enum Claim {
     },
 }
 
-/// Frames from the data plane.
+/// Frames from the data plane. `bytes` is a part of a long message, whose other parts follow while `more`.
 #[derive(Clone, PartialEq, Debug, Archive, Serialize, Deserialize)]
 pub enum Up {
-    Hello {
-        protocol: u32,
-        epoch: BootEpoch,
-        pid: u32,
-        shards: u8,
-        version: String,
-    },
+    /// The first frame. `protocol` is the newest version that the data plane speaks.
+    Hello { protocol: u32, epoch: BootEpoch, pid: u32, shards: u8, version: String },
     /// Claims `first_seq`, `first_seq + 1`, ... of one shard.
-    Claims {
-        shard: ShardId,
-        first_seq: u64,
-        claims: Vec<Claim>,
-    },
+    Claims { shard: ShardId, first_seq: u64, claims: Vec<Claim> },
     /// All claims of the shard follow in `ClaimsPart` frames and replace its earlier ones.
-    ClaimsReset {
-        shard: ShardId,
-    },
-    ClaimsPart {
-        shard: ShardId,
-        claims: Vec<Claim>,
-    },
+    ClaimsReset { shard: ShardId },
+    /// Some claims of the complete set.
+    ClaimsPart { shard: ShardId, claims: Vec<Claim> },
     /// The set is complete and covers everything up to claim `seq`.
-    ClaimsEnd {
-        shard: ShardId,
-        seq: u64,
-    },
+    ClaimsEnd { shard: ShardId, seq: u64 },
     /// Counters and gauges in the order of [`crate::metrics`], and the CPU the shard is pinned to.
-    Stats {
-        shard: ShardId,
-        cpu: u32,
-        counters: Vec<u64>,
-        gauges: Vec<u64>,
-    },
+    Stats { shard: ShardId, cpu: u32, counters: Vec<u64>, gauges: Vec<u64> },
     /// The version now in use by all shards.
-    Taken {
-        version: SnapshotVersion,
-    },
-    Refused {
-        version: SnapshotVersion,
-        reason: String,
-    },
+    Taken { version: SnapshotVersion },
+    /// A snapshot or delta is invalid. The last good one stays in use.
+    Refused { version: SnapshotVersion, reason: String },
     /// Addresses the listeners are bound to, sent once after `Hello`: (transport name, address).
-    Listening {
-        listeners: Vec<(String, String)>,
-    },
+    Listening { listeners: Vec<(String, String)> },
     /// The data plane shuts down because of a signal.
     Draining,
-    /// A topic retains these events from now on, for this long; 0: for ever.
-    Retain {
-        topic: RetainedTopic,
-        ttl_ms: u64,
-    },
-    /// Protocol 5. The shard is connected to these data planes of other nodes, at most [`NODES_MAX`], and to
-    /// no others.
-    Reached {
-        shard: ShardId,
-        nodes: Vec<(NodeId, BootEpoch)>,
-    },
-    /// Protocol 5. Like `Retain`, but answered with [`Down::Stored`] under this number, which the shard
-    /// chose.
-    Store {
-        shard: ShardId,
-        number: u64,
-        ttl_ms: u64,
-        topic: Box<RetainedTopic>,
-    },
-    /// Protocol 6. A client has called a procedure of the control plane. `bytes` is part of an
-    /// [`Order`](crate::security::order::Order), whose other parts follow while `more`; answered with
-    /// [`Down::Answer`] under this number, which the shard chose.
-    Order {
-        shard: ShardId,
-        number: u64,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 6. Answers [`Down::Confirm`].
-    Confirmed {
-        number: u64,
-    },
-    /// Protocol 6. Part of the [`Reply`](crate::security::order::Reply) to a [`Down::Ask`], as there.
-    Told {
-        number: u64,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 7. Part of a batch of [`Request`](crate::coordination::Request)s.
-    Coordination {
-        shard: ShardId,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from a shard to the persistent MQTT sessions.
-    Inbox {
-        shard: ShardId,
-        packet: Vec<u8>,
-    },
-    /// Protocol 9. Like `Store`, with the time of the last publication in milliseconds since 1970, from which
-    /// `ttl_ms` counts. The number 0 asks for no answer.
-    StoreAt {
-        shard: ShardId,
-        number: u64,
-        published_ms: u64,
-        ttl_ms: u64,
-        topic: Box<RetainedTopic>,
-    },
+    /// A [`Request::Store`] that needs no answer, in protocol 8.
+    Retain { topic: RetainedTopic, ttl_ms: u64 },
+    /// The shard is connected to these data planes of other nodes, at most [`NODES_MAX`], and to no others.
+    Reached { shard: ShardId, nodes: Vec<(NodeId, BootEpoch)> },
+    /// A [`Request::Store`] in protocol 8.
+    Store { shard: ShardId, id: u64, ttl_ms: u64, topic: Box<RetainedTopic> },
+    /// Part of a [`Request::Order`].
+    Order { shard: ShardId, id: u64, bytes: Vec<u8>, more: bool },
+    /// Answers the [`Down::Confirm`] with this number, and all earlier ones.
+    Confirmed { number: u64 },
+    /// Part of a [`ToControl::Reply`].
+    Reply { id: u64, bytes: Vec<u8>, more: bool },
+    /// Part of a batch of [`Request`]s.
+    Batch { shard: ShardId, bytes: Vec<u8>, more: bool },
+    /// A packet of the [`Pipe`](base::pipe::Pipe) from a shard to the persistent MQTT sessions.
+    Inbox { shard: ShardId, packet: Vec<u8> },
+    /// A [`Request::Store`] since protocol 9.
+    StoreAt { shard: ShardId, id: u64, published_ms: u64, ttl_ms: u64, topic: Box<RetainedTopic> },
 }
 
 /// The retained events of a topic; empty if there are none. Only shards pack and read them.
@@ -209,100 +146,50 @@ pub struct RouteChange {
     pub share: Option<Share>,
 }
 
-/// Frames from the control plane.
+/// Frames from the control plane. `bytes` and `more` are as in [`Up`].
 #[derive(Clone, PartialEq, Debug, Archive, Serialize, Deserialize)]
 pub enum Down {
-    Welcome {
-        protocol: u32,
-        pid: u32,
-    },
+    /// The first frame. `protocol` is the version that both planes use from now on.
+    Welcome { protocol: u32, pid: u32 },
     /// The packet carries the descriptor of a sealed memfd of `bytes` bytes.
-    Snapshot {
-        version: SnapshotVersion,
-        bytes: u64,
-    },
+    Snapshot { version: SnapshotVersion, bytes: u64 },
+    /// Changes the realms of the latest snapshot.
     Delta(Delta),
     /// All nodes that frames may be sent to, at most [`NODES_MAX`]; replaces the previous list. Nodes that
     /// are not in it get nothing more, and calls that wait for them fail.
-    Peers {
-        peers: Vec<Peer>,
-    },
+    Peers { peers: Vec<Peer> },
     /// Changes `first_seq`, `first_seq + 1`, ... of other nodes' routes, numbered since the control plane
     /// started. A snapshot names the last change that it includes
     /// ([`crate::snapshot::Source::nodes_folded`]).
-    Routes {
-        first_seq: u64,
-        changes: Vec<RouteChange>,
-    },
+    Routes { first_seq: u64, changes: Vec<RouteChange> },
     /// Change `seq` in the numbering of `Routes`: all routes of the node are gone.
-    Unroute {
-        seq: u64,
-        node: NodeId,
-    },
+    Unroute { seq: u64, node: NodeId },
     /// Another node wins this registration: the callee here is told and loses it.
-    Revoke {
-        realm: RealmId,
-        policy: Match,
-        uri: String,
-    },
+    Revoke { realm: RealmId, policy: Match, uri: String },
     /// Replaces the retained events of these topics.
-    Retained {
-        topics: Vec<RetainedTopic>,
-    },
+    Retained { topics: Vec<RetainedTopic> },
     /// Say GOODBYE to every session and exit with status 0.
     Drain,
     /// Refuses a link of another protocol or a second data plane; the sender closes it.
-    Refuse {
-        reason: String,
-    },
-    /// Protocol 5. Nodes that are down, at most [`NODES_MAX`]; replaces the previous list. Shards connect to
-    /// them, since their data planes may still run, but send to them only if they are peers too.
-    Watch {
-        peers: Vec<Peer>,
-    },
-    /// Protocol 5. The outcome of the shard's writes with these numbers: durable, or failed with a reason.
-    Stored {
-        shard: ShardId,
-        numbers: Vec<u64>,
-        refusal: Option<String>,
-    },
-    /// Protocol 6. Part of a [`SecurityChange`](crate::security::SecurityChange), whose other parts follow
-    /// while `more`.
-    Security {
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 6. Part of the [`Reply`](crate::security::order::Reply) to an [`Up::Order`], as there.
-    Answer {
-        shard: ShardId,
-        number: u64,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 6. Answered with [`Up::Confirmed`] as soon as every earlier `Security` holds for new logins
-    /// and on all shards.
-    Confirm {
-        number: u64,
-    },
-    /// Protocol 6. The control plane calls a procedure of the meta API in a realm, for example
-    /// `wamp.session.list`. `bytes` is part of an [`Order`](crate::security::order::Order), whose other parts
-    /// follow while `more`; answered with [`Up::Told`] under this number, which the control plane chose.
-    Ask {
-        number: u64,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 7. Part of a batch of [`Response`](crate::coordination::Response)s.
-    Coordination {
-        shard: ShardId,
-        bytes: Vec<u8>,
-        more: bool,
-    },
-    /// Protocol 8. A packet of the [`Pipe`](base::pipe::Pipe) from the persistent MQTT sessions to a shard.
-    Inbox {
-        shard: ShardId,
-        packet: Vec<u8>,
-    },
+    Refuse { reason: String },
+    /// Nodes that are down, at most [`NODES_MAX`]; replaces the previous list. Shards connect to them, since
+    /// their data planes may still run, but send to them only if they are peers too.
+    Watch { peers: Vec<Peer> },
+    /// An [`Answer::Stored`].
+    Stored { shard: ShardId, numbers: Vec<u64>, refusal: Option<String> },
+    /// Part of a [`ToData::Security`].
+    Security { bytes: Vec<u8>, more: bool },
+    /// Part of an [`Answer::Order`].
+    Reply { shard: ShardId, id: u64, bytes: Vec<u8>, more: bool },
+    /// A barrier: answered with [`Up::Confirmed`] once every earlier change of security holds for new logins
+    /// and on all shards. The numbers grow.
+    Confirm { number: u64 },
+    /// Part of a [`ToData::Order`].
+    Order { id: u64, bytes: Vec<u8>, more: bool },
+    /// Part of a batch of [`Answer`]s.
+    Batch { shard: ShardId, bytes: Vec<u8>, more: bool },
+    /// A packet of the [`Pipe`](base::pipe::Pipe) from the persistent MQTT sessions to a shard.
+    Inbox { shard: ShardId, packet: Vec<u8> },
 }
 
 /// The packet is not a frame. Nothing was changed.
@@ -345,7 +232,7 @@ impl Up {
                 check_shard(*shard)?;
                 topic.check()
             }
-            Self::Order { shard, .. } | Self::Coordination { shard, .. } | Self::Inbox { shard, .. } => {
+            Self::Order { shard, .. } | Self::Batch { shard, .. } | Self::Inbox { shard, .. } => {
                 check_shard(*shard)
             }
             Self::Taken { .. }
@@ -353,7 +240,7 @@ impl Up {
             | Self::Listening { .. }
             | Self::Draining
             | Self::Confirmed { .. }
-            | Self::Told { .. } => Ok(()),
+            | Self::Reply { .. } => Ok(()),
         }
     }
 }
@@ -379,8 +266,8 @@ impl Down {
             Self::Revoke { uri, .. } => check_uri("URI", uri)?,
             Self::Retained { topics } => topics.iter().try_for_each(RetainedTopic::check)?,
             Self::Stored { shard, .. }
-            | Self::Answer { shard, .. }
-            | Self::Coordination { shard, .. }
+            | Self::Reply { shard, .. }
+            | Self::Batch { shard, .. }
             | Self::Inbox { shard, .. } => check_shard(*shard)?,
             _ => {}
         }
@@ -450,16 +337,14 @@ const _: () = assert!(
         <= LINK_FRAME_BYTES_MAX
 );
 
-// The sizes released with protocol 4. A larger new frame must keep its data in a `Box` or a `Vec`.
+// The released sizes. A larger new frame must keep its data in a `Box` or a `Vec`.
 const _: () = assert!(size_of::<ArchivedUp>() == 48 && size_of::<ArchivedDown>() == 40);
 const _: () = assert!(size_of::<ArchivedClaim>() == 56 && size_of::<ArchivedRouteChange>() == 72);
 
 fn encode(
-    frame: &impl for<'a> rkyv::Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, rancor::Error>>,
+    frame: &impl for<'a> rkyv::Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, rancor::Error>>,
 ) -> Vec<u8> {
-    rkyv::to_bytes::<rancor::Error>(frame)
-        .expect("frames are made of types whose archiving cannot fail")
-        .into_vec()
+    rkyv::api::high::to_bytes_in(frame, Vec::new()).expect("archiving these types cannot fail")
 }
 
 fn decode<A, T>(packet: &[u8]) -> Result<T, LinkError>
@@ -503,9 +388,15 @@ fn check_uri(what: &str, uri: &str) -> Result<(), LinkError> {
     }
 }
 
-mod parts;
+mod channel;
+mod codec;
+mod messages;
 
-pub use parts::{Collector, PART_BYTES_MAX, PartError, parts};
+pub use channel::{Channel, Class, Failure, Pending, ReplyTo, UplinkId};
+pub use codec::Decoder;
+pub use messages::{
+    Answer, ErrorMessage, MESSAGE_BYTES_MAX, ORDER_ARGUMENTS_BYTES_MAX, Request, ToControl, ToData,
+};
 
 #[cfg(test)]
 mod frozen;

@@ -4,7 +4,6 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base::uri::wamp;
-use model::coordination::split_details;
 use model::security::order::Reply;
 use serde_json::{Value, json};
 
@@ -34,7 +33,6 @@ pub fn refusal(reply: impl Into<Reply>) -> Response {
     let Reply::Failed { uri, text } = reply.into() else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    let (text, _) = split_details(&text);
     let body = json!({ "code": uri.rsplit('.').next(), "message": text, "error": text, "uri": uri });
     (status_of(&uri), Json(body)).into_response()
 }

@@ -305,12 +305,6 @@ impl Coordinator {
         self.settle(now);
     }
 
-    /// The data plane is an older build that does not report which nodes it reaches.
-    pub fn reach_unknown(&mut self, now: Instant) {
-        self.joining.data_plane_told();
-        self.settle(now);
-    }
-
     /// A data plane is linked and its relay is known. True when all its claims must be sent again.
     pub fn data_plane(&mut self, now: Instant, epoch: BootEpoch, about: About) -> bool {
         (self.claims_end_at, self.is_started) = (None, true);

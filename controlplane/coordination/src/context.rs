@@ -8,7 +8,6 @@ use crate::state::{Command, State};
 use crate::values::{Call, DISABLED, Holder, Outcome, Output, Refusal, encode};
 use base::ids::NodeId;
 use cluster::routes::marks::MarkChange;
-use model::security::order::Reply;
 use serde_json::Value;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Deref;
@@ -108,15 +107,7 @@ pub(crate) struct Effects {
 impl Effects {
     pub fn reply(&mut self, id: u64, outcome: Outcome) {
         if self.callers.close(id) {
-            let reply = match outcome {
-                Ok(result) => Reply::Done { result: result.to_string() },
-                Err(Refusal { uri, text, details }) => {
-                    // NUL separates the text from the details.
-                    let details = details.map(|details| format!("\0{details}")).unwrap_or_default();
-                    Reply::Failed { uri, text: text.replace('\0', " ") + &details }
-                }
-            };
-            self.outputs.push_back(Output::Reply(id, reply));
+            self.outputs.push_back(Output::Reply(id, outcome.map(|result| result.to_string())));
         }
     }
 }

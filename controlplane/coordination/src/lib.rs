@@ -29,19 +29,18 @@ pub mod values;
 
 pub use groups::GroupCounts;
 pub use state::State;
-pub use values::{Call, Output};
+pub use values::{Call, Output, Refusal};
 
 use base::ids::NodeId;
 use cluster::routes::marks::MarkChange;
 use consensus::{Consensus, Operation};
 use context::{Context, Effects, Kind, Service, Surroundings};
-use model::security::order::Reply;
 use replica::Replica;
 use services::Services;
 use std::collections::BTreeSet;
 use std::time::Instant;
 use store::entries::EntryNews;
-use values::{Holder, Refusal};
+use values::Holder;
 
 pub struct Coordination {
     /// The time of the latest input.
@@ -173,7 +172,7 @@ impl Coordination {
     }
 
     /// Cancels a call and puts out this reply for it, behind any that it already has.
-    pub fn answer(&mut self, now: Instant, id: u64, reply: Reply) {
+    pub fn answer(&mut self, now: Instant, id: u64, reply: Result<String, Refusal>) {
         self.cancel(now, id);
         self.effects.outputs.push_back(Output::Reply(id, reply));
     }

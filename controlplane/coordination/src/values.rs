@@ -31,8 +31,8 @@ pub enum Output {
     Write(Write),
     /// Objects of the `crdt` store to store and replicate, by key.
     PutEntries(Vec<(String, Vec<u8>)>),
-    /// Ends a call.
-    Reply(u64, Reply),
+    /// Ends a call, with its result as JSON.
+    Reply(u64, Result<String, Refusal>),
     /// A progressive result of a call, as JSON.
     Progress(u64, String),
     /// An event for one session of this node.
@@ -125,6 +125,13 @@ impl Refusal {
 
     pub fn is(&self, uri: &str) -> bool {
         self.uri == uri
+    }
+}
+
+/// Operators get no details, and no NUL for their terminal.
+impl From<Refusal> for Reply {
+    fn from(Refusal { uri, text, .. }: Refusal) -> Self {
+        Self::Failed { uri, text: text.replace('\0', " ") }
     }
 }
 

@@ -12,14 +12,14 @@ mod output;
 pub use output::{NotReady, Output};
 
 use crate::node::{self, LocalNode, Output as FromNode, UplinkId};
-use base::ids::{BootEpoch, RealmId, ShardSet};
+use base::ids::{BootEpoch, RealmId, ShardId, ShardSet};
 use cluster::routes::claims::About;
 use cluster::routes::marks::{MarkChange, Marks};
 use cluster::routes::registry::LocalChange;
 use cluster::{Coordinator, Notice, Output as FromCluster};
 use model::config::RealmConfig;
 use model::security::order::{ADMIN_REALM, Order};
-use model::uplink::{Down, Up};
+use model::uplink::{Down, Request, Up};
 use security::password::Outcome;
 use security::plan::Write;
 use security::{OrderId, Security};
@@ -32,7 +32,7 @@ use store::db::task::Token;
 use store::entries::{Entries, EntryNews};
 use store::realm;
 use store::record::Object;
-use store::retained::{Put, Retained};
+use store::retained::{Put, Retain, Retained};
 use store::value::Kind;
 
 /// How other nodes reach this node's relay.
@@ -130,6 +130,18 @@ impl ControlPlane {
         self.follow(now, wall_ms);
     }
 
+    /// Handles a request of the linked data plane, or returns it if it is for another task.
+    pub fn request(&mut self, wall_ms: u64, shard: ShardId, request: Request) -> Option<Request> {
+        let Request::Store { id, topic, published_ms, ttl_ms } = request else { return Some(request) };
+        self.node.count_frame();
+        // The data plane repeats unanswered requests to the next control plane.
+        if !self.stopping {
+            let waiter = (id != 0).then_some((shard, id));
+            self.retained.put(Retain { topic: *topic, published_ms, ttl_ms, waiter }, wall_ms);
+        }
+        None
+    }
+
     pub fn violation(&mut self, now: Instant, wall_ms: u64, uplink: UplinkId, reason: String) {
         self.node.violation(uplink, reason);
         self.follow(now, wall_ms);
@@ -207,9 +219,17 @@ impl ControlPlane {
     /// The security files are stored.
     pub fn files_loaded(&mut self, now: Instant) {
         if std::mem::take(&mut self.awaits_files) {
-            self.security.linked(now, |protocol| self.node.speaks(protocol));
-            self.hold();
+            self.restart_security(now);
         }
+    }
+
+    /// Sends all rules and users to the linked data plane, once the security files are loaded.
+    fn restart_security(&mut self, now: Instant) {
+        match self.node.data_plane().filter(|_| !self.awaits_files) {
+            Some(data) => self.security.linked(now, data.protocol),
+            None => self.security.lost(now),
+        }
+        self.hold();
     }
 
     /// Keeps clients out of the linked data plane while it lacks the filters of persistent MQTT sessions.
@@ -344,12 +364,6 @@ impl ControlPlane {
 
     /// Forwards changes of the data plane and its routes to the cluster.
     fn follow(&mut self, now: Instant, wall_ms: u64) {
-        for retain in std::mem::take(&mut self.node.retain) {
-            // The data plane repeats unanswered requests to the next control plane.
-            if !self.stopping {
-                self.retained.put(retain, wall_ms);
-            }
-        }
         if let Some(reached) = self.node.reached.take() {
             self.cluster.reached(now, &reached);
         }
@@ -375,11 +389,7 @@ impl ControlPlane {
                     let unsent = self.retained.unsent();
                     self.data = DataPlaneState { epoch, known, unsent, ..DataPlaneState::default() };
                     self.realm_seq = 0;
-                    self.security.linked(now, |protocol| !self.awaits_files && self.node.speaks(protocol));
-                    self.hold();
-                    if !self.node.speaks(5) {
-                        self.cluster.reach_unknown(now);
-                    }
+                    self.restart_security(now);
                 }
                 LocalChange::Lost => {
                     self.security.lost(now);

@@ -9,17 +9,15 @@
 
 use crate::directory::{Directory, Part, Touched};
 use model::security::{Resource, SecurityChange};
-use model::uplink::{Down, PART_BYTES_MAX};
+use model::uplink::{Down, ToData};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 #[derive(Default, Debug)]
 pub struct Feed {
-    /// A data plane is linked that understands the frames.
+    /// A data plane is linked.
     is_on: bool,
-    /// It also understands API specifications.
-    knows_apis: bool,
-    /// And patches; otherwise a realm is sent whole when anything in it changes.
+    /// It understands patches; otherwise a realm is sent whole when anything in it changes.
     knows_patches: bool,
     /// The next part of the complete set; none: all was sent.
     next_of_all: Option<Step>,
@@ -72,11 +70,10 @@ enum Step {
 
 impl Feed {
     /// A data plane is linked. It is sent everything.
-    pub fn start(&mut self, knows_apis: bool, knows_patches: bool) {
+    pub fn start(&mut self, knows_patches: bool) {
         let (number, confirmed) = (self.number, self.confirmed);
         *self = Self {
             is_on: true,
-            knows_apis,
             knows_patches,
             next_of_all: Some(Step::Begin),
             number,
@@ -85,7 +82,7 @@ impl Feed {
         };
     }
 
-    /// No data plane is linked, or one that does not understand the frames.
+    /// No data plane is linked.
     pub fn stop(&mut self) {
         *self = Self { number: self.number, confirmed: self.number, ..Self::default() };
     }
@@ -125,7 +122,7 @@ impl Feed {
     }
 
     pub fn touch_api(&mut self, now: Instant, id: &str) {
-        if self.knows_apis {
+        if self.is_on {
             self.later.apis.insert(id.to_owned());
             self.later.is_open = true;
             self.later_at = Some(now);
@@ -163,7 +160,7 @@ impl Feed {
             if let Some(step) = self.next_of_all.take() {
                 self.send(directory, step);
             } else if let Some(change) = self.batch.next(directory) {
-                self.put(&change);
+                self.put(change);
             } else if self.batch.is_open {
                 self.batch.is_open = false;
                 self.frames.push_back(Down::Confirm { number: self.number });
@@ -181,25 +178,24 @@ impl Feed {
     fn send(&mut self, directory: &Directory, step: Step) {
         let next = match step {
             Step::Begin => {
-                self.put(&SecurityChange::Begin);
+                self.put(SecurityChange::Begin);
                 Step::Realm { after: String::new() }
             }
             Step::Realm { after } => match directory.after(&after) {
                 Some((realm, _)) => {
                     if let Some(security) = directory.security(realm) {
-                        self.put(&SecurityChange::Realm(Box::new(security)));
+                        self.put(SecurityChange::Realm(Box::new(security)));
                     }
                     Step::Users { realm: realm.clone(), after: String::new() }
                 }
-                None if self.knows_apis => Step::Api { after: String::new() },
-                None => Step::End,
+                None => Step::Api { after: String::new() },
             },
             Step::Users { realm, after } => {
                 let names = directory.users_after(&realm, &after).take(USERS_MAX);
                 let put: Vec<_> = names.filter_map(|name| directory.user(&realm, name)).collect();
                 match put.last().map(|user| user.name.clone()) {
                     Some(after) => {
-                        self.put(&SecurityChange::Users { realm: realm.clone(), put, gone: Vec::new() });
+                        self.put(SecurityChange::Users { realm: realm.clone(), put, gone: Vec::new() });
                         Step::Users { realm, after }
                     }
                     None => Step::Realm { after: realm },
@@ -207,26 +203,23 @@ impl Feed {
             }
             Step::Api { after } => match directory.apis().specs().find(|spec| spec.id > after) {
                 Some(spec) => {
-                    self.put(&api_change(directory, spec.id.clone()));
+                    self.put(api_change(directory, spec.id.clone()));
                     Step::Api { after: spec.id.clone() }
                 }
                 None => Step::End,
             },
-            Step::End => return self.put(&SecurityChange::End),
+            Step::End => return self.put(SecurityChange::End),
         };
         self.next_of_all = Some(next);
     }
 
-    fn put(&mut self, change: &SecurityChange) {
-        match change {
+    fn put(&mut self, change: SecurityChange) {
+        match &change {
             SecurityChange::Realm(security) => _ = self.awaited.remove(&security.realm),
             SecurityChange::RealmGone { realm } => _ = self.awaited.remove(realm),
             _ => {}
         }
-        let bytes = change.encode();
-        let last = bytes.len().div_ceil(PART_BYTES_MAX).max(1) - 1;
-        let parts = bytes.chunks(PART_BYTES_MAX).enumerate();
-        self.frames.extend(parts.map(|(at, part)| Down::Security { bytes: part.to_vec(), more: at < last }));
+        ToData::Security(change).encode(&mut self.frames);
     }
 }
 

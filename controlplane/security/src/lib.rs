@@ -422,12 +422,10 @@ impl Security {
 
     // The data plane.
 
-    /// A data plane is linked. `speaks`: whether it knows a version of the protocol.
-    pub fn linked(&mut self, now: Instant, speaks: impl Fn(u32) -> bool) {
+    /// A data plane is linked that speaks this version of the uplink's protocol. It is sent everything.
+    pub fn linked(&mut self, now: Instant, protocol: u32) {
         self.lost(now);
-        if speaks(SECURITY_PROTOCOL) {
-            self.feed.start(speaks(APIS_PROTOCOL), speaks(PATCHES_PROTOCOL));
-        }
+        self.feed.start(protocol >= PATCHES_PROTOCOL);
     }
 
     pub fn lost(&mut self, now: Instant) {
@@ -459,9 +457,7 @@ impl Security {
     }
 }
 
-/// The protocols that brought [`Down::Security`], and API specifications and patches in it.
-const SECURITY_PROTOCOL: u32 = 6;
-const APIS_PROTOCOL: u32 = 7;
+/// The protocol that brought patches of realms.
 const PATCHES_PROTOCOL: u32 = 9;
 /// Orders at a time.
 const ORDERS_MAX: usize = 1_024;

@@ -8,6 +8,7 @@ use super::*;
 use model::config::RealmConfig;
 use model::security::order::Asker;
 use model::security::{Method, Permission, Policy, RealmSecurity, SecurityChange, User};
+use model::uplink::{Decoder, LINK_PROTOCOL, ToData};
 use serde_json::json;
 use std::sync::Arc;
 use store::db::memory::Memory;
@@ -24,9 +25,9 @@ struct Node {
     tokens: u64,
     /// With patches applied.
     told: Vec<SecurityChange>,
-    /// The size of each message.
+    /// The size of each frame.
     told_bytes: Vec<usize>,
-    part: Vec<u8>,
+    decoder: Decoder,
     confirms: bool,
     /// Random numbers.
     drawn: u8,
@@ -56,8 +57,8 @@ impl Node {
         let catalog = Catalog::new(&[RealmConfig::named(REALM)], 100).unwrap();
         let mut security = Security::default();
         let now = Instant::now();
-        security.linked(now, |_| true);
-        let (told, part) = (vec![], vec![]);
+        security.linked(now, LINK_PROTOCOL);
+        let (told, decoder) = (vec![], Decoder::default());
         Self {
             worker,
             security,
@@ -66,7 +67,7 @@ impl Node {
             tokens: 0,
             told,
             told_bytes: vec![],
-            part,
+            decoder,
             confirms: true,
             drawn: 0,
         }
@@ -107,17 +108,14 @@ impl Node {
             }
             while let Some(frame) = self.security.frame(self.now) {
                 is_idle = false;
-                match frame {
-                    Down::Security { bytes, more } => {
-                        self.part.extend(bytes);
-                        if !more {
-                            self.told_bytes.push(self.part.len());
-                            let change = SecurityChange::decode(&std::mem::take(&mut self.part)).unwrap();
-                            self.told.push(self.applied(change));
-                        }
+                self.told_bytes.push(frame.encode().len());
+                match self.decoder.down(frame).unwrap() {
+                    None => {}
+                    Some(ToData::Security(change)) => self.told.push(self.applied(change)),
+                    Some(ToData::Frame(Down::Confirm { number })) if self.confirms => {
+                        self.security.confirmed(self.now, number)
                     }
-                    Down::Confirm { number } if self.confirms => self.security.confirmed(self.now, number),
-                    Down::Confirm { .. } => {}
+                    Some(ToData::Frame(Down::Confirm { .. })) => {}
                     other => panic!("{other:?}"),
                 }
             }
@@ -263,7 +261,7 @@ fn the_complete_set_comes_first_and_is_complete() {
     assert_eq!(node.told, [SecurityChange::Begin, SecurityChange::End]);
     let users: Vec<_> = (0..150).map(|n| json!({ "username": format!("user{n}") })).collect();
     node.done("realm.create", json!([{"uri": "a.b", "users": users}]));
-    node.security.linked(node.now, |_| true);
+    node.security.linked(node.now, LINK_PROTOCOL);
     node.told.clear();
     assert!(!node.security.is_complete());
     node.run();

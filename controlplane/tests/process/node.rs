@@ -376,7 +376,7 @@ fn what_a_data_plane_sent_before_it_ended_is_stored() {
     let (data, _) = DataPlane::serve(dir.path(), 5);
     for number in 0..TOPICS {
         let topic = Box::new(retained(number));
-        data.send(&Up::Store { shard: ShardId(0), number, ttl_ms: 0, topic });
+        data.send(&Up::Store { shard: ShardId(0), id: number, ttl_ms: 0, topic });
     }
     drop(data);
     let mut epochs = 6..;
@@ -404,7 +404,7 @@ fn a_data_plane_that_asks_is_told_what_is_stored() {
     let (shard, mut asked) = (ShardId(1), 1..=40);
     for number in asked.clone() {
         let topic = Box::new(retained(number % 9));
-        data.send(&Up::Store { shard, number, ttl_ms: 0, topic });
+        data.send(&Up::Store { shard, id: number, ttl_ms: 0, topic });
     }
     let mut told = vec![];
     while told.len() < 40 {

@@ -1,6 +1,6 @@
 //! The state that broker and dealer work with, and their interface to sessions of any protocol.
 
-use crate::coordination::Channel;
+use crate::coordination::Coordination;
 use crate::env::ShardEnv;
 use crate::mesh::CancelMode;
 use crate::relay::Relay;
@@ -23,7 +23,7 @@ pub struct Context<C> {
     pub clients: C,
     pub routes: Routes,
     pub relay: Relay,
-    pub coordination: Channel,
+    pub coordination: Coordination,
     /// Changes to publish as meta events or to report to other shards and nodes.
     pub changes: VecDeque<Change>,
     /// Slots of ended sessions that have left the tables of broker or dealer.

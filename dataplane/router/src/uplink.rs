@@ -1,34 +1,40 @@
-//! The router's reports to the control plane, and the answers on its channels to it.
+//! A shard's messages to the uplink thread, and who waits for its requests to the control plane.
 
+use crate::broker::storing::{Key, Waiting};
+use crate::coordination::OpenCall;
+use crate::mesh::Caller;
 use base::ids::{BootEpoch, NodeId, ShardId, SnapshotVersion};
 use bytes::Bytes;
-use model::coordination::{Request, Response};
 use model::metrics::Metrics;
-use model::security::order::{Order, Reply};
 use model::snapshot::Snapshot;
-use model::uplink::{Claim, RetainedTopic};
+use model::uplink::{Claim, Failure, ReplyTo, ToControl, UplinkId};
 use std::sync::Arc;
 
 /// A checked snapshot shared by all shards.
 pub type SharedSnapshot = Arc<Snapshot<Bytes>>;
 
-#[derive(Clone, Debug)]
-pub enum Coordinated {
-    /// The uplink of this number takes [`FeedUp::Coordination`].
-    Linked(u64),
-    /// The uplink is lost, and all open calls with it.
-    Unlinked,
-    Responses(Vec<Response>),
-}
+/// A shard's end of the request channel.
+pub type Channel = model::uplink::Channel<Waiter>;
+/// How a request ended: with its result as JSON, or without one.
+pub type Outcome<'a> = Result<&'a str, Failure<'a>>;
 
-#[derive(Clone, Debug)]
-pub enum InboxNews {
-    /// A packet of the shard's pipe on the uplink of number `link`, which takes [`FeedUp::Inbox`].
-    Packet {
-        link: u64,
-        packet: Vec<u8>,
-    },
-    Unlinked,
+/// Who waits for a request.
+#[derive(Debug)]
+pub enum Waiter {
+    /// A client that has called an administrative procedure.
+    Admin(Caller),
+    /// The parked OAuth2 or OpenID Connect request with this number.
+    Endpoint(u64),
+    /// Logins whose token names an unknown key.
+    KeyLookup,
+    /// A call of names, locks, groups or stores.
+    Coordination(OpenCall),
+    /// The check that the control plane still watches over this shard's locks.
+    Ping,
+    /// The publishers of a topic's retained events.
+    Store(Key, Vec<Waiting>),
+    /// Retained events that are stored in pieces.
+    StorePiece,
 }
 
 /// From a shard to the uplink thread.
@@ -42,25 +48,18 @@ pub enum FeedUp {
     ClaimsPart { shard: ShardId, claims: Vec<Claim> },
     /// The set is complete. The number of the latest claim is `seq`.
     ClaimsEnd { shard: ShardId, seq: u64 },
-    /// Stores the retained event of a topic for `ttl_ms`; 0 means without expiry. Unless `number` is 0, the
-    /// answer is `FeedDown::Stored`.
-    Retain { shard: ShardId, number: u64, topic: RetainedTopic, published_ms: u64, ttl_ms: u64 },
     /// The complete list of other nodes' data planes that the shard is connected to.
     Reached { shard: ShardId, nodes: Vec<(NodeId, BootEpoch)> },
-    /// A client has called a procedure of the control plane.
-    Order { shard: ShardId, number: u64, order: Box<Order> },
-    /// A batch for the uplink of number `link`, and for no other.
-    Coordination { shard: ShardId, link: u64, requests: Vec<Request> },
-    /// A packet for the uplink of number `link`, or a reason to close that uplink.
-    Inbox { shard: ShardId, link: u64, packet: Result<Vec<u8>, String> },
-    /// The answer to `FeedDown::Ask`.
-    Told { number: u64, reply: Box<Reply> },
+    /// A message for this uplink. It is dropped if the uplink is gone.
+    Send { link: UplinkId, message: ToControl },
+    /// The control plane has broken the protocol: close this uplink.
+    Close { link: UplinkId, reason: String },
     /// The answer to `FeedDown::Stats`.
     Stats { shard: ShardId, cpu: u32, metrics: Box<Metrics> },
     /// The shard now uses this version of the snapshot.
     Taken { shard: ShardId, version: SnapshotVersion },
     /// The answer to `FeedDown::Confirm`.
-    Confirmed { shard: ShardId, number: u64 },
+    Confirmed { shard: ShardId, barrier: ReplyTo },
     /// The shard has drained: it has no connections left.
     Drained { shard: ShardId },
 }

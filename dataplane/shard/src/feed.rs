@@ -2,14 +2,14 @@
 
 use crate::config::Renewal;
 use apispec::Table;
-use auth::values::{Answer, UserChanges};
+use auth::values::UserChanges;
 use base::ids::{Match, NodeId, RealmId};
-use model::security::order::{Order, Reply};
+use model::security::order::Order;
 use model::security::token::KeyName;
 use model::security::{Policy, RealmLimits, RealmSecurity};
 use model::snapshot::Delta;
-use model::uplink::{Peer, RetainedTopic, RouteChange};
-pub use router::uplink::{Coordinated, FeedUp, InboxNews, SharedSnapshot};
+use model::uplink::{Answer, Peer, ReplyTo, RetainedTopic, RouteChange, UplinkId};
+pub use router::uplink::{FeedUp, SharedSnapshot};
 use std::sync::Arc;
 
 /// From the uplink thread to a shard.
@@ -31,28 +31,25 @@ pub enum FeedDown {
     Revoke { realm: RealmId, policy: Match, uri: Arc<str> },
     /// Topics with their retained events.
     Retained(Arc<[RetainedTopic]>),
-    /// The result of [`FeedUp::Retain`] requests, sent to the shard that made them: either their events are
-    /// stored and would survive a power cut, or `refusal` is the reason why not.
-    Stored { numbers: Arc<[u64]>, refusal: Option<Arc<str>> },
-    /// The uplink was connected again: report all claims again. Route changes are numbered from the start,
-    /// and the first snapshot replaces all earlier routes.
-    Resync,
+    /// A new uplink replaces any earlier one: report all claims again. Route changes are numbered from the
+    /// start, and the first snapshot replaces all earlier routes.
+    Linked(UplinkId),
+    /// The uplink is lost, and all pending requests with it.
+    LinkLost,
     /// The permissions of a realm.
     Policy(Arc<RealmPolicy>),
     /// Replaces the routes of the API gateway.
     Apis(Arc<Table>),
     /// Answer with [`FeedUp::Confirmed`]: all that came before holds.
-    Confirm { number: u64 },
-    /// The answer to [`FeedUp::Order`], for the shard that sent it.
-    Answer { number: u64, reply: Arc<Reply> },
-    /// The control plane calls a procedure of the meta API: answer with [`FeedUp::Told`].
-    Ask { number: u64, order: Arc<Order> },
-    /// Concerns names, locks, groups and stores.
-    Coordination(Coordinated),
-    /// Concerns persistent MQTT sessions.
-    Inbox(InboxNews),
+    Confirm(ReplyTo),
+    /// Answers to this shard's requests.
+    Answers(Vec<Answer>),
+    /// The control plane calls a procedure of the meta API.
+    Order(ReplyTo, Box<Order>),
+    /// A packet from the persistent MQTT sessions.
+    Inbox(Vec<u8>),
     /// The answer to a client that is logging in.
-    Login(Box<Answer>),
+    Login(Box<auth::values::Answer>),
     /// Users whose sessions must end or have other groups.
     Users(Arc<UserChanges>),
     /// The configuration was reloaded.

@@ -14,6 +14,7 @@
 
 pub(crate) mod config;
 pub(crate) mod conn;
+mod control;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
 pub mod feed;
@@ -50,7 +51,6 @@ use crate::service::Sessions;
 use crate::service::authorizer;
 use crate::service::endings;
 use crate::service::procedures::coordination;
-use crate::service::procedures::orders;
 use crate::service::questions;
 use crate::service::users;
 use crate::service::users::certificates;
@@ -397,9 +397,6 @@ impl Machine for Shard {
                 }
             }
             FeedDown::Retained(topics) => router.broker.take_retained(&mut router.cx, topics),
-            FeedDown::Stored { numbers, refusal } => {
-                router.broker.take_stored(&mut router.cx, &numbers, refusal.as_deref());
-            }
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
             FeedDown::Apis(table) => router.cx.clients.apis = table,
             FeedDown::Login(answer) if self.gateway.endpoints.checks_for(answer.conn) => {
@@ -418,21 +415,15 @@ impl Machine for Shard {
                 self.resumption.follow_users(&self.sessions, &changes);
                 users::follow_users(&mut self.sessions, changes);
             }
-            FeedDown::Confirm { number } => {
+            FeedDown::Confirm(barrier) => {
                 let shard = router.cx.env.me;
-                router.cx.env.reports.push_back(FeedUp::Confirmed { shard, number });
+                router.cx.env.reports.push_back(FeedUp::Confirmed { shard, barrier });
             }
-            FeedDown::Answer { number, reply } if self.gateway.endpoints.has_ordered(number) => {
-                self.gateway.endpoint_answered(&mut self.sessions, number, &reply);
-            }
-            FeedDown::Answer { number, reply } => self.sessions.take_order_reply(number, &reply),
-            FeedDown::Ask { number, order } => {
-                let Sessions { router, meta, .. } = &mut self.sessions;
-                meta.asked_by_control(router, number, &order);
-            }
-            FeedDown::Coordination(news) => coordination::coordinated(&mut self.sessions.router, news),
-            FeedDown::Inbox(news) => mqtt::persistent::take_inbox_news(&mut self.sessions, news),
-            FeedDown::Resync => router.restart_reports(),
+            FeedDown::Answers(answers) => self.take_answers(&answers),
+            FeedDown::Order(to, order) => self.sessions.meta.asked_by_control(router, to, &order),
+            FeedDown::Inbox(packet) => mqtt::persistent::take_inbox_packet(&mut self.sessions, &packet),
+            FeedDown::Linked(link) => self.set_link(Some(link)),
+            FeedDown::LinkLost => self.set_link(None),
             FeedDown::Renewal(renewal) => certificates::renew(&mut self.sessions, &renewal),
             FeedDown::Stats => self.report(),
             FeedDown::Drain => {
@@ -523,6 +514,7 @@ impl Machine for Shard {
             router.broker.deadline(),
             router.dealer.deadline(),
             meta.deadline(),
+            router.cx.env.control.deadline(),
             router.cx.coordination.deadline(),
             self.sessions.deadline(),
             pushback.deadline(now),
@@ -541,7 +533,7 @@ impl Machine for Shard {
         meta.end_late_queries(router);
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
-        orders::end_late_orders(&mut self.sessions);
+        self.expire_requests();
         mqtt::takeover::repeat_claims(&mut self.sessions);
         mqtt::takeover::lift_barriers(&mut self.sessions);
         coordination::check_coordination(&mut self.sessions.router);

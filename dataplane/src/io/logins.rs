@@ -210,7 +210,7 @@ impl LoginThread {
                     .map(|users| Output::Shards(FeedDown::Users(Arc::new(users))))
                     .try_for_each(|o| self.put(o))
             }
-            LoginChange::Confirm { number } => self.put(Output::Shards(FeedDown::Confirm { number })),
+            LoginChange::Confirm(barrier) => self.put(Output::Shards(FeedDown::Confirm(barrier))),
             LoginChange::Limits(limits) => {
                 self.auth.renew(&limits);
                 Ok(())

@@ -91,7 +91,6 @@ struct Driver {
     blocked: bool,
     mailboxes: Vec<Mailbox>,
     checker: Checker,
-    connection: u64,
     signals_seen: u32,
     packet: Box<[u8]>,
     away_logged: Option<Instant>,
@@ -113,7 +112,6 @@ impl Driver {
             blocked: false,
             mailboxes: plan.shards.drain(..).map(Mailbox::new).collect(),
             checker: Checker::start(plan.waker.clone())?,
-            connection: 0,
             signals_seen: 0,
             packet: vec![0; LINK_FRAME_BYTES_MAX].into_boxed_slice(),
             away_logged: None,
@@ -129,7 +127,7 @@ impl Driver {
             while let Ok(renewal) = self.plan.reload.renewals.try_recv() {
                 self.uplink.renew(renewal);
             }
-            self.take_reports();
+            self.take_reports(now);
             self.take_checked();
             self.take_logins();
             self.send_frames(now);
@@ -154,7 +152,6 @@ impl Driver {
         match open_socket(&self.address) {
             Ok(socket) => {
                 self.socket = Some(socket);
-                self.connection += 1;
                 self.blocked = false;
                 self.away_logged = None;
                 self.uplink.connected(now);
@@ -170,11 +167,11 @@ impl Driver {
     }
 
     /// Reads reports while the outbox has room.
-    fn take_reports(&mut self) {
+    fn take_reports(&mut self, now: Instant) {
         while self.uplink.has_room()
             && let Ok(up) = self.plan.feed_up.try_recv()
         {
-            self.uplink.reported(up);
+            self.uplink.reported(now, up);
         }
     }
 
@@ -182,7 +179,7 @@ impl Driver {
     /// their route changes were numbered differently.
     fn take_checked(&mut self) {
         while let Some(checked) = self.checker.checked() {
-            if checked.connection == self.connection && self.uplink.wants(checked.version) {
+            if checked.connection == self.uplink.link() && self.uplink.wants(checked.version) {
                 self.uplink.snapshot(checked.version, checked.result);
             }
         }
@@ -327,7 +324,7 @@ impl Driver {
                     self.uplink.snapshot(version, map_snapshot(&descriptor, bytes));
                 }
                 Some(descriptor) => {
-                    let connection = self.connection;
+                    let connection = self.uplink.link();
                     self.checker.check(Check { connection, version, descriptor, bytes });
                 }
                 None => {

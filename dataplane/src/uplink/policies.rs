@@ -2,19 +2,12 @@
 
 use base::ids::RealmId;
 use model::security::{Policy, RealmSecurity, Rule, SecurityChange, rule};
-use model::uplink::Collector;
 use shard::feed::RealmPolicy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Longest change: a realm with a million grants.
-const CHANGE_BYTES_MAX: usize = 256 << 20;
-
-type Changed = (SecurityChange, Vec<Arc<RealmPolicy>>);
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Policies {
-    parts: Collector<()>,
     /// Realms with users and rules.
     realms: BTreeMap<String, Realm>,
 }
@@ -29,33 +22,10 @@ struct Realm {
     sent: Arc<RealmPolicy>,
 }
 
-impl Default for Policies {
-    fn default() -> Self {
-        Self { parts: Collector::new(1, CHANGE_BYTES_MAX), realms: BTreeMap::new() }
-    }
-}
-
 impl Policies {
-    /// The rest of a change will not come.
-    pub fn disconnected(&mut self) {
-        self.parts.clear();
-    }
-
-    /// Takes a part of a change. Once it is complete, returns it with the update for the shards. Logins need
-    /// no grants, so these are removed, and a patch with settings is returned as a realm.
-    ///
-    /// # Errors
-    /// The parts are too long or are no change.
-    pub fn take(&mut self, part: Vec<u8>, more: bool) -> Result<Option<Changed>, String> {
-        let Some(bytes) = self.parts.take((), part, more).map_err(|error| error.to_string())? else {
-            return Ok(None);
-        };
-        let change =
-            SecurityChange::decode(&bytes).map_err(|_| "a change of users is malformed".to_owned())?;
-        Ok(Some(self.apply(change)))
-    }
-
-    fn apply(&mut self, mut change: SecurityChange) -> Changed {
+    /// Returns the change for the logins, and the update for the shards. Logins need no grants, so these are
+    /// removed, and a patch with settings is returned as a realm.
+    pub fn apply(&mut self, mut change: SecurityChange) -> (SecurityChange, Vec<Arc<RealmPolicy>>) {
         let none = |realm: &str| Arc::new(RealmPolicy::none(RealmId::of(realm)));
         let policies = match &mut change {
             SecurityChange::Begin => {

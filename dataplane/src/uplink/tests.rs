@@ -1,7 +1,8 @@
 use super::*;
 use base::ids::{Match, RealmId, RouteKind};
+use model::security::order::Reply;
 use model::security::{RealmSecurity, SecurityChange};
-use model::uplink::{RetainedTopic, parts};
+use model::uplink::{Answer, Claim, Request, RetainedTopic};
 
 const DRAIN: Duration = Duration::from_secs(10);
 
@@ -46,14 +47,14 @@ fn nothing_but_the_greeting_is_sent_before_welcome() {
     assert!(uplink.connect_due(now));
     uplink.connected(now);
     let metrics = Box::default();
-    uplink.reported(FeedUp::Stats { shard: ShardId(0), cpu: 0, metrics });
-    uplink.reported(FeedUp::ClaimsReset { shard: ShardId(0) });
-    uplink.reported(FeedUp::Taken { shard: ShardId(0), version: SnapshotVersion(4) });
+    uplink.reported(now, FeedUp::Stats { shard: ShardId(0), cpu: 0, metrics });
+    uplink.reported(now, FeedUp::ClaimsReset { shard: ShardId(0) });
+    uplink.reported(now, FeedUp::Taken { shard: ShardId(0), version: SnapshotVersion(4) });
     let sent = frames(&mut uplink);
     assert!(matches!(sent[..], [Up::Hello { .. }, Up::Listening { .. }]), "{sent:?}");
     uplink.received(now, Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
     assert_eq!(frames(&mut uplink), [Up::Taken { version: SnapshotVersion(4) }]);
-    assert_eq!(outputs(&mut uplink), ["Shards(Resync)", "Shards(Stats)"]);
+    assert_eq!(outputs(&mut uplink), ["Shards(Linked(UplinkId(1)))", "Shards(Stats)"]);
 }
 
 #[test]
@@ -66,6 +67,7 @@ fn metrics_are_asked_for_once_a_second_while_linked() {
     uplink.timeout(now + STATS_INTERVAL);
     assert_eq!(outputs(&mut uplink), ["Shards(Stats)"]);
     uplink.disconnected(now + STATS_INTERVAL);
+    assert_eq!(outputs(&mut uplink), ["Shards(LinkLost)"]);
     uplink.timeout(now + STATS_INTERVAL * 5);
     assert!(outputs(&mut uplink).is_empty());
 }
@@ -109,40 +111,31 @@ fn offered_protocol(uplink: &mut Uplink) -> u32 {
 }
 
 #[test]
-fn the_uplink_falls_back_to_protocol_4() {
+fn a_control_plane_older_than_0_1_0_is_left_with_advice() {
     let now = Instant::now();
-    let mut uplink = uplink(1, now);
-    uplink.connected(now);
-    assert_eq!(offered_protocol(&mut uplink), LINK_PROTOCOL);
-    let reason = "link protocol 5, this control plane speaks 4".to_owned();
-    uplink.received(now, Down::Refuse { reason });
-    assert!(outputs(&mut uplink)[0].contains("link protocol 4 next"));
-    uplink.disconnected(now);
-    assert!(uplink.connect_due(now), "without a delay");
-    uplink.connected(now);
-    assert_eq!(offered_protocol(&mut uplink), 4);
-    uplink.received(now, Down::Welcome { protocol: 4, pid: 1 });
-    assert_eq!(outputs(&mut uplink), ["Shards(Resync)", "Shards(Stats)"]);
-    assert!(uplink.speaks(4) && !uplink.speaks(5));
-    // The next control plane may be of this release.
-    uplink.disconnected(now);
-    uplink.connected(now);
-    assert_eq!(offered_protocol(&mut uplink), LINK_PROTOCOL);
-    uplink.received(now, Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
-    assert!(uplink.speaks(LINK_PROTOCOL));
+    let reason = "link protocol 9, this control plane speaks 4".to_owned();
+    for answer in [Down::Refuse { reason }, Down::Welcome { protocol: LINK_PROTOCOL_MIN - 1, pid: 1 }] {
+        let mut uplink = uplink(1, now);
+        uplink.connected(now);
+        uplink.received(now, answer);
+        assert!(matches!(&outputs(&mut uplink)[..], [close] if close.contains("release 0.1.0 first")));
+        // The next control plane may be of this release.
+        uplink.connected(now + REFUSED_INTERVAL);
+        assert_eq!(offered_protocol(&mut uplink), LINK_PROTOCOL);
+    }
 }
 
 #[test]
-fn other_refusals_do_not_change_the_protocol() {
+fn a_refused_data_plane_tries_again_later() {
     let now = Instant::now();
     let mut uplink = uplink(1, now);
     uplink.connected(now);
     uplink.received(now, Down::Refuse { reason: "a data plane is linked already (pid 7)".into() });
     assert!(!uplink.connect_due(now));
     uplink.connected(now + REFUSED_INTERVAL);
-    frames(&mut uplink).truncate(0);
+    assert_eq!(offered_protocol(&mut uplink), LINK_PROTOCOL);
     uplink.received(now, Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
-    assert!(uplink.speaks(LINK_PROTOCOL));
+    assert!(uplink.is_established());
 }
 
 #[test]
@@ -154,7 +147,7 @@ fn frames_out_of_turn_close_the_uplink() {
     assert!(outputs(&mut early)[0].contains("out of turn"));
     let mut twice = established(1, now);
     twice.received(now, Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
-    assert!(outputs(&mut twice)[0].contains("out of turn"));
+    assert!(outputs(&mut twice)[1].contains("out of turn"));
 }
 
 #[test]
@@ -171,8 +164,8 @@ fn claims_too_long_for_a_frame_are_split_and_keep_their_numbers() {
             uri: uri(n),
         })
         .collect();
-    uplink.reported(FeedUp::ClaimsReset { shard });
-    uplink.reported(FeedUp::Claims { shard, first_seq: 10, claims: claims.clone() });
+    uplink.reported(now, FeedUp::ClaimsReset { shard });
+    uplink.reported(now, FeedUp::Claims { shard, first_seq: 10, claims: claims.clone() });
     let mut seen = Vec::new();
     let sent = frames(&mut uplink);
     assert!(sent.len() > 5);
@@ -190,7 +183,7 @@ fn taken_reports_the_lowest_version_of_all_shards_once() {
     let now = Instant::now();
     let mut uplink = established(2, now);
     let took = |uplink: &mut Uplink, shard, version| {
-        uplink.reported(FeedUp::Taken { shard: ShardId(shard), version: SnapshotVersion(version) });
+        uplink.reported(now, FeedUp::Taken { shard: ShardId(shard), version: SnapshotVersion(version) });
         frames(uplink)
     };
     assert_eq!(took(&mut uplink, 0, 5), []);
@@ -207,18 +200,19 @@ fn a_drain_ends_at_its_deadline_at_the_latest() {
     uplink.drain(now);
     uplink.drain(now + DRAIN);
     assert_eq!(outputs(&mut uplink), ["Shards(Drain)"], "Drain is sent once");
-    uplink.reported(FeedUp::Drained { shard: ShardId(0) });
+    uplink.reported(now, FeedUp::Drained { shard: ShardId(0) });
     uplink.timeout(now + DRAIN);
     assert!(outputs(&mut uplink).is_empty());
     uplink.timeout(now + DRAIN + DRAIN_GRACE);
     assert_eq!(outputs(&mut uplink), ["Exit { clean: false }"]);
-    uplink.reported(FeedUp::Drained { shard: ShardId(1) });
+    uplink.reported(now, FeedUp::Drained { shard: ShardId(1) });
     assert!(outputs(&mut uplink).is_empty(), "Exit is sent once");
 }
 
-fn retained(number: u64) -> FeedUp {
-    let topic = RetainedTopic { realm: RealmId(1), topic: "a".into(), age_ms: 0, bytes: vec![1] };
-    FeedUp::Retain { shard: ShardId(0), number, topic, published_ms: 1, ttl_ms: 0 }
+fn retained(link: UplinkId, id: u64) -> FeedUp {
+    let topic = Box::new(RetainedTopic { realm: RealmId(1), topic: "a".into(), age_ms: 0, bytes: vec![1] });
+    let requests = vec![Request::Store { id, topic, published_ms: Some(1), ttl_ms: 0 }];
+    FeedUp::Send { link, message: ToControl::Requests { shard: ShardId(0), requests } }
 }
 
 #[test]
@@ -227,11 +221,12 @@ fn a_drain_waits_for_unsent_frames() {
     for is_lost in [false, true] {
         let mut uplink = established(1, now);
         uplink.drain(now);
-        uplink.reported(retained(0));
-        uplink.reported(FeedUp::Drained { shard: ShardId(0) });
+        uplink.reported(now, retained(uplink.link(), 0));
+        uplink.reported(now, FeedUp::Drained { shard: ShardId(0) });
         assert_eq!(outputs(&mut uplink), ["Shards(Drain)"]);
         if is_lost {
             uplink.disconnected(now);
+            assert!(matches!(uplink.poll(), Some(Output::Shards(FeedDown::LinkLost))));
         } else {
             assert!(matches!(frames(&mut uplink)[..], [Up::Draining, Up::StoreAt { .. }]));
         }
@@ -240,22 +235,37 @@ fn a_drain_waits_for_unsent_frames() {
 }
 
 #[test]
-fn a_control_plane_of_protocol_4_is_not_asked_what_it_cannot_say() {
+fn nothing_of_an_old_uplink_travels_on_the_next() {
     let now = Instant::now();
     let mut uplink = established(1, now);
-    uplink.reported(retained(7));
-    assert!(matches!(frames(&mut uplink)[..], [Up::StoreAt { number: 7, .. }]));
-    assert_eq!(outputs(&mut uplink), [""; 0]);
+    let old = uplink.link();
+    uplink.reported(now, retained(old, 7));
+    assert!(matches!(frames(&mut uplink)[..], [Up::StoreAt { id: 7, .. }]));
+    let (shard, mut parts) = (ShardId(0), VecDeque::new());
+    let answer =
+        |json: &str| ToData::Answers { shard, answers: vec![Answer::Result { id: 1, json: json.into() }] };
+    answer(&"1".repeat(100_000)).encode(&mut parts);
+    uplink.received(now, parts.pop_front().unwrap());
+    uplink.reported(now, retained(old, 8));
     uplink.disconnected(now);
-    uplink.reported(retained(8));
-    assert_eq!(outputs(&mut uplink), [""; 0], "dropped without a control plane");
+    uplink.reported(now, retained(old, 9));
+    assert_eq!(outputs(&mut uplink), ["Shards(LinkLost)"]);
     uplink.connected(now);
-    uplink.received(now, Down::Welcome { protocol: 4, pid: 1 });
-    frames(&mut uplink);
-    outputs(&mut uplink);
-    uplink.reported(retained(9));
-    assert!(matches!(frames(&mut uplink)[..], [Up::Retain { .. }]));
-    assert_eq!(outputs(&mut uplink), ["Shard(ShardId(0), Stored { numbers: [9], refusal: None })"]);
+    uplink.received(now, Down::Welcome { protocol: LINK_PROTOCOL_MIN, pid: 1 });
+    assert!(matches!(frames(&mut uplink)[..], [Up::Hello { .. }, Up::Listening { .. }]));
+    assert_eq!(outputs(&mut uplink), ["Shards(Linked(UplinkId(2)))", "Shards(Stats)"]);
+    let reply = ToControl::Reply { id: 1, reply: Reply::Done { result: "1".into() } };
+    uplink.reported(now, FeedUp::Send { link: old, message: reply });
+    uplink.reported(now, FeedUp::Close { link: old, reason: "late".into() });
+    uplink.reported(now, retained(old, 10));
+    uplink.reported(now, retained(uplink.link(), 11));
+    assert!(matches!(frames(&mut uplink)[..], [Up::Store { id: 11, .. }]), "as release 0.1.0 reads it");
+    parts.clear();
+    answer("2").encode(&mut parts);
+    uplink.received(now, parts.pop_front().unwrap());
+    assert_eq!(outputs(&mut uplink), [r#"Shard(ShardId(0), Answers([Result { id: 1, json: "2" }]))"#]);
+    uplink.reported(now, FeedUp::Close { link: uplink.link(), reason: "a bad packet".into() });
+    assert!(uplink.is_closing());
 }
 
 #[test]
@@ -292,9 +302,9 @@ fn a_full_outbox_has_no_room() {
 
 /// Sends a change in parts and returns what the shards get.
 fn change(uplink: &mut Uplink, now: Instant, change: &SecurityChange) -> Vec<String> {
-    for (bytes, more) in parts(&change.encode()) {
-        uplink.received(now, Down::Security { bytes, more });
-    }
+    let mut parts = VecDeque::new();
+    ToData::Security(change.clone()).encode(&mut parts);
+    parts.into_iter().for_each(|part| uplink.received(now, part));
     match uplink.poll() {
         Some(Output::Logins(LoginChange::Security(first))) => assert_eq!(first, *change),
         other => panic!("{other:?}"),
@@ -326,7 +336,7 @@ fn shards_get_the_rules_of_realms() {
     assert_eq!(change(&mut uplink, now, &realm("b", true)), ["b true true"]);
     assert_eq!(change(&mut uplink, now, &SecurityChange::End), ["a false false"]);
     uplink.received(now, Down::Security { bytes: vec![0xff], more: false });
-    assert!(outputs(&mut uplink)[0].contains("malformed"));
+    assert!(outputs(&mut uplink)[1].contains("malformed"));
 }
 
 #[test]
@@ -336,12 +346,12 @@ fn a_change_is_confirmed_once_all_shards_have_it() {
     let ask = |uplink: &mut Uplink, number| {
         uplink.received(now, Down::Confirm { number });
         match uplink.poll() {
-            Some(Output::Logins(LoginChange::Confirm { number })) => number,
+            Some(Output::Logins(LoginChange::Confirm(barrier))) => barrier,
             other => panic!("{other:?}"),
         }
     };
-    let confirm = |uplink: &mut Uplink, shard, number| {
-        uplink.reported(FeedUp::Confirmed { shard: ShardId(shard), number });
+    let confirm = |uplink: &mut Uplink, shard, barrier| {
+        uplink.reported(now, FeedUp::Confirmed { shard: ShardId(shard), barrier });
         frames(uplink)
     };
     let (first, second) = (ask(&mut uplink, 7), ask(&mut uplink, 8));
@@ -349,7 +359,7 @@ fn a_change_is_confirmed_once_all_shards_have_it() {
     assert_eq!(confirm(&mut uplink, 1, first), [Up::Confirmed { number: 7 }]);
     assert_eq!(confirm(&mut uplink, 1, second), [Up::Confirmed { number: 8 }]);
     // The next control plane asks with the same number.
-    ask(&mut uplink, 9);
+    let old = ask(&mut uplink, 9);
     uplink.disconnected(now);
     uplink.connected(now);
     uplink.received(now, Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
@@ -357,7 +367,7 @@ fn a_change_is_confirmed_once_all_shards_have_it() {
     outputs(&mut uplink);
     let third = ask(&mut uplink, 9);
     for shard in 0..2 {
-        assert_eq!(confirm(&mut uplink, shard, third - 1), []);
+        assert_eq!(confirm(&mut uplink, shard, old), []);
     }
     confirm(&mut uplink, 0, third);
     assert_eq!(confirm(&mut uplink, 1, third), [Up::Confirmed { number: 9 }]);

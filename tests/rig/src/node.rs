@@ -10,7 +10,7 @@ use model::metrics::{Gauge, Metrics};
 use model::noise::{Entropy, Purpose, Terms};
 use model::share::Share;
 use model::snapshot::{Snapshot, Source, build};
-use model::uplink::{Claim, Peer, RetainedTopic, RouteChange};
+use model::uplink::{Answer, Claim, Peer, Request, RetainedTopic, RouteChange, ToControl, UplinkId};
 use shard::feed::{FeedDown, FeedUp, SharedSnapshot};
 use shard::{ConnId, Machine, RelayConfig, ResumeConfig, Shard, ShardConfig, Slot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -99,6 +99,7 @@ impl Node {
         let slots = configs.iter().map(ShardConfig::first_slot).collect();
         let make = |config| {
             let mut shard = Shard::new(config, now);
+            shard.feed(now, FeedDown::Linked(UplinkId(1)));
             shard.feed(now, first.clone());
             shard
         };
@@ -217,6 +218,22 @@ impl Node {
         changes
     }
 
+    /// Only requests to store retained events are answered.
+    fn take_request(&mut self, shard: usize, request: Request) {
+        let Request::Store { id, topic, .. } = request else { return };
+        let refusal = match self.store {
+            Store::Works => None,
+            Store::Refuses(reason) => Some(reason.into()),
+            Store::Hangs => return,
+        };
+        if refusal.is_none() {
+            self.retained.push(*topic);
+        }
+        if id > 0 {
+            self.feeds[shard].push_back(FeedDown::Answers(vec![Answer::Stored { ids: vec![id], refusal }]));
+        }
+    }
+
     fn hear_one(&mut self, shard: usize, up: FeedUp, changes: &mut Vec<Change>) {
         match up {
             FeedUp::Claims { claims, .. } => {
@@ -250,19 +267,8 @@ impl Node {
                 listed.difference(&before).for_each(|key| self.want(key.clone(), true, None, changes));
             }
             FeedUp::Taken { version, .. } => self.taken[shard] = Some(version),
-            FeedUp::Retain { number, topic, .. } => {
-                let refusal = match self.store {
-                    Store::Works => None,
-                    Store::Refuses(reason) => Some(reason.into()),
-                    Store::Hangs => return,
-                };
-                if refusal.is_none() {
-                    self.retained.push(topic);
-                }
-                if number > 0 {
-                    let numbers = [number].into();
-                    self.feeds[shard].push_back(FeedDown::Stored { numbers, refusal });
-                }
+            FeedUp::Send { message: ToControl::Requests { requests, .. }, .. } => {
+                requests.into_iter().for_each(|request| self.take_request(shard, request));
             }
             FeedUp::Drained { .. } => {
                 assert!(
@@ -272,12 +278,7 @@ impl Node {
                 self.drained[shard] = true;
             }
             FeedUp::Reached { nodes, .. } => self.reached[shard] = nodes,
-            FeedUp::Stats { .. }
-            | FeedUp::Confirmed { .. }
-            | FeedUp::Order { .. }
-            | FeedUp::Told { .. }
-            | FeedUp::Inbox { .. }
-            | FeedUp::Coordination { .. } => {}
+            FeedUp::Stats { .. } | FeedUp::Confirmed { .. } | FeedUp::Send { .. } | FeedUp::Close { .. } => {}
         }
     }
 

@@ -4,7 +4,7 @@ use super::object::{RealmSecurity, User};
 use super::rule::Rule;
 use serde::{Deserialize, Serialize};
 
-/// A message to the data plane. It may need several frames ([`crate::uplink::Down::Security`]).
+/// A message to the data plane. See [`crate::uplink::ToData`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SecurityChange {
     /// Starts a full resend. Objects that are not sent before `End` are removed.
@@ -19,7 +19,7 @@ pub enum SecurityChange {
         gone: Vec<String>,
     },
     End,
-    /// Protocol 7. The text of an API specification; none: it is gone.
+    /// The text of an API specification; none: it is gone.
     Api {
         id: String,
         source: Option<String>,
@@ -32,18 +32,6 @@ pub enum SecurityChange {
         /// They replace the rules of their roles and resources.
         rules: Vec<Rule>,
     },
-}
-
-impl SecurityChange {
-    pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec_named(self).expect("maps, lists and numbers can be written")
-    }
-
-    /// # Errors
-    /// The bytes are no message.
-    pub fn decode(bytes: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
-        rmp_serde::from_slice(bytes)
-    }
 }
 
 #[cfg(test)]
@@ -77,9 +65,10 @@ mod tests {
             SecurityChange::RealmGone { realm: "b".into() },
             SecurityChange::Users { realm: "a".into(), put: vec![user], gone: vec!["x".into()] },
         ] {
-            assert_eq!(SecurityChange::decode(&change.encode()).unwrap(), change);
+            let bytes = rmp_serde::to_vec_named(&change).unwrap();
+            assert_eq!(rmp_serde::from_slice::<SecurityChange>(&bytes).unwrap(), change);
         }
-        assert!(SecurityChange::decode(b"\xff").is_err());
+        assert!(rmp_serde::from_slice::<SecurityChange>(b"\xff").is_err());
     }
 
     #[test]

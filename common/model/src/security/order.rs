@@ -61,31 +61,11 @@ impl Order {
         let verb = self.procedure.rsplit('.').next().unwrap_or_default();
         READING.contains(&verb) || Procedure::named(&self.procedure).is_some_and(|known| !known.writes)
     }
-
-    pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec_named(self).expect("strings can be written")
-    }
-
-    /// # Errors
-    /// The bytes are no order.
-    pub fn decode(bytes: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
-        rmp_serde::from_slice(bytes)
-    }
 }
 
 impl Reply {
     pub fn failed(uri: &str, text: impl Into<String>) -> Self {
         Self::Failed { uri: uri.to_owned(), text: text.into() }
-    }
-
-    pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec_named(self).expect("strings can be written")
-    }
-
-    /// # Errors
-    /// The bytes are no reply.
-    pub fn decode(bytes: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
-        rmp_serde::from_slice(bytes)
     }
 }
 

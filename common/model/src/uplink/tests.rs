@@ -1,3 +1,6 @@
+mod channel;
+mod codec;
+
 use super::*;
 use crate::history::History;
 use crate::share::Invoke;
@@ -83,28 +86,24 @@ fn up() -> impl Strategy<Value = Up> {
             let nodes = nodes.into_iter().map(|(node, epoch)| (NodeId(node), BootEpoch(epoch)));
             Up::Reached { shard, nodes: nodes.collect() }
         }),
-        (retained(), shard(), id(), id(), id()).prop_map(|(topic, shard, number, published_ms, ttl_ms)| {
-            Up::StoreAt { shard, number, published_ms, ttl_ms, topic: Box::new(topic) }
+        (retained(), shard(), id(), id(), id()).prop_map(|(topic, shard, id, published_ms, ttl_ms)| {
+            Up::StoreAt { shard, id, published_ms, ttl_ms, topic: Box::new(topic) }
         }),
-        (retained(), shard(), id(), id()).prop_map(|(topic, shard, number, ttl_ms)| Up::Store {
+        (retained(), shard(), id(), id()).prop_map(|(topic, shard, id, ttl_ms)| Up::Store {
             shard,
-            number,
+            id,
             ttl_ms,
             topic: Box::new(topic)
         }),
-        (shard(), id(), bytes(), any::<bool>()).prop_map(|(shard, number, bytes, more)| Up::Order {
+        (shard(), id(), bytes(), any::<bool>()).prop_map(|(shard, id, bytes, more)| Up::Order {
             shard,
-            number,
+            id,
             bytes,
             more
         }),
-        (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Up::Told { number, bytes, more }),
+        (id(), bytes(), any::<bool>()).prop_map(|(id, bytes, more)| Up::Reply { id, bytes, more }),
         (shard(), bytes()).prop_map(|(shard, packet)| Up::Inbox { shard, packet }),
-        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Up::Coordination {
-            shard,
-            bytes,
-            more
-        }),
+        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Up::Batch { shard, bytes, more }),
     ]
 }
 
@@ -180,19 +179,15 @@ fn down() -> impl Strategy<Value = Down> {
         (shard(), numbers(), prop::option::of(".{0,60}"))
             .prop_map(|(shard, numbers, refusal)| Down::Stored { shard, numbers, refusal }),
         (bytes(), any::<bool>()).prop_map(|(bytes, more)| Down::Security { bytes, more }),
-        (shard(), id(), bytes(), any::<bool>()).prop_map(|(shard, number, bytes, more)| Down::Answer {
+        (shard(), id(), bytes(), any::<bool>()).prop_map(|(shard, id, bytes, more)| Down::Reply {
             shard,
-            number,
+            id,
             bytes,
             more
         }),
-        (id(), bytes(), any::<bool>()).prop_map(|(number, bytes, more)| Down::Ask { number, bytes, more }),
+        (id(), bytes(), any::<bool>()).prop_map(|(id, bytes, more)| Down::Order { id, bytes, more }),
         (shard(), bytes()).prop_map(|(shard, packet)| Down::Inbox { shard, packet }),
-        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Down::Coordination {
-            shard,
-            bytes,
-            more
-        }),
+        (shard(), bytes(), any::<bool>()).prop_map(|(shard, bytes, more)| Down::Batch { shard, bytes, more }),
     ]
 }
 

@@ -167,7 +167,8 @@ impl Task {
                 Output::Write(write) => self.disk.write(write.into()),
                 Output::Reply(id @ OPERATION_FIRST.., reply) => {
                     if let Some(operator) = self.operations.remove(&id) {
-                        let _ = operator.send(reply);
+                        let _ =
+                            operator.send(reply.map_or_else(Reply::from, |result| Reply::Done { result }));
                     }
                 }
                 // Fails only while the control plane stops.

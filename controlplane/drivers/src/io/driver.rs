@@ -2,9 +2,9 @@
 //! Other tasks use a [`Handle`].
 
 use crate::control_plane::{ControlPlane, Output};
-use crate::io::calls::Calls;
+use crate::io::calls::{Asking, Calls};
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
-use crate::io::front::{CallIntake, Source};
+use crate::io::front::CallIntake;
 use crate::io::inbox::InboxFeed;
 use crate::io::links::LinkEvent;
 use crate::io::store_tasks::{self, Work};
@@ -18,7 +18,7 @@ use local::clock::wall_us;
 use model::config::{Config, RealmConfig};
 use model::process::status;
 use model::security::order::{Order, Reply};
-use model::uplink::{Down, Up};
+use model::uplink::{Down, Request, ToControl, Up};
 use ring::rand::{SecureRandom, SystemRandom};
 use security::OrderId;
 use security::password::Job;
@@ -40,7 +40,7 @@ use tracing::{debug, error};
 /// Events for the driver.
 pub enum Event {
     Accepted(UplinkId, Connection),
-    Frame(UplinkId, Up),
+    Message(UplinkId, ToControl),
     /// An invalid packet, with the error.
     Malformed(UplinkId, String),
     Closed(UplinkId),
@@ -287,20 +287,20 @@ impl Driver {
     pub async fn run(mut self) {
         loop {
             self.drain_outputs();
-            self.inform_inbox();
-            if let Some(intake) = &mut self.intake {
-                intake.pass_news(&mut self.control_plane);
-            }
+            self.inform_tasks();
             self.publish_state();
             self.settle();
-            let deadline = self.control_plane.deadline();
+            let deadline = self.control_plane.deadline().into_iter().chain(self.calls.deadline()).min();
             tokio::select! {
                 event = self.events.recv() => match event {
                     Some(event) => self.handle(event),
                     None => return,
                 },
                 event = next_event(&mut self.cluster) => self.on_cluster_event(event),
-                () = sleep_until(deadline) => self.control_plane.timeout(Instant::now()),
+                () = sleep_until(deadline) => {
+                    self.control_plane.timeout(Instant::now());
+                    self.calls.expire(Instant::now());
+                }
             }
         }
     }
@@ -312,31 +312,41 @@ impl Driver {
                 self.connections.insert(uplink, connection);
             }
             // It was sent before the data plane knew that its uplink was closed.
-            Event::Frame(uplink, _) if !self.connections.contains_key(&uplink) => {}
-            Event::Frame(uplink, frame @ (Up::Order { .. } | Up::Told { .. })) => {
-                match self.calls.take(uplink, frame) {
-                    Ok(None) => {}
-                    Ok(Some((to, reply))) => {
-                        let handle = Handle { events: self.sender.clone() };
-                        tokio::spawn(async move { handle.answer(to, &reply).await });
-                    }
-                    Err(reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
-                }
-            }
-            Event::Frame(uplink, Up::Coordination { shard, bytes, more }) => {
-                let data = self.control_plane.node().data_plane().filter(|data| data.uplink == uplink);
-                let Some((data, intake)) = data.zip(self.intake.as_mut()) else { return };
-                let source = Source { uplink, epoch: data.epoch, shards: data.shards.into() };
-                if let Err(reason) = intake.take(source, shard, bytes, more) {
+            Event::Message(uplink, _) if !self.connections.contains_key(&uplink) => {}
+            Event::Message(uplink, message) => {
+                if let Err(reason) = self.on_message(now, wall_ms, uplink, message) {
                     self.control_plane.violation(now, wall_ms, uplink, reason);
                 }
             }
-            Event::Frame(uplink, Up::Inbox { shard, packet }) => {
+            Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
+            Event::Closed(uplink) => {
+                self.connections.remove(&uplink);
+                self.control_plane.closed(now, wall_ms, uplink);
+            }
+            Event::Stored(all) => {
+                all.into_iter()
+                    .for_each(|(token, done)| self.control_plane.cluster_mut().stored(now, token, done));
+            }
+            Event::Run(work) => work(self),
+        }
+    }
+
+    /// The error says how the data plane has broken the protocol.
+    fn on_message(
+        &mut self,
+        now: Instant,
+        wall_ms: u64,
+        uplink: UplinkId,
+        message: ToControl,
+    ) -> Result<(), String> {
+        let is_linked = self.control_plane.node().uplink() == Some(uplink);
+        match message {
+            ToControl::Frame(Up::Inbox { shard, packet }) if is_linked => {
                 if let Some(feed) = &self.inbox {
-                    feed.take(uplink, shard, packet);
+                    feed.take(shard, packet);
                 }
             }
-            Event::Frame(uplink, mut frame) => {
+            ToControl::Frame(mut frame) => {
                 if let Up::Hello { pid, .. } = &mut frame {
                     // The data plane may run in another PID namespace, where it has another pid.
                     *pid = self.connections.get(&uplink).map_or(0, |connection| connection.peer_pid);
@@ -346,20 +356,38 @@ impl Driver {
                 // Before any output: a new data plane must not get its snapshot yet.
                 self.inform_inbox();
             }
-            Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
-            Event::Closed(uplink) => {
-                self.calls.clear();
-                if let Some(intake) = &mut self.intake {
-                    intake.closed(now, uplink);
+            _ if !is_linked => return Err("the first frame was not a hello".to_owned()),
+            ToControl::Reply { id, reply } => self.calls.take_reply(id, reply),
+            ToControl::Requests { shard, requests } => {
+                let others = requests.into_iter().filter_map(|request| match request {
+                    Request::Order { id, order } => {
+                        if let Err(from) = self.calls.take_order(Asking { uplink, shard, id }, *order) {
+                            tokio::spawn(Handle { events: self.sender.clone() }.refuse_busy(from));
+                        }
+                        None
+                    }
+                    request => self.control_plane.request(wall_ms, shard, request),
+                });
+                let others: Vec<_> = others.collect();
+                if let Some(intake) = self.intake.as_ref().filter(|_| !others.is_empty()) {
+                    intake.take(shard, others)?;
                 }
-                self.connections.remove(&uplink);
-                self.control_plane.closed(now, wall_ms, uplink);
             }
-            Event::Stored(all) => {
-                all.into_iter()
-                    .for_each(|(token, done)| self.control_plane.cluster_mut().stored(now, token, done));
-            }
-            Event::Run(work) => work(self),
+        }
+        Ok(())
+    }
+
+    /// Passes changes on to the other tasks. When the uplink changes, all requests of the old one end.
+    fn inform_tasks(&mut self) {
+        let node = self.control_plane.node();
+        if self.calls.follow(node.uplink())
+            && let Some(intake) = &self.intake
+        {
+            intake.link(node.data_plane());
+        }
+        self.inform_inbox();
+        if let Some(intake) = &mut self.intake {
+            intake.pass_news(&mut self.control_plane);
         }
     }
 
@@ -404,11 +432,7 @@ impl Driver {
 
     /// Closes the uplink of a dead data plane whose end was not noticed before its successor's hello.
     fn close_dead_uplink(&mut self, now: Instant, uplink: UplinkId) {
-        let Some(old) =
-            self.control_plane.node().data_plane().map(|data| data.uplink).filter(|old| *old != uplink)
-        else {
-            return;
-        };
+        let Some(old) = self.control_plane.node().uplink().filter(|old| *old != uplink) else { return };
         if self.connections.get(&old).is_none_or(|connection| connection.packets.is_hung_up()) {
             self.connections.remove(&old);
             self.control_plane.closed(now, wall_us() / 1_000, old);
@@ -509,7 +533,7 @@ impl Driver {
 
     /// Passes the free space of the uplink's queue to the node.
     fn measure_room(&mut self) {
-        let uplink = self.control_plane.node().data_plane().map(|data| data.uplink);
+        let uplink = self.control_plane.node().uplink();
         let room = uplink
             .and_then(|uplink| self.connections.get(&uplink))
             .map_or(0, |uplink| uplink.queue.capacity());
@@ -534,22 +558,16 @@ impl Driver {
         }
     }
 
-    /// Sends frames of protocol 6 while the queue has room to spare, and returns the others. `uplink`: only
-    /// to this one. None: it is gone.
+    /// Sends frames while the queue has room to spare, and returns the others. None: the uplink is gone.
     pub(super) fn send_some(
         &mut self,
-        uplink: Option<UplinkId>,
+        uplink: UplinkId,
         mut frames: VecDeque<Down>,
     ) -> Option<VecDeque<Down>> {
-        let node = self.control_plane.node();
-        let current = node.data_plane().filter(|_| node.speaks(6))?.uplink;
-        if uplink.is_some_and(|uplink| uplink != current) {
-            return None;
-        }
-        while self.connections.get(&current)?.queue.capacity() > SPARE_FRAMES
+        while self.connections.get(&uplink)?.queue.capacity() > SPARE_FRAMES
             && let Some(frame) = frames.pop_front()
         {
-            self.send(current, &frame, None);
+            self.send(uplink, &frame, None);
         }
         Some(frames)
     }
@@ -610,7 +628,7 @@ pub(super) fn spawn_vital(name: &'static str, task: impl Future<Output = ()> + S
     });
 }
 
-/// ClusterEvent of other nodes; for ever none without a cluster.
+/// The next event of other nodes. Without a cluster it never resolves.
 pub(super) async fn next_event(cluster: &mut Option<ClusterEvents>) -> ClusterEvent {
     match cluster {
         Some(cluster) => cluster.next().await,

@@ -8,20 +8,18 @@
 
 mod call_table;
 
-pub use call_table::Source;
-
 use crate::control_plane::ControlPlane;
 use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Driver, Handle, sleep_until};
 use crate::io::front::call_table::{CallTable, Step};
 use crate::io::news::News;
-use crate::node::UplinkId;
-use base::ids::{SHARDS_MAX, ShardId, ShardSet};
-use coordination::{Call, Coordination, Output};
+use crate::node::{DataPlane, UplinkId};
+use base::ids::{ShardId, ShardSet};
+use coordination::{Call, Coordination, Output, Refusal};
 use local::clock::wall_us;
-use model::coordination::{BATCH_BYTES_MAX, BUSY, CALLS_MAX, Request, UNAVAILABLE, UNKNOWN, decode};
+use model::coordination::{BUSY, UNAVAILABLE, UNKNOWN};
 use model::security::order::Reply;
-use model::uplink::Collector;
+use model::uplink::{Class, Request};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -36,9 +34,6 @@ pub struct Front {
 /// The driver's end.
 pub struct CallIntake {
     front: Front,
-    batches: Collector<ShardId>,
-    /// The uplink whose parts are in `batches`.
-    uplink: Option<UplinkId>,
     news_at: Option<Instant>,
     stalled: ShardSet,
 }
@@ -55,10 +50,8 @@ impl Front {
     ) -> Self {
         let call_table = Arc::new(Mutex::new(CallTable::new(Instant::now())));
         let front = Self { call_table, changed: Arc::default() };
-        let batches = Collector::new(SHARDS_MAX, BATCH_BYTES_MAX);
-        let stalled = ShardSet::default();
         driver.intake =
-            Some(CallIntake { front: front.clone(), batches, uplink: None, news_at: None, stalled });
+            Some(CallIntake { front: front.clone(), news_at: None, stalled: ShardSet::default() });
         tokio::spawn(front.clone().pass_in(coordination));
         tokio::spawn(front.clone().pass_out(handle, outputs));
         front
@@ -66,7 +59,7 @@ impl Front {
 
     /// Performs an operator's call.
     pub async fn call(&self, call: Call) -> Reply {
-        if self.lock().backlog() >= CALLS_MAX {
+        if self.lock().backlog() >= Class::Coordination.requests_max() {
             return Reply::failed(BUSY, "too many such calls are under way");
         }
         let (reply, answer) = oneshot::channel();
@@ -98,11 +91,11 @@ impl Front {
                     handle.run(|driver| driver.control_plane.put_entries(entries)).await;
                 }
             }
-            let frames = self.lock().deliver(taken.drain(..));
-            if let Some((uplink, frames)) = frames {
+            let messages = self.lock().deliver(taken.drain(..));
+            if let Some((uplink, messages)) = messages {
                 tokio::select! {
                     biased;
-                    _ = handle.send_frames(Some(uplink), frames) => {}
+                    () = handle.send(uplink, messages) => {}
                     () = self.hung() => {
                         handle.run(move |driver| give_up(driver, uplink)).await;
                     }
@@ -133,18 +126,14 @@ impl Front {
 }
 
 impl CallIntake {
-    /// Takes a part of a batch.
-    ///
+    /// Replaces the data plane. The calls of the old uplink are cancelled.
+    pub fn link(&self, data: Option<&DataPlane>) {
+        self.front.change(|table| table.link(Instant::now(), data));
+    }
+
     /// # Errors
     /// The data plane breaks the protocol.
-    pub fn take(&mut self, source: Source, shard: ShardId, bytes: Vec<u8>, more: bool) -> Result<(), String> {
-        if self.uplink.replace(source.uplink) != Some(source.uplink) {
-            self.batches.clear();
-            self.front.change(|table| table.link(Instant::now(), source));
-        }
-        let batch = self.batches.take(shard, bytes, more).map_err(|error| error.to_string())?;
-        let Some(batch) = batch else { return Ok(()) };
-        let requests = decode::<Request>(&batch)?;
+    pub fn take(&self, shard: ShardId, requests: Vec<Request>) -> Result<(), String> {
         self.front.change(|table| table.take(shard, requests))
     }
 
@@ -159,12 +148,6 @@ impl CallIntake {
             self.front.change(|table| table.news(news));
         }
     }
-
-    pub fn closed(&mut self, now: Instant, uplink: UplinkId) {
-        if self.uplink == Some(uplink) {
-            self.front.change(|table| table.unlink(now));
-        }
-    }
 }
 
 impl Drop for Waiting<'_> {
@@ -176,9 +159,6 @@ impl Drop for Waiting<'_> {
 /// Closes the full uplink of a hung data plane. Waiting for it would stall this node's Raft replica.
 fn give_up(driver: &mut Driver, uplink: UplinkId) {
     let (now, reason) = (Instant::now(), "the data plane hangs and takes no answers".to_owned());
-    if let Some(intake) = &mut driver.intake {
-        intake.closed(now, uplink);
-    }
     driver.control_plane.violation(now, wall_us() / 1_000, uplink, reason);
 }
 
@@ -186,11 +166,11 @@ fn perform(machine: &mut Coordination, now: Instant, steps: Vec<Step>) {
     for step in steps {
         match step {
             Step::Call(id, call) => machine.call(now, id, call),
-            Step::Refuse(id, reply) => machine.answer(now, id, reply),
-            Step::Ping(id) if machine.is_synced() => {
-                machine.answer(now, id, Reply::Done { result: "null".into() })
+            Step::Refuse(id, refusal) => machine.answer(now, id, Err(refusal)),
+            Step::Ping(id) if machine.is_synced() => machine.answer(now, id, Ok("null".into())),
+            Step::Ping(id) => {
+                machine.answer(now, id, Err(Refusal::new(UNAVAILABLE, "the core is not reached")))
             }
-            Step::Ping(id) => machine.answer(now, id, Reply::failed(UNAVAILABLE, "the core is not reached")),
             Step::News(news) => news.tell(machine, now),
             Step::Ended(realm, session) => machine.session_ended(now, &realm, session),
             Step::Hung(sessions) => machine.sessions_hung(now, &sessions),

@@ -1,4 +1,4 @@
-//! The uplink socket: accepts data planes, reads frames into the driver's channel and writes queued frames.
+//! The uplink socket: accepts data planes, reads messages into the driver's channel, writes queued frames.
 //!
 //! Reading stops while the driver's channel is full, so the data plane's socket fills and it keeps its claims
 //! back. Writing is bounded by [`QUEUE_FRAMES_MAX`] and [`SEND_MAX`]: a data plane that does not read loses
@@ -8,7 +8,7 @@ use crate::io::driver::Event;
 use crate::io::packet::{Listener, Packets};
 use crate::node::UplinkId;
 use base::limits::LINK_FRAME_BYTES_MAX;
-use model::uplink::Up;
+use model::uplink::{Decoder, Up};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -87,33 +87,30 @@ fn check_peer(packets: &Packets) -> io::Result<u32> {
 
 async fn read(uplink: UplinkId, packets: &Packets, events: &mpsc::Sender<Event>) -> io::Result<()> {
     let mut buffer = vec![0; LINK_FRAME_BYTES_MAX];
-    let first = timeout(HELLO_MAX, packets.recv(&mut buffer));
-    let Some(packet) = first.await.map_err(|_| io::Error::other("no hello in time"))?? else {
-        return Ok(());
-    };
-    if events.send(decode(uplink, packet)).await.is_err() {
-        return Ok(());
-    }
-    let mut is_reset = false;
+    let (mut decoder, mut is_first, mut is_reset) = (Decoder::default(), true, false);
     loop {
-        match packets.recv(&mut buffer).await {
-            Ok(Some(packet)) => {
-                if events.send(decode(uplink, packet)).await.is_err() {
-                    return Ok(());
-                }
-            }
+        let received = packets.recv(&mut buffer);
+        let received = match std::mem::take(&mut is_first) {
+            true => timeout(HELLO_MAX, received).await.map_err(|_| io::Error::other("no hello in time"))?,
+            false => received.await,
+        };
+        let event = match received {
+            Ok(Some(packet)) => match Up::decode(packet).and_then(|frame| decoder.up(frame)) {
+                Ok(Some(message)) => Event::Message(uplink, message),
+                Ok(None) => continue,
+                Err(error) => Event::Malformed(uplink, error.to_string()),
+            },
             Ok(None) => return Ok(()),
             // The data plane ended without reading everything. What it had sent before can still be read.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset && !is_reset => is_reset = true,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset && !is_reset => {
+                is_reset = true;
+                continue;
+            }
             Err(error) => return Err(error),
+        };
+        if events.send(event).await.is_err() {
+            return Ok(());
         }
-    }
-}
-
-fn decode(uplink: UplinkId, packet: &[u8]) -> Event {
-    match Up::decode(packet) {
-        Ok(frame) => Event::Frame(uplink, frame),
-        Err(error) => Event::Malformed(uplink, error.to_string()),
     }
 }
 

@@ -16,21 +16,19 @@ use crate::node::liveness::Liveness;
 use crate::node::remote_updates::RemoteUpdates;
 use base::ids::{BootEpoch, Match, NodeId, RealmId, SHARDS_MAX, ShardId, ShardSet, SnapshotVersion};
 use cluster::routes::publisher::{Policy, Publish, Publisher};
-use cluster::routes::registry::{ClaimError, LocalChange, Registry};
+use cluster::routes::registry::{LocalChange, Registry};
 use cluster::routes::remote::Remote;
 use cluster::routes::snapshot::SnapshotInput;
 use model::config::{Config, RealmConfig};
 use model::snapshot::Source;
-use model::uplink::{Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RouteChange, Up, agreed_protocol};
+pub use model::uplink::UplinkId;
+use model::uplink::{
+    Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RouteChange, UPGRADE_ADVICE, Up, agreed_protocol,
+};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use store::catalog::{Catalog, RealmError, Taken};
 use store::record::Object;
-use store::retained::Retain;
-
-/// The id of an uplink connection, never reused.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct UplinkId(pub u64);
 
 #[derive(Debug)]
 pub struct LocalNode {
@@ -42,8 +40,6 @@ pub struct LocalNode {
     updates: RemoteUpdates,
     data_plane: Option<DataPlane>,
     draining: bool,
-    /// Retained events received from the data plane, to be taken after each event.
-    pub retain: Vec<Retain>,
     /// The data planes that this node's data plane is connected to, if they changed. To be taken after each
     /// event.
     pub reached: Option<Vec<(NodeId, BootEpoch)>>,
@@ -190,7 +186,6 @@ impl LocalNode {
             updates: RemoteUpdates::new(),
             data_plane: None,
             draining: false,
-            retain: Vec::new(),
             reached: None,
             confirmed: None,
             counts: Counts::default(),
@@ -201,7 +196,7 @@ impl LocalNode {
     /// Handles a frame.
     pub fn frame(&mut self, now: Instant, uplink: UplinkId, frame: Up) {
         self.counts.frames += 1;
-        if self.is_current(uplink) {
+        if self.uplink() == Some(uplink) {
             if let Err(reason) = self.on_frame(now, frame) {
                 self.violation(uplink, reason);
             }
@@ -210,10 +205,9 @@ impl LocalNode {
         match frame {
             Up::Hello { protocol, epoch, pid, shards, version } => {
                 let Some(protocol) = agreed_protocol(protocol) else {
-                    // Data planes match the first words of this text.
                     let reason = format!(
-                        "link protocol {protocol}, this control plane speaks \
-                         {LINK_PROTOCOL_MIN} to {LINK_PROTOCOL}"
+                        "the data plane speaks uplink protocol {protocol}, this control plane speaks \
+                         {LINK_PROTOCOL_MIN} to {LINK_PROTOCOL}; {UPGRADE_ADVICE}"
                     );
                     return self.refuse(uplink, reason);
                 };
@@ -349,7 +343,7 @@ impl LocalNode {
 
     /// Reserves space for a low-priority frame, which must follow; none: the queue is too full.
     pub fn spare_room(&mut self) -> Option<UplinkId> {
-        let uplink = self.data_plane.as_ref()?.uplink;
+        let uplink = self.uplink()?;
         self.updates.take_room().then_some(uplink)
     }
 
@@ -373,8 +367,8 @@ impl LocalNode {
         if let Some(output) = self.outputs.pop_front() {
             return Some(output);
         }
-        let DataPlane { uplink, protocol, .. } = *self.data_plane.as_ref()?;
-        if let Some(frame) = self.updates.next(now, &mut self.remote, protocol, self.publisher.held) {
+        let uplink = self.uplink()?;
+        if let Some(frame) = self.updates.next(now, &mut self.remote, self.publisher.held) {
             return Some(Output::Send { uplink, frame });
         }
         Some(match self.publisher.poll(now, wall_us)? {
@@ -435,17 +429,18 @@ impl LocalNode {
         self.data_plane.as_ref()
     }
 
-    /// Whether a linked data plane supports this protocol version.
-    pub fn speaks(&self, protocol: u32) -> bool {
-        self.data_plane.as_ref().is_some_and(|data| data.protocol >= protocol)
+    /// The uplink of the linked data plane.
+    pub fn uplink(&self) -> Option<UplinkId> {
+        self.data_plane.as_ref().map(|data| data.uplink)
     }
 
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    fn is_current(&self, uplink: UplinkId) -> bool {
-        self.data_plane.as_ref().is_some_and(|data| data.uplink == uplink)
+    /// Counts a frame that is handled elsewhere.
+    pub fn count_frame(&mut self) {
+        self.counts.frames += 1;
     }
 
     fn hello(&mut self, now: Instant, uplink: UplinkId, data: DataPlane) {
@@ -470,22 +465,17 @@ impl LocalNode {
     /// Handles a frame of the linked data plane; the error says why it is invalid.
     fn on_frame(&mut self, now: Instant, frame: Up) -> Result<(), String> {
         self.hear(now, &frame);
-        let text = |error: ClaimError| error.to_string();
         let changes = match frame {
-            Up::Claims { shard, first_seq, claims } => {
-                self.registry.claims(shard, first_seq, claims).map_err(text)?
-            }
-            Up::ClaimsReset { shard } => {
-                self.registry.reset(shard).map_err(text)?;
-                0
-            }
-            Up::ClaimsPart { shard, claims } => self.registry.part(shard, claims).map_err(text)?,
+            Up::Claims { shard, first_seq, claims } => self.registry.claims(shard, first_seq, claims),
+            Up::ClaimsReset { shard } => self.registry.reset(shard).map(|()| 0),
+            Up::ClaimsPart { shard, claims } => self.registry.part(shard, claims),
             Up::ClaimsEnd { shard, seq } => {
                 self.outputs.push_back(Output::Notice(Notice::Resynced { shard, seq }));
-                self.registry.end(shard, seq).map_err(text)?
+                self.registry.end(shard, seq)
             }
             frame => return self.on_notice(now, frame),
         };
+        let changes = changes.map_err(|error| error.to_string())?;
         self.publisher.routes_changed(now, changes, self.registry.is_settled());
         Ok(())
     }
@@ -539,24 +529,10 @@ impl LocalNode {
                     self.reached = Some(all);
                 }
             }
-            Up::Retain { topic, ttl_ms } => {
-                self.retain.push(Retain { topic, published_ms: None, ttl_ms, waiter: None })
-            }
-            Up::Store { shard, number, ttl_ms, topic } => {
-                let waiter = Some((shard, number));
-                self.retain.push(Retain { topic: *topic, published_ms: None, ttl_ms, waiter });
-            }
-            Up::StoreAt { shard, number, published_ms, ttl_ms, topic } => {
-                let waiter = (number != 0).then_some((shard, number));
-                self.retain.push(Retain { topic: *topic, published_ms: Some(published_ms), ttl_ms, waiter });
-            }
             Up::Confirmed { number } => self.confirmed = Some(number),
-            // The driver handles them.
-            Up::Order { .. } | Up::Told { .. } | Up::Coordination { .. } | Up::Inbox { .. } => {}
             Up::Hello { .. } => return Err("a second hello".into()),
-            Up::Claims { .. } | Up::ClaimsReset { .. } | Up::ClaimsPart { .. } | Up::ClaimsEnd { .. } => {
-                unreachable!("on_frame handles claims")
-            }
+            // `on_frame` takes claims, the driver packets of the inbox, and the decoder requests and replies.
+            _ => {}
         }
         Ok(())
     }

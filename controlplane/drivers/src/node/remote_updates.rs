@@ -62,8 +62,8 @@ impl RemoteUpdates {
         has_room
     }
 
-    /// The next frame. `protocol`: that of the uplink. `is_held`: only revocations are sent.
-    pub fn next(&mut self, now: Instant, remote: &mut Remote, protocol: u32, is_held: bool) -> Option<Down> {
+    /// The next frame. `is_held`: only revocations are sent.
+    pub fn next(&mut self, now: Instant, remote: &mut Remote, is_held: bool) -> Option<Down> {
         self.retry_at = None;
         if !self.revocations.is_empty() {
             if self.take_room() {
@@ -77,7 +77,7 @@ impl RemoteUpdates {
         if std::mem::take(&mut self.peers_due) {
             return self.peers.clone().map(|peers| Down::Peers { peers });
         }
-        if std::mem::take(&mut self.watched_due) && protocol >= WATCH_PROTOCOL {
+        if std::mem::take(&mut self.watched_due) {
             return self.watched.clone().map(|peers| Down::Watch { peers });
         }
         if !remote.has_frame() {
@@ -100,5 +100,3 @@ impl RemoteUpdates {
 pub const ROOM_KEPT: usize = 16;
 /// How soon an uplink without room is looked at again.
 pub const ROOM_RETRY: Duration = Duration::from_millis(2);
-/// The protocol that brought [`Down::Watch`].
-const WATCH_PROTOCOL: u32 = 5;

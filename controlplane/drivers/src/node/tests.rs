@@ -75,21 +75,22 @@ fn another_protocol_is_refused() {
     let (mut node, now) = (node(), Instant::now());
     let (protocol, epoch) = (LINK_PROTOCOL_MIN - 1, BootEpoch(1));
     node.frame(now, A, Up::Hello { protocol, epoch, pid: 1, shards: 1, version: String::new() });
-    assert!(matches!(&drain(&mut node, now)[0], Output::Send { frame: Down::Refuse { .. }, .. }));
-    assert!(node.data_plane().is_none());
+    let Output::Send { frame: Down::Refuse { reason }, .. } = &drain(&mut node, now)[0] else {
+        panic!("no refusal")
+    };
+    assert!(reason.contains("release 0.1.0 first") && node.data_plane().is_none());
 }
 
 #[test]
 fn a_data_plane_is_answered_with_the_newest_protocol_that_both_speak() {
     let now = Instant::now();
-    for (theirs, both) in [(4, 4), (5, 5), (6, 6), (LINK_PROTOCOL + 1, LINK_PROTOCOL)] {
+    for (theirs, both) in [(8, 8), (9, 9), (LINK_PROTOCOL + 1, LINK_PROTOCOL)] {
         let mut node = node();
-        assert!(!node.speaks(4));
         let epoch = BootEpoch(1);
         node.frame(now, A, Up::Hello { protocol: theirs, epoch, pid: 1, shards: 1, version: String::new() });
         let welcome = Down::Welcome { protocol: both, pid: 1 };
         assert_eq!(drain(&mut node, now)[0], Output::Send { uplink: A, frame: welcome });
-        assert!(node.speaks(both) && !node.speaks(both + 1));
+        assert_eq!(node.data_plane().map(|data| data.protocol), Some(both));
     }
 }
 

@@ -10,7 +10,7 @@ fn grant(role: &str, uri: &str) -> Value {
 fn a_small_change_is_a_small_message_unless_the_data_plane_is_older() {
     for (protocol, is_small) in [(9, true), (8, false)] {
         let mut node = Node::new();
-        node.security.linked(node.now, |needed| needed <= protocol);
+        node.security.linked(node.now, protocol);
         let grants: Vec<_> = (0..300).map(|at| grant("all", &format!("device.{at}"))).collect();
         node.done("realm.update", json!([REALM, { "grants": grants, "users": [{ "username": "ann" }] }]));
         for (procedure, argument) in [

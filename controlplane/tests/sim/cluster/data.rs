@@ -6,7 +6,7 @@ use cluster::routes::snapshot::SnapshotInput;
 use drivers::node::UplinkId;
 use model::security::{RealmSecurity, SecurityChange, User};
 use model::share::{Invoke, Share};
-use model::uplink::{Claim, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, Up};
+use model::uplink::{Claim, Decoder, Down, LINK_PROTOCOL, Peer, RetainedTopic, RouteChange, ToData, Up};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The routes that nodes claim, with the share of each shared procedure.
@@ -39,7 +39,7 @@ pub struct Data {
     /// The permission rules as received, and their replacement until it is complete.
     pub rules: Rules,
     begun: Option<Rules>,
-    security_part: Vec<u8>,
+    decoder: Decoder,
 }
 
 #[derive(Clone, PartialEq, Default, Debug)]
@@ -82,7 +82,7 @@ impl Data {
             retained: BTreeMap::new(),
             rules: Rules::default(),
             begun: None,
-            security_part: vec![],
+            decoder: Decoder::default(),
         }
     }
 
@@ -246,16 +246,14 @@ impl Data {
             }
             Down::Drain | Down::Refuse { .. } => Err("nobody drains or refuses here".into()),
             Down::Stored { .. } => Err("nobody asked what is stored".into()),
-            Down::Security { bytes, more } => {
-                self.security_part.extend(bytes);
-                if !more {
-                    let change = SecurityChange::decode(&std::mem::take(&mut self.security_part));
-                    self.secure(change.map_err(|error| error.to_string())?);
+            Down::Security { .. } => {
+                if let Some(ToData::Security(change)) = self.decoder.down(frame).map_err(|error| error.0)? {
+                    self.secure(change);
                 }
                 Ok(vec![])
             }
             Down::Confirm { number } => Ok(vec![Up::Confirmed { number }]),
-            Down::Answer { .. } | Down::Ask { .. } | Down::Coordination { .. } | Down::Inbox { .. } => {
+            Down::Reply { .. } | Down::Order { .. } | Down::Batch { .. } | Down::Inbox { .. } => {
                 Err("nobody gave an order".into())
             }
         }

@@ -13,7 +13,7 @@ use cluster::{JOIN_MAX, swim};
 use drivers::control_plane::Output;
 use drivers::node::Output as FromNode;
 use model::security::order::Reply;
-use model::uplink::{Peer, Up};
+use model::uplink::{Decoder, Peer, ToControl, Up};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use store::db::task::{StoreDone, StoreTask, Token};
@@ -388,8 +388,14 @@ impl World {
         let (Some(frame), Some(link), Some(process)) = (frame, site.data.link, &mut site.process) else {
             return Ok(());
         };
-        let frame = Up::decode(&frame.encode()).map_err(|error| format!("data plane {at}: {error}"))?;
-        process.control_plane.frame(now, wall_ms, link, frame);
+        let message = Up::decode(&frame.encode()).and_then(|frame| Decoder::default().up(frame));
+        match message.map_err(|error| format!("data plane {at}: {error}"))? {
+            Some(ToControl::Frame(frame)) => process.control_plane.frame(now, wall_ms, link, frame),
+            Some(ToControl::Requests { shard, mut requests }) => {
+                assert_eq!(process.control_plane.request(wall_ms, shard, requests.remove(0)), None);
+            }
+            other => return Err(format!("data plane {at} sent {other:?}")),
+        }
         self.drain(at)
     }
 

@@ -3,7 +3,6 @@
 use base::ids::NodeId;
 use coordination::crdt::WallTime;
 use coordination::{Call, Coordination, Output};
-use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -222,8 +221,8 @@ impl Node {
         while let Some(output) = self.machine.poll() {
             match output {
                 Output::PutEntries(batch) => assert_eq!(self.batch.replace(batch), None),
-                Output::Reply(_, Reply::Done { result }) => self.reply = Some(Ok(result.parse().unwrap())),
-                Output::Reply(_, Reply::Failed { uri, .. }) => self.reply = Some(Err(uri)),
+                Output::Reply(_, Ok(result)) => self.reply = Some(Ok(result.parse().unwrap())),
+                Output::Reply(_, Err(refusal)) => self.reply = Some(Err(refusal.uri)),
                 Output::Progress(_, json) => {
                     for change in json.parse::<Value>().unwrap()["changes"].as_array().unwrap() {
                         let before = self.watched.remove(change["key"].as_str().unwrap());

@@ -4,7 +4,6 @@ use base::ids::{NodeId, RealmId};
 use cluster::routes::marks::Marks;
 use coordination::{Call, Coordination, Output};
 use model::mark;
-use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -81,7 +80,7 @@ fn listed(machine: &mut Coordination, now: Instant) -> View {
         let mut items = Vec::new();
         loop {
             machine.call(now, 1_000, call(procedure, kwargs.clone()));
-            let Some(Output::Reply(_, Reply::Done { result })) = machine.poll() else { panic!("{kwargs}") };
+            let Some(Output::Reply(_, Ok(result))) = machine.poll() else { panic!("{kwargs}") };
             let page: Value = result.parse().unwrap();
             items.extend(page["items"].as_array().unwrap().clone());
             if page["next"].is_null() {

@@ -9,7 +9,7 @@
 //! Invariants: one topic is written at a time, and other updates wait for it; `bytes` is that of all pieces.
 
 use crate::broker::kept::digest;
-use crate::broker::storing::{Key, Storing, TopicUpdate};
+use crate::broker::storing::{Key, TopicUpdate};
 use crate::values::RealmIndex;
 use base::limits::{RETAINED_BYTES_MAX, URI_BYTES_MAX};
 use std::collections::{BTreeMap, VecDeque};
@@ -61,10 +61,10 @@ impl Pieces {
     }
 
     /// Stores an update of at most [`PACKED_BYTES_MAX`] in pieces.
-    pub fn write(&mut self, whole: TopicUpdate, storing: &mut Storing) {
+    pub fn write(&mut self, whole: TopicUpdate, mut open_request: impl FnMut() -> u64) {
         let (digest, mut numbers) = (digest(&whole.events), Vec::new());
         for (piece, index) in whole.events.chunks(PIECE_BYTES).zip(0..) {
-            let (events, number) = ([&[0], whole.topic.as_bytes(), &[0], piece].concat(), storing.number());
+            let (events, number) = ([&[0], whole.topic.as_bytes(), &[0], piece].concat(), open_request());
             self.outbox.push_back(TopicUpdate { topic: name((digest, index)), events, number, ..whole });
             numbers.push(number);
         }

@@ -18,12 +18,14 @@ use crate::broker::scans::{ReplayId, Scan};
 use crate::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::env::ShardEnv;
 use crate::env::timers::TICK;
+use crate::uplink::{Channel, Waiter};
 use crate::values::RealmIndex;
 use base::ids::{Match, ShardId};
 use base::limits::RETAINED_BYTES_MAX;
 use base::pattern::literal_head;
 use base::uri::matches;
 use identity::Slot;
+use model::uplink::Class;
 use model::uplink::RetainedTopic;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -273,7 +275,6 @@ impl Retained {
     /// Starts resending the changes that the control plane has not confirmed.
     pub(crate) fn resend_unconfirmed(&mut self) {
         self.pieces.abandon();
-        self.storing.resend();
         self.resend_from = Some(Bound::Unbounded);
     }
 
@@ -342,7 +343,12 @@ impl Retained {
         })
     }
 
-    pub(crate) fn next_update(&mut self, now: Instant, unix_ms: impl Fn() -> u64) -> Option<TopicUpdate> {
+    pub(crate) fn next_update(
+        &mut self,
+        control: &mut Channel,
+        now: Instant,
+        unix_ms: u64,
+    ) -> Option<TopicUpdate> {
         loop {
             if !self.pieces.outbox.is_empty() || self.pieces.is_writing() {
                 return self.pieces.outbox.pop_front();
@@ -350,9 +356,9 @@ impl Retained {
             // Topics that are gone have expired, or their realm was removed.
             let (key, waiting) = self.storing.next()?;
             if let Some(topic) = self.topics.get(&key) {
-                let age_ms = topic.unconfirmed.map_or(0, |last| last.age_ms(unix_ms()));
+                let age_ms = topic.unconfirmed.map_or(0, |last| last.age_ms(unix_ms));
                 let (events, ttl_ms) = (pack(&topic.events, now, age_ms), ttl_ms(&topic.events, now, age_ms));
-                let number = self.storing.add_request(&key, waiting);
+                let number = self.storing.add_request(control, now, &key, waiting);
                 let echoes = self.echoes.entry(key.clone()).or_default();
                 if echoes.len() == ECHOES_MAX {
                     echoes.pop_front();
@@ -362,7 +368,7 @@ impl Retained {
                 if update.events.len() <= RETAINED_BYTES_MAX {
                     return Some(update);
                 }
-                self.pieces.write(update, &mut self.storing);
+                self.pieces.write(update, || control.open(now, Class::Internal, Waiter::StorePiece));
             }
         }
     }
@@ -525,18 +531,21 @@ mod tests {
         let (mut here, mut there, now) = (Retained::default(), Retained::default(), Instant::now());
         put(&mut here, (RealmIndex(1), "a"), kept(1, None), now, BOUNDS);
         let TopicUpdate { realm, topic, events: bytes, ttl_ms, number, .. } =
-            here.next_update(now, || 0).unwrap();
+            here.next_update(&mut Channel::default(), now, 0).unwrap();
         assert_eq!((realm, &*topic, ttl_ms, number), (RealmIndex(1), "a", 0, 0));
         assert!(there.replace(RealmIndex(1), "a", unpack(&bytes, 50, now).unwrap(), BOUNDS));
         assert_eq!(found(&there, Match::Exact, "a", &ANYBODY, now), [("a".to_owned(), 1)]);
         put(&mut there, (RealmIndex(1), "a"), kept(2, None), now, BOUNDS);
         there.replace(RealmIndex(1), "a", unpack(&bytes, 50, now).unwrap(), BOUNDS);
         assert_eq!(found(&there, Match::Exact, "a", &ANYBODY, now), [("a".to_owned(), 2)], "pending");
-        assert!(there.next_update(now, || 0).is_some() && there.next_update(now, || 0).is_none());
+        assert!(
+            there.next_update(&mut Channel::default(), now, 0).is_some()
+                && there.next_update(&mut Channel::default(), now, 0).is_none()
+        );
         there.resend_unconfirmed();
-        assert!(there.has_arrivals() && there.next_update(now, || 0).is_none());
+        assert!(there.has_arrivals() && there.next_update(&mut Channel::default(), now, 0).is_none());
         there.queue_unconfirmed(1);
-        assert!(there.next_update(now, || 0).is_some(), "it is unconfirmed");
+        assert!(there.next_update(&mut Channel::default(), now, 0).is_some(), "it is unconfirmed");
         there.replace(RealmIndex(1), "a", Vec::new(), BOUNDS);
         assert_eq!((there.len(), there.bytes()), (0, 0));
     }
@@ -578,7 +587,7 @@ mod tests {
             )
         };
         assert_eq!([earlier(0), earlier(1)], [true, false], "one shard's publications are in order");
-        let update = retained.next_update(now, || 700).unwrap();
+        let update = retained.next_update(&mut Channel::default(), now, 700).unwrap();
         assert_eq!((update.age_ms, update.ttl_ms), (200, 3_200));
         assert_eq!(unpack(&update.events, update.age_ms, now).unwrap()[0].until, until);
     }

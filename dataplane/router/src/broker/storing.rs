@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! retain ─▶ pending ─▶ sent ─▶ stored, or refused ─▶ the publisher's shard: PUBLISHED, or an ERROR
-//!              ▲─────────┘ a new uplink
+//!              ▲─────────┘ the uplink is lost
 //! ```
 //! A topic that changes again before its update is sent gets one update with its latest events, which answers
 //! the publishers of all of them.
@@ -11,10 +11,13 @@
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
+use crate::uplink::{Channel, Outcome, Waiter};
 use crate::values::RealmIndex;
 use base::ids::ShardId;
+use model::uplink::{Class, Failure, Pending};
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::time::Instant;
 
 pub type Key = (RealmIndex, Box<str>);
 
@@ -45,10 +48,7 @@ pub(crate) struct Storing {
     pending: BTreeMap<Key, Vec<Waiting>>,
     /// The topic sent last; the next one in order follows, so none is starved.
     last_sent: Option<Key>,
-    /// Updates sent and not answered yet, by request number.
-    sent: BTreeMap<u64, (Key, Vec<Waiting>)>,
-    last_number: u64,
-    /// Number of publications in `pending` and `sent`.
+    /// Number of publications that wait here or in the request channel.
     waiting: usize,
 }
 
@@ -91,46 +91,50 @@ impl Storing {
         !self.pending.is_empty()
     }
 
-    /// Registers an update and returns its request number; 0 if no publication waits for it.
-    pub fn add_request(&mut self, key: &Key, waiting: Vec<Waiting>) -> u64 {
+    /// Opens the request for an update and returns its id; 0 if no publication waits for it.
+    pub fn add_request(
+        &mut self,
+        control: &mut Channel,
+        now: Instant,
+        key: &Key,
+        waiting: Vec<Waiting>,
+    ) -> u64 {
         if waiting.is_empty() {
             return 0;
         }
         self.waiting += waiting.len();
-        let number = self.number();
-        self.sent.insert(number, (key.clone(), waiting));
-        number
+        control.open(now, Class::Internal, Waiter::Store(key.clone(), waiting))
     }
 
-    /// A new request number.
-    pub fn number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
-    }
-
-    /// Takes the publications that an answer of the control plane belongs to.
-    pub fn answered(&mut self, number: u64) -> Vec<Waiting> {
-        let waiting = self.sent.remove(&number).map(|(_, waiting)| waiting).unwrap_or_default();
+    /// Returns the publications to answer. After a lost link they wait for the next control plane instead.
+    fn request_ended(&mut self, key: Key, waiting: Vec<Waiting>, outcome: Outcome<'_>) -> Vec<Waiting> {
+        if outcome == Err(Failure::LinkLost) {
+            self.pending.entry(key).or_default().extend(waiting);
+            return Vec::new();
+        }
         self.waiting -= waiting.len();
         waiting
-    }
-
-    /// Queues all unanswered updates again: the control plane was replaced.
-    pub fn resend(&mut self) {
-        for (key, waiting) in std::mem::take(&mut self.sent).into_values() {
-            self.pending.entry(key).or_default().extend(waiting);
-        }
     }
 }
 
 impl Broker {
-    /// The control plane has stored the updates with these request numbers, or refused them with a reason.
-    pub fn take_stored(&mut self, cx: &mut Context<impl Clients>, numbers: &[u64], refusal: Option<&str>) {
-        for number in numbers {
-            let number = self.retained.pieces.answered(*number, refusal.is_some());
-            for waiting in self.retained.storing.answered(number) {
+    /// Handles the end of a request to store retained events, or a piece of them.
+    pub fn store_ended(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        request: Pending<Waiter>,
+        outcome: Outcome<'_>,
+    ) {
+        let refusal = if let Err(Failure::Refused { text, .. }) = outcome { Some(text) } else { None };
+        if let Waiter::Store(key, waiting) = request.waiter {
+            for waiting in self.retained.storing.request_ended(key, waiting, outcome) {
                 self.report_stored(cx, waiting, refusal);
             }
+        } else if outcome != Err(Failure::LinkLost)
+            && let Some(whole) =
+                cx.env.control.close(self.retained.pieces.answered(request.id, refusal.is_some()))
+        {
+            self.store_ended(cx, whole, outcome);
         }
     }
 }
@@ -147,46 +151,51 @@ mod tests {
         Waiting { shard: ShardId(0), publication }
     }
 
+    fn end(storing: &mut Storing, control: &mut Channel, id: u64, outcome: Outcome<'_>) -> Vec<Waiting> {
+        let Some(Waiter::Store(key, waiting)) = control.close(id).map(|it| it.waiter) else { return vec![] };
+        storing.request_ended(key, waiting, outcome)
+    }
+
     #[test]
     fn one_update_answers_all_publishers_of_a_topic() {
-        let mut storing = Storing::default();
+        let (mut storing, control, now) = (Storing::default(), &mut Channel::default(), Instant::now());
         storing.put(key("a"), Some(waiting(1)));
         storing.put(key("a"), None);
         storing.put(key("a"), Some(waiting(2)));
         let (topic, publications) = storing.next().unwrap();
         assert_eq!((&topic, &publications[..]), (&key("a"), &[waiting(1), waiting(2)][..]));
-        let number = storing.add_request(&topic, publications);
+        let number = storing.add_request(control, now, &topic, publications);
         storing.put(key("a"), Some(waiting(3)));
         assert_eq!(storing.waiting, 3);
-        assert_eq!(storing.answered(number), [waiting(1), waiting(2)]);
-        assert_eq!(storing.answered(number), [], "once");
+        assert_eq!(end(&mut storing, control, number, Ok("")), [waiting(1), waiting(2)]);
+        assert_eq!(end(&mut storing, control, number, Ok("")), [], "once");
         let (topic, publications) = storing.next().unwrap();
         assert_eq!(publications, [waiting(3)]);
         // The uplink breaks before the control plane answers, and the topic changes again.
-        let lost = storing.add_request(&topic, publications);
+        let lost = storing.add_request(control, now, &topic, publications);
         storing.put(key("a"), Some(waiting(4)));
-        storing.resend();
-        assert_eq!(storing.answered(lost), []);
+        assert_eq!(end(&mut storing, control, lost, Err(Failure::LinkLost)), []);
+        assert_eq!(end(&mut storing, control, lost, Ok("")), []);
         let (topic, publications) = storing.next().unwrap();
         assert_eq!((publications.len(), storing.next()), (2, None));
-        let number = storing.add_request(&topic, publications);
+        let number = storing.add_request(control, now, &topic, publications);
         assert_ne!(number, lost);
-        assert_eq!((storing.add_request(&topic, vec![]), storing.waiting), (0, 2));
-        assert_eq!((storing.answered(number).len(), storing.waiting), (2, 0));
+        assert_eq!((storing.add_request(control, now, &topic, vec![]), storing.waiting), (0, 2));
+        assert_eq!((end(&mut storing, control, number, Ok("")).len(), storing.waiting), (2, 0));
     }
 
     #[test]
     fn a_stalled_store_limits_waiting_publications() {
-        let mut storing = Storing::default();
+        let (mut storing, control, now) = (Storing::default(), &mut Channel::default(), Instant::now());
         for publication in 0..WAITING_MAX as u64 {
             assert!(storing.has_room());
             storing.put(key("a"), Some(waiting(publication)));
         }
         assert!(!storing.has_room());
         let (topic, publications) = storing.next().unwrap();
-        let number = storing.add_request(&topic, publications);
+        let number = storing.add_request(control, now, &topic, publications);
         assert!(!storing.has_room());
-        storing.answered(number);
+        end(&mut storing, control, number, Ok(""));
         assert_eq!(storing.waiting, 0);
         storing.put(key("a"), Some(waiting(1)));
         storing.forget(&key("a"));

@@ -49,11 +49,11 @@ impl Lock {
 }
 
 impl Locks {
-    /// `is_told`: the session gets the result.
-    pub(super) fn call_ended(&mut self, session: u64, call: LockCall, result: Option<&str>, is_told: bool) {
+    /// `is_sent`: the session gets the result.
+    pub(super) fn call_ended(&mut self, session: u64, call: LockCall, result: Option<&str>, is_sent: bool) {
         match (call, result.map(parse)) {
             (LockCall::Acquire(name), Some(result)) => match token(&result) {
-                Some(token) if is_told => _ = self.held.insert((session, name), token),
+                Some(token) if is_sent => _ = self.held.insert((session, name), token),
                 Some(token) => self.abandoned.push(Lock { session, name, token }),
                 None => {}
             },

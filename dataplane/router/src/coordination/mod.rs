@@ -1,33 +1,24 @@
-//! A shard's channel to the names, locks, groups and stores of its control plane.
+//! A shard's use of the names, locks, groups and stores of its control plane: which sessions have called, the
+//! locks that they hold, and whether the control plane still answers.
 //!
-//! ```text
-//! calls, cancellations, ends of sessions ─▶ queue ─ FeedUp::Coordination ─▶ control plane
-//! callers, subscribers ◀─ open calls ◀─ FeedDown::Coordination ◀────────────────┘
-//! ```
-//! Invariants: one queue keeps the end of a session behind its calls. Each uplink begins with the sessions
-//! that are still alive, so no end is lost. A call counts against the bounds until the control plane has
-//! ended it, even if its caller has given up.
+//! Invariants: the end of a session is sent behind its calls. Each uplink begins with the sessions that are
+//! still alive, so no end is lost.
 
 pub mod locks;
 pub mod subjects;
 
 use crate::coordination::locks::{Lock, LockCall, Locks};
 use crate::coordination::subjects::Subjects;
+use crate::env::ShardEnv;
 use crate::mesh::Caller;
-use crate::uplink::FeedUp;
-use base::ids::ShardId;
-use model::coordination::{BATCH_BYTES, BUSY, CALLS_MAX, Request, UNAVAILABLE};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::uplink::{Channel, Waiter};
+use model::coordination::{BUSY, UNAVAILABLE};
+use model::uplink::{Class, Request};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub struct Channel {
-    /// The number of the uplink, while there is one that carries such calls.
-    link: Option<u64>,
-    queue: VecDeque<Request>,
-    open: BTreeMap<u64, Open>,
-    open_bytes: usize,
-    last_number: u64,
+pub struct Coordination {
     /// Live sessions that have called.
     users: BTreeMap<u64, User>,
     pub locks: Locks,
@@ -36,8 +27,6 @@ pub struct Channel {
     is_stalled: bool,
     /// The time of the loss of the uplink, until a control plane has reached the Raft group again.
     unsynced_since: Option<Instant>,
-    /// The number of the latest ping.
-    ping: u64,
     check_at: Option<Instant>,
 }
 
@@ -49,120 +38,98 @@ struct User {
 
 /// A call that the control plane has not ended.
 #[derive(Debug, Default)]
-pub struct Open {
-    /// `None`: nobody waits for it.
+pub struct OpenCall {
+    /// `None` for the shard's own calls.
     pub caller: Option<Caller>,
     pub session: Option<u64>,
     /// The subjects of a stream, whose permissions are checked for each result.
     pub stream: Option<Box<Subjects>>,
     pub lock: Option<LockCall>,
-    pub bytes: usize,
 }
 
-impl Channel {
+impl Coordination {
     /// The error for a new call, if it cannot be taken.
-    pub fn refusal(&self, session: u64) -> Option<(&'static str, &'static str)> {
-        if self.link.is_none() || self.is_stalled {
-            let text = "this node's control plane is away or of an older release; nothing was done";
-            return Some((UNAVAILABLE, text));
+    pub fn refusal(&self, control: &Channel, session: u64) -> Option<(&'static str, &'static str)> {
+        if control.link().is_none() || self.is_stalled {
+            return Some((UNAVAILABLE, "this node's control plane is away; nothing was done"));
         }
         let own = self.users.get(&session).map_or(0, |user| user.calls.len());
         // The second half of the room is for sessions that have no call open.
-        let share = if own == 0 { 1 } else { 2 };
-        let is_full = self.open.len() >= CALLS_MAX / share || self.open_bytes >= OPEN_BYTES_MAX / share;
-        (is_full || own >= CALLS_OF_SESSION_MAX).then_some((BUSY, "too many such calls are under way"))
+        let has_room = control.has_room(Class::Coordination, if own == 0 { 1 } else { 2 });
+        (!has_room || own >= CALLS_OF_SESSION_MAX).then_some((BUSY, "too many such calls are under way"))
     }
 
-    /// Sends a call and returns its number.
-    pub fn call(&mut self, realm: &str, procedure: &str, [args, kwargs]: [String; 2], open: Open) -> u64 {
-        let (number, session) = (self.number(), open.session);
+    /// Sends a call and returns the id of its request.
+    pub fn call(
+        &mut self,
+        env: &mut ShardEnv,
+        realm: &str,
+        procedure: &str,
+        [args, kwargs]: [String; 2],
+        call: OpenCall,
+    ) -> u64 {
+        let (session, procedure) = (call.session, procedure.to_owned());
+        let request = |id| Request::Call { id, realm: realm.to_owned(), session, procedure, args, kwargs };
+        let id = env.control.request(env.now, Class::Coordination, Waiter::Coordination(call), request);
         if let Some(session) = session {
             let new = || User { realm: realm.to_owned(), calls: BTreeSet::new() };
-            self.users.entry(session).or_insert_with(new).calls.insert(number);
+            self.users.entry(session).or_insert_with(new).calls.insert(id);
         }
-        let (realm, procedure) = (realm.to_owned(), procedure.to_owned());
-        let call = Request::Call { number, realm, session, procedure, args, kwargs };
-        self.open_bytes += call.bytes();
-        self.open.insert(number, Open { bytes: call.bytes(), ..open });
-        self.send(call);
-        number
+        id
     }
 
-    pub fn cancel(&mut self, number: u64) {
-        if self.open.get_mut(&number).is_some_and(|open| open.caller.take().is_some()) {
-            self.send(Request::Cancel { number });
+    /// Notes the end of a call, with its result or without one. `has_caller`: somebody gets the result.
+    pub fn call_ended(&mut self, id: u64, call: OpenCall, result: Option<&str>, has_caller: bool) {
+        if result.is_some() && matches!(call.lock, Some(LockCall::Acquire(_))) {
+            self.synced();
         }
-    }
-
-    pub fn get(&self, number: u64) -> Option<&Open> {
-        self.open.get(&number)
-    }
-
-    /// Ends a call with its result, or without one. Returns the caller if it still waits.
-    pub fn end(&mut self, number: u64, result: Option<&str>) -> Option<Caller> {
-        let is_acquire = |open: &Open| matches!(open.lock, Some(LockCall::Acquire(_)));
-        if self.unsynced_since.is_some()
-            && result.is_some()
-            && (number == self.ping || self.get(number).is_some_and(is_acquire))
-        {
-            self.unsynced_since = None;
-        }
-        let Open { caller, session, lock, bytes, .. } = self.open.remove(&number)?;
-        self.open_bytes -= bytes;
-        if let Some(session) = session
+        if let Some(session) = call.session
             && let Some(user) = self.users.get_mut(&session)
         {
-            user.calls.remove(&number);
-            if let Some(call) = lock {
-                self.locks.call_ended(session, call, result, caller.is_some());
+            user.calls.remove(&id);
+            if let Some(lock) = call.lock {
+                self.locks.call_ended(session, lock, result, has_caller);
             }
         }
-        caller
     }
 
-    /// The callers of a session's streams.
-    pub fn streams_of(&self, session: u64) -> Vec<Caller> {
-        let calls = self.users.get(&session).into_iter().flat_map(|user| &user.calls);
-        calls.filter_map(|number| self.get(*number).filter(|open| open.stream.is_some())?.caller).collect()
-    }
-
-    /// All callers that wait, and whether for a stream.
-    pub fn callers(&self) -> Vec<(Caller, bool)> {
-        self.open.values().filter_map(|open| Some((open.caller?, open.stream.is_some()))).collect()
+    /// The ids of a session's open calls.
+    pub fn calls_of(&self, session: u64) -> impl Iterator<Item = u64> {
+        self.users.get(&session).into_iter().flat_map(|user| &user.calls).copied()
     }
 
     pub fn knows(&self, session: u64) -> bool {
         self.users.contains_key(&session)
     }
 
-    pub fn session_ended(&mut self, session: u64) {
+    pub fn session_ended(&mut self, control: &mut Channel, session: u64) {
         let Some(User { realm, calls }) = self.users.remove(&session) else { return };
-        calls.into_iter().for_each(|number| self.send(Request::Cancel { number }));
+        calls.into_iter().for_each(|id| control.cancel(id));
         self.locks.forget(session);
-        self.send(Request::Ended { realm, session });
+        control.send(Request::Ended { realm, session });
     }
 
-    pub fn linked(&mut self, link: u64) {
-        self.link = Some(link);
+    pub fn linked(&mut self, control: &mut Channel) {
         self.heard();
         for (session, user) in &self.users {
-            self.queue.push_back(Request::Alive { realm: user.realm.clone(), session: *session });
+            control.send(Request::Alive { realm: user.realm.clone(), session: *session });
         }
-        self.send(Request::Begin);
+        control.send(Request::Begin);
     }
 
-    pub fn unlinked(&mut self, now: Instant) {
-        self.link = None;
-        self.queue.clear();
+    pub fn link_lost(&mut self, now: Instant) {
         self.silent_since.get_or_insert(now);
         self.unsynced_since = self.unsynced_since.or(self.silent_since);
-        while let Some((number, _)) = self.open.first_key_value() {
-            self.end(*number, None);
-        }
     }
 
+    /// The control plane's coordination service has sent something.
     pub fn heard(&mut self) {
         (self.silent_since, self.is_stalled) = (None, false);
+    }
+
+    /// The control plane has reached the Raft group.
+    pub fn synced(&mut self) {
+        self.unsynced_since = None;
     }
 
     /// Watches the control plane for as long as calls are open or locks are held.
@@ -175,17 +142,16 @@ impl Channel {
     }
 
     /// Returns true if no control plane has watched over the locks for too long, or this shard stood still.
-    pub fn check(&mut self, now: Instant) -> bool {
+    pub fn check(&mut self, control: &mut Channel, now: Instant) -> bool {
         let stood_still = self.check_at.take().is_some_and(|due| now >= due + SILENCE_MAX);
-        if self.open.is_empty() && self.locks.len() == 0 {
+        if control.pending(Class::Coordination).len() == 0 && self.locks.len() == 0 {
             return false;
         }
         self.watch(now);
         let is_cut_off = stood_still || self.unsynced_since.is_some_and(|since| now >= since + SILENCE_MAX);
         let Some(since) = self.silent_since else {
             self.silent_since = Some(now);
-            self.ping = self.number();
-            self.send(Request::Ping { number: self.ping });
+            control.request(now, Class::Internal, Waiter::Ping, |id| Request::Ping { id });
             self.locks.retry();
             return is_cut_off;
         };
@@ -198,50 +164,26 @@ impl Channel {
     }
 
     /// Releases the locks that their sessions do not count on.
-    pub fn release_abandoned(&mut self) {
+    pub fn release_abandoned(&mut self, env: &mut ShardEnv) {
         while let Some(lock) = self.locks.next_abandoned() {
             let Lock { session, .. } = lock;
             let Some(realm) = self.users.get(&session).map(|user| user.realm.clone()) else { continue };
             let arguments = [String::new(), lock.json(None)];
-            let open =
-                Open { session: Some(session), lock: Some(LockCall::Abandon(lock)), ..Open::default() };
-            self.call(&realm, "lock.release", arguments, open);
+            let call = OpenCall {
+                session: Some(session),
+                lock: Some(LockCall::Abandon(lock)),
+                ..OpenCall::default()
+            };
+            self.call(env, &realm, "lock.release", arguments, call);
         }
-    }
-
-    #[inline]
-    pub fn take_batch(&mut self, shard: ShardId) -> Option<FeedUp> {
-        if self.queue.is_empty() {
-            return None;
-        }
-        let (mut requests, mut bytes) = (Vec::new(), 0);
-        while bytes < BATCH_BYTES
-            && let Some(request) = self.queue.pop_front()
-        {
-            bytes += request.bytes();
-            requests.push(request);
-        }
-        Some(FeedUp::Coordination { shard, link: self.link?, requests })
     }
 
     pub fn remains(&self) -> [(&'static str, usize); 2] {
         [("sessions that coordinate", self.users.len()), ("locks of sessions", self.locks.len())]
     }
-
-    fn send(&mut self, request: Request) {
-        if self.link.is_some() {
-            self.queue.push_back(request);
-        }
-    }
-
-    fn number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
-    }
 }
 
 const CALLS_OF_SESSION_MAX: usize = 4_096;
-const OPEN_BYTES_MAX: usize = 32 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// With [`CHECK_INTERVAL`], less than the 7 s after which the cluster releases the locks of a lost node.
 const SILENCE_MAX: Duration = Duration::from_secs(5);

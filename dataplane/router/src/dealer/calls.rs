@@ -548,7 +548,7 @@ impl Dealer {
                     self.refuse_unsent(cx, calling.caller, outcome);
                 }
             }
-            Route::Nowhere | Route::Asked(_) | Route::Coordination(_) => {}
+            Route::Nowhere | Route::Asked(_) | Route::Control(_) => {}
         }
     }
 

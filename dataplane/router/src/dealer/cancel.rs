@@ -101,7 +101,7 @@ impl Dealer {
             Route::Shard(shard) => return cx.env.mesh(shard).push(Item::Cancel { caller, mode, timeout }),
             Route::Lane { at, id } => return cx.relay.cancel(&mut cx.env, at, id, mode, timeout),
             Route::Asked(token) => cx.changes.push_back(Change::QueryCancelled(token)),
-            Route::Coordination(number) => cx.coordination.cancel(number),
+            Route::Control(id) => cx.env.control.cancel(id),
             Route::Nowhere => return,
         }
         // The mode `kill` waits for the call to end.

@@ -7,7 +7,7 @@ use crate::uplink::FeedUp;
 use crate::values::RealmIndex;
 use identity::Slot;
 use model::metrics::Counter;
-use model::uplink::Claim;
+use model::uplink::{Claim, ToControl};
 use std::ops::Range;
 
 impl<C: SessionTable> Router<C> {
@@ -18,13 +18,20 @@ impl<C: SessionTable> Router<C> {
         if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.env) {
             return Some(up);
         }
-        let up = if self.cx.env.claims.has_reports() { self.take_claims() } else { None };
-        let up = up.or_else(|| self.cx.coordination.take_batch(self.cx.env.me));
-        let up = up.or_else(|| self.cx.env.lines.channel.take_feed(self.cx.env.me));
+        if self.cx.env.claims.has_reports()
+            && let Some(up) = self.take_claims()
+        {
+            return Some(up);
+        }
+        let (shard, link) = (self.cx.env.me, self.cx.env.control.link()?);
+        let send = |requests| FeedUp::Send { link, message: ToControl::Requests { shard, requests } };
+        let up = self.cx.env.control.take_batch().map(send);
+        let up = up.or_else(|| self.cx.env.lines.channel.take_feed(shard, link));
         if up.is_some() || !self.broker.retained.has_updates() {
             return up;
         }
-        self.broker.next_retained_update(&self.cx)
+        // Updates are taken one by one, as late as possible, so that each has its topic's latest events.
+        Some(send(vec![self.broker.next_retained_update(&mut self.cx)?]))
     }
 
     /// The next frame of claims. New claims go before those of a resync, which therefore only has to be

@@ -8,7 +8,7 @@ pub(crate) mod shards;
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
-use crate::coordination::Channel;
+use crate::coordination::Coordination;
 use crate::dealer::Dealer;
 use crate::env::ShardEnv;
 use crate::env::config::RouterConfig;
@@ -36,7 +36,7 @@ impl<C: Clients> Router<C> {
             broker: Broker::new(&env),
             dealer: Dealer::new(&env),
             cx: Context {
-                coordination: Channel::default(),
+                coordination: Coordination::default(),
                 clients,
                 routes: Routes::new(&env),
                 relay: Relay::new(relay, env.config.memory_max, &env.hasher),

@@ -1,18 +1,19 @@
 //! A shard's channel to the persistent MQTT sessions, which its control plane keeps.
 //!
-//! Invariants: while an uplink is connected, messages keep their order and none is lost. Nothing that was
-//! sent for one uplink travels on the next.
+//! Invariant: while an uplink is connected, messages keep their order and none is lost. Each uplink has a new
+//! pipe, on which the control plane speaks first.
 
-use crate::uplink::{FeedUp, InboxNews};
+use crate::uplink::FeedUp;
 use base::ids::ShardId;
 use base::pipe::{Pipe, PipeError};
+use model::uplink::{ToControl, Up, UplinkId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 #[derive(Debug, Default)]
 pub struct InboxChannel {
-    /// The number of the uplink, while there is one that carries these messages.
-    link: Option<u64>,
+    /// The current uplink has brought a packet.
+    is_linked: bool,
     pipe: Pipe,
     /// A protocol violation by the control plane, not yet reported to the uplink thread.
     fault: Option<PipeError>,
@@ -20,17 +21,10 @@ pub struct InboxChannel {
     is_due: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Change {
-    Linked,
-    /// Requests without an answer may or may not have arrived.
-    Unlinked,
-}
-
 impl InboxChannel {
-    /// False: the control plane is away or of an earlier release.
+    /// False: the control plane is away.
     pub fn is_linked(&self) -> bool {
-        self.link.is_some()
+        self.is_linked
     }
 
     pub fn is_flushed(&self) -> bool {
@@ -45,16 +39,14 @@ impl InboxChannel {
         }
     }
 
-    /// Call [`InboxChannel::next_message`] afterwards until it returns none.
-    pub fn take(&mut self, news: InboxNews) -> Option<Change> {
-        let InboxNews::Packet { link, packet } = news else {
-            return std::mem::take(self).link.map(|_| Change::Unlinked);
-        };
-        if let Err(fault) = self.pipe.receive(&packet) {
+    /// Returns true for the first packet of an uplink. Call [`InboxChannel::next_message`] afterwards until
+    /// it returns none.
+    pub fn receive(&mut self, packet: &[u8]) -> bool {
+        if let Err(fault) = self.pipe.receive(packet) {
             self.fault = Some(fault);
         }
         self.is_due = true;
-        self.link.replace(link).is_none().then_some(Change::Linked)
+        !std::mem::replace(&mut self.is_linked, true)
     }
 
     pub fn next_message<T: DeserializeOwned>(&mut self) -> Option<T> {
@@ -62,14 +54,16 @@ impl InboxChannel {
     }
 
     #[inline]
-    pub fn take_feed(&mut self, shard: ShardId) -> Option<FeedUp> {
-        if self.is_due { self.take_packet(shard) } else { None }
+    pub fn take_feed(&mut self, shard: ShardId, link: UplinkId) -> Option<FeedUp> {
+        if self.is_due { self.take_packet(shard, link) } else { None }
     }
 
-    fn take_packet(&mut self, shard: ShardId) -> Option<FeedUp> {
-        let fault = self.fault.take().map(|fault| Err(fault.to_string()));
-        let packet = fault.or_else(|| self.pipe.next_packet().map(Ok));
+    fn take_packet(&mut self, shard: ShardId, link: UplinkId) -> Option<FeedUp> {
+        if let Some(fault) = self.fault.take() {
+            return Some(FeedUp::Close { link, reason: fault.to_string() });
+        }
+        let packet = self.pipe.next_packet();
         self.is_due = self.pipe.has_packet();
-        Some(FeedUp::Inbox { shard, link: self.link?, packet: packet? })
+        Some(FeedUp::Send { link, message: ToControl::Frame(Up::Inbox { shard, packet: packet? }) })
     }
 }

@@ -24,7 +24,7 @@ use crate::env::pool::Pool;
 use crate::env::timers::{TICK, Tick};
 use crate::jobs::{Budget, LONG_PAUSE};
 use crate::mesh::{Batch, Feeder};
-use crate::uplink::FeedUp;
+use crate::uplink::{Channel, FeedUp};
 use base::ids::{ID_MAX, ShardId, ShardSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
@@ -58,6 +58,8 @@ pub struct ShardEnv {
     /// Changes for the control plane.
     pub claims: Claims,
     pub reports: VecDeque<FeedUp>,
+    /// Requests to the control plane.
+    pub control: Channel,
     pub lines: Lines,
     /// The connection whose message is being handled, or that caused it.
     pub feeder: Feeder,
@@ -88,6 +90,7 @@ impl ShardEnv {
             nodes: Nodes::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),
+            control: Channel::default(),
             lines: Lines::default(),
             feeder: Feeder::Nobody,
             crowded: Vec::new(),

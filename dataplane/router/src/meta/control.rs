@@ -1,4 +1,4 @@
-//! Questions of the control plane, which administrators ask it: the meta API without a session.
+//! The control plane's calls of the meta API, which it makes for administrators. They have no session.
 
 use crate::dispatch::Router;
 use crate::meta::gather::{Asker, realm_of};
@@ -11,19 +11,20 @@ use base::ids::RealmId;
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use model::security::order::{Order, Reply};
+use model::uplink::{ReplyTo, ToControl};
 
 impl Meta {
-    /// Answers with [`FeedUp::Told`] under this number, at once or when all shards and nodes have answered.
-    pub fn asked_by_control(&mut self, router: &mut Router<impl SessionTable>, number: u64, order: &Order) {
-        if let Err((uri, text)) = self.begin(router, number, order) {
-            tell(router, number, Reply::failed(uri, text));
+    /// Replies at once, or when all shards and nodes have answered.
+    pub fn asked_by_control(&mut self, router: &mut Router<impl SessionTable>, to: ReplyTo, order: &Order) {
+        if let Err((uri, text)) = self.begin(router, to, order) {
+            send_reply(router, to, Reply::failed(uri, text));
         }
     }
 
     fn begin(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        number: u64,
+        to: ReplyTo,
         order: &Order,
     ) -> Result<(), Refused> {
         let id = RealmId::of(&order.asker.realm);
@@ -40,14 +41,14 @@ impl Meta {
         };
         let realm = realm_of(router, id, &query);
         let realm = realm.ok_or_else(|| (wamp::NO_SUCH_REALM, "there is no such realm".to_owned()))?;
-        self.ask(router, Asker::Control(number), realm, query);
+        self.ask(router, Asker::Control(to), realm, query);
         Ok(())
     }
 
     /// Without `part`, too many queries were open.
-    pub(super) fn tell_control(
+    pub(super) fn reply_to_control(
         router: &mut Router<impl SessionTable>,
-        number: u64,
+        to: ReplyTo,
         query: &Query,
         part: Option<Part>,
     ) {
@@ -66,10 +67,14 @@ impl Meta {
                 }
             },
         };
-        tell(router, number, reply);
+        send_reply(router, to, reply);
     }
 }
 
-fn tell(router: &mut Router<impl SessionTable>, number: u64, reply: Reply) {
-    router.cx.env.reports.push_back(FeedUp::Told { number, reply: Box::new(reply) });
+fn send_reply(router: &mut Router<impl SessionTable>, to: ReplyTo, reply: Reply) {
+    router
+        .cx
+        .env
+        .reports
+        .push_back(FeedUp::Send { link: to.link, message: ToControl::Reply { id: to.id, reply } });
 }

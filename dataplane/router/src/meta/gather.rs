@@ -51,8 +51,8 @@ pub enum Asker {
     Session(Caller),
     /// Another node: its circuit and its own query token.
     Node { slot: Slot, circuit: u64, token: u64 },
-    /// The control plane, by the number of its question.
-    Control(u64),
+    /// The control plane, by its request.
+    Control(model::uplink::ReplyTo),
     /// The router itself, for the change with this number, which is also the query token.
     Change(u64),
 }
@@ -359,7 +359,7 @@ impl Meta {
                 }
                 router.cx.relay.tell(&mut router.cx.env, slot, circuit, token, &part.pack());
             }
-            Asker::Control(number) => Self::tell_control(router, number, query, part),
+            Asker::Control(to) => Self::reply_to_control(router, to, query, part),
             Asker::Change(number) => {
                 let part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
                 self.finish_change(router, number, &part);

@@ -137,8 +137,8 @@ pub enum Route {
     Shard(ShardId),
     /// To the router itself, which queries other shards under this token.
     Asked(u64),
-    /// To the names, locks, groups or stores of the control plane, under this number.
-    Coordination(u64),
+    /// To the control plane, as the request with this id.
+    Control(u64),
     /// To another node, by lane and the call's id on it.
     Lane {
         at: usize,

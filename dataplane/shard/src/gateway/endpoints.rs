@@ -6,7 +6,6 @@
 //! ```
 //! Invariant: a connection has at most one password with the logins thread, so each answer finds its request.
 
-use crate::feed::FeedUp;
 use crate::gateway::Gateway;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Outcome, Token};
@@ -21,13 +20,15 @@ use base::limits::LOGIN_PLACE_BYTES;
 use codec::wamp::{OwnedValue, Serializer};
 use identity::{ConnId, Origin, Slot};
 use model::metrics::Counter;
-use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
+use model::security::order::{ADMIN_REALM, Asker, Order};
+use model::uplink::{Class, Request};
 use router::env::ShardEnv;
+use router::uplink::Waiter;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct Endpoints {
-    /// Parked requests, by the number of their token, which is also that of their order.
+    /// Parked requests, by the number of their token.
     parked: BTreeMap<u64, Parked>,
     /// Request and keyword of each password that is being checked, by slot and generation. It stays until its
     /// answer, even if the request does not.
@@ -81,10 +82,6 @@ impl Endpoints {
 
     pub fn checks_for(&self, conn: ConnId) -> bool {
         self.checks.contains_key(&(conn.slot, conn.generation))
-    }
-
-    pub fn has_ordered(&self, number: u64) -> bool {
-        self.parked.contains_key(&number) || self.ordered.contains(&number)
     }
 
     /// Has the next password checked, or gives the order in its turn.
@@ -165,11 +162,16 @@ impl Gateway {
     }
 
     #[cold]
-    pub fn endpoint_answered(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64, reply: &Reply) {
+    pub fn endpoint_answered(
+        &mut self,
+        sessions: &mut Sessions<impl Frontends>,
+        number: u64,
+        result: Option<&str>,
+    ) {
         self.endpoints.ordered.remove(&number);
         self.endpoints.order_queued(&mut sessions.router.cx.env);
         if let Some(parked) = self.endpoints.parked.remove(&number) {
-            self.answer(sessions, &parked, response(reply).unwrap_or_else(unavailable));
+            self.answer(sessions, &parked, result.and_then(response).unwrap_or_else(unavailable));
         }
     }
 
@@ -188,7 +190,8 @@ impl Parked {
             args: String::new(),
             kwargs: String::from_utf8_lossy(&kwargs).into_owned(),
         });
-        env.reports.push_back(FeedUp::Order { shard: env.me, number: self.token.number, order });
+        let waiter = Waiter::Endpoint(self.token.number);
+        env.control.request(env.now, Class::Internal, waiter, |id| Request::Order { id, order });
     }
 
     fn read(token: Token, request: &Incoming<'_>, endpoint: &Endpoint) -> Result<Self, Outcome> {
@@ -292,8 +295,7 @@ fn unescaped(text: &str) -> Option<String> {
     form.get("")?.as_str().filter(|read| *read != text && !text.contains('&')).map(str::to_owned)
 }
 
-fn response(reply: &Reply) -> Option<Outcome> {
-    let Reply::Done { result } = reply else { return None };
+fn response(result: &str) -> Option<Outcome> {
     let result = OwnedValue::decode(Serializer::Json, result.as_bytes()).ok()?;
     let header = |pair: &OwnedValue| {
         let [name, value] = pair.as_list()? else { return None };

@@ -109,7 +109,7 @@ impl<F: Frontends> Sessions<F> {
         let Some(session) = conn.session.take() else { return };
         users::forget_user(self, &session);
         if self.router.cx.coordination.knows(session.id) {
-            self.router.cx.coordination.session_ended(session.id);
+            self.router.cx.coordination.session_ended(&mut self.router.cx.env.control, session.id);
         }
         self.limited.forget(slot);
         authorizer::close_queue(self, slot);

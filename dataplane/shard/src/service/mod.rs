@@ -31,14 +31,13 @@ use crate::service::frontends::Frontends;
 use crate::service::held::HoldQueues;
 use crate::service::joining::Wanted;
 use crate::service::limits::Limited;
-use crate::service::procedures::orders::{self, Orders};
 use crate::service::questions::Questions;
 use crate::service::rotation::KeyRotations;
 use crate::service::users::Users;
 use crate::session::Session;
 use identity::Slot;
 use model::metrics::Counter;
-use model::security::order::Reply;
+use model::uplink::Class;
 use router::Router;
 use router::meta::Meta;
 use router::routes::realm::Realm;
@@ -52,7 +51,6 @@ pub(crate) struct Sessions<F> {
     pub meta: Meta,
     pub pushback: Pushback,
     pub frontends: F,
-    orders: Orders,
     rotations: KeyRotations,
     /// Sessions being ended together, in order of arrival.
     endings: VecDeque<EndingProgress>,
@@ -73,7 +71,6 @@ impl<F: Frontends> Sessions<F> {
             router,
             meta,
             pushback: Pushback::default(),
-            orders: Orders::default(),
             rotations: KeyRotations::default(),
             endings: VecDeque::new(),
             users: Users::default(),
@@ -154,7 +151,7 @@ impl<F: Frontends> Sessions<F> {
             ("sessions with open requests", cx.clients.pipelines.len()),
             ("clients of lasting sessions", cx.env.lines.clients()),
             ("searches", self.meta.searches.len()),
-            ("calls to the control plane", self.orders.len()),
+            ("calls to the control plane", cx.env.control.pending(Class::Admin).len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
             ("procedures of realms", of_realms(|realm| realm.procedures.len())),
             ("slots without a connection of their own", cx.clients.holders),
@@ -172,19 +169,13 @@ impl<F: Frontends> Sessions<F> {
         all
     }
 
-    /// When an order, a question or a login runs out next.
+    /// When a question or a login runs out next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        [self.orders.deadline(), self.questions.deadline(), users::next_expiry(self)]
-            .into_iter()
-            .flatten()
-            .min()
+        [self.questions.deadline(), users::next_expiry(self)].into_iter().flatten().min()
     }
 
-    /// Handles the control plane's answer to an order of the service.
-    pub(crate) fn take_order_reply(&mut self, number: u64, reply: &Reply) {
-        match self.rotations.has_ordered(number) {
-            true => self.rotations.release(&mut self.router.cx.clients, number),
-            false => orders::order_answered(self, number, reply),
-        }
+    /// Lets the logins that waited for this request go on.
+    pub(crate) fn key_lookup_ended(&mut self, id: u64) {
+        self.rotations.release(&mut self.router.cx.clients, id);
     }
 }

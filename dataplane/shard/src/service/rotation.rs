@@ -7,21 +7,23 @@
 //! Invariants: a login is held once; a shard has at most one open order for each issuer of a realm.
 
 use crate::conn::conns::Conns;
-use crate::feed::{FeedUp, RealmPolicy};
+use crate::feed::RealmPolicy;
 use auth::values::Request;
 use base::ids::RealmId;
 use codec::wamp::{OwnedValue, Serializer};
 use model::security::order::{Asker, Order};
 use model::security::token::{KeyName, REFRESH_KEYS};
+use model::uplink::{self, Class};
 use router::context::Context;
 use router::env::ShardEnv;
+use router::uplink::Waiter;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyRotations {
     /// The keys of other issuers, for the realms that have any.
     known: BTreeMap<RealmId, Vec<KeyName>>,
-    /// By the number of their order.
+    /// By the id of their order.
     open: BTreeMap<u64, Lookup>,
 }
 
@@ -56,18 +58,14 @@ impl KeyRotations {
             args: String::from_utf8_lossy(&args).into_owned(),
             kwargs: String::new(),
         };
-        let number = env.token();
-        env.reports.push_back(FeedUp::Order { shard: env.me, number, order: Box::new(order) });
-        self.open.insert(number, Lookup { realm, issuer, held: vec![request] });
-    }
-
-    pub fn has_ordered(&self, number: u64) -> bool {
-        self.open.contains_key(&number)
+        let order = |id| uplink::Request::Order { id, order: Box::new(order) };
+        let id = env.control.request(env.now, Class::Internal, Waiter::KeyLookup, order);
+        self.open.insert(id, Lookup { realm, issuer, held: vec![request] });
     }
 
     /// Lets the logins of an order go on, whatever its answer is.
-    pub fn release(&mut self, clients: &mut Conns, number: u64) {
-        clients.login_requests.extend(self.open.remove(&number).into_iter().flat_map(|lookup| lookup.held));
+    pub fn release(&mut self, clients: &mut Conns, id: u64) {
+        clients.login_requests.extend(self.open.remove(&id).into_iter().flat_map(|lookup| lookup.held));
     }
 
     /// The realm and the issuer whose key a request waits for.

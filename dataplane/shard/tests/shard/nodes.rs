@@ -189,7 +189,7 @@ fn nothing_an_earlier_control_plane_said_survives_the_first_snapshot_of_the_next
         pair.rig.feed(&with_procedure(2, 8, "p.old"));
         pair.rig.feed(&routes(9, &[(1, "p.a", true), (1, "p.b", true)]));
         if told {
-            pair.rig.feed(&FeedDown::Resync);
+            pair.rig.feed(&FeedDown::Linked(model::uplink::UplinkId(2)));
             assert!(pair.is_held_elsewhere("p.a"), "what was known is used until then");
         }
         pair.rig.feed(&routes(1, &[(1, "p.c", true), (1, "p.b", false), (1, "p.d", true)]));

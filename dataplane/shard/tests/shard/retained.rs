@@ -260,7 +260,7 @@ fn a_retained_event_is_acknowledged_once_it_is_stored() {
         // one.
         world.rig.set_store(Store::Works);
         world.publish(ASKED, TOPICS[1], "[3]");
-        world.rig.feed(&FeedDown::Resync);
+        world.rig.feed(&FeedDown::Linked(model::uplink::UplinkId(2)));
         world.rig.run();
         let mut told = messages(&mut world.rig, world.publisher);
         told.sort();
@@ -298,7 +298,7 @@ fn who_publishes_is_told_when_an_event_is_not_stored() {
         world.publish(ASKED, TOPICS[0], "[1]");
         world.rig.close(world.publisher);
         world.rig.set_store(Store::Works);
-        world.rig.feed(&FeedDown::Resync);
+        world.rig.feed(&FeedDown::Linked(model::uplink::UplinkId(2)));
         world.end();
     }
 }

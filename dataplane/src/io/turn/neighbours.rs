@@ -111,8 +111,7 @@ impl<M: Machine> Turn<M> {
                     | FeedDown::Delta(_)
                     | FeedDown::Routes { .. }
                     | FeedDown::Retained(_)
-                    | FeedDown::Stored { .. }
-                    | FeedDown::Coordination(_)
+                    | FeedDown::Answers(_)
                     | FeedDown::Inbox(_)
             );
             if matches!(down, FeedDown::Stats) {

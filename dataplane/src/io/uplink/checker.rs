@@ -9,6 +9,7 @@ use super::map_snapshot;
 use crate::io::Waker;
 use base::ids::SnapshotVersion;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use model::uplink::UplinkId;
 use rustix::process::{Pid, setpriority_process};
 use shard::feed::SharedSnapshot;
 use std::collections::VecDeque;
@@ -17,7 +18,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 pub(super) struct Check {
-    pub connection: u64,
+    pub connection: UplinkId,
     pub version: SnapshotVersion,
     pub descriptor: OwnedFd,
     pub bytes: u64,
@@ -25,7 +26,7 @@ pub(super) struct Check {
 
 /// A checked snapshot, or why it is not valid.
 pub(super) struct Checked {
-    pub connection: u64,
+    pub connection: UplinkId,
     pub version: SnapshotVersion,
     pub result: Result<SharedSnapshot, String>,
 }

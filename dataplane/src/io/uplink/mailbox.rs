@@ -46,8 +46,12 @@ impl Mailbox {
             {
                 return;
             }
-            // The position of a resync among the changes matters; two in a row are equal to one.
-            FeedDown::Resync if matches!(self.waiting.back(), Some(FeedDown::Resync)) => return,
+            // The position of a new uplink among the changes matters. It replaces those that brought nothing.
+            FeedDown::Linked(_) => {
+                while matches!(self.waiting.back(), Some(FeedDown::Linked(_) | FeedDown::LinkLost)) {
+                    self.waiting.pop_back();
+                }
+            }
             _ => {}
         }
         self.waiting.push_back(down);
@@ -117,6 +121,7 @@ mod tests {
             FeedDown::Delta(delta) => format!("D{}", delta.version.0),
             FeedDown::Routes { first_seq, .. } => format!("R{first_seq}"),
             FeedDown::Unroute { seq, .. } => format!("U{seq}"),
+            FeedDown::Linked(link) => format!("L{}", link.0),
             FeedDown::Peers(peers) => format!("P{}", peers.len()),
             FeedDown::Watch(peers) => format!("W{}", peers.len()),
             other => format!("{other:?}").split(' ').next().unwrap_or_default().to_owned(),
@@ -154,17 +159,20 @@ mod tests {
     }
 
     #[test]
-    fn a_resync_keeps_its_position() {
+    fn a_new_uplink_keeps_its_position() {
+        let linked = |number| FeedDown::Linked(model::uplink::UplinkId(number));
         let messages = vec![
-            FeedDown::Resync,
-            FeedDown::Resync,
+            linked(1),
+            FeedDown::LinkLost,
+            linked(2),
             FeedDown::Stats,
             routes(7),
-            FeedDown::Resync,
+            FeedDown::LinkLost,
+            linked(3),
             FeedDown::Stats,
             routes(1),
         ];
-        assert_eq!(delivered(messages), "Resync Stats R7 Resync R1");
+        assert_eq!(delivered(messages), "L2 Stats R7 L3 R1");
     }
 
     #[test]

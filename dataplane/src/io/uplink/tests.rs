@@ -10,7 +10,6 @@ use model::uplink::{Claim, LINK_PROTOCOL, Up};
 use rustix::fs::MemfdFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage};
 use shard::Renewal;
-use shard::feed::Coordinated;
 use shard::secrets::ListenerTls;
 use std::io::IoSlice;
 use std::thread::JoinHandle;
@@ -105,7 +104,11 @@ impl Bench {
         let control = self.greet();
         control.send(&Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
         for shard in 0..self.shards.len() {
-            assert!(matches!(self.next_message_or_stats(shard), FeedDown::Resync));
+            let mut first = self.next_message(shard);
+            if matches!(first, FeedDown::LinkLost) {
+                first = self.next_message(shard);
+            }
+            assert!(matches!(first, FeedDown::Linked(_)), "{first:?}");
             assert!(matches!(self.next_message_or_stats(shard), FeedDown::Stats));
         }
         control
@@ -360,9 +363,8 @@ fn a_new_control_plane_gets_complete_claim_sets() {
     let control = bench.greet();
     bench.report(FeedUp::ClaimsPart { shard, claims: vec![claim("old")] });
     control.send(&Down::Welcome { protocol: LINK_PROTOCOL, pid: 2 });
-    assert!(matches!(bench.next_message(0), FeedDown::Coordination(Coordinated::Linked(_))));
-    assert!(matches!(bench.next_message(0), FeedDown::Coordination(Coordinated::Unlinked)));
-    assert!(matches!(bench.next_message(0), FeedDown::Resync));
+    assert!(matches!(bench.next_message(0), FeedDown::LinkLost));
+    assert!(matches!(bench.next_message(0), FeedDown::Linked(_)));
     assert_eq!(
         control.next(),
         Some(Up::Taken { version: SnapshotVersion(1) }),
@@ -427,12 +429,12 @@ fn a_slow_shard_gets_only_the_newest_snapshot() {
     let bench = Bench::start(2, 2);
     let control = bench.greet();
     control.send(&Down::Welcome { protocol: LINK_PROTOCOL, pid: 1 });
-    // Shard 1 reads nothing: its channel holds Resync and Stats.
+    // Shard 1 reads nothing: its channel holds Linked and Stats.
     for version in 1..=200 {
         control.publish(version);
         while bench.next_message(0).version() != Some(SnapshotVersion(version)) {}
     }
-    assert!(matches!(bench.next_message_or_stats(1), FeedDown::Resync));
+    assert!(matches!(bench.next_message_or_stats(1), FeedDown::Linked(_)));
     assert!(matches!(bench.next_message_or_stats(1), FeedDown::Stats));
     assert_eq!(bench.next_snapshot(1), SnapshotVersion(200), "older ones are dropped");
 }
@@ -550,15 +552,16 @@ fn a_large_snapshot_is_checked_on_another_thread() {
 #[test]
 fn a_refusal_is_read_after_the_connection_closed() {
     let bench = Bench::start(1, 8);
-    for round in 0..20 {
-        let control = bench.accept();
+    let mut control = bench.accept();
+    for round in 0..3 {
         // If a socket closes with unread data, the next read at the other end fails.
         ready(&control.socket, PollFlags::IN);
-        control.send(&Down::Refuse { reason: "link protocol 5, this control plane speaks 4".to_owned() });
+        let refused_at = Instant::now();
+        control.send(&Down::Refuse { reason: "a second data plane".to_owned() });
         drop(control);
-        let control = bench.accept();
-        let hello = control.next();
-        assert!(matches!(hello, Some(Up::Hello { protocol: 4, .. })), "round {round}: {hello:?}");
+        control = bench.accept();
+        // Without a refusal the next attempt comes much sooner.
+        assert!(refused_at.elapsed() >= crate::uplink::REFUSED_INTERVAL / 2, "round {round}");
     }
 }
 

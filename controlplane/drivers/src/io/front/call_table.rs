@@ -1,34 +1,25 @@
 //! Gives each call an id, and finds the caller or session for each output.
 //!
 //! Invariants: the calls of an uplink wait until all shards have named their sessions. Every call of a shard
-//! gets exactly one last response, unless the uplink is lost.
+//! gets exactly one last answer, unless the uplink is lost.
 
 use crate::io::news::News;
-use crate::node::UplinkId;
-use base::ids::{BootEpoch, ShardId, ShardSet};
+use crate::node::{DataPlane, UplinkId};
+use base::ids::{ShardId, ShardSet};
 use base::uri::wamp;
-use coordination::{Call, Output};
-use model::coordination::{BATCH_BYTES, CALLS_MAX, MESSAGE_BYTES_MAX, Request, Response, encode};
+use coordination::{Call, Output, Refusal};
 use model::security::order::Reply;
-use model::uplink::{Down, parts};
+use model::uplink::{Answer, Class, ErrorMessage, MESSAGE_BYTES_MAX, Request, ToData};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// A linked data plane.
-#[derive(Clone, Copy, Debug)]
-pub struct Source {
-    pub uplink: UplinkId,
-    pub epoch: BootEpoch,
-    pub shards: usize,
-}
-
 /// An input for the machine.
 pub enum Step {
     Call(u64, Call),
     /// Cancels a call and answers it, behind any answer that it already has.
-    Refuse(u64, Reply),
+    Refuse(u64, Refusal),
     Ping(u64),
     Ended(String, u64),
     /// The sessions of a shard that hangs.
@@ -53,7 +44,8 @@ pub struct CallTable {
 }
 
 struct Link {
-    source: Source,
+    uplink: UplinkId,
+    shard_count: usize,
     /// Shards that have not named all their sessions yet.
     awaited: ShardSet,
     alive: Vec<(String, u64)>,
@@ -95,26 +87,19 @@ impl CallTable {
         self.is_hung
     }
 
-    pub fn link(&mut self, now: Instant, source: Source) {
-        self.drop_link();
-        (self.ends_at, self.epoch) = (Some(now + ABSENCE_MAX), source.epoch.0);
-        let (alive, held, shards, callers, ids) = Default::default();
-        let awaited = ShardSet::first(source.shards);
-        self.link = Some(Link { source, awaited, alive, held, shards, callers, ids });
-    }
-
-    pub fn unlink(&mut self, now: Instant) {
-        self.drop_link();
-        self.ends_at = Some(now + ABSENCE_MAX);
-    }
-
-    fn drop_link(&mut self) {
+    pub fn link(&mut self, now: Instant, data: Option<&DataPlane>) {
         self.steps.extend(self.link.take().into_iter().flat_map(|link| link.callers.into_keys()).map(cancel));
+        self.ends_at = Some(now + ABSENCE_MAX);
+        let Some(&DataPlane { uplink, epoch, shards, .. }) = data else { return };
+        let (shard_count, (alive, held, shards, callers, ids)) = (shards.into(), Default::default());
+        let awaited = ShardSet::first(shard_count);
+        self.link = Some(Link { uplink, shard_count, awaited, alive, held, shards, callers, ids });
+        self.epoch = epoch.0;
     }
 
     pub fn take(&mut self, shard: ShardId, requests: Vec<Request>) -> Result<(), String> {
         let Some(link) = &mut self.link else { return Ok(()) };
-        if link.callers.len() > 2 * CALLS_MAX * link.source.shards {
+        if link.callers.len() > 2 * Class::Coordination.requests_max() * link.shard_count {
             return Err("too many open calls".to_owned());
         }
         let was_awaited = !link.awaited.is_empty();
@@ -154,51 +139,40 @@ impl CallTable {
         self.steps.drain(..self.steps.len().min(STEPS_MAX)).collect()
     }
 
-    /// Answers operators, and returns the frames for the data plane.
-    pub fn deliver(&mut self, outputs: impl Iterator<Item = Output>) -> Option<(UplinkId, VecDeque<Down>)> {
-        let mut frames = VecDeque::new();
-        let mut send = |shard, batch: Vec<Response>| {
-            frames.extend(parts(&encode(&batch)).map(|(bytes, more)| Down::Coordination {
-                shard,
-                bytes,
-                more,
-            }));
-        };
-        let mut batches = BTreeMap::<ShardId, (Vec<Response>, usize)>::new();
-        for (shard, response) in outputs.filter_map(|output| self.address(output)) {
-            let batch = batches.entry(shard).or_default();
-            if batch.1 >= BATCH_BYTES {
-                send(shard, std::mem::take(batch).0);
-            }
-            batch.1 += response.bytes();
-            batch.0.push(response);
+    /// Answers operators, and returns the messages for the data plane.
+    pub fn deliver(&mut self, outputs: impl Iterator<Item = Output>) -> Option<(UplinkId, Vec<ToData>)> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<Answer>>::new();
+        for (shard, answer) in outputs.filter_map(|output| self.address(output)) {
+            by_shard.entry(shard).or_default().push(answer);
         }
-        batches.into_iter().for_each(|(shard, (batch, _))| send(shard, batch));
-        Some((self.link.as_ref().filter(|_| !frames.is_empty())?.source.uplink, frames))
+        let uplink = self.link.as_ref().filter(|_| !by_shard.is_empty())?.uplink;
+        Some((
+            uplink,
+            by_shard.into_iter().map(|(shard, answers)| ToData::Answers { shard, answers }).collect(),
+        ))
     }
 
-    fn address(&mut self, output: Output) -> Option<(ShardId, Response)> {
+    fn address(&mut self, output: Output) -> Option<(ShardId, Answer)> {
         match output {
             Output::Reply(id, reply) if self.operators.contains_key(&id) => {
+                let reply = reply.map_or_else(Reply::from, |result| Reply::Done { result });
                 let _ = self.operators.remove(&id)?.send(reply);
                 None
             }
-            Output::Reply(id, Reply::Done { result: json }) | Output::Progress(id, json)
-                if json.len() > MESSAGE_BYTES_MAX =>
-            {
+            Output::Reply(id, Ok(json)) | Output::Progress(id, json) if json.len() > MESSAGE_BYTES_MAX => {
                 self.steps.push_back(cancel(id));
-                let reply =
-                    Reply::failed(wamp::PAYLOAD_SIZE_EXCEEDED, "the answer is too long; ask for less");
-                self.link.as_mut()?.end(id, reply)
+                let refusal =
+                    Refusal::new(wamp::PAYLOAD_SIZE_EXCEEDED, "the answer is too long; ask for less");
+                self.link.as_mut()?.end(id, Err(refusal))
             }
             Output::Reply(id, reply) => self.link.as_mut()?.end(id, reply),
             Output::Progress(id, json) => {
                 let (shard, number) = *self.link.as_ref()?.callers.get(&id)?;
-                Some((shard, Response::Progress { number, json }))
+                Some((shard, Answer::Progress { id: number, json }))
             }
             Output::Event { session, topic, json, .. } => {
                 let shard = *self.link.as_ref()?.shards.get(&session)?;
-                Some((shard, Response::Event { session, topic: topic.to_owned(), json }))
+                Some((shard, Answer::Event { session, topic: topic.to_owned(), json }))
             }
             _ => None,
         }
@@ -208,7 +182,7 @@ impl CallTable {
 impl Link {
     /// `id`: an unused one, in case the request opens a call.
     fn take(&mut self, shard: ShardId, id: u64, request: Request) {
-        if let Request::Call { number, .. } | Request::Ping { number } = request {
+        if let Request::Call { id: number, .. } | Request::Ping { id: number } = request {
             self.callers.insert(id, (shard, number));
             self.ids.insert((shard, number), id);
         }
@@ -225,10 +199,10 @@ impl Link {
                     Some((args, kwargs)) => {
                         Step::Call(id, Call { realm, session, is_operator: false, procedure, args, kwargs })
                     }
-                    None => Step::Refuse(id, Reply::failed(wamp::INVALID_ARGUMENT, malformed)),
+                    None => Step::Refuse(id, Refusal::new(wamp::INVALID_ARGUMENT, malformed)),
                 });
             }
-            Request::Cancel { number } => {
+            Request::Cancel { id: number } => {
                 self.held.extend(self.ids.get(&(shard, number)).copied().map(cancel))
             }
             Request::Ping { .. } => self.held.push(Step::Ping(id)),
@@ -236,22 +210,26 @@ impl Link {
                 self.shards.remove(&session);
                 self.held.push(Step::Ended(realm, session));
             }
+            Request::Order { .. } | Request::Store { .. } => unreachable!("the driver handles these"),
         }
     }
 
-    fn end(&mut self, id: u64, reply: Reply) -> Option<(ShardId, Response)> {
-        let (shard, number) = self.callers.remove(&id)?;
-        self.ids.remove(&(shard, number));
-        let response = match reply {
-            Reply::Done { result } => Response::Result { number, json: result },
-            Reply::Failed { uri, text } => Response::Error { number, uri, text },
+    fn end(&mut self, id: u64, reply: Result<String, Refusal>) -> Option<(ShardId, Answer)> {
+        let (shard, id) = self.callers.remove(&id)?;
+        self.ids.remove(&(shard, id));
+        let answer = match reply {
+            Ok(json) => Answer::Result { id, json },
+            Err(Refusal { uri, text, details }) => {
+                let message = ErrorMessage { text, details: details.map(|details| details.to_string()) };
+                Answer::Error { id, uri, message }
+            }
         };
-        Some((shard, response))
+        Some((shard, answer))
     }
 }
 
 fn cancel(id: u64) -> Step {
-    Step::Refuse(id, Reply::failed(wamp::CANCELED, "the call was canceled"))
+    Step::Refuse(id, Refusal::new(wamp::CANCELED, "the call was canceled"))
 }
 
 fn parse<T: DeserializeOwned + Default>(json: &str) -> Option<T> {

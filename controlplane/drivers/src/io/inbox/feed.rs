@@ -21,10 +21,9 @@ impl InboxFeed {
         Self { inbox, uplink: None, has_joined: false }
     }
 
-    pub fn take(&self, uplink: UplinkId, shard: ShardId, packet: Vec<u8>) {
-        if self.uplink == Some(uplink) {
-            self.inbox.tell(move |task, now| task.shards.take(&mut task.machine, now, shard, &packet));
-        }
+    /// Takes a packet of the linked data plane.
+    pub fn take(&self, shard: ShardId, packet: Vec<u8>) {
+        self.inbox.tell(move |task, now| task.shards.take(&mut task.machine, now, shard, &packet));
     }
 
     pub fn configure(&self, config: &Config) {
@@ -41,7 +40,7 @@ impl InboxFeed {
 
     /// Passes on the changes of the control plane since the last call.
     pub fn follow(&mut self, control_plane: &mut ControlPlane) {
-        let data = control_plane.node().data_plane().filter(|data| data.protocol >= UPLINK_PROTOCOL_MIN);
+        let data = control_plane.node().data_plane();
         let (uplink, shards) = data.map(|data| (data.uplink, data.shards)).unzip();
         if std::mem::replace(&mut self.uplink, uplink) != uplink {
             control_plane.await_filters(uplink.is_some());
@@ -75,5 +74,3 @@ impl InboxFeed {
         }
     }
 }
-
-const UPLINK_PROTOCOL_MIN: u32 = 8;

@@ -5,9 +5,8 @@ use crate::io::inbox::WAITING_BYTES_MAX;
 use crate::node::UplinkId;
 use base::ids::ShardId;
 use base::pipe::Pipe;
-use model::uplink::Down;
+use model::uplink::{Down, ToData};
 use mqtt_store::Inbox;
-use std::collections::VecDeque;
 use std::error::Error;
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -25,7 +24,7 @@ pub struct Shards {
 
 /// Work that may have to wait for the driver.
 enum Job {
-    Send(VecDeque<Down>),
+    Send(Vec<ToData>),
     AdmitClients,
     Close(String),
 }
@@ -46,7 +45,7 @@ impl Shards {
         let Some((uplink, shards)) = data else { return };
         (self.uplink, self.waits_since) = (Some(uplink), Some(now));
         self.pipes.resize_with(shards.into(), Pipe::default);
-        let greeting = |shard| Down::Inbox { shard: ShardId(shard), packet: Pipe::GREETING.into() };
+        let greeting = |shard| message(ShardId(shard), Pipe::GREETING.into());
         self.ask(Job::Send((0..shards).map(greeting).collect()));
     }
 
@@ -74,14 +73,12 @@ impl Shards {
                 is_open = has_room(pipe);
             }
         }
-        let mut frames = VecDeque::new();
+        let mut packets = Vec::new();
         for (pipe, shard) in self.pipes.iter_mut().zip((0..).map(ShardId)) {
-            frames.extend(
-                std::iter::from_fn(|| pipe.next_packet()).map(|packet| Down::Inbox { shard, packet }),
-            );
+            packets.extend(std::iter::from_fn(|| pipe.next_packet()).map(|packet| message(shard, packet)));
         }
-        if !frames.is_empty() {
-            self.ask(Job::Send(frames));
+        if !packets.is_empty() {
+            self.ask(Job::Send(packets));
         }
     }
 
@@ -112,14 +109,18 @@ impl Shards {
     }
 }
 
+fn message(shard: ShardId, packet: Vec<u8>) -> ToData {
+    ToData::Frame(Down::Inbox { shard, packet })
+}
+
 async fn run_jobs(handle: Handle, mut jobs: mpsc::UnboundedReceiver<(UplinkId, Job)>) {
     while let Some((uplink, job)) = jobs.recv().await {
         match job {
-            Job::Send(frames) => _ = handle.send_frames(Some(uplink), frames).await,
+            Job::Send(packets) => handle.send(uplink, packets).await,
             Job::Close(reason) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
             Job::AdmitClients => {
                 let admitted = handle.run(move |driver| {
-                    if driver.control_plane.node().data_plane().is_some_and(|data| data.uplink == uplink) {
+                    if driver.control_plane.node().uplink() == Some(uplink) {
                         driver.control_plane.await_filters(false);
                     }
                 });

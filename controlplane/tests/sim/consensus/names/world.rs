@@ -5,7 +5,6 @@ use cluster::routes::marks::MarkChange;
 use consensus::{Consensus, Settings, Stored};
 use coordination::{Call, Coordination, Output, State};
 use model::names::{Ended, GRANTED, Grant, RESTORE, REVOKED, Scope};
-use model::security::order::Reply;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -197,10 +196,9 @@ impl World {
                 write.apply_to(&mut node.stored);
                 node.machine.with_consensus(now, |raft| raft.written(now, write.number, true));
             }
-            Output::Reply(id, Reply::Done { result }) => _ = self.replies.insert(id, result.parse().unwrap()),
-            Output::Reply(id, Reply::Failed { uri, text }) => {
-                let mut error: Value =
-                    model::coordination::split_details(&text).1.unwrap_or("{}").parse().unwrap();
+            Output::Reply(id, Ok(result)) => _ = self.replies.insert(id, result.parse().unwrap()),
+            Output::Reply(id, Err(coordination::Refusal { uri, details, .. })) => {
+                let mut error = details.unwrap_or_else(|| json!({}));
                 error["error"] = json!(uri.rsplit('.').next());
                 self.replies.insert(id, error);
             }

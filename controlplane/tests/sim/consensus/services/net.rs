@@ -3,7 +3,6 @@
 use base::ids::NodeId;
 use consensus::{Consensus, Operation, Settings, Stored};
 use coordination::{Call, Coordination, Output, State};
-use model::security::order::Reply;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -165,8 +164,8 @@ impl Net {
             }
             Output::Reply(id, reply) => {
                 let answer = match reply {
-                    Reply::Done { result } => Ok(parse(result)),
-                    Reply::Failed { uri, .. } => Err(uri.rsplit('.').next().expect("a part").to_owned()),
+                    Ok(result) => Ok(parse(result)),
+                    Err(refusal) => Err(refusal.uri.rsplit('.').next().expect("a part").to_owned()),
                 };
                 assert_eq!(self.replies.insert(id, answer), None, "a second reply");
             }

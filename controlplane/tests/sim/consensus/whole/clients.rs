@@ -1,11 +1,11 @@
 //! The sessions on all nodes. Stands in for the data planes.
 
 use super::Bug;
+use coordination::Refusal;
 use coordination::{Call, Coordination, Output};
 use history::actor::{Act, Actor, Answer};
 use history::linear::Step;
 use history::{History, Object};
-use model::security::order::Reply;
 use serde_json::Value;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -177,13 +177,10 @@ impl Clients {
     }
 }
 
-fn parse(reply: Reply) -> serde_json::Result<Answer> {
+fn parse(reply: Result<String, Refusal>) -> serde_json::Result<Answer> {
     Ok(match reply {
-        Reply::Done { result } => Ok(serde_json::from_str(&result)?),
-        Reply::Failed { uri, text } => match text.split_once('\0') {
-            Some((_, details)) => Err((uri, serde_json::from_str(details)?)),
-            None => Err((uri, Value::String(text))),
-        },
+        Ok(result) => Ok(serde_json::from_str(&result)?),
+        Err(Refusal { uri, text, details }) => Err((uri, details.unwrap_or(Value::String(text)))),
     })
 }
 

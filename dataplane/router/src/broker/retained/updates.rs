@@ -8,13 +8,12 @@ use crate::broker::retained::{Bounds, Origin};
 use crate::broker::storing::{Key, TopicUpdate, Waiting};
 use crate::context::{Clients, Context};
 use crate::mesh::Item;
-use crate::uplink::FeedUp;
 use crate::values::{Published, RealmIndex};
 use base::ids::{Match, RealmId, RouteKind};
 use codec::wamp::Serializer;
 use identity::Slot;
 use model::metrics::Counter;
-use model::uplink::RetainedTopic;
+use model::uplink::{Request, RetainedTopic};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,12 +165,12 @@ impl Broker {
         }
     }
 
-    pub(crate) fn next_retained_update(&mut self, cx: &Context<impl Clients>) -> Option<FeedUp> {
+    pub(crate) fn next_retained_update(&mut self, cx: &mut Context<impl Clients>) -> Option<Request> {
+        let unix_ms = cx.env.unix_ms();
         let TopicUpdate { realm, topic, events, age_ms, ttl_ms, number } =
-            self.retained.next_update(cx.env.now, || cx.env.unix_ms())?;
+            self.retained.next_update(&mut cx.env.control, cx.env.now, unix_ms)?;
         let realm: RealmId = cx.routes.realms[realm].id;
-        let topic = RetainedTopic { realm, topic: topic.into(), age_ms, bytes: events };
-        let published_ms = cx.env.unix_ms().saturating_sub(age_ms);
-        Some(FeedUp::Retain { shard: cx.env.me, number, topic, published_ms, ttl_ms })
+        let topic = Box::new(RetainedTopic { realm, topic: topic.into(), age_ms, bytes: events });
+        Some(Request::Store { id: number, topic, published_ms: Some(unix_ms.saturating_sub(age_ms)), ttl_ms })
     }
 }

@@ -13,14 +13,12 @@ pub(super) mod queue;
 mod stored_wills;
 
 use crate::conn::mqtt::{Stage, answers, outbox};
-use crate::feed::InboxNews;
 use crate::mqtt::client_ids::Name;
 use crate::mqtt::{WithMqtt, client_of, ending, takeover};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use identity::Slot;
 use model::inbox::{Down, Filter, Reason as Cause, Up};
-use router::env::inbox::Change;
 use router::env::lines::Continuation;
 use std::collections::BTreeMap;
 
@@ -41,22 +39,20 @@ struct Restoring {
     early: Vec<Down>,
 }
 
-pub(crate) fn take_inbox_news(sessions: &mut Sessions<impl WithMqtt>, news: InboxNews) {
+/// Closes the lines that the inbox has not opened. Opened later, such a line could take the session from a
+/// newer connection on another node.
+pub(crate) fn inbox_lost(sessions: &mut Sessions<impl WithMqtt>) {
+    for line in sessions.router.cx.env.lines.unopened() {
+        line_closed(sessions, line, Cause::Interrupted);
+    }
+    sessions.pushback.resume_depositors(&mut sessions.router.cx);
+}
+
+pub(crate) fn take_inbox_packet(sessions: &mut Sessions<impl WithMqtt>, packet: &[u8]) {
     let cx = &mut sessions.router.cx;
-    match cx.env.lines.channel.take(news) {
-        Some(Change::Linked) => {
-            cx.routes.begin_interests();
-            cx.env.lines.greet(cx.env.config.epoch.0);
-        }
-        // Opened later, such a line could take the session from a newer connection on another node.
-        Some(Change::Unlinked) => {
-            cx.env
-                .lines
-                .unopened()
-                .into_iter()
-                .for_each(|line| line_closed(sessions, line, Cause::Interrupted));
-        }
-        None => {}
+    if cx.env.lines.channel.receive(packet) {
+        cx.routes.begin_interests();
+        cx.env.lines.greet(cx.env.config.epoch.0);
     }
     while let Some(down) = sessions.router.cx.env.lines.channel.next_message() {
         take_down(sessions, down);

@@ -1,24 +1,22 @@
 //! Calls of `signalbox.name.*`, `.lock.*`, `.group.*` and `.kv.*`, their answers, and events for one session.
 
 use crate::conn::conns::Conns;
-use crate::feed::Coordinated;
 use crate::service::procedures::{groups, names};
 use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
-use model::coordination::{
-    ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, MESSAGE_BYTES_MAX, Procedure, Response, TOPICS, UNKNOWN,
-    split_details,
-};
+use model::coordination::{ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, Procedure, TOPICS, UNKNOWN};
 use model::metrics::Counter;
+use model::uplink::{Class, Failure, MESSAGE_BYTES_MAX};
 use router::Router;
 use router::context::Context;
-use router::coordination::Open;
+use router::coordination::OpenCall;
 use router::coordination::locks::LockCall;
 use router::coordination::subjects::Subjects;
 use router::mesh::{Caller, CancelMode, Terms};
 use router::meta::procedures::{Refused, refuse};
 use router::rights::forbidden;
+use router::uplink::{Channel, Outcome, Waiter};
 use router::values::{Answer, Answering, Calling, Route};
 
 pub(super) fn call_coordination(
@@ -75,7 +73,7 @@ fn pass_up(
     procedure: &'static Procedure,
     calling: &Calling<'_>,
 ) -> Result<Route, Refused> {
-    let (cx, caller) = (cx, calling.caller);
+    let caller = calling.caller;
     if procedure.is_stream() && !calling.terms.is(Terms::RECEIVE_PROGRESS) {
         let text = match cx.clients.at(slot).is_hosted() {
             true => "this procedure gives a stream: send the header Accept: text/event-stream",
@@ -83,17 +81,16 @@ fn pass_up(
         };
         return refuse(wamp::INVALID_ARGUMENT, text);
     }
-    if let Some((uri, text)) = cx.coordination.refusal(caller.owner.session) {
+    if let Some((uri, text)) = cx.coordination.refusal(&cx.env.control, caller.owner.session) {
         return refuse(uri, text);
     }
     let given = arguments(calling)?;
     let first = given[0].as_list().and_then(<[_]>::first);
-    let open = Open {
+    let call = OpenCall {
         caller: Some(caller),
         session: (!cx.clients.at(slot).is_hosted()).then_some(caller.owner.session),
         stream: procedure.is_stream().then(|| Box::new(Subjects::of(procedure, &given))),
         lock: LockCall::of(procedure.name, first.or_else(|| given[1].get("name"))),
-        bytes: 0,
     };
     let json = given.map(|part| match part {
         OwnedValue::Null => String::new(),
@@ -105,66 +102,49 @@ fn pass_up(
     };
     cx.env.budget.spend(calling.payload.bytes_len() * BYTE_NS);
     cx.coordination.watch(cx.env.now);
-    Ok(Route::Coordination(cx.coordination.call(&realm.name, procedure.name, json, open)))
-}
-
-pub(crate) fn coordinated(router: &mut Router<Conns>, news: Coordinated) {
-    match news {
-        Coordinated::Linked(link) => {
-            router.cx.coordination.linked(link);
-            coordination_linked(router);
-        }
-        Coordinated::Unlinked => {
-            give_up_coordination(router);
-            router.cx.coordination.unlinked(router.cx.env.now);
-        }
-        Coordinated::Responses(responses) => {
-            router.cx.coordination.heard();
-            responses.into_iter().for_each(|response| take_response(router, response));
-            router.cx.coordination.release_abandoned();
-        }
-    }
+    Ok(Route::Control(cx.coordination.call(&mut cx.env, &realm.name, procedure.name, json, call)))
 }
 
 /// Sends the calls that must precede those of clients on a new uplink.
-fn coordination_linked(router: &mut Router<Conns>) {
+pub(crate) fn restore(router: &mut Router<Conns>) {
     names::restore_names(router);
-    router.cx.coordination.release_abandoned();
+    router.cx.coordination.release_abandoned(&mut router.cx.env);
 }
 
-fn take_response(router: &mut Router<Conns>, response: Response) {
-    let cx = &mut router.cx;
-    match response {
-        Response::Progress { number, json } => continue_stream(router, number, &json),
-        Response::Result { number, json } => {
-            if let Some(caller) = cx.coordination.end(number, Some(&json)) {
-                answer_json(router, caller, Answer::Result, json.as_bytes(), None);
-            }
+pub(crate) fn call_ended(
+    router: &mut Router<Conns>,
+    id: u64,
+    call: OpenCall,
+    is_cancelled: bool,
+    outcome: Outcome<'_>,
+) {
+    let (caller, is_stream) = (call.caller.filter(|_| !is_cancelled), call.stream.is_some());
+    router.cx.coordination.call_ended(id, call, outcome.ok(), caller.is_some());
+    let Some(caller) = caller else { return };
+    match outcome {
+        Ok(json) => answer_json(router, caller, Answer::Result, json.as_bytes(), None),
+        Err(Failure::Refused { uri, text, details }) => {
+            router.cx.env.metrics.count(Counter::CallsFailed);
+            let text = OwnedValue::from(text).to_bytes(Serializer::Json);
+            answer_json(router, caller, Answer::Error(uri), &text, details);
         }
-        Response::Error { number, uri, text } => {
-            let Some(caller) = cx.coordination.end(number, None) else { return };
-            cx.env.metrics.count(Counter::CallsFailed);
-            let (message, details) = split_details(&text);
-            let message = OwnedValue::from(message).to_bytes(Serializer::Json);
-            answer_json(router, caller, Answer::Error(&uri), &message, details);
-        }
-        Response::Event { session, topic, json } => {
-            if let Some(&slot) = cx.clients.ids.get(&session) {
-                coordination_event(router, slot, &topic, &json);
-            }
-        }
+        Err(Failure::TimedOut | Failure::LinkLost) => give_up_unanswered(router, caller, is_stream),
     }
 }
 
-fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
+/// The caller that still waits for a request, and the subjects if it waits for a stream.
+fn waiting(control: &Channel, id: u64) -> Option<(Caller, Option<&Subjects>)> {
+    let Waiter::Coordination(call) = control.waiter(id)? else { return None };
+    Some((call.caller?, call.stream.as_deref()))
+}
+
+pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     let cx = &mut router.cx;
-    let Some(&Open { caller: Some(caller), ref stream, .. }) = cx.coordination.get(number) else {
-        return;
-    };
+    let Some((caller, stream)) = waiting(&cx.env.control, id) else { return };
     let Some(&slot) = cx.clients.ids.get(&caller.owner.session) else { return };
     let session = cx.clients.session(slot);
     session.renew_rights(&mut cx.routes.realms[session.realm].rights);
-    if let Some(uri) = session.rights.as_ref().and_then(|rights| stream.as_ref()?.forbidden(rights)) {
+    if let Some(uri) = session.rights.as_ref().and_then(|rights| stream?.forbidden(rights)) {
         return give_up(router, caller, wamp::NOT_AUTHORIZED, &forbidden("call", &uri));
     }
     let queued = cx.clients.at(slot).out.bytes();
@@ -174,7 +154,8 @@ fn continue_stream(router: &mut Router<Conns>, number: u64, json: &str) {
     answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
 }
 
-fn coordination_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json: &str) {
+pub(crate) fn take_event(router: &mut Router<Conns>, session: u64, topic: &str, json: &str) {
+    let Some(&slot) = router.cx.clients.ids.get(&session) else { return };
     if !names::name_event(router, slot, topic, json) {
         return;
     }
@@ -192,34 +173,38 @@ fn coordination_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json:
 /// Ends the streams of a session that has lost its connection, and perhaps results with it.
 pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: Slot) {
     let cx = &mut router.cx;
-    for caller in cx.coordination.streams_of(cx.clients.session(slot).id) {
+    let calls = cx.coordination.calls_of(cx.clients.session(slot).id);
+    let calls = calls.filter_map(|id| waiting(&cx.env.control, id));
+    let streams: Vec<_> = calls.filter_map(|(caller, stream)| stream.map(|_| caller)).collect();
+    for caller in streams {
         give_up(router, caller, INTERRUPTED, "results may have been lost with the connection; call again");
     }
 }
 
 /// Fails calls and warns the holders of locks if the control plane stays silent.
 pub(crate) fn check_coordination(router: &mut Router<Conns>) {
-    let (channel, now) = (&mut router.cx.coordination, router.cx.env.now);
-    if channel.deadline().is_none_or(|at| now < at) || !channel.check(now) {
+    let Context { coordination, env, .. } = &mut router.cx;
+    if coordination.deadline().is_none_or(|at| env.now < at) || !coordination.check(&mut env.control, env.now)
+    {
         return;
     }
-    for lock in channel.locks.abandon_all() {
-        let (session, json) = (lock.session, lock.json(Some("cut_off")));
-        take_response(router, Response::Event { session, topic: LOCK_LOST.to_owned(), json });
+    for lock in coordination.locks.abandon_all() {
+        take_event(router, lock.session, LOCK_LOST, &lock.json(Some("cut_off")));
     }
     if router.cx.coordination.is_stalled() {
-        give_up_coordination(router);
+        let control = &router.cx.env.control;
+        let calls = control.pending(Class::Coordination).filter_map(|call| waiting(control, call.id));
+        let callers: Vec<_> = calls.map(|(caller, stream)| (caller, stream.is_some())).collect();
+        callers.into_iter().for_each(|(caller, is_stream)| give_up_unanswered(router, caller, is_stream));
     }
 }
 
-fn give_up_coordination(router: &mut Router<Conns>) {
-    for (caller, is_stream) in router.cx.coordination.callers() {
-        let (uri, text) = match is_stream {
-            true => (INTERRUPTED, "this node's control plane is away; call again"),
-            false => (UNKNOWN, "this node's control plane is away; it may or may not have done this"),
-        };
-        give_up(router, caller, uri, text);
-    }
+fn give_up_unanswered(router: &mut Router<Conns>, caller: Caller, is_stream: bool) {
+    let (uri, text) = match is_stream {
+        true => (INTERRUPTED, "this node's control plane is away; call again"),
+        false => (UNKNOWN, "this node's control plane is away; it may or may not have done this"),
+    };
+    give_up(router, caller, uri, text);
 }
 
 fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, uri: &str, text: &str) {

@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use identity::Slot;
 use model::names::{Ended, GRANTED, Grant, RELEASED, RESTORE, REVOKED};
 use router::Router;
-use router::coordination::Open;
+use router::coordination::OpenCall;
 
 /// Applies an event about a name. False if the session must not get it: it has had this revocation.
 pub(super) fn name_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json: &str) -> bool {
@@ -39,8 +39,8 @@ pub(super) fn restore_names(router: &mut Router<Conns>) {
     for (slot, grant) in router.dealer.names.all() {
         let session = cx.clients.session(slot);
         if let Some(realm) = &cx.routes.realms[session.realm].settings {
-            let open = Open { session: Some(session.id), ..Open::default() };
-            cx.coordination.call(&realm.name, RESTORE, [String::new(), grant.to_json()], open);
+            let call = OpenCall { session: Some(session.id), ..OpenCall::default() };
+            cx.coordination.call(&mut cx.env, &realm.name, RESTORE, [String::new(), grant.to_json()], call);
         }
     }
 }

@@ -61,11 +61,8 @@ impl Control {
             | FeedUp::Taken { .. }
             | FeedUp::Drained { .. }
             | FeedUp::Confirmed { .. }
-            | FeedUp::Order { .. }
-            | FeedUp::Told { .. }
-            | FeedUp::Inbox { .. }
-            | FeedUp::Coordination { .. }
-            | FeedUp::Retain { .. }
+            | FeedUp::Send { .. }
+            | FeedUp::Close { .. }
             | FeedUp::Reached { .. } => {}
         }
     }

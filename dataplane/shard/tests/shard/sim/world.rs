@@ -300,7 +300,7 @@ impl World {
         self.control.forget();
         self.publish_snapshot();
         for shard in &mut self.shards {
-            shard.feed(self.now, FeedDown::Resync);
+            shard.feed(self.now, FeedDown::Linked(model::uplink::UplinkId(2)));
         }
     }
 
