@@ -3,6 +3,7 @@
 # (`listener.echo`), in two steps: framing, UTF-8, closing and limits; then compression. Prints `N passed, N failed,
 # N skipped` for each; non-zero when any case failed, was not run, or found a feature missing.
 #
+# `run.sh protocol` and `run.sh compression` run one step.
 # SIGNALBOX_BIN names the executable; without it, it is built. STEP_S bounds each step, in seconds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -105,6 +106,6 @@ step() {
     printf '%s took %d s\n' "$name" "$((SECONDS - begun))"
 }
 
-step protocol -x '12.*' -x '13.*'
-step compression -i '12.*' -i '13.*'
+[ "${1:-}" = compression ] || step protocol -x '12.*' -x '13.*'
+[ "${1:-}" = protocol ] || step compression -i '12.*' -i '13.*'
 exit $failed
