@@ -1,23 +1,23 @@
-//! Finds out who sends a request to the admin endpoint, and holds that against the [`Need`] of the route.
+//! Authenticates a request to the admin endpoint, and checks its sender against the [`Need`] of the route.
 //!
 //! The node's own operator has a token too: the file `operator.token`, new at each start, which only the
 //! owner of the data folder can read.
 
-use crate::answer::fail;
-use crate::audit::{AuditLog, Entry};
+use crate::answer::{Failure, fail};
+use crate::audit::{AuditLog, Entry, if_exists};
+use crate::guard::{self, Refusal};
 use crate::passwords::{self, Attempts};
 use crate::request::Client;
-use crate::{guard, tokens};
+use crate::tokens;
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use blake3::Hash;
 use drivers::io::driver::Handle;
 use drivers::reload::Facts;
-use local::clock::wall_us;
 use model::security::order::{ADMIN_REALM, Asker};
 use procedures::Need;
 use security::names::ANONYMOUS;
@@ -59,20 +59,13 @@ pub(super) async fn check(
     Extension(client): Extension<Client>,
     mut request: Request,
     next: Next,
-) -> Response {
-    let asker = match asker(&gate, client, request.headers()).await {
-        Ok(asker) => asker,
-        Err(refused) => return refused,
-    };
+) -> Result<Response, Failure> {
+    let asker = asker(&gate, client, request.headers()).await?;
     let refusal = match &asker {
         Some(asker) => refusal_of_asker(asker, need, &request),
-        None if !need.may_be_open() || !gate.is_open => return needs_token(),
-        None if need != Need::Change => guard::check_read(&gate.facts, &gate.origins, request.headers())
-            .err()
-            .map(|error| error.to_string()),
-        None => {
-            guard::check_change(&gate.facts, client, request.headers()).err().map(|error| error.to_string())
-        }
+        None if !need.may_be_open() || !gate.is_open => return Err(needs_token()),
+        None if need == Need::Change => guard::check_change(&gate.facts, client, request.headers()).err(),
+        None => guard::check_read(&gate.facts, &gate.origins, request.headers()).err(),
     };
     let asker = asker.unwrap_or_else(|| {
         let (realm, authid, origin) = (ADMIN_REALM.to_owned(), ANONYMOUS.to_owned(), client.0.to_string());
@@ -81,11 +74,10 @@ pub(super) async fn check(
     // Procedures leave their own lines.
     let is_refused_change = refusal.is_some() && !request.method().is_safe();
     let entry = (need == Need::Change || is_refused_change).then(|| {
-        let who = (asker.realm.as_str(), asker.authid.as_str(), asker.origin.as_str());
-        Entry::new(who, request.method().as_str(), vec![without_secret(request.uri().path()).into()])
+        Entry::new(&asker, request.method().as_str(), vec![without_secret(request.uri().path()).into()])
     });
     let response = match refusal {
-        Some(refusal) => fail(StatusCode::FORBIDDEN, refusal),
+        Some(refusal) => fail(StatusCode::FORBIDDEN, refusal).into_response(),
         None => {
             request.extensions_mut().insert(asker);
             next.run(request).await
@@ -94,9 +86,9 @@ pub(super) async fn check(
     if let Some(entry) = entry {
         let status = response.status();
         let outcome = if status.is_success() { Ok(()) } else { Err(status.as_str()) };
-        gate.audit.write(wall_us() / 1_000, entry, outcome).await;
+        gate.audit.write(entry, outcome).await;
     }
-    response
+    Ok(response)
 }
 
 /// A token or API key may stand in place of its name.
@@ -105,18 +97,14 @@ fn without_secret(path: &str) -> &str {
     start.filter(|start| *start == "/tokens" || start.ends_with("/api_keys")).unwrap_or(path)
 }
 
-fn refusal_of_asker(asker: &Asker, need: Need, request: &Request) -> Option<String> {
+fn refusal_of_asker(asker: &Asker, need: Need, request: &Request) -> Option<Refusal> {
     let (changes, headers) = (!request.method().is_safe(), request.headers());
-    let refusal = match need {
-        _ if changes && headers.contains_key(ORIGIN) && !is_own_page(headers) => {
-            "requests of web pages are refused"
-        }
-        Need::Token | Need::ReadRealm => return None,
-        _ if !asker.is_operator => "this is for administrators of all realms",
-        _ if changes && asker.is_viewer => "you may read only",
-        _ => return None,
-    };
-    Some(refusal.to_owned())
+    match need {
+        _ if changes && headers.contains_key(ORIGIN) && !is_own_page(headers) => Some(Refusal::Origin),
+        Need::Token | Need::ReadRealm => None,
+        _ if !asker.is_operator => Some(Refusal::OneRealm),
+        _ => (changes && asker.is_viewer).then_some(Refusal::Viewer),
+    }
 }
 
 /// Whether a page of this endpoint sends the request with a bearer token. A password does not count, because
@@ -129,12 +117,12 @@ fn is_own_page(headers: &HeaderMap) -> bool {
     is_bearer && (is_host || text("sec-fetch-site") == "same-origin")
 }
 
-/// None: the request names nobody.
+/// None: the request has no credentials.
 pub(super) async fn asker(
     gate: &Gate,
     client: Client,
     headers: &HeaderMap,
-) -> Result<Option<Asker>, Response> {
+) -> Result<Option<Asker>, Failure> {
     let Some(header) = headers.get(AUTHORIZATION) else { return Ok(None) };
     let (scheme, rest) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
     let (origin, rest) = (client.0.to_string(), rest.trim());
@@ -152,33 +140,26 @@ pub(super) async fn asker(
     found.map(|asker| Some(Asker { origin, ..asker }))
 }
 
-/// Whether the request that [`check`] has let pass named somebody.
+/// Whether a request that passed [`check`] had credentials.
 pub(super) fn is_named(asker: &Asker) -> bool {
     // No user can have this name.
     asker.authid != ANONYMOUS
 }
 
 /// The answer to a request that needs a token and has none.
-pub(super) fn needs_token() -> Response {
-    unauthorized(NEEDS_TOKEN)
+pub(super) fn needs_token() -> Failure {
+    unauthorized("this needs a token: Authorization: Bearer TOKEN")
 }
 
-fn unauthorized(text: &str) -> Response {
-    let mut response = fail(StatusCode::UNAUTHORIZED, text);
-    response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    response
+fn unauthorized(text: &str) -> Failure {
+    fail(StatusCode::UNAUTHORIZED, text)
 }
 
 /// Writes a secret to a file that only the owner can read. An older file is replaced.
 pub fn write_secret(path: &Path, secret: &str) -> io::Result<()> {
     let begun = path.with_extension("new");
-    match std::fs::remove_file(&begun) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    if_exists(std::fs::remove_file(&begun))?;
     let mut file: File = File::options().write(true).create_new(true).mode(0o600).open(&begun)?;
     writeln!(file, "{secret}").and_then(|()| file.sync_all())?;
     std::fs::rename(&begun, path)
 }
-
-const NEEDS_TOKEN: &str = "this needs a token: Authorization: Bearer TOKEN";

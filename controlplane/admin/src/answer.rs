@@ -1,40 +1,64 @@
-//! The answers of the admin endpoint, and its errors as JSON.
+//! The errors of the admin endpoint, and their JSON.
 
+use crate::reply::Stopping;
 use axum::Json;
 use axum::http::StatusCode;
+use axum::http::header::WWW_AUTHENTICATE;
 use axum::response::{IntoResponse, Response};
 use base::uri::wamp;
 use model::security::order::Reply;
-use serde_json::{Value, json};
+use procedures::{Rejection, types};
+use serde_json::json;
 
-/// The result of most handlers.
-pub type Answer = Result<Json<Value>, Response>;
-
-/// An error as JSON. Its code is the one that procedures use for this status.
-pub fn fail(status: StatusCode, error: impl ToString) -> Response {
-    let code = match status {
-        StatusCode::BAD_REQUEST => "invalid_argument".to_owned(),
-        StatusCode::UNAUTHORIZED => "not_authenticated".to_owned(),
-        StatusCode::FORBIDDEN => "not_authorized".to_owned(),
-        StatusCode::PAYLOAD_TOO_LARGE => "payload_size_exceeded".to_owned(),
-        StatusCode::SERVICE_UNAVAILABLE => "unavailable".to_owned(),
-        _ => status.canonical_reason().unwrap_or_default().to_lowercase().replace(' ', "_"),
-    };
-    let message = error.to_string();
-    (status, Json(json!({ "code": code, "message": message, "error": message }))).into_response()
+#[derive(Debug)]
+pub struct Failure {
+    status: StatusCode,
+    message: String,
+    /// The error of the procedure that refused the request.
+    uri: Option<String>,
 }
 
-pub fn stopping() -> Response {
-    fail(StatusCode::SERVICE_UNAVAILABLE, "the control plane is stopping")
+pub fn fail(status: StatusCode, error: impl ToString) -> Failure {
+    Failure { status, message: error.to_string(), uri: None }
 }
 
-/// Why a procedure refused a request.
-pub fn refusal(reply: impl Into<Reply>) -> Response {
-    let Reply::Failed { uri, text } = reply.into() else {
-        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-    };
-    let body = json!({ "code": uri.rsplit('.').next(), "message": text, "error": text, "uri": uri });
-    (status_of(&uri), Json(body)).into_response()
+impl From<Stopping> for Failure {
+    fn from(stopping: Stopping) -> Self {
+        fail(StatusCode::SERVICE_UNAVAILABLE, stopping)
+    }
+}
+
+impl From<Reply> for Failure {
+    fn from(reply: Reply) -> Self {
+        let Reply::Failed { uri, text } = reply else { return fail(StatusCode::INTERNAL_SERVER_ERROR, "") };
+        Self { status: status_of(&uri), message: text, uri: Some(uri) }
+    }
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Self {
+        Reply::from(rejection).into()
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let Self { status, message, uri } = self;
+        // Without a URI, the code is the one that procedures use for this status.
+        let code = match (&uri, status) {
+            (Some(uri), _) => uri.rsplit('.').next().unwrap_or_default(),
+            (_, StatusCode::BAD_REQUEST) => "invalid_argument",
+            (_, StatusCode::UNAUTHORIZED) => "not_authenticated",
+            (_, StatusCode::FORBIDDEN) => "not_authorized",
+            (_, StatusCode::PAYLOAD_TOO_LARGE) => "payload_size_exceeded",
+            (_, StatusCode::SERVICE_UNAVAILABLE) => "unavailable",
+            _ => &status.canonical_reason().unwrap_or_default().to_lowercase().replace(' ', "_"),
+        };
+        let challenge =
+            (status == StatusCode::UNAUTHORIZED && uri.is_none()).then_some([(WWW_AUTHENTICATE, "Bearer")]);
+        let body = types::Error { code: code.to_owned(), error: message.clone(), message, uri };
+        (status, challenge, Json(json!(body))).into_response()
+    }
 }
 
 /// docs/reference/admin.md has this table too.

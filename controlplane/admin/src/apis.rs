@@ -1,27 +1,26 @@
 //! Loads API specifications from requests and from the files of the configuration.
 
-use crate::answer::{Answer, refusal};
+use crate::answer::Failure;
 use crate::orders::Orders;
 use crate::reply::{invalid, own_order, value};
 use crate::request::read_bounded;
 use apispec::SPEC_BYTES_MAX;
 use axum::body::Body;
-use axum::extract::State;
-use axum::{Extension, Json};
 use base::text;
 use model::config::RealmConfig;
 use model::security::order::{Asker, Reply};
 use procedures::Procedure;
 use procedures::table::ApiLoad;
+use procedures::types::{ApiSummary, Raw};
 use std::path::PathBuf;
 use store::api::Api;
 
 /// The body is passed on as text, so that errors name the sender's own lines.
-pub async fn post(State(orders): State<Orders>, Extension(asker): Extension<Asker>, body: Body) -> Answer {
+pub async fn post(orders: &Orders, asker: Asker, body: Body) -> Result<Raw<ApiSummary>, Failure> {
     let bytes = read_bounded(body, SPEC_BYTES_MAX).await?;
-    let source = text::decode(&bytes).map_err(|error| refusal(invalid(format!("the body: {error}"))))?;
+    let source = text::decode(&bytes).map_err(|error| invalid(format!("the body: {error}")))?;
     let load = ApiLoad { specification: source.into(), configured: None };
-    value(orders.perform(load.request().order(asker)).await).map(Json).map_err(refusal)
+    Ok(value(orders.perform(load.request().order(asker)).await)?.into())
 }
 
 /// `realms`: those of the configuration, which may not be in force yet.

@@ -1,127 +1,82 @@
 //! Turns the query and the body of a request into the arguments of a procedure.
 
-use crate::answer::refusal;
-use crate::reply::invalid;
+use crate::answer::Failure;
 use crate::request::read_body;
 use axum::body::Body;
-use axum::extract::{Request, State};
-use axum::middleware::Next;
-use axum::response::Response;
 use model::security::json;
-use procedures::{Declaration, Layout, Need, Parameter, Passed, Procedure, Rejection, Route, Service};
+use procedures::{Layout, Parameter, Passed, Rejection, Scalar};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-/// The arguments of a route besides its path.
-pub(super) struct Expected {
-    /// None: the query becomes keywords, which the procedure checks.
-    query: Option<Vec<&'static str>>,
-    has_body: bool,
-}
-
-impl Expected {
-    /// None for the routes of probes, scrapers and browsers, which add parameters of their own.
-    pub fn of(declaration: &Declaration, route: &Route) -> Option<Self> {
-        let layout = declaration.layout(route);
-        let has_keywords = layout.passed == Passed::Keywords && declaration.service != Service::Endpoint;
-        let is_lenient =
-            declaration.need == Need::Nothing && route.method == "GET" || route.path == "/metrics";
-        let query = (!has_keywords).then(|| layout.query.iter().map(|known| known.name).collect());
-        (!is_lenient).then_some(Self { query, has_body: has_keywords || layout.body.is_some() })
-    }
-
-    fn check_query(&self, query: &str) -> Result<(), String> {
-        let mut seen = BTreeSet::new();
-        for (key, _) in pairs(query) {
-            if let Some(known) = self.query.as_ref().filter(|known| !known.contains(&key.as_str())) {
-                return Err(Rejection::unknown_key("the query", &key, known).text);
-            }
-            if let Some(key) = seen.replace(key) {
-                return Err(format!("the query: the key \"{key:.64}\" appears twice"));
-            }
+/// Refuses repeated keys, and those that are not `known`. None: the procedure checks them as its keywords.
+pub(super) fn check_query(query: &str, known: Option<&[Parameter]>) -> Result<(), Rejection> {
+    let known: Option<Vec<_>> = known.map(|known| known.iter().map(|it| it.name).collect());
+    let mut seen = BTreeSet::new();
+    for (key, _) in pairs(query) {
+        if let Some(known) = known.as_ref().filter(|known| !known.contains(&key.as_str())) {
+            return Err(Rejection::unknown_key("the query", &key, known));
         }
-        Ok(())
-    }
-}
-
-/// Middleware: refuses what the route would ignore.
-pub(super) async fn check(
-    State(expected): State<Arc<Expected>>,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, Response> {
-    let refuse = |text: String| refusal(invalid(text));
-    expected.check_query(request.uri().query().unwrap_or_default()).map_err(refuse)?;
-    if !expected.has_body {
-        let bytes = read_body(std::mem::take(request.body_mut())).await?;
-        if !bytes.trim_ascii().is_empty() {
-            let fields = json::parse::<Option<Map<String, Value>>>(&bytes);
-            let fields =
-                fields.map_err(|_| refuse("this request takes no body".to_owned()))?.unwrap_or_default();
-            if let Some(key) = fields.keys().next() {
-                return Err(refusal(Rejection::unknown_key("the body", key, &[])));
-            }
+        if let Some(key) = seen.replace(key) {
+            return Err(Rejection::invalid(format!("the query: the key \"{key:.64}\" appears twice")));
         }
     }
-    Ok(next.run(request).await)
+    Ok(())
 }
 
-/// The arguments and keywords of a procedure. `parts`: those of the path.
+/// Refuses a body that the route would ignore. `null` and `{}` count as none.
+pub(super) async fn check_empty(body: Body) -> Result<(), Failure> {
+    let bytes = read_body(body).await?;
+    if bytes.trim_ascii().is_empty() {
+        return Ok(());
+    }
+    let fields = json::parse::<Option<Map<String, Value>>>(&bytes);
+    let fields = fields.map_err(|_| refuse("this request takes no body"))?.unwrap_or_default();
+    fields.keys().next().map_or(Ok(()), |key| Err(Rejection::unknown_key("the body", key, &[]).into()))
+}
+
+/// The arguments and keywords of a procedure. `args`: those of the path.
 pub(super) async fn read(
     layout: &Layout,
-    parts: impl Iterator<Item = String>,
+    mut args: Vec<Value>,
     query: &str,
     body: Body,
-) -> Result<(Vec<Value>, Map<String, Value>), Response> {
-    let refuse = |text: &str| refusal(invalid(text));
-    let mut args: Vec<_> = parts.zip(&layout.path).map(|(part, it)| typed(part, Some(it))).collect();
-    let (query, passed) = (parse_query(query, &layout.query), &layout.passed);
-    if *passed == Passed::Nothing {
-        return Ok((args, Map::new()));
-    }
-    if let Passed::Query(names) = passed {
-        for name in names {
-            args.push(query.get(*name).cloned().ok_or_else(|| refuse(&format!("the query needs {name}")))?);
+) -> Result<(Vec<Value>, Map<String, Value>), Failure> {
+    let (query, names) = (parse_query(query, layout.query()), || layout.rest.iter().map(|it| it.name));
+    if layout.passed == Passed::Nothing || layout.passed == Passed::Positional && !layout.has_body {
+        for name in names() {
+            args.push(query.get(name).cloned().ok_or_else(|| refuse(&format!("the query needs {name}")))?);
         }
         return Ok((args, Map::new()));
     }
     let bytes = read_body(body).await?;
-    if *passed == Passed::Keywords && bytes.is_empty() {
+    if layout.passed == Passed::Keywords && bytes.is_empty() {
         return Ok((args, query));
     }
-    let body: Value = json::parse(&bytes).map_err(|error| refuse(&format!("the body: {error}")))?;
-    match (passed, body) {
+    match (layout.passed, json::parse(&bytes).map_err(|error| refuse(&format!("the body: {error}")))?) {
+        (Passed::Body, body) => args.push(body),
         (Passed::Keywords, Value::Object(fields)) => {
             return Ok((args, query.into_iter().chain(fields).collect()));
         }
-        (Passed::Fields(names), Value::Object(mut fields)) => {
-            let missing = layout.required.iter().find(|name| !fields.contains_key(**name));
-            args.extend(names.iter().filter_map(|name| fields.remove(*name)));
+        (_, Value::Object(mut fields)) => {
+            let missing = layout.rest.iter().find(|it| it.is_required && !fields.contains_key(it.name));
+            args.extend(names().filter_map(|name| fields.remove(name)));
             if let Some(other) = fields.keys().next() {
-                let other: String = other.chars().take(64).collect();
+                let (other, names): (String, Vec<_>) = (other.chars().take(64).collect(), names().collect());
                 return Err(refuse(&format!("{other:?} is no key here; there are {}", names.join(", "))));
             }
             // Else the other arguments would move into its place.
-            if let Some(name) = missing {
-                return Err(refuse(&format!("the body needs {name}")));
+            if let Some(missing) = missing {
+                return Err(refuse(&format!("the body needs {}", missing.name)));
             }
         }
-        (Passed::Keywords | Passed::Fields(_), _) => return Err(refuse("the body must be an object")),
-        (_, body) => args.push(body),
+        _ => return Err(refuse("the body must be an object")),
     }
     Ok((args, Map::new()))
 }
 
-/// The arguments of a route that has only a query.
-pub(super) fn of_query<P: Procedure>(query: Option<String>) -> Result<P, Rejection> {
-    let layout = P::declaration().layout(&P::declaration().routes[0]);
-    P::parse(&[], &parse_query(&query.unwrap_or_default(), &layout.query))
-}
-
 /// A number or a flag if the text is one and is not declared as text. The procedure refuses other texts.
-fn typed(text: String, declared: Option<&Parameter>) -> Value {
-    if declared.is_some_and(|it| it.shape == "string") {
+pub(super) fn typed(text: String, declared: Option<&Parameter>) -> Value {
+    if declared.is_some_and(|it| it.scalar == Some(Scalar::Text)) {
         return text.into();
     }
     let number = text.parse::<u64>().map(Value::from);
@@ -141,6 +96,10 @@ fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     form_urlencoded::parse(query.as_bytes()).into_owned()
 }
 
+fn refuse(text: &str) -> Failure {
+    Rejection::invalid(text).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,7 +117,7 @@ mod tests {
         let arguments = |name: &str, query: &'static str, body: &'static str| {
             let declaration = procedures::table::named(name).unwrap();
             let layout = declaration.layout(&declaration.routes[0]);
-            async move { read(&layout, ["r".to_owned()].into_iter(), query, body.into()).await.map_err(drop) }
+            async move { read(&layout, vec!["r".into()], query, body.into()).await.map_err(drop) }
         };
         let password = "user.change_password";
         for (name, query, body, args, kwargs) in [

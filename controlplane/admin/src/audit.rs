@@ -4,14 +4,15 @@
 //! answered after its line was written; a full disk stops the log and not the administration.
 
 use base::time::iso_8601;
+use local::clock::wall_us;
 use model::config::{Audit, Config};
-use model::security::order::{Order, Reply};
-use procedures::{Service, table};
+use model::security::order::{Asker, Order, Reply};
+use procedures::{Audit as Shown, Service, table};
 use serde_json::{Map, Value, json};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::error;
 
@@ -24,7 +25,7 @@ pub struct AuditLog(Arc<Mutex<Writer>>);
 pub struct Entry {
     fields: Map<String, Value>,
     /// How many entries of `on` are shown if the change was refused.
-    sure: usize,
+    safe: usize,
 }
 
 #[derive(Debug)]
@@ -47,9 +48,8 @@ impl AuditLog {
         Self(Arc::new(Mutex::new(Writer { path, settings, file: None, bytes: 0, has_failed: false })))
     }
 
-    /// Writes a line. `wall_ms`: milliseconds since 1970.
-    pub async fn write(&self, wall_ms: u64, entry: Entry, outcome: Result<(), &str>) {
-        let line = entry.line(wall_ms, outcome);
+    pub async fn write(&self, entry: Entry, outcome: Result<(), &str>) {
+        let line = entry.line(wall_us() / 1_000, outcome);
         let writer = Arc::clone(&self.0);
         // The disk may be slow, and the control plane has one thread.
         let written = tokio::task::spawn_blocking(move || {
@@ -61,18 +61,16 @@ impl AuditLog {
 
 impl Entry {
     /// `about`: what is changed.
-    pub fn new((realm, authid, origin): (&str, &str, &str), action: &str, about: Vec<Value>) -> Self {
+    pub fn new(Asker { realm, authid, origin, .. }: &Asker, action: &str, about: Vec<Value>) -> Self {
         let who = json!({ "realm": shorten(realm), "authid": shorten(authid), "from": shorten(origin) });
         let entry = [("by", who), ("action", shorten(action).into()), ("on", about.into())];
         let fields = entry.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-        Self { fields, sure: usize::MAX }
+        Self { fields, safe: usize::MAX }
     }
 
     pub fn of(order: &Order) -> Self {
-        let asker = &order.asker;
-        let (about, sure) = about(order);
-        let who = (asker.realm.as_str(), asker.authid.as_str(), asker.origin.as_str());
-        Self { sure, ..Self::new(who, &order.procedure, about) }
+        let (about, safe) = about(order);
+        Self { safe, ..Self::new(&order.asker, &order.procedure, about) }
     }
 
     fn line(mut self, wall_ms: u64, outcome: Result<(), &str>) -> String {
@@ -82,14 +80,14 @@ impl Entry {
         if let Err(reason) = outcome {
             fields.insert("reason".to_owned(), shorten(reason).into());
             if let Some(Value::Array(about)) = fields.get_mut("on") {
-                about.truncate(self.sure);
+                about.truncate(self.safe);
             }
         }
         format!("{}\n", Value::Object(self.fields))
     }
 }
 
-/// The error URI of a reply that is none.
+/// The error URI of a refusal.
 pub fn outcome(reply: &Reply) -> Result<(), &str> {
     match reply {
         Reply::Done { .. } => Ok(()),
@@ -97,64 +95,46 @@ pub fn outcome(reply: &Reply) -> Result<(), &str> {
     }
 }
 
-/// The arguments of an order as far as they are known to be no secrets, and how many are none even if it was
-/// refused.
+/// The arguments of an order that are known not to be secrets, and how many of them are safe to show even if
+/// it is refused.
 fn about(order: &Order) -> (Vec<Value>, usize) {
     let mut args: Vec<Value> = serde_json::from_str(&order.args).unwrap_or_default();
-    let mut sure = usize::MAX;
-    let name = order.procedure.as_str();
-    let (declaration, count) = (table::named(name), args.len());
-    let service = declaration.map(|it| it.service);
-    // Nobody knows where a password stands among arguments that the procedure does not take.
-    let is_misshapen = declaration.is_some_and(|it| it.service == Service::Security && !it.takes(count))
-        || TAKING_OBJECTS.contains(&name) && !args.last().is_some_and(Value::is_object);
-    let names = match name {
-        _ if service == Some(Service::Coordination) => 2,
-        _ if is_misshapen || declaration.is_none() => 0,
-        "token.revoke" => {
-            // The token itself may stand in place of its name.
+    let Some(declaration) = table::named(&order.procedure) else { return (Vec::new(), 0) };
+    let (count, mut safe) = (args.len(), usize::MAX);
+    let names = match declaration.audit().unwrap_or(Shown::First(0)) {
+        // Nobody knows where a password stands among arguments that the procedure does not take.
+        _ if declaration.service == Service::Security && !declaration.takes(count) => 0,
+        Shown::Document if !args.last().is_some_and(Value::is_object) => 0,
+        Shown::First(names) => names,
+        Shown::Names | Shown::Document => NAMES_MAX,
+        Shown::LastIfDone => {
+            safe = count.saturating_sub(1);
+            NAMES_MAX
+        }
+        Shown::TokenName => {
             if let Some(Value::String(text)) = args.last_mut() {
                 text.truncate(text.find('.').unwrap_or(text.len()));
             }
             NAMES_MAX
         }
-        "ticket.revoke_all" => {
-            // And a ticket in place of its user.
-            sure = args.len().saturating_sub(1);
-            NAMES_MAX
-        }
         // `realm, user, new password, old one`, where the realm and the old one may be left out.
-        "user.change_password" => match args.len() {
-            ..3 => 1,
-            3 => {
-                // Whoever leaves out the realm and not the old password is refused.
-                sure = 1;
-                2
-            }
-            _ => 2,
-        },
-        "user.api_key.delete" => {
-            // The key itself may stand in place of its name.
-            sure = args.len().saturating_sub(1);
-            NAMES_MAX
+        Shown::BeforePasswords => {
+            // A caller that leaves out the realm and not the old password is refused.
+            safe = if count == 3 { 1 } else { 2 };
+            if count < 3 { 1 } else { 2 }
         }
-        "oidc.admit" => 1,
-        "http_gateway.api.load" | "http_gateway.api.add" => {
-            // The text of a specification may have secrets, so only its known fields are shown.
+        Shown::Specification => {
             if let Some(Value::String(text)) = args.first() {
                 args[0] = serde_json::from_str::<Map<_, _>>(text).unwrap_or_default().into();
             }
             1
         }
-        "http_gateway.api.delete" => 1,
-        procedure if NAMING.iter().any(|prefix| procedure.starts_with(prefix)) => NAMES_MAX,
-        _ => 0,
     };
     args.truncate(names);
     let mut about: Vec<Value> = args.into_iter().filter_map(show).collect();
     let kwargs: Value = serde_json::from_str(&order.kwargs).unwrap_or_default();
     about.extend(show(kwargs).filter(|_| names == NAMES_MAX));
-    (about, sure)
+    (about, safe)
 }
 
 fn show(value: Value) -> Option<Value> {
@@ -208,47 +188,26 @@ impl Writer {
 
     /// `audit.log` becomes `audit.log.1`, and so on; the last one goes.
     fn rotate(&self) -> io::Result<()> {
-        let name = |number: u32| match number {
-            0 => self.path.clone(),
-            _ => {
-                let mut name = self.path.clone().into_os_string();
+        let name = |number: u32| {
+            let mut name = self.path.clone().into_os_string();
+            if number > 0 {
                 name.push(format!(".{number}"));
-                PathBuf::from(name)
             }
+            name
         };
-        let gone = |path: &Path| match std::fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
-        gone(&name(self.settings.files_max))?;
-        for number in (0..self.settings.files_max).rev() {
-            match std::fs::rename(name(number), name(number + 1)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
+        if_exists(std::fs::remove_file(name(self.settings.files_max)))?;
+        let mut numbers = (0..self.settings.files_max).rev();
+        numbers.try_for_each(|number| if_exists(std::fs::rename(name(number), name(number + 1))))
     }
+}
+
+/// A missing file is no error.
+pub(crate) fn if_exists(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// In the data folder.
 pub const FILE: &str = "audit.log";
-/// Procedures whose arguments are names and objects. The first argument of others may be a secret.
-const NAMING: [&str; 10] = [
-    "backup.",
-    "grant.",
-    "group.",
-    "mqtt_session.",
-    "realm.",
-    "session.",
-    "source.",
-    "ticket.issue",
-    "token.",
-    "user.",
-];
-/// Procedures whose last argument is an object that may have secrets.
-const TAKING_OBJECTS: [&str; 6] =
-    ["realm.create", "realm.load", "realm.update", "user.add", "user.api_key.add", "user.update"];
 const NAMES_MAX: usize = 3;
 /// Fields of objects that are no secrets.
 const SHOWN: &[&str] = &[
@@ -307,7 +266,6 @@ const LIST_MAX: usize = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::security::order::Asker;
 
     fn order(procedure: &str, args: Value) -> Order {
         let asker = Asker { realm: "r".into(), authid: "ann".into(), ..Asker::default() };

@@ -6,8 +6,8 @@ use drivers::io::coordination::CoordinationHandle;
 use drivers::io::inbox::InboxHandle;
 use model::security::order::Reply;
 use procedures::Page;
-use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use procedures::types::Backup;
+use std::path::Path;
 use std::time::SystemTime;
 use store::db::{Store, reset};
 
@@ -16,7 +16,7 @@ pub async fn create(
     coordination: &CoordinationHandle,
     inbox: &InboxHandle,
     data_dir: &Path,
-) -> Result<Value, Reply> {
+) -> Result<Backup, Reply> {
     let folder = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join(FOLDER);
     let failed = |error: String| Reply::failed(wamp::UNAVAILABLE, error);
     reset::make_data_dir(&folder).map_err(|error| failed(error.to_string()))?;
@@ -26,18 +26,19 @@ pub async fn create(
         let _ = std::fs::remove_file(&file);
         return Err(failed(error.to_string()));
     }
-    let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
-    Ok(json!({ "file": file, "bytes": bytes }))
+    Ok(show(&file))
 }
 
-pub fn list(data_dir: &Path, page: &Page) -> Vec<Value> {
+pub fn list(data_dir: &Path, page: &Page) -> Vec<Backup> {
     let Ok(entries) = std::fs::read_dir(data_dir.join(FOLDER)) else { return Vec::new() };
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|suffix| suffix == SUFFIX));
     files.sort();
-    let bytes = |file: &PathBuf| std::fs::metadata(file).map_or(0, |file| file.len());
-    let show = |file: &PathBuf| json!({ "file": file, "bytes": bytes(file) });
-    page.select_all(files.iter().map(|file| (file.to_string_lossy(), file))).map(show).collect()
+    page.select_all(files.iter().map(|file| (file.to_string_lossy(), file.as_path()))).map(show).collect()
+}
+
+fn show(file: &Path) -> Backup {
+    Backup { file: file.display().to_string(), bytes: std::fs::metadata(file).map_or(0, |file| file.len()) }
 }
 
 /// In the data folder.

@@ -1,302 +1,243 @@
 //! `/cluster`: the nodes as this one sees them, and how far they agree; join, leave and forget.
 
 use crate::access::is_named;
-use crate::answer::{Answer, fail, refusal, stopping};
-use crate::arguments::of_query;
-use crate::consensus;
+use crate::answer::{Failure, fail};
 use crate::node::Node;
-use crate::request::read_body;
-use axum::body::Body;
-use axum::extract::{Path, RawQuery, State as From};
+use crate::reply::{Stopping, hex};
+use crate::{consensus, cores};
 use axum::http::StatusCode;
-use axum::response::Response;
-use axum::{Extension, Json};
 use base::ids::NodeId;
 use cluster::swim::identity::Identity;
 use cluster::swim::{ForgetError, State};
-use cluster::{BroadcastStatus, ClaimsStatus, ClusterStatus, ExchangeStatus, MemberStatus};
+use cluster::{BroadcastStatus, ClaimsStatus, ExchangeStatus, MemberStatus};
 use drivers::io::driver::View;
-use drivers::io::swim::{JoinError, MembershipView};
+use drivers::io::swim::{JoinError, MembershipHandle, MembershipView};
 use model::metrics::Gauge;
 use model::security::order::Asker;
 use procedures::Page;
 use procedures::table::ListConflicts;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use procedures::types::{self, Cluster, Conflicts, Member, Membership, NodeState, Peer, Relays, Wrote};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use store::conflict::{Conflict, Sibling};
+use store::db::Store;
 use uuid::Uuid;
 
-pub async fn show(From(this): From<Node>) -> Answer {
-    let mut cluster = members(&this).await?;
-    consensus::describe_cluster(&mut cluster, &this.coordination.report().await.ok_or_else(stopping)?);
+pub async fn show(this: &Node) -> Result<Cluster, Stopping> {
+    let mut cluster = Cluster { note: Some(NOT_CONFIGURED.to_owned()), ..Cluster::default() };
+    if let Some(membership) = &this.membership {
+        let members = membership.view().await.ok_or(Stopping)?;
+        cluster = this.handle.view(move |view| render(view, members)).await.ok_or(Stopping)?;
+    }
+    consensus::describe_cluster(&mut cluster, this.coordination.report().await.ok_or(Stopping)?);
     Ok(cluster)
 }
 
-async fn members(this: &Node) -> Answer {
-    let Some(membership) = &this.membership else {
-        return Ok(Json(json!({ "configured": false, "nodes": [], "note": NOT_CONFIGURED })));
-    };
-    let members = membership.view().await.ok_or_else(stopping)?;
-    let machine = this.handle.view(|view| (view.cluster(), Local::of(view))).await;
-    let (status, local) = machine.ok_or_else(stopping)?;
-    Ok(Json(render(&members, &status, &local)))
+/// This node comes first.
+pub fn members(view: &View<'_>) -> Vec<Member> {
+    let own = (Uuid::from_bytes(view.store.actor().node), State::Alive);
+    let others = view.cluster().members.into_iter().map(|row| (row.member.identity.node, row.member.state));
+    [own].into_iter().chain(others).map(|(id, it)| Member { id: id.to_string(), state: state(it) }).collect()
 }
 
 /// The last conflicts of stored objects, the newest first.
-pub async fn conflicts(
-    From(this): From<Node>,
-    Extension(asker): Extension<Asker>,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    let ListConflicts { limit, search } = of_query(query).map_err(refusal)?;
-    let page = Page { search, ..Page::default() };
-    let listed = this.store.conflicts().await;
-    let listed = listed.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
-    let stats = this.store.stats();
-    let rows = listed.iter().rev().map(|found| conflict(found, is_named(&asker)));
-    let is_wanted = |row: &Value| page.finds(row["name"].as_str().unwrap_or_default());
-    let rows: Vec<_> = rows.filter(is_wanted).take(limit.unwrap_or(usize::MAX)).collect();
-    let total: u64 = stats.conflicts.iter().map(|count| count.load(Relaxed)).sum();
-    Ok(Json(json!({ "conflicts": rows, "total": total, "competing": stats.siblings.load(Relaxed) })))
+pub async fn conflicts(store: &Store, asker: &Asker, it: ListConflicts) -> Result<Conflicts, Failure> {
+    let (page, stats) = (Page { search: it.search, ..Page::default() }, store.stats());
+    let listed = store.conflicts().await.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
+    let rows = listed.iter().rev().map(|found| conflict(found, is_named(asker)));
+    let conflicts = rows.filter(|row| page.finds(&row.name)).take(it.limit.unwrap_or(usize::MAX)).collect();
+    let total = stats.conflicts.iter().map(|count| count.load(Relaxed)).sum();
+    Ok(Conflicts { conflicts, total, competing: stats.siblings.load(Relaxed) })
 }
 
 /// `shows_users`: of users and what belongs to them, others see the realm only.
-fn conflict(conflict: &Conflict, shows_users: bool) -> Value {
+fn conflict(conflict: &Conflict, shows_users: bool) -> types::Conflict {
     let realm = conflict.key.split(' ').next().filter(|_| conflict.kind.is_document() && !shows_users);
-    let value = |bytes: &Option<Vec<u8>>| if bytes.is_some() { "value" } else { "deletion" };
-    let sibling = |sibling: &Sibling| {
-        json!({
-            "node": Uuid::from_bytes(sibling.actor.node).to_string(),
-            "store_epoch": hex(sibling.actor.epoch),
-            "stamp_ms": sibling.stamp.wall_ms(),
-            "wrote": value(&sibling.bytes),
-        })
+    let wrote = |bytes: &Option<Vec<u8>>| if bytes.is_some() { Wrote::Value } else { Wrote::Deletion };
+    let sibling = |sibling: &Sibling| types::Sibling {
+        node: Uuid::from_bytes(sibling.actor.node).to_string(),
+        store_epoch: hex(sibling.actor.epoch),
+        stamp_ms: sibling.stamp.wall_ms(),
+        wrote: wrote(&sibling.bytes),
     };
-    json!({
-        "type": conflict.kind.name(),
-        "name": realm.unwrap_or(&conflict.key),
-        "found_ms": conflict.at_ms,
-        "siblings": conflict.siblings.iter().map(sibling).collect::<Vec<_>>(),
-        "rule": conflict.rule.name(),
-        "used": value(&conflict.used),
-    })
+    types::Conflict {
+        r#type: conflict.kind.name().to_owned(),
+        name: realm.unwrap_or(&conflict.key).to_owned(),
+        found_ms: conflict.at_ms,
+        siblings: conflict.siblings.iter().map(sibling).collect(),
+        rule: conflict.rule.name().to_owned(),
+        used: wrote(&conflict.used),
+    }
 }
 
-/// Which node to ask.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wanted {
-    /// Host and port of its `cluster.address`.
-    target: String,
-}
-
-pub async fn join(From(this): From<Node>, body: Body) -> Answer {
-    let wanted = serde_json::from_slice::<Wanted>(&read_body(body).await?);
+pub async fn join(this: &Node, body: &[u8]) -> Result<types::Joining, Failure> {
+    let wanted = serde_json::from_slice::<types::JoinTarget>(body);
     let wanted = wanted.map_err(|error| fail(StatusCode::BAD_REQUEST, format!("the body: {error}")))?;
-    let asked =
-        this.membership.as_ref().ok_or_else(not_configured)?.join(&wanted.target).await.map_err(|error| {
-            let status = match error {
-                JoinError::Resolve { .. } | JoinError::Useless { .. } => StatusCode::BAD_REQUEST,
-                JoinError::Left | JoinError::Many => StatusCode::CONFLICT,
-                JoinError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
-            };
-            fail(status, error)
-        })?;
-    Ok(Json(json!({ "asked": asked })))
+    let asked = membership(this)?.join(&wanted.target).await.map_err(|error| match error {
+        JoinError::Resolve { .. } | JoinError::Useless { .. } => fail(StatusCode::BAD_REQUEST, error),
+        JoinError::Left | JoinError::Many => fail(StatusCode::CONFLICT, error),
+        JoinError::Stopping => fail(StatusCode::SERVICE_UNAVAILABLE, error),
+    })?;
+    Ok(types::Joining { asked: asked.iter().map(ToString::to_string).collect() })
 }
 
-pub async fn leave(From(this): From<Node>) -> Answer {
-    let membership = this.membership.clone().ok_or_else(not_configured)?;
+pub async fn leave(this: Node) -> Result<types::Left, Failure> {
     // A caller that hangs up must not leave the node half gone.
     let leaving = tokio::spawn(async move {
-        let began = Instant::now();
-        let view = membership.view().await.ok_or_else(stopping)?;
-        let has_others =
-            view.members.iter().any(|member| matches!(member.state, State::Alive | State::Suspect));
+        let (membership, began) = (membership(&this)?, Instant::now());
+        let view = membership.view().await.ok_or(Stopping)?;
+        let has_others = view.members.iter().any(|it| matches!(it.state, State::Alive | State::Suspect));
         // The last node keeps the core, because nobody else could.
         if has_others && !view.left {
             consensus::give_up_membership(&this.coordination).await?;
         }
-        this.handle.leave().await.ok_or_else(stopping)?;
-        let time_left = DEPARTURE_MAX.saturating_sub(began.elapsed());
-        let kept = this.inbox.depart(time_left).await.ok_or_else(stopping)?;
-        membership.leave().await.map(|()| kept).ok_or_else(stopping)
+        this.handle.leave().await.ok_or(Stopping)?;
+        let kept = this.inbox.depart(DEPARTURE_MAX.saturating_sub(began.elapsed())).await.ok_or(Stopping)?;
+        membership.leave().await.ok_or(Stopping)?;
+        Ok(types::Left { left: true, kept_sessions: kept.sessions, kept_messages: kept.messages })
     });
-    let kept = leaving.await.map_err(|_| stopping())??;
-    Ok(Json(json!({ "left": true, "kept_sessions": kept.sessions, "kept_messages": kept.messages })))
+    leaving.await.map_err(|_| Stopping)?
 }
 
-pub async fn forget(From(this): From<Node>, Path(node): Path<String>) -> Answer {
+pub async fn forget(this: &Node, node: &str) -> Result<types::Forgotten, Failure> {
     let node: Uuid = node.parse().map_err(|_| fail(StatusCode::BAD_REQUEST, "a node id is a UUID"))?;
     let id = NodeId(node.into_bytes());
     // Deletions are kept for a node until an operator forgets it: also after `cluster.forget_after`, and
     // when this node is in no cluster any more.
     let is_awaited = this.store.is_member(id).await == Ok(true);
-    match &this.membership {
-        Some(membership) => match membership.forget(node).await.ok_or_else(stopping)? {
+    if this.membership.is_some() || !is_awaited {
+        match membership(this)?.forget(node).await.ok_or(Stopping)? {
             Err(ForgetError::Unknown) if is_awaited => {}
             answer => answer.map_err(|error| fail(StatusCode::CONFLICT, error))?,
-        },
-        None if is_awaited => {}
-        None => return Err(not_configured()),
+        }
     }
     this.store.forget(id).await.map_err(|error| fail(StatusCode::SERVICE_UNAVAILABLE, error))?;
     this.inbox.forget(id).await;
-    Ok(Json(json!({ "forgotten": node.to_string() })))
+    Ok(types::Forgotten { forgotten: node.to_string() })
 }
 
-fn not_configured() -> Response {
-    fail(StatusCode::CONFLICT, NOT_CONFIGURED)
+fn membership(this: &Node) -> Result<&MembershipHandle, Failure> {
+    this.membership.as_ref().ok_or_else(|| fail(StatusCode::CONFLICT, NOT_CONFIGURED))
 }
 
-/// This node's own row.
-struct Local {
-    relay: String,
-    data_epoch: Option<u64>,
-    shards: Option<u8>,
-    /// Connections of its data plane to other nodes: those that are open, and those that cannot be made.
-    relays: [u64; 2],
+fn render(view: &View<'_>, members: MembershipView) -> Cluster {
+    let (status, data) = (view.cluster(), view.node.data_plane());
+    let sum = |gauge| data.map_or(0, |data| cores::gauge(data, gauge).sum());
+    let own = types::Node {
+        relay: Some(view.control_plane.about().relay),
+        data_epoch: data.map(|data| hex(data.epoch.0)),
+        shards: data.map(|data| data.shards),
+        routes: status.claims.routes,
+        ..identity(&members.local, if members.left { State::Left } else { State::Alive })
+    };
+    let membership = Some(Membership {
+        env: members.env,
+        local: own.id.clone(),
+        health_score: members.health_score,
+        waiting_for: status.waiting.map(|(waiting, _)| waiting.to_string()),
+        waiting_seconds: status.waiting.map(|(_, since)| since.as_secs()),
+        without: status.without.iter().map(ToString::to_string).collect(),
+        clock_ahead_ms: status.clocks.cluster_ms.map(|behind_ms| 0_i64.saturating_sub(behind_ms)),
+        clocks: status.clocks.to_string(),
+        objects: types::Objects { records: status.objects.records, digest: hex(status.objects.digest) },
+        claims: claims(status.claims),
+        cuts: status.partitions,
+        cut_seconds: status.partition_time.as_secs(),
+        exchange: exchange(status.exchange),
+        broadcast: broadcast(status.broadcast),
+        relays: Relays { open: sum(Gauge::RelayConnections), missing: sum(Gauge::RelayConnectionsMissing) },
+    });
+    let nodes = [own].into_iter().chain(status.members.into_iter().map(row)).collect();
+    Cluster { configured: true, nodes, membership, ..Cluster::default() }
 }
 
-impl Local {
-    fn of(view: &View<'_>) -> Self {
-        let data = view.node.data_plane();
-        let sum = |gauge: Gauge| {
-            let stats = data.iter().flat_map(|data| data.stats.iter().flatten());
-            stats.map(|stats| stats.gauges.get(gauge as usize).copied().unwrap_or(0)).sum()
-        };
-        Self {
-            relay: view.control_plane.about().relay,
-            data_epoch: data.map(|data| data.epoch.0),
-            shards: data.map(|data| data.shards),
-            relays: [Gauge::RelayConnections, Gauge::RelayConnectionsMissing].map(sum),
-        }
+fn row(status: MemberStatus) -> types::Node {
+    let seconds = |since: Instant| since.elapsed().as_secs();
+    types::Node {
+        relay: status.relay,
+        data_epoch: status.data_plane.map(|(epoch, _)| hex(epoch)),
+        shards: status.data_plane.map(|(_, shards)| shards),
+        routes: status.routes,
+        peer: Some(Peer {
+            state_seconds: seconds(status.member.since),
+            relay_connected: status.reached,
+            link_seconds: status.link.map(|link| seconds(link.since)),
+            rtt_ms: status.link.and_then(|link| link.rtt).map(|rtt| rtt.as_secs_f64() * 1_000.0),
+            clock_ms: status.link.and_then(|link| link.clock_ms),
+            synced_seconds: status.synced.map(seconds),
+            exchange_owed: status.owed,
+            routes_whole: status.claims_whole,
+        }),
+        ..identity(&status.member.identity, status.member.state)
     }
 }
 
-fn render(members: &MembershipView, status: &ClusterStatus, local: &Local) -> Value {
-    let mut nodes = vec![own_row(members, status, local)];
-    nodes.extend(status.members.iter().map(row));
-    json!({
-        "configured": true,
-        "env": members.env,
-        "local": members.local.node.to_string(),
-        "health_score": members.health_score,
-        "waiting_for": status.waiting.map(|(waiting, _)| waiting.to_string()),
-        "waiting_seconds": status.waiting.map(|(_, since)| since.as_secs()),
-        "without": status.without.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "clock_ahead_ms": status.clocks.cluster_ms.map(|behind_ms| 0_i64.saturating_sub(behind_ms)),
-        "clocks": status.clocks.to_string(),
-        "nodes": nodes,
-        "objects": { "records": status.objects.records, "digest": hex(status.objects.digest) },
-        "claims": claims(&status.claims),
-        "cuts": status.partitions,
-        "cut_seconds": status.partition_time.as_secs(),
-        "exchange": exchange(&status.exchange),
-        "broadcast": broadcast(&status.broadcast),
-        "relays": { "open": local.relays[0], "missing": local.relays[1] },
-    })
-}
-
-fn own_row(members: &MembershipView, status: &ClusterStatus, local: &Local) -> Value {
-    let mut row = identity(&members.local, if members.left { State::Left } else { State::Alive });
-    row["relay"] = json!(local.relay);
-    row["data_epoch"] = json!(local.data_epoch.map(hex));
-    row["shards"] = json!(local.shards);
-    row["routes"] = json!(status.claims.routes);
-    row
-}
-
-fn row(status: &MemberStatus) -> Value {
-    let seconds = |since: Instant| since.elapsed().as_secs();
-    let mut row = identity(&status.member.identity, status.member.state);
-    row["relay"] = json!(status.relay);
-    row["state_seconds"] = json!(seconds(status.member.since));
-    row["data_epoch"] = json!(status.data_plane.map(|(epoch, _)| hex(epoch)));
-    row["shards"] = json!(status.data_plane.map(|(_, shards)| shards));
-    row["relay_connected"] = json!(status.reached);
-    row["link_seconds"] = json!(status.link.map(|link| seconds(link.since)));
-    row["rtt_ms"] = json!(status.link.and_then(|link| link.rtt).map(|rtt| rtt.as_secs_f64() * 1_000.0));
-    row["clock_ms"] = json!(status.link.and_then(|link| link.clock_ms));
-    row["synced_seconds"] = json!(status.synced.map(seconds));
-    row["exchange_owed"] = json!(status.owed);
-    row["routes"] = json!(status.routes);
-    row["routes_whole"] = json!(status.claims_whole);
-    row
-}
-
 /// A node's description of itself.
-fn identity(identity: &Identity, state: State) -> Value {
+fn identity(identity: &Identity, liveness: State) -> types::Node {
     let about = &identity.about;
-    json!({
-        "id": identity.node.to_string(),
-        "address": identity.address.to_string(),
-        "state": state.name(),
-        "pid": about.pid,
-        "version": about.version,
-        "protocol": about.protocol,
-        "failure_domain": about.domain,
-        "boot_epoch": hex(identity.epoch),
-        "store_epoch": hex(about.store_epoch),
-        "generation": identity.generation,
-    })
+    types::Node {
+        id: identity.node.to_string(),
+        address: identity.address.to_string(),
+        state: state(liveness),
+        pid: about.pid,
+        version: about.version.clone(),
+        protocol: vec![about.protocol.0, about.protocol.1],
+        failure_domain: about.domain.clone(),
+        boot_epoch: hex(identity.epoch),
+        store_epoch: hex(about.store_epoch),
+        generation: identity.generation,
+        ..types::Node::default()
+    }
 }
 
-fn claims(claims: &ClaimsStatus) -> Value {
-    json!({
-        "version": claims.version,
-        "routes": claims.routes,
-        "remote_routes": claims.remote_routes,
-        "digest": hex(claims.digest),
-        "messages_sent": claims.counts.messages_sent,
-        "bytes_sent": claims.counts.bytes_sent,
-        "changes": claims.counts.changes,
-        "pulls": claims.counts.pulls,
-        "gaps": claims.counts.gaps,
-        "revoked": claims.counts.revoked,
-    })
+const fn state(state: State) -> NodeState {
+    match state {
+        State::Alive => NodeState::Alive,
+        State::Suspect => NodeState::Suspect,
+        State::Down => NodeState::Down,
+        State::Left => NodeState::Left,
+    }
 }
 
-fn exchange(exchange: &ExchangeStatus) -> Value {
-    json!({
-        "enabled": exchange.enabled,
-        "running_with": exchange.running.map(|node| node.to_string()),
-        "queued": exchange.queued,
-        "inbound": exchange.inbound,
-        "begun": exchange.counts.begun,
-        "ended": exchange.counts.ended,
-        "aborted": exchange.counts.aborted.iter().sum::<u64>(),
-        "divergent": exchange.counts.divergent,
-        "repaired": exchange.repaired,
-        "sent": exchange.counts.sent,
-        "refused": exchange.counts.refused,
-        "bytes_in": exchange.counts.bytes_in,
-        "bytes_out": exchange.counts.bytes_out,
-        "held": exchange.counts.held,
-        "too_busy": exchange.counts.too_busy,
-    })
+fn claims(ClaimsStatus { version, routes, remote_routes, digest, counts }: ClaimsStatus) -> types::Routes {
+    types::Routes {
+        version,
+        routes,
+        remote_routes,
+        digest: hex(digest),
+        messages_sent: counts.messages_sent,
+        bytes_sent: counts.bytes_sent,
+        changes: counts.changes,
+        pulls: counts.pulls,
+        gaps: counts.gaps,
+        revoked: counts.revoked,
+    }
 }
 
-fn broadcast(broadcast: &BroadcastStatus) -> Value {
-    let counts = &broadcast.counts;
-    json!({
-        "peers": broadcast.peers,
-        "eager": broadcast.eager,
-        "missing": broadcast.missing,
-        "sent": counts.sent,
-        "delivered": counts.delivered,
-        "duplicates": counts.duplicates,
-        "merged": broadcast.merged,
-        "refused": broadcast.refused,
-        "dropped": broadcast.dropped,
-    })
+fn exchange(exchange: ExchangeStatus) -> types::Exchanges {
+    types::Exchanges {
+        enabled: exchange.enabled,
+        running_with: exchange.running.map(|node| node.to_string()),
+        queued: exchange.queued,
+        inbound: exchange.inbound,
+        begun: exchange.counts.begun,
+        ended: exchange.counts.ended,
+        aborted: exchange.counts.aborted.iter().sum(),
+        divergent: exchange.counts.divergent,
+        repaired: exchange.repaired,
+        sent: exchange.counts.sent,
+        refused: exchange.counts.refused,
+        bytes_in: exchange.counts.bytes_in,
+        bytes_out: exchange.counts.bytes_out,
+        held: exchange.counts.held,
+        too_busy: exchange.counts.too_busy,
+    }
 }
 
-/// Epochs and digests are no numbers to calculate with, and too long for those of JSON.
-fn hex(number: u64) -> String {
-    format!("{number:016x}")
+fn broadcast(status: BroadcastStatus) -> types::Broadcasts {
+    let BroadcastStatus { peers, eager, missing, merged, refused, dropped, counts, .. } = status;
+    let (sent, delivered, duplicates) = (counts.sent, counts.delivered, counts.duplicates);
+    types::Broadcasts { peers, eager, missing, sent, delivered, duplicates, merged, refused, dropped }
 }
 
 /// How long leaving the core and handing MQTT sessions over may take; commands wait a little longer.
@@ -315,9 +256,9 @@ mod tests {
             Conflict { kind, key: key.to_owned(), at_ms: 0, siblings, used, rule: Rule::of(kind) }
         };
         let user = of(Kind::User, "realm1 ann");
-        assert_eq!(conflict(&user, true)["name"], "realm1 ann");
+        assert_eq!(conflict(&user, true).name, "realm1 ann");
         let shown = conflict(&user, false);
-        assert_eq!((&shown["name"], &shown["used"]), (&json!("realm1"), &json!("value")));
-        assert_eq!(conflict(&of(Kind::Realm, "realm1"), false)["name"], "realm1");
+        assert_eq!((shown.name.as_str(), shown.used), ("realm1", Wrote::Value));
+        assert_eq!(conflict(&of(Kind::Realm, "realm1"), false).name, "realm1");
     }
 }

@@ -1,16 +1,13 @@
 //! `/cores`: what each shard has done since its start, as of its last report.
 
-use crate::answer::{Answer, stopping};
-use axum::Json;
-use axum::extract::State;
-use drivers::io::driver::{Handle, View};
-use drivers::node::Stats;
-use local::admin::cores::{Core, Cores};
+use drivers::io::driver::View;
+use drivers::node::{DataPlane, Stats};
 use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
-use serde_json::json;
+use procedures::types::{Core, Cores};
 
-pub async fn show(State(handle): State<Handle>) -> Answer {
-    Ok(Json(json!(handle.view(report).await.ok_or_else(stopping)?)))
+/// One value for each shard that has reported.
+pub fn gauge(data: &DataPlane, gauge: Gauge) -> impl Iterator<Item = u64> {
+    data.stats.iter().flatten().map(move |stats| stats.gauges.get(gauge as usize).copied().unwrap_or(0))
 }
 
 pub fn report(view: &View<'_>) -> Cores {
@@ -24,6 +21,7 @@ fn core(shard: usize, Stats { cpu, counters, gauges }: &Stats) -> Core {
     let count = |counter: Counter| counters.get(counter as usize).copied().unwrap_or(0);
     let gauge = |gauge: Gauge| gauges.get(gauge as usize).copied().unwrap_or(0);
     let is_drop = |counter: &Counter| counter.describe().0 == Counter::DroppedSlow.describe().0;
+    let queues = [Gauge::QueuedBytes, Gauge::MeshBacklogBytes, Gauge::RelayQueuedBytes];
     Core {
         shard,
         cpu: *cpu,
@@ -34,10 +32,7 @@ fn core(shard: usize, Stats { cpu, counters, gauges }: &Stats) -> Core {
         sent: count(Counter::MessagesSent),
         crossed: count(Counter::MeshMessages),
         dropped: Counter::ALL.iter().copied().filter(is_drop).map(count).sum(),
-        queued_bytes: [Gauge::QueuedBytes, Gauge::MeshBacklogBytes, Gauge::RelayQueuedBytes]
-            .map(gauge)
-            .iter()
-            .sum(),
+        queued_bytes: queues.map(gauge).iter().sum(),
         inside: counters.get(INSIDE_SLOTS).unwrap_or_default().into(),
     }
 }

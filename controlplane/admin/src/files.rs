@@ -1,24 +1,21 @@
 //! Loads the realms of security files, each by the procedure `realm.load`.
 
-use crate::answer::{Answer, fail, refusal, stopping};
+use crate::answer::{Failure, fail};
 use crate::fingerprints::Fingerprints;
 use crate::orders::Orders;
-use crate::reply::{invalid, own_order, value};
+use crate::reply::{Stopping, invalid, own_order, value};
 use crate::request::read_bounded;
 use crate::{apis, leftovers};
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::StatusCode;
-use axum::{Extension, Json};
 use drivers::reload::LoadFiles;
-use local::object_files::Leftovers;
 use local::security_files::BYTES_MAX;
 use model::config::RealmConfig;
 use model::security::order::{Asker, Order, Reply};
 use procedures::Procedure;
 use procedures::table::RealmLoad;
+use procedures::types::{Leftovers, SecurityLoaded};
 use security::files::{self, Declared};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tracing::info;
@@ -88,12 +85,13 @@ async fn load(orders: &Orders, one: &Declared, order: Order) -> Result<u64, Repl
 
 /// `POST /security`: the body is a security file in JSON. `loading` is held while it is loaded.
 pub(super) async fn post(
-    State((orders, loading)): State<(Orders, Arc<Mutex<()>>)>,
-    Extension(asker): Extension<Asker>,
+    orders: Orders,
+    loading: &Arc<Mutex<()>>,
+    asker: Asker,
     body: Body,
-) -> Answer {
+) -> Result<SecurityLoaded, Failure> {
     let busy = |_| fail(StatusCode::TOO_MANY_REQUESTS, "another file is being loaded; try again later");
-    let turn = loading.try_lock_owned().map_err(busy)?;
+    let turn = Arc::clone(loading).try_lock_owned().map_err(busy)?;
     let bytes = read_bounded(body, BYTES_MAX).await?;
     // It goes on when the client leaves, so that no half of a file stays.
     let loaded = tokio::spawn(async move {
@@ -111,7 +109,7 @@ pub(super) async fn post(
                 RealmLoad { realm: one.realm.clone(), configured: None }.request().order(asker.clone());
             changed += load(&orders, one, order).await?;
         }
-        Ok::<Value, Reply>(json!({ "realms": declared.len(), "changed": changed }))
+        Ok(SecurityLoaded { realms: declared.len(), changed })
     });
-    loaded.await.map_err(|_| stopping())?.map(Json).map_err(refusal)
+    loaded.await.map_err(|_| Stopping)?
 }

@@ -69,7 +69,7 @@ async fn buckets(handle: &Handle, declared: &Declared) -> Option<BTreeMap<String
         let directory = view.control_plane.security().directory();
         let stored =
             users.into_iter().filter_map(|user| Some((directory.user(&uri, &user.1)?.password?, user)));
-        (stored.collect::<Vec<_>>(), directory.passwords(&uri).show().to_string())
+        (stored.collect::<Vec<_>>(), json!(directory.passwords(&uri).show()).to_string())
     });
     let (stored, options) = stored.await?;
     let derive = move || {

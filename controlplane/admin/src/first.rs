@@ -6,22 +6,17 @@
 //! signalbox.admin`.
 
 use crate::access::write_secret;
-use crate::answer::{Answer, refusal};
 use crate::orders::Orders;
 use crate::reply::{invalid, joining, own_order, value};
-use crate::request::{Client, read_body};
+use crate::request::Client;
 use crate::tokens;
-use axum::body::Body;
-use axum::extract::State;
-use axum::{Extension, Json};
 use base::uri::wamp;
 use model::config::Config;
 use model::security::order::{ADMIN_REALM, Reply};
 use procedures::Procedure;
 use procedures::table::UserChangePassword;
+use procedures::types::{Account, FirstPassword};
 use security::administrators::{self, USER};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -113,7 +108,15 @@ impl FirstAdmin {
         expected.is_some_and(|expected| tokens::hash(&expected) == tokens::hash(token))
     }
 
-    async fn set_password(&self, orders: &Orders, client: Client, wanted: Wanted) -> Result<Value, Reply> {
+    pub(crate) async fn set_password(
+        &self,
+        orders: &Orders,
+        client: Client,
+        body: &[u8],
+    ) -> Result<Account, Reply> {
+        let wanted = serde_json::from_slice::<FirstPassword>(body).map_err(|error| {
+            invalid(format!("the body must be {{\"token\": TOKEN, \"password\": PASSWORD}}: {error}"))
+        })?;
         let refused = || Reply::failed(wamp::NOT_AUTHORIZED, "this token is wrong or spent");
         let _attempt = self.attempts.try_lock().map_err(|_| {
             Reply::failed(wamp::UNAVAILABLE, "another attempt is under way; try again in a moment")
@@ -132,31 +135,8 @@ impl FirstAdmin {
         (order.asker.authid, order.asker.origin) = ("one-time token".to_owned(), client.0.to_string());
         value(orders.perform(order).await)?;
         let _ = std::fs::remove_file(&self.file);
-        Ok(json!({ "realm": ADMIN_REALM, "username": USER }))
+        Ok(Account { realm: ADMIN_REALM, username: USER })
     }
-}
-
-/// `POST /first-admin`
-pub(super) async fn post(
-    State((first, orders)): State<(FirstAdmin, Orders)>,
-    Extension(client): Extension<Client>,
-    body: Body,
-) -> Answer {
-    let wanted = serde_json::from_slice::<Wanted>(&read_body(body).await?);
-    let result = match wanted {
-        Ok(wanted) => first.set_password(&orders, client, wanted).await,
-        Err(error) => {
-            Err(invalid(format!("the body must be {{\"token\": TOKEN, \"password\": PASSWORD}}: {error}")))
-        }
-    };
-    result.map(Json).map_err(refusal)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wanted {
-    token: String,
-    password: String,
 }
 
 async fn is_unclaimed(orders: &Orders) -> Result<bool, Reply> {

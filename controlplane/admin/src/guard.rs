@@ -22,6 +22,10 @@ pub enum Refusal {
     Origin,
     #[error("this host name or web page needs a token, or an entry in admin.origins")]
     Foreign,
+    #[error("this is for administrators of all realms")]
+    OneRealm,
+    #[error("you may read only")]
+    Viewer,
 }
 
 /// An endpoint that listens on a network lets everybody read, under any name.

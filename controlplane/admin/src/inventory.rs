@@ -1,28 +1,36 @@
-//! Lists the registrations and subscriptions of a realm, and the nodes of the cluster.
+//! Lists the registrations and subscriptions of a realm.
 
 use crate::sessions::ask_router;
 use base::uri::wamp;
 use drivers::io::driver::Handle;
 use model::security::order::Reply;
 use procedures::table::RoutePage;
-use procedures::{Call, Listing};
+use procedures::types::{Cursor, Registration, Registrations, RouteDetails, Subscription, Subscriptions};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
-use uuid::Uuid;
 
-/// The meta API's names for a kind of route and for its sessions.
-pub const CALLS: [&str; 2] = ["registration", "callees"];
-pub const TOPICS: [&str; 2] = ["subscription", "subscribers"];
+pub async fn calls(handle: &Handle, realm: &str, it: RoutePage) -> Result<Registrations, Reply> {
+    let (found, cursor) = list(handle, realm, it, ["registration", "callees"]).await?;
+    let rows = found.into_iter().map(|(route, callees)| Registration { route, callees });
+    Ok(Registrations { registrations: rows.collect(), cursor })
+}
 
-pub async fn list(
+pub async fn topics(handle: &Handle, realm: &str, it: RoutePage) -> Result<Subscriptions, Reply> {
+    let (found, cursor) = list(handle, realm, it, ["subscription", "subscribers"]).await?;
+    let rows = found.into_iter().map(|(route, subscribers)| Subscription { route, subscribers });
+    Ok(Subscriptions { subscriptions: rows.collect(), cursor })
+}
+
+/// `kind` and `peers`: the meta API's names for the routes and for their sessions.
+async fn list(
     handle: &Handle,
-    call: &Call,
+    realm: &str,
     it: RoutePage,
     [kind, peers]: [&str; 2],
-) -> Result<Listing, Reply> {
+) -> Result<(Vec<(RouteDetails, Vec<u64>)>, Cursor), Reply> {
     let ask = |name: &str, args, kwargs| {
-        let (handle, realm, procedure) = (handle.clone(), call.realm.clone(), format!("wamp.{kind}.{name}"));
+        let (handle, realm, procedure) = (handle.clone(), realm.to_owned(), format!("wamp.{kind}.{name}"));
         async move { ask_router(&handle, &realm, procedure, args, kwargs).await }
     };
     let ((limit, mut after), search) = (it.page.within(PAGE_MAX), it.search.unwrap_or_default());
@@ -44,12 +52,7 @@ pub async fn list(
         for (id, route) in described {
             match route {
                 _ if found.len() as u64 == limit => break,
-                Ok(Some((route, sessions))) => {
-                    found.push(
-                        json!({ "id": id, "uri": route["uri"], "match": route["match"], peers: sessions }),
-                    );
-                }
-                Ok(None) => {}
+                Ok(route) => found.extend(route),
                 // It has ended since.
                 Err(Reply::Failed { uri, .. }) if uri != wamp::UNAVAILABLE => {}
                 Err(failed) => return Err(failed),
@@ -61,7 +64,7 @@ pub async fn list(
         }
     }
     let more = page["more"] == true || ids.last().is_some_and(|last| *last > after);
-    Ok(Listing { rows: found, after: after.into(), more, partial: page["partial"] == true })
+    Ok((found, Cursor { more, partial: page["partial"] == true, after }))
 }
 
 /// A route and its sessions, which are asked for only if its URI contains `search`.
@@ -69,27 +72,12 @@ async fn describe(
     route: impl Future<Output = Result<Value, Reply>>,
     sessions: impl Future<Output = Result<Value, Reply>>,
     search: &str,
-) -> Result<Option<(Value, Value)>, Reply> {
-    let route = route.await?["value"].take();
-    if !route["uri"].as_str().is_some_and(|uri| uri.to_lowercase().contains(search)) {
+) -> Result<Option<(RouteDetails, Vec<u64>)>, Reply> {
+    let route = serde_json::from_value::<RouteDetails>(route.await?["value"].take()).ok();
+    let Some(route) = route.filter(|route| route.uri.to_lowercase().contains(search)) else {
         return Ok(None);
-    }
-    Ok(Some((route, sessions.await?["value"].take())))
-}
-
-/// This node comes first.
-pub async fn members(handle: &Handle) -> Result<Value, Reply> {
-    let members = handle.view(|view| {
-        let own = (Uuid::from_bytes(view.store.actor().node), "alive");
-        let others =
-            view.cluster().members.into_iter().map(|row| (row.member.identity.node, row.member.state.name()));
-        [own]
-            .into_iter()
-            .chain(others)
-            .map(|(id, state)| json!({ "id": id.to_string(), "state": state }))
-            .collect()
-    });
-    members.await.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))
+    };
+    Ok(Some((route, serde_json::from_value(sessions.await?["value"].take()).unwrap_or_default())))
 }
 
 /// Registrations or subscriptions in one answer.

@@ -6,9 +6,9 @@
 
 use crate::access::write_secret;
 use crate::orders::Orders;
-use crate::reply::{own_order, value};
-use local::object_files::Leftovers;
+use crate::reply::{Stopping, own_order, value};
 use model::security::order::Reply;
+use procedures::types::Leftovers;
 use security::items::Item;
 use security::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub async fn settle(orders: &Orders, mut declared: Items, removes: bool) -> Resu
         named = with_permits(orders, named).await?;
     }
     let names = named.iter().take(NAMED_MAX).map(|(realm, item)| format!("realm {realm}: {item}"));
-    let leftovers = Leftovers { names: names.collect(), count: named.len(), are_removed: removes };
+    let leftovers = Leftovers { names: names.collect(), count: named.len(), removed: removes };
     let removed = if removes { remove(orders, &named).await } else { Ok(()) };
     if !removes || removed.is_err() {
         for (realm, item) in stored {
@@ -66,7 +66,7 @@ pub async fn settle(orders: &Orders, mut declared: Items, removes: bool) -> Resu
 
 fn log(leftovers: &Leftovers) {
     let (count, names) = (leftovers.count, leftovers.names.join("; "));
-    match (count, leftovers.are_removed) {
+    match (count, leftovers.removed) {
         (0, _) => {}
         (_, true) => info!(count, names, "removed what the security files no longer have"),
         (_, false) => warn!(
@@ -95,7 +95,7 @@ async fn stored(orders: &Orders, mut items: Vec<(String, Item)>) -> Result<Vec<(
         items.retain(|(realm, item)| directory.get(realm).is_some_and(|members| item.is_in(members)));
         items
     });
-    found.await.ok_or_else(|| Refusal::unavailable("the control plane is stopping").into())
+    found.await.ok_or(Stopping.into())
 }
 
 /// Adds the grants and denials of users and groups, which go with them whoever has made them.
@@ -108,7 +108,7 @@ async fn with_permits(orders: &Orders, items: Vec<(String, Item)>) -> Result<Vec
         }
         Vec::from_iter(all)
     });
-    all.await.ok_or_else(|| Refusal::unavailable("the control plane is stopping").into())
+    all.await.ok_or(Stopping.into())
 }
 
 /// Items of one kind go together, so that they share commits.

@@ -39,8 +39,8 @@ mod realms;
 mod reply;
 mod request;
 mod routes;
+mod rules;
 mod sessions;
-mod shape;
 mod tokens;
 mod webhooks;
 
@@ -83,8 +83,8 @@ impl Admin {
         let node = Node { handle, store, coordination, inbox, membership, reload: reload.clone(), facts };
         let console = Arc::<Console>::default();
         tokio::spawn(Arc::clone(&console).run(node.clone()));
-        connections::serve(listener, routes::router(&Parts { node, orders, gate, first, console }), reload)
-            .await;
+        let parts = Parts { node, orders, gate, first, console, loading: Arc::default() };
+        connections::serve(listener, routes::router(&Arc::new(parts)), reload).await;
     }
 }
 

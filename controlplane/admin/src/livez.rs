@@ -1,20 +1,20 @@
 //! `/livez`: a line for each check of the control plane's health; 503 if one fails.
 
-use crate::answer::stopping;
+use crate::answer::Failure;
 use crate::node::Node;
-use axum::extract::State;
+use crate::reply::Stopping;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use consensus::{Role, Status};
 use std::time::Duration;
 
 /// The reason of a failure.
 type Check = Result<(), String>;
 
-pub async fn livez(State(node): State<Node>) -> Result<(StatusCode, String), Response> {
-    let report = node.coordination.report().await.ok_or_else(stopping)?;
+pub async fn livez(node: &Node) -> Result<Response, Failure> {
+    let report = node.coordination.report().await.ok_or(Stopping)?;
     let health_score = match &node.membership {
-        Some(membership) => Some(membership.view().await.ok_or_else(stopping)?.health_score),
+        Some(membership) => Some(membership.view().await.ok_or(Stopping)?.health_score),
         None => None,
     };
     let status = report.status.as_ref();
@@ -29,10 +29,8 @@ pub async fn livez(State(node): State<Node>) -> Result<(StatusCode, String), Res
         Some(Err(reason)) => format!("{name} failed: {reason}\n"),
     };
     let fails = checks.iter().any(|(_, check)| matches!(check, Some(Err(_))));
-    Ok((
-        if fails { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK },
-        checks.iter().map(line).collect(),
-    ))
+    let status = if fails { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    Ok((status, checks.iter().map(line).collect::<String>()).into_response())
 }
 
 fn gossip(health_score: u32, uptime: Duration) -> Check {

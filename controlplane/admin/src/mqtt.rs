@@ -2,7 +2,7 @@
 //!
 //! The inbox names a session by its client id, followed by NUL and the user if there is one.
 
-use crate::reply::invalid;
+use crate::reply::{Stopping, invalid};
 use crate::sessions::UserFilter;
 use base::ids::RealmId;
 use base64::Engine;
@@ -12,25 +12,32 @@ use drivers::io::inbox::InboxHandle;
 use model::security::order::Reply;
 use mqtt_store::Listed;
 use procedures::table::{MqttSessionList, StoredSession};
+use procedures::types::{MqttSession, MqttState};
 use security::refusal::Refusal;
-use serde_json::{Value, json};
 
-pub fn show_whole(session: Listed) -> Value {
-    let mut shown = show(&session);
-    let (filters, qos): (Vec<_>, Vec<_>) = session.filters.into_iter().unzip();
-    (shown["filters"], shown["filter_qos"]) = (filters.into(), qos.into());
-    shown
+pub async fn get(
+    handle: &Handle,
+    inbox: &InboxHandle,
+    realm: &str,
+    it: StoredSession,
+) -> Result<MqttSession, Reply> {
+    let session = find(handle, inbox, realm, it).await?;
+    let (filters, qos) = session.filters.iter().cloned().unzip();
+    Ok(MqttSession { filters: Some(filters), filter_qos: Some(qos), ..show(&session) })
 }
 
 pub async fn delete(
+    handle: &Handle,
     inbox: &InboxHandle,
-    Listed { realm, client, owner, .. }: Listed,
-) -> Result<Value, Reply> {
+    realm: &str,
+    it: StoredSession,
+) -> Result<(), Reply> {
+    let Listed { realm, client, owner, .. } = find(handle, inbox, realm, it).await?;
     let silent = || {
         let remedy = "if it is gone for good, use `signalbox cluster forget`";
         Refusal::unavailable(format!("node {owner} has not confirmed the deletion; {remedy}")).into()
     };
-    inbox.delete(realm, client).await.then_some(Value::Null).ok_or_else(silent)
+    inbox.delete(realm, client).await.then_some(()).ok_or_else(silent)
 }
 
 pub async fn list(
@@ -38,14 +45,14 @@ pub async fn list(
     inbox: &InboxHandle,
     realm: &str,
     it: MqttSessionList,
-) -> Result<Value, Reply> {
+) -> Result<Vec<MqttSession>, Reply> {
     let user = &UserFilter::new(handle, realm, it.user).await;
     let (page, user, realm) = (it.page, user.as_ref(), realm.to_owned());
     let after = URL_SAFE_NO_PAD.decode(page.after()).ok().and_then(|name| String::from_utf8(name).ok());
     let after = after.ok_or_else(|| invalid("after must be the id of a session"))?;
     let is_wanted = |session: &Listed| is_of(session, user) && page.finds(&session.client);
     let sessions =
-        inbox.list(RealmId::of(&realm), after, "", page.limit(), is_wanted).await.ok_or_else(stopping)?;
+        inbox.list(RealmId::of(&realm), after, "", page.limit(), is_wanted).await.ok_or(Stopping)?;
     // Sessions outlive a realm that was taken out of the configuration.
     let is_unknown = handle.view(move |view| view.node.catalog().get(&realm).is_none());
     if sessions.is_empty() && is_unknown.await == Some(true) {
@@ -54,17 +61,12 @@ pub async fn list(
     Ok(sessions.iter().map(show).collect())
 }
 
-pub async fn find(
-    handle: &Handle,
-    inbox: &InboxHandle,
-    realm: &str,
-    it: StoredSession,
-) -> Result<Listed, Reply> {
+async fn find(handle: &Handle, inbox: &InboxHandle, realm: &str, it: StoredSession) -> Result<Listed, Reply> {
     let user = &UserFilter::new(handle, realm, it.user).await;
     let (client_id, user) = (it.client_id.as_str(), user.as_ref());
     let (realm, prefix) = (RealmId::of(realm), format!("{client_id}\0"));
     let found = inbox.list(realm, client_id.to_owned(), &prefix, 2, |session| is_of(session, user));
-    let mut found = found.await.ok_or_else(stopping)?;
+    let mut found = found.await.ok_or(Stopping)?;
     let anonymous = inbox.get(realm, client_id.to_owned()).await;
     found.extend(anonymous.filter(|session| is_of(session, user) && !client_id.contains('\0')));
     if found.len() > 1 {
@@ -77,25 +79,23 @@ fn is_of(session: &Listed, user: Option<&UserFilter>) -> bool {
     user.is_none_or(|user| user.is(&session.user))
 }
 
-fn stopping() -> Refusal {
-    Refusal::unavailable("the control plane is stopping")
-}
-
-/// The values of the queue are null while its node does not answer.
-fn show(session: &Listed) -> Value {
+fn show(session: &Listed) -> MqttSession {
     let queue = session.queue.as_ref();
-    json!({
-        "id": URL_SAFE_NO_PAD.encode(&session.client),
-        "client_id": session.client.split('\0').next(),
-        "user": Some(&session.user).filter(|user| !user.is_empty()),
-        "node": session.owner.to_string(),
-        "copy": session.copy.map(|node| node.to_string()),
-        "state": queue.map_or("unreachable", |queue| if queue.is_connected { "online" } else { "offline" }),
-        "subscriptions": session.filters.len(),
-        "queued": queue.map(|queue| queue.messages),
-        "queued_bytes": queue.map(|queue| queue.bytes),
-        "unacknowledged": queue.map(|queue| queue.unacknowledged),
-        "dropped": queue.map(|queue| queue.dropped),
-        "expires_ms": queue.and_then(|queue| queue.expires_ms),
-    })
+    let state = queue.map(|queue| if queue.is_connected { MqttState::Online } else { MqttState::Offline });
+    MqttSession {
+        id: URL_SAFE_NO_PAD.encode(&session.client),
+        client_id: session.client.split('\0').next().unwrap_or_default().to_owned(),
+        user: Some(session.user.clone()).filter(|user| !user.is_empty()),
+        node: session.owner.to_string(),
+        copy: session.copy.map(|node| node.to_string()),
+        state: state.unwrap_or(MqttState::Unreachable),
+        subscriptions: session.filters.len(),
+        queued: queue.map(|queue| queue.messages),
+        queued_bytes: queue.map(|queue| queue.bytes),
+        unacknowledged: queue.map(|queue| queue.unacknowledged),
+        dropped: queue.map(|queue| queue.dropped),
+        expires_ms: queue.and_then(|queue| queue.expires_ms),
+        filters: None,
+        filter_qos: None,
+    }
 }

@@ -7,19 +7,19 @@
 //! ```
 
 use crate::audit::{AuditLog, Entry, outcome};
-use crate::console::{lists, trace};
-use crate::reply::{joining, own_order, value};
-use crate::{backup, consensus, coordination, inventory, mqtt, sessions, tokens, webhooks};
+use crate::console::lists::{self, survey};
+use crate::console::trace;
+use crate::reply::{Stopping, joining, own_order, value};
+use crate::{backup, cluster, consensus, coordination, inventory, mqtt, sessions, tokens, webhooks};
 use base::uri::wamp;
 use drivers::io::coordination::CoordinationHandle;
 use drivers::io::driver::Handle;
 use drivers::io::front::Front;
 use drivers::io::inbox::InboxHandle;
 use local::admin::LONG_ORDER_MAX;
-use local::clock::wall_us;
 use model::security::order::{ADMIN_REALM, Order, Reply};
 use procedures::table::{self, NodeProcedure as P, Ping, RealmLoad};
-use procedures::{Declaration, Listing, Paging, Procedure, Service};
+use procedures::{Declaration, Procedure, Service};
 use security::administrators;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -50,13 +50,13 @@ impl Orders {
     }
 
     async fn perform_within(&self, order: Order, time_max: Duration) -> Reply {
-        let entry = (!order.is_reading()).then(|| Entry::of(&order));
+        let entry = (!table::is_reading(&order.procedure)).then(|| Entry::of(&order));
         let run = async { self.run(order).await.unwrap_or_else(|refused| refused) };
         let reply = timeout(time_max, run).await.unwrap_or_else(|_| {
             Reply::failed(wamp::UNAVAILABLE, "it takes too long; it may or may not have been done")
         });
         if let Some(entry) = entry {
-            self.audit.write(wall_us() / 1_000, entry, outcome(&reply)).await;
+            self.audit.write(entry, outcome(&reply)).await;
         }
         reply
     }
@@ -86,7 +86,7 @@ impl Orders {
         let order = own_order(RealmLoad { realm, configured: None }.request());
         let entry = Entry::of(&order);
         let reply = self.handle.order(order).await;
-        self.audit.write(wall_us() / 1_000, entry, outcome(&reply)).await;
+        self.audit.write(entry, outcome(&reply)).await;
         value(reply)?;
         info!(realm = ADMIN_REALM, user = administrators::USER, "made the first administrator");
         Ok(())
@@ -116,47 +116,39 @@ impl Orders {
     async fn dispatch(&self, declaration: &Declaration, order: Order) -> Result<Value, Reply> {
         let Self { handle, store, coordination: raft_group, inbox, data_dir, .. } = self;
         let call = &declaration.admit(order)?;
-        let page = |rows: Listing| declaration.paging.unwrap_or(Paging::Bare).encode(rows);
-        match P::parse(declaration, &call.args, &call.kwargs)? {
-            P::Ping(_) => Ok("pong".into()),
-            P::ClusterMembers(_) => inventory::members(handle).await,
-            P::ConsensusTransfer(it) => consensus::transfer(raft_group, it.node.as_deref()).await,
-            P::ConsensusRemove(it) => consensus::remove(raft_group, &it.node).await,
-            P::ConsensusRecover(it) => {
-                consensus::recover(raft_group, it.accept_data_loss == Some(true)).await
+        let (asker, realm) = (&call.asker, &call.realm);
+        Ok(match P::parse(declaration, &call.args, &call.kwargs)? {
+            P::Ping(_, to) => to.encode("pong"),
+            P::ClusterMembers(_, to) => to.encode(handle.view(cluster::members).await.ok_or(Stopping)?),
+            P::ConsensusTransfer(it, to) => to.encode(consensus::transfer(raft_group, it.node).await?),
+            P::ConsensusRemove(it, to) => to.encode(consensus::remove(raft_group, it.node).await?),
+            P::ConsensusRecover(it, to) => to.encode(consensus::recover(raft_group, it).await?),
+            P::SessionList(it, to) => to.encode(sessions::list(handle, realm, it).await?),
+            P::SessionGet(it, to) => to.encode(sessions::get(handle, realm, it.session).await?),
+            P::SessionTrace(it, to) => to.encode(trace::start(handle, call, it.request()).await?),
+            P::SessionKill(it, to) => to.encode(sessions::kill(handle, call, it).await?),
+            P::RegistrationList(it, to) => to.encode(inventory::calls(handle, realm, it.routes).await?),
+            P::SubscriptionList(it, to) => to.encode(inventory::topics(handle, realm, it.routes).await?),
+            P::MqttSessionList(it, to) => to.encode(mqtt::list(handle, inbox, realm, it).await?),
+            P::MqttSessionGet(it, to) => to.encode(mqtt::get(handle, inbox, realm, it.session).await?),
+            P::MqttSessionDelete(it, to) => to.encode(mqtt::delete(handle, inbox, realm, it.session).await?),
+            P::ConsoleRealms(it, to) => to.encode(lists::realms(handle, asker.clone(), it.page).await?),
+            P::ConsoleRefusals(it, to) => to.encode(survey(handle, call, "refusals", it.request()).await?),
+            P::ConsoleSessions(it, to) => to.encode(survey(handle, call, "sessions", it.request()).await?),
+            P::ConsoleTrace(it, to) => to.encode(trace::read(handle, call, it.request()).await?),
+            P::ConsoleRegistrations(it, to) => {
+                to.encode(survey(handle, call, "registrations", it.request()).await?)
             }
-            P::SessionList(it) => sessions::list(handle, &call.realm, it).await.map(page),
-            P::SessionGet(it) => sessions::get(handle, &call.realm, it.session).await,
-            P::SessionTrace(it) => trace::start(handle, call, it.request()).await,
-            P::SessionKill(it) => sessions::kill(handle, call, it).await,
-            P::RegistrationList(it) => {
-                inventory::list(handle, call, it.routes, inventory::CALLS).await.map(page)
-            }
-            P::SubscriptionList(it) => {
-                inventory::list(handle, call, it.routes, inventory::TOPICS).await.map(page)
-            }
-            P::MqttSessionList(it) => mqtt::list(handle, inbox, &call.realm, it).await,
-            P::MqttSessionGet(it) => {
-                mqtt::find(handle, inbox, &call.realm, it.session).await.map(mqtt::show_whole)
-            }
-            P::MqttSessionDelete(it) => {
-                mqtt::delete(inbox, mqtt::find(handle, inbox, &call.realm, it.session).await?).await
-            }
-            P::ConsoleRealms(it) => lists::realms(handle, call, it.page).await.map(page),
-            P::ConsoleRefusals(it) => lists::survey(handle, call, "refusals", it.request()).await,
-            P::ConsoleSessions(it) => lists::survey(handle, call, "sessions", it.request()).await,
-            P::ConsoleTrace(it) => trace::read(handle, call, it.request()).await,
-            P::ConsoleRegistrations(it) => lists::survey(handle, call, "registrations", it.request()).await,
-            P::ConsoleSubscriptions(it) => lists::subscriptions(handle, call, it).await,
-            P::TokenList(it) => tokens::list(handle, it.page).await,
-            P::TokenCreate(it) => tokens::create(handle, &call.asker, it).await,
-            P::TokenRevoke(it) => tokens::revoke(handle, &call.asker, &it.name).await,
-            P::WebhookList(_) => webhooks::list(data_dir, &call.asker).await,
-            P::WebhookFailed(it) => webhooks::failed(data_dir, &call.asker, it).await,
-            P::WebhookResend(it) => webhooks::resend(data_dir, &call.asker, it).await,
-            P::BackupList(it) => Ok(backup::list(data_dir, &it.page).into()),
-            P::BackupCreate(_) => backup::create(store, raft_group, inbox, data_dir).await,
-        }
+            P::ConsoleSubscriptions(it, to) => to.encode(lists::subscriptions(handle, call, it).await?),
+            P::TokenList(it, to) => to.encode(tokens::list(handle, it.page).await?),
+            P::TokenCreate(it, to) => to.encode(tokens::create(handle, asker, it).await?),
+            P::TokenRevoke(it, to) => to.encode(tokens::revoke(handle, asker, &it.name).await?),
+            P::WebhookList(_, to) => to.encode(webhooks::list(data_dir, asker).await?),
+            P::WebhookFailed(it, to) => to.encode(webhooks::failed(data_dir, asker, it).await?),
+            P::WebhookResend(it, to) => to.encode(webhooks::resend(data_dir, asker, it).await?),
+            P::BackupList(it, to) => to.encode(backup::list(data_dir, &it.page)),
+            P::BackupCreate(_, to) => to.encode(backup::create(store, raft_group, inbox, data_dir).await?),
+        })
     }
 }
 

@@ -4,168 +4,79 @@
 //! uses it, so a client can use the realm as soon as the command returns.
 
 use crate::access::{is_named, needs_token};
-use crate::answer::{Answer, fail, refusal, stopping};
-use crate::arguments::{of_query, parse_query};
+use crate::answer::{Failure, fail};
+use crate::reply::Stopping;
 use crate::request::read_body;
+use crate::rules::{rule_keys, take_rules};
 use axum::body::Body;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use axum::{Extension, Json};
-use base::ids::{Match, RealmId};
+use base::ids::RealmId;
 use drivers::io::driver::{Change, ChangeError, Handle, View};
-use local::admin::realm::{rule_keys, show_wanted, take_rules};
 use model::config::RealmConfig;
-use model::history::{History, HistoryError};
-use model::rules::Rules;
+use model::history::History;
 use model::security::json;
 use model::security::order::{ADMIN_REALM, Asker};
-use model::snapshot::Anonymous;
-use procedures::table::ListRealms;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use procedures::Page;
+use procedures::table::RemoveRealm;
+use procedures::types::{self, Degree, Realm, RealmChange, RealmOptions, Realms, UriRule};
+use serde_json::{Map, Value};
 use std::time::Duration;
 use store::catalog::{Entry, RealmError};
 use store::db::StoreError;
 use tokio::time::timeout;
 
-/// The body of PUT for a realm, without its [`rules`]. Omitted fields get their defaults.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct Wanted {
-    degree: Degree,
-    uri: Rule,
-    #[serde(with = "Who")]
-    anonymous: Anonymous,
-    history: Vec<WantedHistory>,
-}
-
-/// A topic whose events are kept. Omitted fields get their defaults.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WantedHistory {
-    uri: String,
-    #[serde(rename = "match", default)]
-    policy: Policy,
-    events_max: Option<u32>,
-    bytes_max: Option<u64>,
-    age_max_ms: Option<u64>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "lowercase")]
-enum Policy {
-    #[default]
-    Exact,
-    Prefix,
-    Wildcard,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Degree {
-    Compatible,
-    Strict,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Rule {
-    Loose,
-    Strict,
-}
-
-#[derive(Deserialize)]
-#[serde(remote = "Anonymous", rename_all = "lowercase")]
-enum Who {
-    Nobody,
-    Loopback,
-    Anybody,
-}
-
-impl Default for Wanted {
-    fn default() -> Self {
-        Self {
-            degree: Degree::Compatible,
-            uri: Rule::Loose,
-            anonymous: Anonymous::Loopback,
-            history: Vec::new(),
-        }
-    }
-}
-
-pub async fn list(
-    State(handle): State<Handle>,
-    Extension(asker): Extension<Asker>,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    let ListRealms { page } = of_query(query).map_err(refusal)?;
+pub async fn list(handle: &Handle, asker: Asker, page: Page) -> Result<Realms, Stopping> {
     let realms = handle.view(move |view| {
         let named = listed(view).map(|entry| (&entry.config.name, entry));
         rows(view, page.select_all(named.filter(|(name, _)| asker.is_operator || **name == asker.realm)))
     });
-    Ok(Json(json!({ "realms": realms.await.ok_or_else(stopping)? })))
+    Ok(Realms { realms: realms.await.ok_or(Stopping)? })
 }
 
-pub async fn get(
-    State(handle): State<Handle>,
-    Extension(asker): Extension<Asker>,
-    Path(name): Path<String>,
-) -> Answer {
+pub async fn get(handle: &Handle, asker: &Asker, name: String) -> Result<Realm, Failure> {
     if !asker.is_operator && name != asker.realm {
         return Err(fail(StatusCode::FORBIDDEN, "you may administer your own realm only"));
     }
     let realm = handle.view(move |view| rows(view, listed(view).filter(|entry| entry.config.name == name)));
-    let realm = realm.await.ok_or_else(stopping)?.pop();
-    realm.map(Json).ok_or_else(|| fail(StatusCode::NOT_FOUND, "there is no such realm"))
+    realm.await.ok_or(Stopping)?.pop().ok_or_else(|| fail(StatusCode::NOT_FOUND, "there is no such realm"))
 }
 
-/// Whoever deletes a realm deletes its users, and whoever puts it says whom it admits. So where there are
-/// users or rules, this needs a token like changing these.
-async fn check_rules(handle: &Handle, asker: &Asker, name: &str) -> Result<(), Response> {
+/// Deleting a realm deletes its users, and putting it changes who may join. So for a realm with users or
+/// rules, both need a token.
+async fn check_rules(handle: &Handle, asker: &Asker, name: &str) -> Result<(), Failure> {
     let name = name.to_owned();
     let has_rules = handle.view(move |view| {
         name == ADMIN_REALM || view.control_plane.security().directory().get(&name).is_some()
     });
-    if !is_named(asker) && has_rules.await.ok_or_else(stopping)? {
+    if !is_named(asker) && has_rules.await.ok_or(Stopping)? {
         return Err(needs_token());
     }
     Ok(())
 }
 
-pub async fn put(
-    State(handle): State<Handle>,
-    Extension(asker): Extension<Asker>,
-    Path(name): Path<String>,
-    body: Body,
-) -> Answer {
-    check_rules(&handle, &asker, &name).await?;
-    let (wanted, rules) = read(body).await?;
-    let config = wanted.realm(name).map_err(|error| fail(StatusCode::BAD_REQUEST, error))?;
-    let name = config.name.clone();
-    let change = handle.realm_put(RealmConfig { rules, ..config }).await;
-    in_force(&name, change).await
+/// An empty body asks for the defaults.
+pub async fn put(handle: &Handle, asker: &Asker, name: String, body: Body) -> Result<RealmChange, Failure> {
+    check_rules(handle, asker, &name).await?;
+    let bytes = read_body(body).await?;
+    let config = read(&name, if bytes.is_empty() { b"{}" } else { &bytes });
+    let mut config = config.map_err(|error| fail(StatusCode::BAD_REQUEST, format!("the body: {error}")))?;
+    History::check_all(&mut config.histories).map_err(|error| fail(StatusCode::BAD_REQUEST, error))?;
+    in_force(name, handle.realm_put(config).await).await
 }
 
-pub async fn remove(
-    State(handle): State<Handle>,
-    Extension(asker): Extension<Asker>,
-    Path(name): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    check_rules(&handle, &asker, &name).await?;
-    let force = parse_query(&query.unwrap_or_default(), &[]).get("force").map_or(Some(true), Value::as_bool);
+pub async fn remove(handle: &Handle, asker: &Asker, it: RemoveRealm) -> Result<RealmChange, Failure> {
+    check_rules(handle, asker, &it.realm).await?;
+    let force = it.force.as_ref().map_or(Some(true), Value::as_bool);
     if !force.ok_or_else(|| fail(StatusCode::BAD_REQUEST, "force must be true or false"))? {
-        let name = name.clone();
+        let name = it.realm.clone();
         let has_users = handle.view(move |view| {
             view.control_plane.security().directory().get(&name).is_some_and(|it| !it.users.is_empty())
         });
-        if has_users.await.ok_or_else(stopping)? {
+        if has_users.await.ok_or(Stopping)? {
             return Err(fail(StatusCode::CONFLICT, "the realm has users; force=true deletes them too"));
         }
     }
-    let change = handle.realm_remove(name.clone()).await;
-    in_force(&name, change).await
+    in_force(it.realm.clone(), handle.realm_remove(it.realm).await).await
 }
 
 /// The realms of the node, without that of the administrators.
@@ -173,68 +84,41 @@ pub fn listed<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Entry> {
     view.node.catalog().iter().filter(|entry| entry.config.name != ADMIN_REALM)
 }
 
-/// Realms as JSON.
-pub fn rows<'a>(view: &View<'_>, realms: impl Iterator<Item = &'a Entry>) -> Vec<Value> {
+pub fn rows<'a>(view: &View<'_>, realms: impl Iterator<Item = &'a Entry>) -> Vec<Realm> {
     let sessions = view.node.registry().sessions_by_realm();
-    let sessions = |entry: &Entry| sessions.get(&RealmId::of(&entry.config.name)).copied().unwrap_or(0);
-    realms.map(|entry| show(entry, sessions(entry))).collect()
+    let show = |Entry { config, origin, .. }: &Entry| {
+        let sessions = sessions.get(&RealmId::of(&config.name)).copied().unwrap_or(0);
+        Realm { name: config.name.clone(), origin: origin.name(), sessions, settings: config.into() }
+    };
+    realms.map(show).collect()
 }
 
-/// A realm as JSON.
-fn show(entry: &Entry, sessions: u64) -> Value {
-    let mut shown = show_wanted(&entry.config);
-    shown.insert("name".to_owned(), json!(entry.config.name));
-    shown.insert("origin".to_owned(), json!(entry.origin.name()));
-    shown.insert("sessions".to_owned(), json!(sessions));
-    Value::Object(shown)
+fn read(name: &str, body: &[u8]) -> Result<RealmConfig, String> {
+    let mut given: Map<String, Value> = json::parse(body).map_err(|error| error.to_string())?;
+    let rules = take_rules(&mut given)?;
+    check_keys(&given)?;
+    let options: RealmOptions = serde_json::from_value(given.into()).map_err(|error| error.to_string())?;
+    Ok(RealmConfig {
+        strict: options.degree == Degree::Strict,
+        uri_strict: options.uri == UriRule::Strict,
+        anonymous: options.anonymous,
+        histories: options.history.into_iter().map(history).collect(),
+        rules,
+        ..RealmConfig::named(name)
+    })
 }
 
-impl WantedHistory {
-    fn history(self) -> History {
-        let policy = match self.policy {
-            Policy::Exact => Match::Exact,
-            Policy::Prefix => Match::Prefix,
-            Policy::Wildcard => Match::Wildcard,
-        };
-        let default = History::of(policy, &self.uri);
-        History {
-            events_max: self.events_max.unwrap_or(default.events_max),
-            bytes_max: self.bytes_max.unwrap_or(default.bytes_max),
-            age_max_ms: self.age_max_ms.unwrap_or(default.age_max_ms),
-            ..default
-        }
+fn history(wanted: types::History) -> History {
+    let default = History::of(wanted.r#match, &wanted.uri);
+    History {
+        events_max: wanted.events_max.unwrap_or(default.events_max),
+        bytes_max: wanted.bytes_max.unwrap_or(default.bytes_max),
+        age_max_ms: wanted.age_max_ms.unwrap_or(default.age_max_ms),
+        ..default
     }
 }
 
-impl Wanted {
-    fn realm(self, name: String) -> Result<RealmConfig, HistoryError> {
-        let mut histories: Vec<_> = self.history.into_iter().map(WantedHistory::history).collect();
-        History::check_all(&mut histories)?;
-        Ok(RealmConfig {
-            strict: matches!(self.degree, Degree::Strict),
-            uri_strict: matches!(self.uri, Rule::Strict),
-            anonymous: self.anonymous,
-            histories,
-            ..RealmConfig::named(&name)
-        })
-    }
-}
-
-/// An empty body asks for the defaults.
-async fn read(body: Body) -> Result<(Wanted, Rules), Response> {
-    let bytes = read_body(body).await?;
-    if bytes.is_empty() {
-        return Ok(Default::default());
-    }
-    let bad = |error: String| fail(StatusCode::BAD_REQUEST, format!("the body: {error}"));
-    let mut given: Map<String, Value> = json::parse(&bytes).map_err(|error| bad(error.to_string()))?;
-    let rules = take_rules(&mut given).map_err(bad)?;
-    check_keys(&given).map_err(bad)?;
-    let wanted = serde_json::from_value(given.into()).map_err(|error| bad(error.to_string()))?;
-    Ok((wanted, rules))
-}
-
-/// Keys of [`Wanted`].
+/// Keys of [`RealmOptions`].
 const KEYS: [&str; 4] = ["degree", "uri", "anonymous", "history"];
 
 /// Rejects unknown keys; the error lists the known ones.
@@ -245,17 +129,17 @@ fn check_keys(left: &Map<String, Value>) -> Result<(), String> {
 }
 
 /// Waits until all shards use the change, for a while.
-async fn in_force(name: &str, change: Option<Result<Change, ChangeError>>) -> Answer {
-    let change = change.ok_or_else(stopping)?.map_err(|error| fail(status_of(&error), error))?;
+async fn in_force(name: String, change: Option<Result<Change, ChangeError>>) -> Result<RealmChange, Failure> {
+    let change = change.ok_or(Stopping)?.map_err(|error| fail(status_of(&error), error))?;
     let note = match change.taken {
         None => Some("stored; no data plane is linked, the next one will use it"),
         Some(taken) => match timeout(TAKEN_MAX, taken).await {
             Ok(Ok(())) => None,
-            Ok(Err(_)) => return Err(stopping()),
+            Ok(Err(_)) => return Err(Stopping.into()),
             Err(_) => Some("stored; the data plane has not confirmed it yet"),
         },
     };
-    Ok(Json(json!({ "name": name, "stored": true, "in_force": note.is_none(), "note": note })))
+    Ok(RealmChange { name, stored: true, in_force: note.is_none(), note: note.map(str::to_owned) })
 }
 
 fn status_of(error: &ChangeError) -> StatusCode {
@@ -299,9 +183,9 @@ mod tests {
             assert!(error.contains(known), "{known}: {error}");
         }
         for key in KEYS {
-            let wanted = json!({ key: null });
-            let error = serde_json::from_value::<Wanted>(wanted).map(|_| ()).unwrap_err().to_string();
-            assert!(!error.contains("unknown field"), "{error}");
+            let wanted = serde_json::json!({ key: null });
+            let error = serde_json::from_value::<RealmOptions>(wanted).map(|_| ()).unwrap_err().to_string();
+            assert!(error.contains("null"), "{error}");
         }
     }
 }

@@ -5,6 +5,17 @@ use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use procedures::Request;
 use serde_json::Value;
 
+/// The reason why a handle gives no answer.
+#[derive(Debug, thiserror::Error)]
+#[error("the control plane is stopping")]
+pub struct Stopping;
+
+impl From<Stopping> for Reply {
+    fn from(stopping: Stopping) -> Self {
+        Self::failed(wamp::UNAVAILABLE, stopping.to_string())
+    }
+}
+
 /// An order of the node itself.
 pub fn own_order(request: Request) -> Order {
     let (realm, authid) = (ADMIN_REALM.to_owned(), "signalbox".to_owned());
@@ -27,4 +38,9 @@ pub fn value(reply: Reply) -> Result<Value, Reply> {
         }
         failed => Err(failed),
     }
+}
+
+/// Epochs and digests are no numbers to calculate with, and too long for those of JSON.
+pub fn hex(number: u64) -> String {
+    format!("{number:016x}")
 }

@@ -1,9 +1,8 @@
 //! The client and the body of a request.
 
-use crate::answer::fail;
+use crate::answer::{Failure, fail};
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,11 +13,11 @@ use tokio::time::timeout;
 pub struct Client(pub SocketAddr);
 
 /// A request's body, bounded in bytes and time.
-pub async fn read_body(body: Body) -> Result<Bytes, Response> {
+pub async fn read_body(body: Body) -> Result<Bytes, Failure> {
     read_bounded(body, BODY_BYTES_MAX).await
 }
 
-pub async fn read_bounded(body: Body, bytes_max: usize) -> Result<Bytes, Response> {
+pub async fn read_bounded(body: Body, bytes_max: usize) -> Result<Bytes, Failure> {
     let Ok(bytes) = timeout(BODY_MAX, to_bytes(body, bytes_max)).await else {
         return Err(fail(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"));
     };

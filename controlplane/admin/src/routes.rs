@@ -1,34 +1,33 @@
-//! Builds the router from the declarations, and gives each handler its state.
+//! Builds the router from the declarations, and passes each request to its handler.
 
 use crate::access::{self, Gate};
-use crate::answer::{Answer, fail, refusal};
-use crate::arguments::{self, Expected};
+use crate::answer::{Failure, fail};
 use crate::console::events::{self, Console};
 use crate::console::page;
-use crate::first::{self, FirstAdmin};
+use crate::first::FirstAdmin;
 use crate::node::Node;
 use crate::openapi::{self, JSON};
 use crate::orders::Orders;
-use crate::reply::{invalid, value};
-use crate::request::read_body;
-use crate::{apis, changes, cluster, consensus, cores, files, livez, pages, realms, tokens};
+use crate::reply::{Stopping, invalid, value};
+use crate::request::{Client, read_body};
+use crate::{apis, arguments, changes, cluster, consensus, cores, files, livez, pages, realms, tokens};
 use axum::body::Body;
-use axum::extract::{Path, RawQuery, State};
-use axum::handler::Handler;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, MethodRouter};
 use axum::{Extension, Json, Router};
 use base::uri::order_name;
 use model::security::json;
 use model::security::order::{Asker, Order};
-use procedures::table::{self, Endpoint};
-use procedures::{Declaration, Layout, Need, Rejection, Request};
-use serde::Deserialize;
-use serde_json::{Map, Value};
-use std::sync::{Arc, LazyLock};
+use procedures::table::{self, Endpoint as E};
+use procedures::types::Call;
+use procedures::{Declaration, Need, Passed, Rejection, Request, Route, Service};
+use serde_json::Value;
+use std::sync::Arc;
+use tokio::sync::Mutex;
 
 pub struct Parts {
     pub node: Node,
@@ -36,33 +35,20 @@ pub struct Parts {
     pub gate: Gate,
     pub first: FirstAdmin,
     pub console: Arc<Console>,
+    /// Held while a security file is loaded.
+    pub loading: Arc<Mutex<()>>,
 }
 
-pub fn router(parts: &Parts) -> Router {
-    let endpoints = Endpoint::all();
-    let all = endpoints.iter().map(|(it, endpoint)| (*it, Some(endpoint)));
-    let all = all.chain(table::procedures().map(|it| (it, None)));
-    let mut routes: Vec<_> =
-        all.flat_map(|(it, endpoint)| it.routes.iter().map(move |route| (route, it, endpoint))).collect();
+pub fn router(parts: &Arc<Parts>) -> Router {
+    let mut routes: Vec<_> = table::routes().collect();
     // This is the order of the `Allow` header.
-    routes.sort_by_key(|(route, ..)| {
-        ["GET", "POST", "PUT", "DELETE"].iter().position(|it| *it == route.method)
-    });
+    routes
+        .sort_by_key(|(_, route)| ["GET", "POST", "PUT", "DELETE"].iter().position(|it| *it == route.method));
     let mut router = Router::new();
-    for (route, declaration, endpoint) in routes {
+    for (declaration, route) in routes {
         let method = route.method.parse::<Method>().ok().and_then(|method| method.try_into().ok());
-        let method = method.expect("routes have standard methods");
-        let mut handler = match endpoint {
-            Some(endpoint) => handler(endpoint, method, parts),
-            None => on(
-                method,
-                procedure,
-                &(parts.orders.clone(), declaration, Arc::new(declaration.layout(route))),
-            ),
-        };
-        if let Some(expected) = Expected::of(declaration, route) {
-            handler = handler.route_layer(from_fn_with_state(Arc::new(expected), arguments::check));
-        }
+        let handler = axum::routing::on(method.expect("routes have standard methods"), serve);
+        let mut handler = handler.with_state((Arc::clone(parts), declaration, route));
         if declaration.need != Need::Nothing {
             let state = (parts.gate.clone(), declaration.need);
             handler = handler.route_layer(from_fn_with_state(state, access::check));
@@ -72,100 +58,101 @@ pub fn router(parts: &Parts) -> Router {
     router.layer(map_response(errors_as_json))
 }
 
-fn handler(endpoint: &Endpoint, method: MethodFilter, parts: &Parts) -> MethodRouter {
-    let Parts { node, orders, gate, first, console } = parts;
-    match endpoint {
-        Endpoint::ShowIndex(_) => on(method, pages::index, &()),
-        Endpoint::PingNode(_) => on(method, pages::ping, &()),
-        Endpoint::CheckReady(_) => on(method, pages::ready, node),
-        Endpoint::CheckHealth(_) => on(method, livez::livez, node),
-        Endpoint::ShowMetrics(_) => on(method, pages::metrics, node),
-        Endpoint::ShowStatus(_) => on(method, pages::status, node),
-        Endpoint::ShowCores(_) => on(method, cores::show, &node.handle),
-        Endpoint::ReloadConfig(_) => on(method, changes::reload, node),
-        Endpoint::RestartData(_) => on(method, changes::restart_data, node),
-        Endpoint::ShowOpenApi(_) => on(method, document, &()),
-        Endpoint::CallProcedure(_) => on(method, call, orders),
-        Endpoint::ShowCluster(_) => on(method, cluster::show, node),
-        Endpoint::ListConflicts(_) => on(method, cluster::conflicts, node),
-        Endpoint::JoinCluster(_) => on(method, cluster::join, node),
-        Endpoint::LeaveCluster(_) => on(method, cluster::leave, node),
-        Endpoint::ForgetNode(_) => on(method, cluster::forget, node),
-        Endpoint::ShowConsensus(_) => on(method, consensus::show, &node.coordination),
-        Endpoint::ListRealms(_) => on(method, realms::list, &node.handle),
-        Endpoint::ShowRealm(_) => on(method, realms::get, &node.handle),
-        Endpoint::PutRealm(_) => on(method, realms::put, &node.handle),
-        Endpoint::RemoveRealm(_) => on(method, realms::remove, &node.handle),
-        Endpoint::LoadSecurity(_) => on(method, files::post, &(orders.clone(), Arc::default())),
-        Endpoint::UploadApi(_) => on(method, apis::post, orders),
-        Endpoint::GetAsset(_) => on(method, page::asset, &()),
-        Endpoint::FollowEvents(_) => on(method, events::follow, &(Arc::clone(console), gate.clone())),
-        Endpoint::SetFirstPassword(_) => on(method, first::post, &(first.clone(), orders.clone())),
-        Endpoint::ShowCaller(_) => on(method, tokens::me, &()),
+/// The handler of all routes. Those that need no token have no `asker`.
+async fn serve(
+    State((parts, declaration, route)): State<(Arc<Parts>, &'static Declaration, &'static Route)>,
+    Extension(client): Extension<Client>,
+    asker: Option<Extension<Asker>>,
+    path: Result<Path<Vec<(String, String)>>, PathRejection>,
+    request: axum::extract::Request,
+) -> Result<Response, Failure> {
+    let ((head, mut body), layout) = (request.into_parts(), declaration.layout(route));
+    let (query, is_endpoint) =
+        (head.uri.query().unwrap_or_default(), declaration.service == Service::Endpoint);
+    // Probes, scrapers and browsers add parameters of their own.
+    let is_lenient = declaration.need == Need::Nothing && route.method == "GET" || route.path == "/metrics";
+    let has_keywords = layout.passed == Passed::Keywords && !is_endpoint;
+    if !is_lenient {
+        arguments::check_query(query, (!has_keywords).then_some(layout.query()))?;
+        if !has_keywords && !layout.has_body {
+            arguments::check_empty(std::mem::take(&mut body)).await?;
+        }
     }
+    let Path(path) = path.map_err(|rejection| fail(rejection.status(), rejection.body_text()))?;
+    let args = path.into_iter().zip(&layout.path).map(|((_, part), it)| arguments::typed(part, Some(it)));
+    let (args, asker): (Vec<_>, _) = (args.collect(), asker.unwrap_or_default().0);
+    if is_endpoint {
+        let endpoint = E::parse(declaration, &args, &arguments::parse_query(query, layout.query()))?;
+        return dispatch(&parts, endpoint, (asker, client), head.headers, body).await;
+    }
+    let (args, kwargs) = arguments::read(&layout, args, query, body).await?;
+    let reply = parts.orders.perform(Request { declaration, args, kwargs }.order(asker)).await;
+    Ok(Json(value(reply)?).into_response())
 }
 
-fn on<T: 'static, S>(method: MethodFilter, handler: impl Handler<T, S>, state: &S) -> MethodRouter
-where
-    S: Clone + Send + Sync + 'static,
-{
-    axum::routing::on(method, handler).with_state(state.clone())
-}
-
-/// The handler of every route that calls a procedure.
-async fn procedure(
-    State((orders, declaration, layout)): State<(Orders, &'static Declaration, Arc<Layout>)>,
-    Extension(asker): Extension<Asker>,
-    Path(parts): Path<Vec<(String, String)>>,
-    RawQuery(query): RawQuery,
+async fn dispatch(
+    Parts { node, orders, gate, first, console, loading }: &Parts,
+    endpoint: E,
+    (asker, client): (Asker, Client),
+    headers: HeaderMap,
     body: Body,
-) -> Answer {
-    let parts = parts.into_iter().map(|(_, part)| part);
-    let (args, kwargs) = arguments::read(&layout, parts, &query.unwrap_or_default(), body).await?;
-    value(orders.perform(Request { declaration, args, kwargs }.order(asker)).await).map(Json).map_err(refusal)
+) -> Result<Response, Failure> {
+    let result = match endpoint {
+        E::ShowIndex(..) => return Ok(pages::index(&headers)),
+        E::PingNode(..) => return Ok("pong".into_response()),
+        E::CheckReady(..) => return pages::ready(&node.handle).await,
+        E::CheckHealth(..) => return livez::livez(node).await,
+        E::ShowMetrics(..) => return pages::metrics(node).await,
+        E::ShowOpenApi(..) => return Ok(([(CONTENT_TYPE, JSON)], openapi::DOCUMENT.as_str()).into_response()),
+        E::GetAsset(it, _) => return page::asset(&it.version, &it.file),
+        E::FollowEvents(..) => {
+            return events::follow(Arc::clone(console), gate.clone(), asker, client, headers);
+        }
+        E::ShowStatus(_, to) => to.encode(pages::status(node).await?),
+        E::ShowCores(_, to) => to.encode(node.handle.view(cores::report).await.ok_or(Stopping)?),
+        E::ReloadConfig(_, to) => to.encode(changes::reload(node.reload.clone(), &asker).await?),
+        E::RestartData(_, to) => to.encode(changes::restart_data(node).await?),
+        E::CallProcedure(_, to) => to.encode(call(orders, asker, &read_body(body).await?).await?),
+        E::ShowCluster(_, to) => to.encode(cluster::show(node).await?),
+        E::ListConflicts(it, to) => to.encode(cluster::conflicts(&node.store, &asker, it).await?),
+        E::JoinCluster(_, to) => to.encode(cluster::join(node, &read_body(body).await?).await?),
+        E::LeaveCluster(_, to) => to.encode(cluster::leave(node.clone()).await?),
+        E::ForgetNode(it, to) => to.encode(cluster::forget(node, &it.node).await?),
+        E::ShowConsensus(_, to) => to.encode(consensus::show(&node.coordination).await?),
+        E::ListRealms(it, to) => to.encode(realms::list(&node.handle, asker, it.page).await?),
+        E::ShowRealm(it, to) => to.encode(realms::get(&node.handle, &asker, it.realm).await?),
+        E::PutRealm(it, to) => to.encode(realms::put(&node.handle, &asker, it.realm, body).await?),
+        E::RemoveRealm(it, to) => to.encode(realms::remove(&node.handle, &asker, it).await?),
+        E::LoadSecurity(_, to) => to.encode(files::post(orders.clone(), loading, asker, body).await?),
+        E::UploadApi(_, to) => to.encode(apis::post(orders, asker, body).await?),
+        E::SetFirstPassword(_, to) => {
+            to.encode(first.set_password(orders, client, &read_body(body).await?).await?)
+        }
+        E::ShowCaller(_, to) => to.encode(tokens::caller(asker)),
+    };
+    Ok(Json(result).into_response())
 }
 
-/// Gives the errors of the router and its extractors the form of all others.
-async fn errors_as_json(uri: Uri, response: Response) -> Response {
+/// Gives the errors of the router the form of all others.
+async fn errors_as_json(uri: Uri, response: Response) -> Result<Response, Failure> {
     let status = response.status();
     let is_json = response.headers().get(CONTENT_TYPE).is_some_and(|media_type| media_type == JSON);
-    match status {
-        _ if status < StatusCode::BAD_REQUEST || is_json => response,
-        StatusCode::SERVICE_UNAVAILABLE if uri.path() == openapi::READY => response,
+    Err(match status {
+        _ if status < StatusCode::BAD_REQUEST || is_json => return Ok(response),
+        StatusCode::SERVICE_UNAVAILABLE if uri.path() == openapi::READY => return Ok(response),
         StatusCode::NOT_FOUND => fail(status, "there is no such page; see /openapi.json"),
         StatusCode::METHOD_NOT_ALLOWED => fail(status, "this page takes other methods; see the Allow header"),
         _ => {
             fail(status, String::from_utf8_lossy(&read_body(response.into_body()).await.unwrap_or_default()))
         }
-    }
+    })
 }
 
-async fn document() -> Response {
-    static DOCUMENT: LazyLock<Result<String, String>> =
-        LazyLock::new(|| openapi::document().map(|document| document.to_string()));
-    match &*DOCUMENT {
-        Ok(text) => ([(CONTENT_TYPE, JSON)], text.as_str()).into_response(),
-        Err(error) => fail(StatusCode::INTERNAL_SERVER_ERROR, error),
-    }
-}
-
-/// Any procedure.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Call {
-    procedure: String,
-    #[serde(default)]
-    args: Vec<Value>,
-    #[serde(default)]
-    kwargs: Map<String, Value>,
-}
-
-async fn call(State(orders): State<Orders>, Extension(asker): Extension<Asker>, body: Body) -> Answer {
-    let call = json::parse::<Call>(&read_body(body).await?);
+/// Calls any procedure.
+async fn call(orders: &Orders, asker: Asker, body: &[u8]) -> Result<Value, Failure> {
     let Call { procedure, args, kwargs } =
-        call.map_err(|error| refusal(invalid(format!("the body: {error}"))))?;
-    let name = order_name(&procedure).ok_or_else(|| refusal(Rejection::unknown_procedure(&procedure)))?;
+        json::parse(body).map_err(|it| invalid(format!("the body: {it}")))?;
+    let name = order_name(&procedure).ok_or_else(|| Rejection::unknown_procedure(&procedure))?;
     let (args, kwargs) = (Value::from(args).to_string(), Value::from(kwargs).to_string());
-    let order = Order { asker, procedure: name.to_owned(), args, kwargs };
-    value(orders.perform(order).await).map(Json).map_err(refusal)
+    Ok(value(orders.perform(Order { asker, procedure: name.to_owned(), args, kwargs }).await)?)
 }

@@ -5,17 +5,18 @@ use drivers::io::driver::Handle;
 use model::security::order::{Asker, Order, Reply};
 use model::security::{Network, folded};
 use procedures::table::{SessionFilter, SessionKill, SessionList, TicketRevokeAll};
-use procedures::{Call, Listing, Procedure};
+use procedures::types::{Cursor, Ended, Raw, Session, Sessions};
+use procedures::{Call, Procedure};
 use security::refusal::Refusal;
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use tokio::task::JoinSet;
 
-pub async fn get(handle: &Handle, realm: &str, session: Value) -> Result<Value, Reply> {
-    Ok(ask(handle, realm, "get", json!([session]), json!({})).await?["value"].take())
+pub async fn get(handle: &Handle, realm: &str, session: Value) -> Result<Raw<Session>, Reply> {
+    Ok(ask(handle, realm, "get", json!([session]), json!({})).await?["value"].take().into())
 }
 
-/// Which sessions are meant.
+/// Selects sessions by user and network.
 struct Filter {
     user: Option<UserFilter>,
     network: Option<Network>,
@@ -61,9 +62,9 @@ impl Filter {
     }
 }
 
-pub async fn list(handle: &Handle, realm: &str, it: SessionList) -> Result<Listing, Reply> {
+pub async fn list(handle: &Handle, realm: &str, it: SessionList) -> Result<Sessions, Reply> {
     let (limit, after) = it.page.within(SESSIONS_MAX);
-    find(handle, realm, &Filter::new(handle, realm, it.filter).await?, limit as usize, after).await
+    find(handle, realm, &Filter::new(handle, realm, it.filter).await?, limit, after).await
 }
 
 /// Looks through the sessions of a realm in the order of their ids.
@@ -71,9 +72,9 @@ async fn find(
     handle: &Handle,
     realm: &str,
     filter: &Filter,
-    limit: usize,
+    limit: u64,
     mut after: u64,
-) -> Result<Listing, Reply> {
+) -> Result<Sessions, Reply> {
     let (mut found, mut partial) = (Vec::new(), false);
     for _ in 0..PAGES_MAX {
         let page = json!({ "limit": PAGE, "after": after });
@@ -92,48 +93,48 @@ async fn find(
         }
         sessions.sort_by_key(|session| session["session"].as_u64());
         for session in sessions.into_iter().filter(|session| filter.fits(session)) {
-            if found.len() == limit {
-                return Ok(Listing { rows: found, after: after.into(), more: true, partial });
+            if found.len() as u64 == limit {
+                return Ok(Sessions { sessions: found, cursor: Cursor { more: true, partial, after } });
             }
             after = session["session"].as_u64().unwrap_or(after);
-            found.push(session);
+            found.push(session.into());
         }
         after = ids.last().and_then(Value::as_u64).unwrap_or(after);
         if answer["more"] != true {
-            return Ok(Listing { rows: found, after: after.into(), more: false, partial });
+            return Ok(Sessions { sessions: found, cursor: Cursor { more: false, partial, after } });
         }
     }
-    Ok(Listing { rows: found, after: after.into(), more: true, partial })
+    Ok(Sessions { sessions: found, cursor: Cursor { more: true, partial, after } })
 }
 
-pub async fn kill(handle: &Handle, call: &Call, it: SessionKill) -> Result<Value, Reply> {
+pub async fn kill(handle: &Handle, call: &Call, it: SessionKill) -> Result<Ended, Reply> {
     let realm = &call.realm;
     let words = [("reason", it.reason), ("message", it.message)].into_iter();
     let words: Value = words.filter_map(|(key, text)| Some((key, text?))).collect();
     match (it.session, UserFilter::new(handle, realm, it.filter.user.clone()).await, &it.filter.address) {
         (Some(id), None, None) => {
             ask(handle, realm, "kill", json!([id]), words).await?;
-            Ok(json!({ "ended": 1 }))
+            Ok(Ended { ended: 1 })
         }
         (None, Some(user), None) => {
             let answer = ask(handle, realm, "kill_by_authid", json!([user.name()]), words).await;
             // This also ends the session of a client that was back at once by its cookie.
             revoke_tickets(handle, call, user.name()).await?;
-            Ok(json!({ "ended": answer?["value"].as_array().map_or(0, Vec::len) }))
+            Ok(Ended { ended: answer?["value"].as_array().map_or(0, Vec::len) as u64 })
         }
         (None, None, Some(_)) => {
             let (filter, mut ended) = (Filter::new(handle, realm, it.filter).await?, 0);
             let (mut after, mut more) = (0, true);
             while more {
-                let page = find(handle, realm, &filter, SESSIONS_MAX as usize, after).await?;
-                for session in page.rows {
-                    let killed = ask(handle, realm, "kill", json!([session["session"]]), words.clone()).await;
+                let Sessions { sessions, cursor } = find(handle, realm, &filter, SESSIONS_MAX, after).await?;
+                for session in sessions {
+                    let killed =
+                        ask(handle, realm, "kill", json!([session.0["session"]]), words.clone()).await;
                     ended += u64::from(killed.is_ok());
                 }
-                let next = page.after.as_u64().unwrap_or(after);
-                (more, after) = (page.more && next > after, next);
+                (more, after) = (cursor.more && cursor.after > after, cursor.after);
             }
-            Ok(json!({ "ended": ended }))
+            Ok(Ended { ended })
         }
         _ => Err(invalid("name the sessions by one of session (an id), user and address")),
     }

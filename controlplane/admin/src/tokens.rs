@@ -6,9 +6,7 @@
 //!
 //! `NAME.SECRET`, where the user is `token:NAME`.
 
-use crate::reply::{invalid, own_order, value};
-use axum::{Extension, Json};
-use base::labels;
+use crate::reply::{Stopping, invalid, own_order, value};
 use base::time::iso_8601;
 use base::uri::wamp;
 use blake3::Hash;
@@ -16,45 +14,35 @@ use drivers::io::driver::Handle;
 use local::clock::wall_us;
 use model::security::order::{ADMIN_REALM, Asker, Reply};
 use procedures::table::{RealmGet, TokenCreate, UserAdd, UserDelete, UserGet};
+use procedures::types::{Caller, NewToken, Role, Token};
 use procedures::{Page, Procedure};
 use security::administrators::{self, TOKEN_PREFIX};
+use security::user::{StoredUser, show_meta};
 use serde_json::{Value, json};
 
-labels! {
-    /// The rights of a token.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum Role {
-        Administrator = "administrator",
-        /// Reading only.
-        Viewer = "viewer",
-    }
-}
-
-pub async fn revoke(handle: &Handle, asker: &Asker, name: &str) -> Result<Value, Reply> {
-    ask(handle, asker, UserDelete { user: user_of(name) }).await
+pub async fn revoke(handle: &Handle, asker: &Asker, name: &str) -> Result<(), Reply> {
+    ask(handle, asker, UserDelete { user: user_of(name) }).await.map(drop)
 }
 
 /// Only this answer shows the token.
-pub async fn create(handle: &Handle, asker: &Asker, it: TokenCreate) -> Result<Value, Reply> {
+pub async fn create(handle: &Handle, asker: &Asker, it: TokenCreate) -> Result<NewToken, Reply> {
     let (name, realm) = (it.name.as_str(), it.realm.as_deref());
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
         return Err(invalid(format!("the name of a token is 1 to {NAME_BYTES_MAX} of 0-9, a-z, - and _")));
     }
-    let role = it.role.as_deref().unwrap_or(Role::Administrator.name());
-    let role = Role::ALL.into_iter().find(|known| known.name() == role);
-    let role = role.ok_or_else(|| invalid("the role of a token is administrator or viewer"))?;
+    let role = it.role.map_or(Ok(Role::Administrator), |role| serde_json::from_value(role.into()));
+    let role = role.map_err(|_| invalid("the role of a token is administrator or viewer"))?;
     let expires_ms = it.expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
     if let Some(realm) = realm {
         check_realm(handle, realm).await?;
     }
     let secret = random();
-    let mut meta = json!({ "role": role.name(), "realm": realm, "expires_ms": expires_ms });
+    let mut meta = json!({ "role": role, "realm": realm, "expires_ms": expires_ms });
     meta[hash_key(realm)] = hash(&secret).to_hex().as_str().into();
     let user = json!({ "username": user_of(name), "meta": meta });
     ask(handle, asker, UserAdd { user }).await?;
-    let expires = expires_ms.map(iso_8601);
-    let token = format!("{name}.{secret}");
-    Ok(json!({ "name": name, "role": role.name(), "realm": realm, "expires": expires, "token": token }))
+    let (expires, token) = (expires_ms.map(iso_8601), format!("{name}.{secret}"));
+    Ok(NewToken { holder: Caller { name: it.name, role, realm: it.realm }, expires, token })
 }
 
 async fn check_realm(handle: &Handle, realm: &str) -> Result<(), Reply> {
@@ -64,25 +52,28 @@ async fn check_realm(handle: &Handle, realm: &str) -> Result<(), Reply> {
     value(handle.order(own_order(RealmGet {}.in_realm(realm))).await).map(drop)
 }
 
-pub async fn list(handle: &Handle, page: Page) -> Result<Value, Reply> {
-    let show = |(name, user): (&str, Value)| {
-        let meta = &user["meta"];
-        json!({
-            "name": name, "role": meta["role"], "realm": meta["realm"], "enabled": user["enabled"],
-            "expires": meta["expires_ms"].as_u64().map(iso_8601),
-        })
+pub async fn list(handle: &Handle, page: Page) -> Result<Vec<Token>, Stopping> {
+    let show = |(name, StoredUser { user, .. }): (&str, &StoredUser)| {
+        let meta = show_meta(&user.meta).0;
+        let realm = meta["realm"].as_str().map(str::to_owned);
+        let holder = Caller { name: name.to_owned(), role: role(&meta), realm };
+        Token { holder, expires: meta["expires_ms"].as_u64().map(iso_8601), enabled: !user.is_disabled }
     };
     let listed = handle.view(move |view| {
         let tokens = administrators::tokens(view.control_plane.security().directory());
-        page.select_all(tokens.map(|(name, user)| (name, (name, user.show())))).map(show).collect()
+        page.select_all(tokens.map(|token| (token.0, token))).map(show).collect()
     });
-    listed.await.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))
+    listed.await.ok_or(Stopping)
 }
 
-pub async fn me(Extension(asker): Extension<Asker>) -> Json<Value> {
+pub fn caller(asker: Asker) -> Caller {
     let role = if asker.is_viewer { Role::Viewer } else { Role::Administrator };
-    let realm = (!asker.is_operator).then_some(asker.realm);
-    Json(json!({ "name": asker.authid, "role": role.name(), "realm": realm }))
+    Caller { name: asker.authid, role, realm: (!asker.is_operator).then_some(asker.realm) }
+}
+
+/// A token whose role is unknown may only read.
+fn role(meta: &Value) -> Role {
+    if meta["role"] == json!(Role::Administrator) { Role::Administrator } else { Role::Viewer }
 }
 
 /// The holder of this token.
@@ -98,12 +89,11 @@ pub async fn find(handle: &Handle, token: &str) -> Option<Asker> {
     // Hashes are compared in constant time.
     let is_it = Hash::from_hex(meta[hash_key(realm)].as_str()?).ok()? == hash(secret);
     let is_over = meta["expires_ms"].as_u64().is_some_and(|end| end <= now_ms());
-    let is_viewer = meta["role"] != Role::Administrator.name();
     (is_it && !is_over && user["enabled"] == true).then(|| Asker {
         authid: user_of(name),
         realm: realm.unwrap_or(ADMIN_REALM).to_owned(),
         is_operator: realm.is_none(),
-        is_viewer,
+        is_viewer: role(meta) == Role::Viewer,
         ..reader
     })
 }

@@ -5,23 +5,25 @@ use base::time::rfc_3339;
 use local::bridge_socket::{self, Filter, Question};
 use model::security::order::{Asker, Reply};
 use procedures::table::{FailedEvents, WebhookFailed, WebhookResend};
+use procedures::types::{FailedPage, Queued, Raw, Webhooks};
 use security::refusal::Refusal;
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::path::Path;
 
-pub async fn list(data_dir: &Path, asker: &Asker) -> Result<Value, Reply> {
-    ask(data_dir, Question::Webhooks { realm: realm(asker) }).await
+pub async fn list(data_dir: &Path, asker: &Asker) -> Result<Raw<Webhooks>, Reply> {
+    ask(data_dir, Question::Webhooks { realm: realm(asker) }).await.map(Raw::from)
 }
 
-pub async fn failed(data_dir: &Path, asker: &Asker, it: WebhookFailed) -> Result<Value, Reply> {
+pub async fn failed(data_dir: &Path, asker: &Asker, it: WebhookFailed) -> Result<Raw<FailedPage>, Reply> {
     let (filter, limit) = (filter(it.events)?, it.limit.unwrap_or(PAGE_DEFAULT).clamp(1, PAGE_MAX) as usize);
-    ask(data_dir, Question::Failed { realm: realm(asker), webhook: it.name, filter, limit }).await
+    let question = Question::Failed { realm: realm(asker), webhook: it.name, filter, limit };
+    ask(data_dir, question).await.map(Raw::from)
 }
 
-pub async fn resend(data_dir: &Path, asker: &Asker, it: WebhookResend) -> Result<Value, Reply> {
-    ask(data_dir, Question::Resend { realm: realm(asker), webhook: it.name, filter: filter(it.events)? })
-        .await
+pub async fn resend(data_dir: &Path, asker: &Asker, it: WebhookResend) -> Result<Raw<Queued>, Reply> {
+    let question = Question::Resend { realm: realm(asker), webhook: it.name, filter: filter(it.events)? };
+    ask(data_dir, question).await.map(Raw::from)
 }
 
 /// None: all realms.

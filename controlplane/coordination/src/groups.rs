@@ -7,8 +7,9 @@ use crate::values::{BUSY, Call, Refusal};
 use base::ids::{NodeId, RealmId};
 use cluster::routes::marks::MarkChange;
 use model::mark;
+use procedures::KeyPage;
 use procedures::table::{CoordinationProcedure as P, GroupMembers, GroupMonitor};
-use procedures::{KeyPage, Listing, Paging};
+use procedures::types::{GroupMember, Items, SessionGroup};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -38,9 +39,11 @@ impl Service for Groups {
         let (realm, node) = (RealmId::of(&call.realm), cx.node);
         let only = |local| (local == Some(true)).then_some(node);
         match call.read()? {
-            P::GroupMembers(it) => cx.reply(id, Ok(self.members_of(realm, &it, only(it.local)))),
-            P::GroupWhich(it) => cx.reply(id, Ok(self.which(realm, &it.page, only(it.local)))),
-            P::GroupMonitor(it) => self.monitor(cx, id, call, it)?,
+            P::GroupMembers(it, to) => {
+                cx.reply(id, Ok(to.encode(self.members_of(realm, &it, only(it.local)))))
+            }
+            P::GroupWhich(it, to) => cx.reply(id, Ok(to.encode(self.which(realm, &it.page, only(it.local))))),
+            P::GroupMonitor(it, _) => self.monitor(cx, id, call, it)?,
             _ => return Err(Refusal::invalid(format!("{} is for clients of the realm", call.procedure))),
         }
         Ok(())
@@ -79,25 +82,24 @@ impl Groups {
         GroupCounts { groups: self.groups.len(), joins: self.joins, leaves: self.leaves }
     }
 
-    fn members_of(&self, realm: RealmId, it: &GroupMembers, only: Option<NodeId>) -> Value {
+    fn members_of(&self, realm: RealmId, it: &GroupMembers, only: Option<NodeId>) -> Items<GroupMember, u64> {
         let members = self.groups.get(&path(realm, &it.group));
         let after = (it.after.unwrap_or(0), NodeId([u8::MAX; 16]));
         let later = members.into_iter().flat_map(|members| members.range((Excluded(after), Unbounded)));
         let mut rows = later
             .filter(|((_, node), _)| only.is_none_or(|only| only == *node))
-            .map(|((id, node), joins)| json!({ "session": id, "node": node.to_string(), "joins": joins }));
-        let page: Vec<_> = rows.by_ref().take(it.limit.unwrap_or(KeyPage::LIMIT_DEFAULT)).collect();
-        let after = page.last().map(|last| last["session"].clone()).unwrap_or_default();
-        Paging::Items.encode(Listing { rows: page, after, more: rows.next().is_some(), partial: false })
+            .map(|(&(session, node), &joins)| GroupMember { session, node: node.to_string(), joins });
+        let items: Vec<_> = rows.by_ref().take(it.limit.unwrap_or(KeyPage::LIMIT_DEFAULT)).collect();
+        Items { next: rows.next().and(items.last()).map(|last| last.session), items, revision: None }
     }
 
-    fn which(&self, realm: RealmId, page: &KeyPage, only: Option<NodeId>) -> Value {
+    fn which(&self, realm: RealmId, page: &KeyPage, only: Option<NodeId>) -> Items<SessionGroup> {
         let (start, prefix) = (page.start().map(|group| path(realm, &group)), path(realm, page.prefix()));
         let groups = self.groups.range((start, Unbounded)).take_while(|(path, _)| path.starts_with(&prefix));
         page.fill(groups.filter_map(|(path, members)| {
             let count =
                 only.map_or(members.len(), |only| members.keys().filter(|(_, node)| *node == only).count());
-            (count > 0).then(|| (name(path), json!({ "group": name(path), "members": count })))
+            (count > 0).then(|| (name(path), SessionGroup { group: name(path).to_owned(), members: count }))
         }))
     }
 

@@ -5,7 +5,7 @@ use consensus::{Failure, Write};
 use model::security::order::Reply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 pub use model::coordination::{BUSY, UNAVAILABLE, UNKNOWN};
 
@@ -53,12 +53,6 @@ pub struct Holder {
     pub epoch: u64,
     pub realm: String,
     pub session: u64,
-}
-
-impl Holder {
-    pub fn describe(&self) -> Value {
-        json!({ "node": self.node.to_string(), "session": self.session })
-    }
 }
 
 /// A lock: its realm and its name.

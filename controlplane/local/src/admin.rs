@@ -1,8 +1,5 @@
 //! The parts of the admin endpoint's interface that the commands know too.
 
-pub mod cores;
-pub mod realm;
-
 use std::time::Duration;
 
 /// The file in the data folder with the token of the node's own operator.

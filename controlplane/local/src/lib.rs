@@ -1,4 +1,4 @@
-//! Files, sockets and JSON forms that the control plane, the bridge and the commands share.
+//! Files and sockets that the control plane, the bridge and the commands share.
 //!
 //! They meet here so that none of them depends on another, and a change in one does not rebuild the others.
 

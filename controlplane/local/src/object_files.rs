@@ -8,20 +8,13 @@ use security::files::Declared;
 use std::path::PathBuf;
 use store::api::Api;
 
+pub use procedures::types::Leftovers;
+
 pub struct ObjectFiles {
     pub realms: Vec<Declared>,
     pub apis: Vec<(PathBuf, Api)>,
     /// `security.remove_missing`
     pub removes_missing: bool,
-}
-
-/// Stored objects that were taken out of the security files.
-#[derive(Clone, Default, Debug)]
-pub struct Leftovers {
-    /// The first few, each with its realm.
-    pub names: Vec<String>,
-    pub count: usize,
-    pub are_removed: bool,
 }
 
 impl ObjectFiles {

@@ -1,15 +1,20 @@
 //! Typed arguments: the macros of the table, and how their structs are read from JSON and written to it.
 
 use crate::declaration::{Declaration, Parameter};
+use crate::json::Returns;
 use crate::kinds::Kind;
 use crate::rejection::Rejection;
 use model::security::order::{Asker, Order};
 use serde_json::{Map, Value};
+use std::marker::PhantomData;
 
 pub type Keywords = Map<String, Value>;
 
 /// The arguments of one declaration.
 pub trait Procedure: Field<Value = Self> + Sized {
+    type Result;
+    const RETURNS: Returns<Self::Result> = Returns(PhantomData);
+
     fn declaration() -> &'static Declaration;
 
     fn request(self) -> Request {
@@ -63,13 +68,17 @@ impl<K: Kind> Field for K {
     type Value = K::Value;
 
     fn declare(own: Parameter, all: &mut Vec<Parameter>) {
-        let shape = if own.shape.is_empty() { K::SHAPE } else { own.shape };
-        all.push(Parameter { shape, kind: K::SHAPE, is_required: own.is_required || K::IS_REQUIRED, ..own });
+        let (schema, is_required) = (own.schema.or(Some(K::SCHEMA)), own.is_required || K::IS_REQUIRED);
+        all.push(Parameter { schema, scalar: K::SCALAR, is_required, ..own });
     }
 
     fn take(own: Parameter, args: &mut &[Value], kwargs: &Keywords) -> Result<K::Value, Rejection> {
         let leading = if own.may_be_positional { args.split_off_first() } else { None };
-        K::read(leading.or_else(|| kwargs.get(own.name)), own.name)
+        match leading.or_else(|| kwargs.get(own.name)) {
+            // The handlers of endpoints read their bodies themselves.
+            None if own.is_body => Ok(K::Value::default()),
+            value => K::read(value, own.name),
+        }
     }
 
     fn write(value: K::Value, own: Parameter, request: &mut Request) {
@@ -81,17 +90,18 @@ impl<K: Kind> Field for K {
 }
 
 macro_rules! parameter {
-    ($name:ident $($mark:ident)* $(, $field:ident: $text:literal)*) => {
-        $crate::declaration::Parameter { name: stringify!($name), $($field: $text,)* ..Default::default() }
+    ($name:ident $($mark:ident)* $(, $field:ident: $value:expr)*) => {
+        $crate::declaration::Parameter { name: stringify!($name), $($field: $value,)* ..Default::default() }
             $(.$mark())*
     };
 }
 
-/// A struct of arguments. Each is `#[mark] name: Kind as "shape" = "description"`, of which only name and
-/// kind are required. The kind may be another such struct, whose arguments it then stands for.
+/// A struct of arguments. Each is `#[mark] name: Kind as Schema = "description"`, of which only name and kind
+/// are required. The kind may be another such struct, whose arguments it then stands for. `Schema` is a type
+/// that describes the argument better than its kind.
 macro_rules! arguments {
     ($(#[$doc:meta])* $type:ident {
-        $($(#[$mark:ident])* $name:ident: $kind:ty $(as $shape:literal)? $(= $about:literal)?),* $(,)?
+        $($(#[$mark:ident])* $name:ident: $kind:ty $(as $schema:ty)? $(= $about:literal)?),* $(,)?
     }) => {
         $(#[$doc])*
         #[derive(Clone, Default)]
@@ -110,7 +120,8 @@ macro_rules! arguments {
                 type Value = Self;
 
                 fn declare(_: Parameter, all: &mut Vec<Parameter>) {
-                    $(let own = parameter!($name $($mark)* $(, shape: $shape)? $(, about: $about)?);
+                    $(let own = parameter!($name $($mark)* $(, about: $about)?
+                        $(, schema: Some(schemars::SchemaGenerator::subschema_for::<$schema>))?);
                     <$kind>::declare(own, all);)*
                 }
 
@@ -128,22 +139,27 @@ macro_rules! arguments {
     };
 }
 
-/// The procedures of a service, and an enum of them. Each is `Type(positional) { keywords } = declaration;`.
+/// The procedures of a service, and an enum of them. Each is
+/// `Type(positional) { keywords } -> Result = declaration;`. Without a result type, the result is `null`.
 macro_rules! procedures {
     ($enum:ident in $service:ident; $(
         $(#[$doc:meta])* $type:ident
-        ($($(#[$mark:ident])* $name:ident: $kind:ty $(as $shape:literal)? $(= $about:literal)?),*)
-        $({ $($keywords:tt)* })? = $declaration:expr;
+        ($($(#[$mark:ident])* $name:ident: $kind:ty $(as $schema:ty)? $(= $about:literal)?),*)
+        $({ $($keywords:tt)* })? $(-> $result:ty)? = $declaration:expr;
     )*) => {
         $(
             arguments!($(#[$doc])* $type {
-                $(#[positional] $(#[$mark])* $name: $kind $(as $shape)? $(= $about)?,)* $($($keywords)*)?
+                $(#[positional] $(#[$mark])* $name: $kind $(as $schema)? $(= $about)?,)* $($($keywords)*)?
             });
 
             impl $crate::arguments::Procedure for $type {
+                #[allow(unused_parens, reason = "empty ones are the unit type")]
+                type Result = ($($result)?);
+
                 fn declaration() -> &'static Declaration {
                     static DECLARATION: std::sync::LazyLock<Declaration> = std::sync::LazyLock::new(|| {
-                        let mut it = Declaration { service: Service::$service, ..$declaration };
+                        let result = schemars::SchemaGenerator::subschema_for::<<$type as Procedure>::Result>;
+                        let mut it = Declaration { service: Service::$service, result, ..$declaration };
                         $type::declare(Default::default(), &mut it.parameters);
                         it
                     });
@@ -153,13 +169,12 @@ macro_rules! procedures {
         )*
 
         pub enum $enum {
-            $($type($type),)*
+            $($type($type, $crate::json::Returns<<$type as Procedure>::Result>),)*
         }
 
         impl $enum {
-            /// Every declaration, with its variant and default arguments.
-            pub fn all() -> Vec<(&'static Declaration, Self)> {
-                vec![$(($type::declaration(), Self::$type($type::default()))),*]
+            pub fn all() -> Vec<&'static Declaration> {
+                vec![$($type::declaration()),*]
             }
 
             /// Reads the arguments that follow the realm.
@@ -169,7 +184,7 @@ macro_rules! procedures {
                 kwargs: &$crate::arguments::Keywords,
             ) -> Result<Self, $crate::rejection::Rejection> {
                 $(if std::ptr::eq(declaration, $type::declaration()) {
-                    return $type::parse(args, kwargs).map(Self::$type);
+                    return Ok(Self::$type($type::parse(args, kwargs)?, $type::RETURNS));
                 })*
                 Err($crate::rejection::Rejection::unknown_procedure(declaration.name))
             }

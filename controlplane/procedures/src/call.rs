@@ -2,6 +2,7 @@
 
 use crate::arguments::Keywords;
 use crate::declaration::{Access, Declaration, Service};
+use crate::kinds::Scalar;
 use crate::rejection::Rejection;
 use base::uri::wamp;
 use model::security::json;
@@ -21,13 +22,12 @@ pub struct Call {
 
 impl Declaration {
     pub fn admit(&self, order: Order) -> Result<Call, Rejection> {
-        let is_reading = order.is_reading();
         let Order { asker, args, kwargs, .. } = order;
-        if (self.access == Access::Gateway) != asker.is_gateway() {
+        if matches!(self.access, Access::Gateway(_)) != asker.is_gateway() {
             return Err(Rejection::unknown_procedure(self.name));
         }
         if self.service == Service::Security {
-            self.check_rights(&asker, &asker.realm, is_reading)?;
+            self.check_rights(&asker, &asker.realm)?;
         }
         let args = if args.is_empty() { Ok(Vec::new()) } else { serde_json::from_str::<Vec<Value>>(&args) };
         let kwargs = if kwargs.is_empty() { Ok(Keywords::new()) } else { serde_json::from_str(&kwargs) };
@@ -46,7 +46,7 @@ impl Declaration {
             Some(Value::String(realm)) => realm,
             Some(_) => return Err(Rejection::invalid("the first argument must be the name of a realm")),
         };
-        self.check_rights(&asker, &realm, is_reading)?;
+        self.check_rights(&asker, &realm)?;
         Ok(Call { asker, realm, args, kwargs })
     }
 
@@ -61,15 +61,16 @@ impl Declaration {
     }
 
     /// Commands print these texts, so each service keeps its released wording.
-    fn check_rights(&self, asker: &Asker, realm: &str, is_reading: bool) -> Result<(), Rejection> {
-        let lacks_all = matches!(self.access, Access::ReadAll | Access::Operator) && !asker.is_operator;
+    fn check_rights(&self, asker: &Asker, realm: &str) -> Result<(), Rejection> {
+        let lacks_all = matches!(self.access, Access::ReadAll | Access::ReadPrivate | Access::Operator(_))
+            && !asker.is_operator;
         let lacks_write = !matches!(self.access, Access::Read | Access::ReadAll) && asker.is_viewer;
         let (is_foreign, name) = (realm != asker.realm && !asker.is_operator, self.name);
         let text = match self.service {
             Service::Security if lacks_all => format!("{name} is for administrators of all realms"),
             Service::Security if lacks_write => format!("you may read only, and {name} changes something"),
             Service::Security if is_foreign => format!("you may administer realm {:?} only", asker.realm),
-            _ if lacks_write && !is_reading => "you may read only".to_owned(),
+            _ if lacks_write && self.audit().is_some() => "you may read only".to_owned(),
             _ if is_foreign => "you may administer your own realm only".to_owned(),
             _ if lacks_all || lacks_write => "this is for administrators of all realms".to_owned(),
             _ => return Ok(()),
@@ -89,10 +90,12 @@ impl Declaration {
         let given: Keywords = json::parse(order.kwargs.as_bytes()).map_err(|it| malformed("keywords", it))?;
         self.check_keys(self.positional().count(), &given)?;
         for parameter in &self.parameters {
-            let expected = match (parameter.kind, given.get(parameter.name).filter(|it| !it.is_null())) {
-                ("string", Some(value)) if !value.is_string() => "a text",
-                ("integer", Some(value)) if !value.is_u64() && !value.is_i64() => "a whole number",
-                ("boolean", Some(value)) if !value.is_boolean() => "true or false",
+            let expected = match (parameter.scalar, given.get(parameter.name).filter(|it| !it.is_null())) {
+                (Some(Scalar::Text), Some(value)) if !value.is_string() => "a text",
+                (Some(Scalar::Integer), Some(value)) if !value.is_u64() && !value.is_i64() => {
+                    "a whole number"
+                }
+                (Some(Scalar::Flag), Some(value)) if !value.is_boolean() => "true or false",
                 _ => continue,
             };
             return Err(Rejection::invalid(format!("{} must be {expected}", parameter.name)));

@@ -1,7 +1,9 @@
 //! The declaration of a procedure or admin route.
 
-use crate::listing::Paging;
+use crate::json::SchemaOf;
+use crate::kinds::Scalar;
 use base::labels;
+use schemars::SchemaGenerator;
 
 #[derive(Debug)]
 pub struct Declaration {
@@ -13,9 +15,8 @@ pub struct Declaration {
     pub has_realm: bool,
     pub is_wamp_only: bool,
     pub(crate) parameters: Vec<Parameter>,
-    /// The media type and shape of the result.
-    pub answer: (&'static str, &'static str),
-    pub paging: Option<Paging>,
+    pub media_type: &'static str,
+    pub result: SchemaOf,
     pub routes: Vec<Route>,
     pub need: Need,
 }
@@ -32,13 +33,34 @@ pub enum Service {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Access {
     Read,
-    Write,
     /// Administrators and viewers of all realms.
     ReadAll,
+    /// Administrators of all realms, and no viewers.
+    ReadPrivate,
+    Write(Audit),
     /// Administrators of all realms.
-    Operator,
+    Operator(Audit),
     /// Only the API gateway; for all others the procedure does not exist.
-    Gateway,
+    Gateway(Audit),
+}
+
+/// The arguments of a change that the audit log may show. Any other may be a secret.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Audit {
+    /// This many, from the first on, and no keywords.
+    First(usize),
+    /// All of them, and the keywords.
+    Names,
+    /// As `Names`, but none unless the last one is an object: a password may stand in its place.
+    Document,
+    /// As `Names`, but the last one only if the call succeeds: a key or ticket may stand in its place.
+    LastIfDone,
+    /// As `Names`, but the last one only up to its first dot: a whole token may stand in its place.
+    TokenName,
+    /// Realm and user, which one or two passwords follow.
+    BeforePasswords,
+    /// The harmless keys of an API specification, which may come as text.
+    Specification,
 }
 
 #[derive(Debug)]
@@ -108,14 +130,14 @@ impl Need {
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Parameter {
     pub name: &'static str,
-    pub shape: &'static str,
     pub about: &'static str,
-    /// The shape of its kind, which `shape` may refine.
-    pub(crate) kind: &'static str,
+    /// None: that of a text.
+    pub schema: Option<SchemaOf>,
+    pub scalar: Option<Scalar>,
     pub(crate) is_positional: bool,
     pub(crate) may_be_positional: bool,
     pub(crate) is_body: bool,
-    pub(crate) is_required: bool,
+    pub is_required: bool,
     pub(crate) is_unlisted: bool,
 }
 
@@ -154,19 +176,34 @@ pub(crate) fn procedure(name: &'static str, access: Access) -> Declaration {
         has_realm: true,
         is_wamp_only: false,
         parameters: Vec::new(),
-        answer: (JSON, "null"),
-        paging: None,
+        media_type: "application/json",
+        result: SchemaGenerator::subschema_for::<()>,
         routes: Vec::new(),
         need: Need::Token,
     }
 }
 
+/// A procedure that shards forward. Their list says whether it writes, because they check its permissions.
+pub(crate) fn forwarded(name: &'static str) -> Declaration {
+    let known = model::coordination::Procedure::named(name).expect("shards know every forwarded procedure");
+    // The audit log shows realm and subject, but no values.
+    procedure(name, if known.writes { Access::Write(Audit::First(2)) } else { Access::Read })
+}
+
 /// A route that calls no procedure.
 pub(crate) fn endpoint(section: Section, request: &'static str, summary: &'static str) -> Declaration {
-    procedure("", Access::Operator).without_realm().route(section, request, summary)
+    procedure("", Access::Operator(Audit::First(0))).without_realm().route(section, request, summary)
 }
 
 impl Declaration {
+    /// None: it changes nothing, so the audit log leaves it out.
+    pub fn audit(&self) -> Option<Audit> {
+        match self.access {
+            Access::Read | Access::ReadAll | Access::ReadPrivate => None,
+            Access::Write(audit) | Access::Operator(audit) | Access::Gateway(audit) => Some(audit),
+        }
+    }
+
     pub(crate) fn without_realm(self) -> Self {
         Self { has_realm: false, ..self }
     }
@@ -187,24 +224,12 @@ impl Declaration {
         Self { need, ..self }
     }
 
-    /// Without this, the result is `null`.
-    pub(crate) fn answers(self, shape: &'static str) -> Self {
-        Self { answer: (JSON, shape), ..self }
-    }
-
-    /// The result is one page of a list.
-    pub(crate) fn lists(self, paging: Paging, shape: &'static str) -> Self {
-        Self { paging: Some(paging), ..self.answers(shape) }
-    }
-
     /// An answer that is not JSON.
     pub(crate) fn answers_as(self, media_type: &'static str) -> Self {
-        Self { answer: (media_type, "string"), ..self }
+        Self { media_type, ..self }
     }
 
     pub(crate) fn positional(&self) -> impl Iterator<Item = &Parameter> {
         self.parameters.iter().filter(|parameter| parameter.is_positional)
     }
 }
-
-const JSON: &str = "application/json";

@@ -1,12 +1,16 @@
-//! The kinds of arguments: each has a Rust type, a shape and a check.
+//! The kinds of arguments: each has a Rust type, a schema and a check.
 
+use crate::json::SchemaOf;
 use crate::rejection::Rejection;
+use Scalar::{Flag, Integer, Text};
+use schemars::SchemaGenerator;
 use serde_json::Value;
 use std::marker::PhantomData;
 
 pub trait Kind {
     type Value: Clone + Default;
-    const SHAPE: &'static str;
+    const SCALAR: Option<Scalar> = Some(Scalar::Text);
+    const SCHEMA: SchemaOf = SchemaGenerator::subschema_for::<String>;
     const IS_REQUIRED: bool = true;
 
     /// `value` is none if the argument was left out.
@@ -14,12 +18,21 @@ pub trait Kind {
     fn write(value: Self::Value) -> Option<Value>;
 }
 
-/// Each row: the kind, its Rust type, its shape, the end of "NAME must be", and its reader.
+/// The JSON type of an argument, as far as a query or a path can carry it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scalar {
+    Text,
+    Integer,
+    Flag,
+}
+
+/// Each row: the kind, its Rust type, its JSON type, the end of "NAME must be", and its reader.
 macro_rules! kinds {
-    ($($kind:ty: $value:ty, $shape:literal, $expected:literal, $read:expr;)*) => {
+    ($($kind:ty: $value:ty, $scalar:expr, $expected:literal, $read:expr;)*) => {
         $(impl Kind for $kind {
             type Value = $value;
-            const SHAPE: &'static str = $shape;
+            const SCALAR: Option<Scalar> = $scalar;
+            const SCHEMA: SchemaOf = SchemaGenerator::subschema_for::<$value>;
 
             fn read(value: Option<&Value>, name: &str) -> Result<$value, Rejection> {
                 let value = value.ok_or_else(|| Rejection::invalid(format!("{name} is missing")))?;
@@ -43,17 +56,18 @@ pub struct KeyLimit;
 pub struct Search;
 
 kinds! {
-    Value: Value, "any", "a value", |value| Some(value.clone());
-    String: String, "string", "a text", |value| value.as_str().map(str::to_owned);
-    bool: bool, "boolean", "true or false", Value::as_bool;
-    u64: u64, "integer", "a whole number from 0", Value::as_u64;
-    i64: i64, "integer", "a whole number", |value| value.as_i64().or(value.is_u64().then_some(i64::MAX));
-    Search: String, "string", "a text", |value| value.as_str().map(str::to_lowercase);
-    Milliseconds: u64, "integer", "a whole number of milliseconds, a year at most",
+    Value: Value, None, "a value", |value| Some(value.clone());
+    String: String, Some(Text), "a text", |value| value.as_str().map(str::to_owned);
+    bool: bool, Some(Flag), "true or false", Value::as_bool;
+    u64: u64, Some(Integer), "a whole number from 0", Value::as_u64;
+    i64: i64, Some(Integer), "a whole number",
+        |value| value.as_i64().or(value.is_u64().then_some(i64::MAX));
+    Search: String, Some(Text), "a text", |value| value.as_str().map(str::to_lowercase);
+    Milliseconds: u64, Some(Integer), "a whole number of milliseconds, a year at most",
         |value| value.as_u64().filter(|ms| *ms <= 366 * 24 * 3_600 * 1_000);
-    Limit: usize, "integer", "a number from 1",
+    Limit: usize, Some(Integer), "a number from 1",
         |value| value.as_u64().filter(|limit| *limit > 0).map(|limit| limit as usize);
-    KeyLimit: usize, "integer", "from 1 to 1000",
+    KeyLimit: usize, Some(Integer), "from 1 to 1000",
         |value| value.as_u64().filter(|limit| (1..=1_000).contains(limit)).map(|limit| limit as usize);
 }
 
@@ -64,7 +78,6 @@ pub type Key = Word<false>;
 
 impl<const MAY_BE_EMPTY: bool> Kind for Word<MAY_BE_EMPTY> {
     type Value = String;
-    const SHAPE: &'static str = "string";
 
     fn read(value: Option<&Value>, name: &str) -> Result<String, Rejection> {
         match <Option<String>>::read(value, name)?.unwrap_or_default() {
@@ -81,12 +94,11 @@ impl<const MAY_BE_EMPTY: bool> Kind for Word<MAY_BE_EMPTY> {
     }
 }
 
-/// The name of a group of users, or a list of such names.
+/// The name of a group of users, or a list of such names. Routes take one name only.
 pub struct Groups;
 
 impl Kind for Groups {
     type Value = Vec<String>;
-    const SHAPE: &'static str = "string|[string]";
 
     fn read(value: Option<&Value>, _: &str) -> Result<Vec<String>, Rejection> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -112,7 +124,8 @@ macro_rules! optional_kinds {
     ($($kind:ident: $null:expr;)*) => {
         $(impl<K: Kind> Kind for $kind<K> {
             type Value = Option<K::Value>;
-            const SHAPE: &'static str = K::SHAPE;
+            const SCALAR: Option<Scalar> = K::SCALAR;
+            const SCHEMA: SchemaOf = K::SCHEMA;
             const IS_REQUIRED: bool = false;
 
             fn read(value: Option<&Value>, name: &str) -> Result<Self::Value, Rejection> {

@@ -1,8 +1,9 @@
 //! The keywords that select a page of a list.
 
 use crate::kinds::{KeyLimit, Limit, Search, Word};
-use crate::listing::{Listing, PAGE_MAX, Paging};
-use serde_json::Value;
+use crate::listing::PAGE_MAX;
+use crate::types::Items;
+use serde::Serialize;
 use std::ops::Bound;
 
 arguments! {
@@ -93,17 +94,17 @@ impl KeyPage {
     }
 
     /// The result of a list call, from the keys and items that begin at [`Self::start`].
-    pub fn fill<'a>(&self, items: impl Iterator<Item = (&'a str, Value)>) -> Value {
-        let (mut page, mut bytes, mut last) = (Listing::default(), 0, "");
-        for (key, item) in items.take_while(|(key, _)| key.starts_with(self.prefix())) {
-            bytes += item.to_string().len();
-            if page.rows.len() == self.limit.unwrap_or(Self::LIMIT_DEFAULT) || bytes > RESULT_BYTES_MAX {
-                return Paging::Items.encode(Listing { more: true, after: last.into(), ..page });
+    pub fn fill<'a, T: Serialize>(&self, all: impl Iterator<Item = (&'a str, T)>) -> Items<T> {
+        let (mut items, mut bytes, mut last) = (Vec::new(), 0, "");
+        for (key, item) in all.take_while(|(key, _)| key.starts_with(self.prefix())) {
+            bytes += serde_json::to_vec(&item).map_or(0, |json| json.len());
+            if items.len() == self.limit.unwrap_or(Self::LIMIT_DEFAULT) || bytes > RESULT_BYTES_MAX {
+                return Items { items, next: Some(last.to_owned()), revision: None };
             }
-            page.rows.push(item);
+            items.push(item);
             last = key;
         }
-        Paging::Items.encode(page)
+        Items { items, next: None, revision: None }
     }
 }
 

@@ -1,8 +1,7 @@
 //! The realm of the administrators as it begins.
 
 use crate::directory::Directory;
-use crate::user::StoredUser;
-use crate::user::show_meta;
+use crate::user::{StoredUser, show_meta};
 use model::security::User;
 use model::security::order::ADMIN_REALM;
 use serde_json::{Value, json};
@@ -36,7 +35,7 @@ pub fn is_unclaimed(directory: &Directory) -> bool {
     let Some(members) = directory.get(ADMIN_REALM) else { return true };
     let administers = |user: &User| {
         let has_credentials = user.password.is_some() || !user.authorized_keys.is_empty();
-        let meta = show_meta(&user.meta);
+        let meta = show_meta(&user.meta).0;
         has_credentials && (user.name == USER || user.groups != ["viewers"])
             || meta["role"] == "administrator" && meta["realm"].is_null()
     };

@@ -1,46 +1,45 @@
 //! Procedures about API specifications. The administrator of one realm sees and changes only that realm's.
 
-use crate::plan::{Call, Context, Plan, Put, Write, shown};
+use crate::plan::{Draft, Put, Write, shown};
 use crate::refusal::Refusal;
 use crate::route_overlap::overlapping_route;
 use apispec::Spec;
-use procedures::table::ApiList;
-use serde_json::{Value, json};
+use model::security::order::Asker;
+use procedures::table::{ApiList, ApiLoad};
+use procedures::types::{ApiSummary, Object, Origin};
+use serde_json::Value;
 use store::api::{Api, Apis};
 use store::record::RECORD_BYTES_MAX;
 use store::value::Kind;
 
-pub fn put(
-    context: Context<'_>,
-    call: &Call,
-    specification: Value,
-    configured: Option<bool>,
-    mode: Put,
-) -> Result<Plan, Refusal> {
-    let source = match specification {
+pub fn put(draft: &mut Draft<'_>, it: ApiLoad, mode: Put) -> Result<ApiSummary, Refusal> {
+    let source = match it.specification {
         Value::String(text) => text,
         object => object.to_string(),
     };
     let api = Api::parse(source).map_err(|error| Refusal::invalid_data(error.to_string()))?;
-    let (apis, spec) = (context.directory.apis(), &api.spec);
-    if !may_see(call, spec) {
-        return Err(Refusal::not_authorized(format!("you may administer realm {:?} only", call.asker.realm)));
+    let (apis, spec) = (draft.directory.apis(), &api.spec);
+    if !may_see(draft.asker, spec) {
+        return Err(Refusal::not_authorized(format!(
+            "you may administer realm {:?} only",
+            draft.asker.realm
+        )));
     }
     let before = apis.stored().get(&spec.id);
-    if before.is_some_and(|before| mode == Put::Add || !may_see(call, &before.spec)) {
+    if before.is_some_and(|before| mode == Put::Add || !may_see(draft.asker, &before.spec)) {
         return Err(Refusal::already_exists(format!("there is a specification {:?}", spec.id)));
     }
     let answer = summary(apis, spec);
     if before.is_some_and(|before| before.source == api.source) {
-        return Ok(Plan::answer(answer));
+        return Ok(answer);
     }
-    let is_configured = call.asker.is_operator && configured == Some(true);
+    let is_configured = draft.asker.is_operator && it.configured == Some(true);
     if !is_configured {
         check_unlocked(apis, &spec.id)?;
-        context.check_realm(&spec.realm)?;
+        draft.check_realm(&spec.realm)?;
     }
-    check_room(apis, call, &api)?;
-    if !call.asker.is_operator
+    check_room(apis, draft.asker, &api)?;
+    if !draft.asker.is_operator
         && let Some(route) = overlapping_route(spec, apis.specs().map(AsRef::as_ref))
     {
         return Err(Refusal::not_authorized(format!(
@@ -57,10 +56,11 @@ pub fn put(
         let text = format!("the specification has over {STORED_BYTES_MAX} bytes when compressed; split it");
         return Err(Refusal::property_range_limit(text));
     }
-    Ok(write(&spec.id, Some(bytes), answer))
+    draft.whole = Some(Write { kind: Kind::Api, key: spec.id.clone(), bytes: Some(bytes) });
+    Ok(answer)
 }
 
-fn check_room(apis: &Apis, call: &Call, api: &Api) -> Result<(), Refusal> {
+fn check_room(apis: &Apis, asker: &Asker, api: &Api) -> Result<(), Refusal> {
     let others = apis.stored().values().filter(|other| other.spec.id != api.spec.id);
     let check = |others: Vec<&Api>, (count_max, bytes_max): (usize, usize), whose: &str| {
         let bytes = api.source.len() + others.iter().map(|other| other.source.len()).sum::<usize>();
@@ -70,8 +70,8 @@ fn check_room(apis: &Apis, call: &Call, api: &Api) -> Result<(), Refusal> {
         let text = format!("a {whose} can have {count_max} specifications with {bytes_max} bytes in all");
         Err(Refusal::property_range_limit(text))
     };
-    if !call.asker.is_operator {
-        check(others.clone().filter(|other| may_see(call, &other.spec)).collect(), REALM_MAX, "realm")?;
+    if !asker.is_operator {
+        check(others.clone().filter(|other| may_see(asker, &other.spec)).collect(), REALM_MAX, "realm")?;
     }
     check(others.collect(), CLUSTER_MAX, "cluster")
 }
@@ -83,54 +83,53 @@ fn check_unlocked(apis: &Apis, id: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-pub fn delete(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
-    let id = &find(context, call, id)?.spec.id;
-    check_unlocked(context.directory.apis(), id)?;
-    Ok(write(id, None, Value::Null))
+pub fn delete(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    let id = &find(draft, id)?.spec.id;
+    check_unlocked(draft.directory.apis(), id)?;
+    draft.whole = Some(Write { kind: Kind::Api, key: id.clone(), bytes: None });
+    Ok(())
 }
 
-pub fn get(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
-    let source = find(context, call, id)?.source.trim_start_matches('\u{feff}');
-    serde_json::from_str(source).map(Plan::answer).map_err(|error| Refusal::invalid_data(error.to_string()))
+pub fn get(draft: &Draft<'_>, id: &str) -> Result<Object, Refusal> {
+    let source = find(draft, id)?.source.trim_start_matches('\u{feff}');
+    source.parse::<Value>().map(Object::from).map_err(|error| Refusal::invalid_data(error.to_string()))
 }
 
 /// Specifications that two nodes accepted at the same time may clash.
-pub fn info(context: Context<'_>, call: &Call, id: &str) -> Result<Plan, Refusal> {
-    let (apis, spec) = (context.directory.apis(), &find(context, call, id)?.spec);
-    let mut info = summary(apis, spec);
-    info["paths"] = spec.routes.iter().map(|route| route.pattern.as_str()).collect();
-    info["clashes"] = apis.specs().filter_map(|other| Some(spec.clash(other)?.to_string())).collect();
-    Ok(Plan::answer(info))
+pub fn info(draft: &Draft<'_>, id: &str) -> Result<ApiSummary, Refusal> {
+    let (apis, spec) = (draft.directory.apis(), &find(draft, id)?.spec);
+    let paths = spec.routes.iter().map(|route| route.pattern.as_str().to_owned()).collect();
+    let clashes = apis.specs().filter_map(|other| Some(spec.clash(other)?.to_string())).collect();
+    Ok(ApiSummary { paths: Some(paths), clashes: Some(clashes), ..summary(apis, spec) })
 }
 
-pub fn list(context: Context<'_>, call: &Call, it: ApiList) -> Result<Plan, Refusal> {
-    let (apis, page) = (context.directory.apis(), &it.page);
-    let realm = it.realm.as_ref();
-    let specs =
-        apis.specs().filter(|spec| may_see(call, spec) && realm.is_none_or(|realm| *realm == spec.realm));
-    Ok(Plan::answer(
-        page.select(specs.map(|spec| (&spec.id, spec))).map(|spec| summary(apis, spec)).collect(),
-    ))
+pub fn list(draft: &Draft<'_>, ApiList { page, realm }: ApiList) -> Vec<ApiSummary> {
+    let apis = draft.directory.apis();
+    let specs = apis.specs().filter(|spec| realm.as_ref().is_none_or(|realm| *realm == spec.realm));
+    let specs = specs.filter(|spec| may_see(draft.asker, spec)).map(|spec| (&spec.id, spec));
+    page.select(specs).map(|spec| summary(apis, spec)).collect()
 }
 
-fn find<'a>(context: Context<'a>, call: &Call, id: &str) -> Result<&'a Api, Refusal> {
-    let found = context.directory.apis().stored().get(id).filter(|api| may_see(call, &api.spec));
+fn find<'a>(draft: &Draft<'a>, id: &str) -> Result<&'a Api, Refusal> {
+    let found = draft.directory.apis().stored().get(id).filter(|api| may_see(draft.asker, &api.spec));
     found.ok_or_else(|| Refusal::not_found(format!("there is no specification {:?}", shown(id))))
 }
 
-fn may_see(call: &Call, spec: &Spec) -> bool {
-    call.asker.is_operator || spec.realm == call.asker.realm
+fn may_see(asker: &Asker, spec: &Spec) -> bool {
+    asker.is_operator || spec.realm == asker.realm
 }
 
-fn summary(apis: &Apis, spec: &Spec) -> Value {
-    json!({
-        "id": spec.id, "name": spec.name, "realm_uri": spec.realm, "host": spec.host,
-        "routes": spec.routes.len(), "origin": if apis.is_configured(&spec.id) { "config" } else { "store" },
-    })
-}
-
-fn write(id: &str, bytes: Option<Vec<u8>>, answer: Value) -> Plan {
-    Plan { writes: vec![Write { kind: Kind::Api, key: id.to_owned(), bytes }], ..Plan::answer(answer) }
+fn summary(apis: &Apis, spec: &Spec) -> ApiSummary {
+    ApiSummary {
+        id: spec.id.clone(),
+        name: spec.name.clone(),
+        realm_uri: spec.realm.clone(),
+        host: spec.host.clone(),
+        routes: spec.routes.len(),
+        origin: if apis.is_configured(&spec.id) { Origin::Config } else { Origin::Store },
+        paths: None,
+        clashes: None,
+    }
 }
 
 /// Specifications and their bytes: of the cluster, and as far as the administrator of one realm may go.

@@ -3,12 +3,13 @@
 use crate::directory::Directory;
 use crate::items::Item;
 use crate::password::{Job, Outcome, Secrets};
-use crate::plan::{Call, Context, Write, shown};
+use crate::plan::{Draft, Write, shown};
 use crate::{administrators, realms};
 use model::config::RealmConfig;
 use model::security::Credential;
 use model::security::credential::{CredentialError, prepared_name};
 use model::security::order::{ADMIN_REALM, Asker};
+use procedures::Call;
 use procedures::table::RealmLoad;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,14 +102,16 @@ impl Trial {
     fn load(&mut self, realm: Value) -> Result<(), Box<dyn Error>> {
         let asker = Asker { is_operator: true, ..Asker::default() };
         let call = Call { asker, realm: String::new(), args: Vec::new(), kwargs: Map::new() };
-        let context = Context { directory: &self.directory, catalog: &self.catalog, wall_ms: 0 };
         let (load, mut secrets) = (RealmLoad { realm, configured: None }, Secrets::default());
-        let mut plan = realms::load(context, &call, &mut secrets, load.clone())?;
-        if secrets.is_waiting() {
+        let plan = loop {
+            let mut draft = Draft::new(&self.directory, (&self.catalog, 0), &call, &mut secrets);
+            realms::load(&mut draft, load.clone())?;
+            if !draft.secrets.is_waiting() {
+                break draft.end(Box::new(|_| Value::Null));
+            }
             let jobs = secrets.take_wanted();
             secrets.add(jobs.into_iter().map(|(name, job)| (name, without_hashing(job))));
-            plan = realms::load(context, &call, &mut secrets, load)?;
-        }
+        };
         for Write { kind, key, mut bytes } in plan.writes.into_iter().chain(plan.then) {
             let mut object = Object::new(kind, &key);
             if let Some(bytes) = bytes.as_mut().filter(|_| kind.is_document()) {

@@ -10,14 +10,15 @@
 use crate::data::Data;
 use crate::names::{ALL, BYTES_MAX};
 use crate::refusal::Refusal;
-use crate::source::names_or_all;
+use crate::source::{names_or_all, show_role};
 use crate::user::{pack_meta, show_meta};
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
 use base::uri::{UriRule, is_valid_pattern, order_name};
 use codec::topics::Space;
 use model::security::{Permission, PermissionSet, Resource, Rule};
-use serde_json::{Value, json};
+use procedures::types;
+use serde_json::Value;
 use store::document::{Document, Fields};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -118,17 +119,16 @@ impl StoredGrant {
         Ok(grants.collect())
     }
 
-    pub fn show(&self) -> Value {
-        let roles = if self.role == ALL { json!(ALL) } else { json!([self.role]) };
-        let permissions: Vec<_> = self.permissions.iter().map(Permission::name).collect();
-        json!({
-            "id": self.name(),
-            "roles": roles,
-            "permissions": permissions,
-            "resources": [{ "uri": self.resource.uri, "match": self.resource.policy.name() }],
-            "deny": self.denies,
-            "meta": show_meta(&self.meta),
-        })
+    pub fn show(&self) -> types::Grant {
+        let Resource { policy, uri } = self.resource.clone();
+        types::Grant {
+            id: self.name(),
+            roles: show_role(&self.role),
+            permissions: self.permissions.iter().map(Permission::name).collect(),
+            resources: vec![types::Resource { uri, r#match: policy }],
+            deny: self.denies,
+            meta: show_meta(&self.meta),
+        }
     }
 }
 

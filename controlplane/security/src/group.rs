@@ -4,8 +4,7 @@ use crate::data::Data;
 use crate::refusal::Refusal;
 use crate::user::{pack_meta, show_meta};
 use model::security::Group;
-use procedures::GROUPS_MAX;
-use serde_json::{Value, json};
+use procedures::{GROUPS_MAX, types};
 use store::document::{Document, Fields};
 
 pub fn read(name: &str, document: &Document) -> Group {
@@ -30,6 +29,6 @@ pub fn change(group: &mut Group, mut data: Data) -> Result<(), Refusal> {
     data.end()
 }
 
-pub fn show(group: &Group) -> Value {
-    json!({ "name": group.name, "groups": group.groups, "meta": show_meta(&group.meta) })
+pub fn show(group: &Group) -> types::Group {
+    types::Group { name: group.name.clone(), groups: group.groups.clone(), meta: show_meta(&group.meta) }
 }

@@ -1,24 +1,22 @@
 //! Procedures about groups.
 
 use crate::data::Data;
-use crate::plan::{Call, Context, Draft, Plan, Put, add_to, key, shown};
+use crate::plan::{Draft, Later, Put, add_to, key};
 use crate::refusal::Refusal;
 use crate::roles::{find_groups, grants_of, leave_groups, remove_role};
 use crate::{group, names};
 use model::security::{Group, folded};
-use procedures::{GROUPS_MAX, Page};
+use procedures::{GROUPS_MAX, Page, types};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use store::value::Kind;
 
-pub fn add(context: Context<'_>, call: &Call, data: Value) -> Result<Plan, Refusal> {
-    let mut draft = Draft::new(context);
-    let name = put(&mut draft, &call.realm, data, Put::Add)?;
-    Ok(shows(draft, call, name))
+pub fn add(draft: &mut Draft<'_>, data: Value) -> Result<Later<types::Group>, Refusal> {
+    put(draft, draft.realm, data, Put::Add).map(|name| shows(draft, name))
 }
 
-pub fn update(context: Context<'_>, call: &Call, name: &str, mut data: Value) -> Result<Plan, Refusal> {
-    let before = find(context, call, name)?;
+pub fn update(draft: &mut Draft<'_>, name: &str, mut data: Value) -> Result<Later<types::Group>, Refusal> {
+    let before = find(draft, name)?;
     if let Value::Object(fields) = &mut data
         && let Some(given) = fields.insert("name".to_owned(), json!(before.name))
         && !given.is_null()
@@ -26,9 +24,7 @@ pub fn update(context: Context<'_>, call: &Call, name: &str, mut data: Value) ->
     {
         return Err(Refusal::invalid_value("the name of a group cannot change"));
     }
-    let mut draft = Draft::new(context);
-    let name = put(&mut draft, &call.realm, data, Put::Update)?;
-    Ok(shows(draft, call, name))
+    put(draft, draft.realm, data, Put::Update).map(|name| shows(draft, name))
 }
 
 /// Puts a group as `data` describes it. Returns its name.
@@ -36,7 +32,7 @@ pub fn put(draft: &mut Draft<'_>, realm: &str, data: Value, mode: Put) -> Result
     let mut data = Data::new("group", data)?;
     let name = data.required("name", names::BYTES_MAX)?;
     names::group(&name)?;
-    let members = draft.context.members(realm);
+    let members = draft.members(realm);
     let before = members.groups.get(&name);
     if mode == Put::Add && before.is_some() {
         return Err(Refusal::already_exists(format!("there is a group {name:?} in realm {realm:?}")));
@@ -48,18 +44,13 @@ pub fn put(draft: &mut Draft<'_>, realm: &str, data: Value, mode: Put) -> Result
     }
     let mut wanted = before.cloned().unwrap_or(Group { name: name.clone(), ..Group::default() });
     group::change(&mut wanted, data)?;
-    put_checked(draft, realm, before, &mut wanted)?;
+    put_checked(draft, realm, &mut wanted)?;
     draft.group_names.insert(key(realm, &folded(&name)), name.clone());
     Ok(name)
 }
 
 /// Groups of one order may name each other in any order, so cycles are looked for in what it makes of them.
-fn put_checked(
-    draft: &mut Draft<'_>,
-    realm: &str,
-    before: Option<&Group>,
-    wanted: &mut Group,
-) -> Result<(), Refusal> {
+fn put_checked(draft: &mut Draft<'_>, realm: &str, wanted: &mut Group) -> Result<(), Refusal> {
     wanted.groups = find_groups(draft, realm, &wanted.groups)?;
     let name = &wanted.name;
     let (mut seen, mut open) = (BTreeSet::new(), wanted.groups.clone());
@@ -72,13 +63,12 @@ fn put_checked(
             open.extend(parents(draft, realm, &next));
         }
     }
-    let fields = group::fields(wanted);
-    draft.put(Kind::Group, (realm, name), before.map(group::fields), fields)
+    draft.put_group(realm, wanted)
 }
 
 /// The groups of a group, as this order leaves them.
 fn parents(draft: &Draft<'_>, realm: &str, name: &str) -> Vec<String> {
-    let stored = draft.context.members(realm).groups.get(name);
+    let stored = draft.members(realm).groups.get(name);
     let mut groups = stored.map(|group| group.groups.clone()).unwrap_or_default();
     if let Some(Some(patch)) = draft.writes.get(&(Kind::Group, key(realm, name))) {
         for (group, is_there) in patch.elements("group/") {
@@ -89,93 +79,62 @@ fn parents(draft: &Draft<'_>, realm: &str, name: &str) -> Vec<String> {
     groups
 }
 
-pub fn get(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
-    Ok(Plan::answer(group::show(find(context, call, name)?)))
-}
-
-pub fn list(context: Context<'_>, call: &Call, page: &Page) -> Result<Plan, Refusal> {
-    let groups = context.members(&call.realm).groups.range::<str, _>(page.range());
-    Ok(Plan::answer(page.select(groups).map(group::show).collect()))
+pub fn list(draft: &Draft<'_>, page: &Page) -> Vec<types::Group> {
+    page.select(draft.members(draft.realm).groups.range::<str, _>(page.range())).map(group::show).collect()
 }
 
 /// Its members leave it, or they would be members of a later group of that name. Realms that inherit it have
 /// members too.
-pub fn delete(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
-    let name = &find(context, call, name)?.name;
-    let mut draft = Draft::new(context);
-    take_out(&mut draft, &call.realm, name)?;
-    let inherits = |realm: &&String| {
-        let is_prototype = context.directory.prototype(realm).is_some_and(|(of, _)| of == call.realm);
-        is_prototype && !context.members(realm).groups.contains_key(name)
-    };
-    for realm in context.directory.dependents(&call.realm).filter(inherits) {
-        take_out(&mut draft, realm, name)?;
+pub fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), Refusal> {
+    let name = &find(draft, name)?.name;
+    take_out(draft, draft.realm, name)?;
+    let directory = draft.directory;
+    for realm in directory.dependents(draft.realm) {
+        let inherits = directory.prototype(realm).is_some_and(|(of, _)| of == draft.realm);
+        if inherits && !draft.members(realm).groups.contains_key(name) {
+            take_out(draft, realm, name)?;
+        }
     }
-    draft.delete(Kind::Group, (&call.realm, name));
-    Ok(Plan::write(draft, |_| Value::Null))
+    draft.delete(Kind::Group, draft.realm, name);
+    Ok(())
 }
 
 /// Takes a group out of everything in a realm that names it.
 fn take_out(draft: &mut Draft<'_>, realm: &str, name: &String) -> Result<(), Refusal> {
-    let members = draft.context.members(realm);
-    for (user, before) in members.users.iter().filter(|(_, user)| user.user.groups.contains(name)) {
-        let mut wanted = before.clone();
-        wanted.user.groups.retain(|group| group != name);
-        draft.put(Kind::User, (realm, user), Some(before.fields()), wanted.fields())?;
+    let members = draft.members(realm);
+    for mut user in members.users.values().filter(|user| user.user.groups.contains(name)).cloned() {
+        user.user.groups.retain(|group| group != name);
+        draft.put_user(realm, &user)?;
     }
-    for (other, before) in members.groups.iter().filter(|(_, group)| group.groups.contains(name)) {
-        let mut wanted = before.clone();
-        wanted.groups.retain(|group| group != name);
-        draft.put(Kind::Group, (realm, other), Some(group::fields(before)), group::fields(&wanted))?;
+    for mut member in members.groups.values().filter(|group| group.groups.contains(name)).cloned() {
+        member.groups.retain(|group| group != name);
+        draft.put_group(realm, &member)?;
     }
     remove_role(draft, realm, name);
     Ok(())
 }
 
-pub fn add_groups(context: Context<'_>, call: &Call, name: &str, more: Vec<String>) -> Result<Plan, Refusal> {
-    change(context, call, name, |group| add_to(&mut group.groups, more, GROUPS_MAX, "groups"))
+pub fn join(draft: &mut Draft<'_>, name: &str, more: Vec<String>) -> Result<Later<types::Group>, Refusal> {
+    let mut group = find(draft, name)?.clone();
+    add_to(&mut group.groups, more, GROUPS_MAX, "groups")?;
+    put_checked(draft, draft.realm, &mut group).map(|()| shows(draft, group.name))
 }
 
-pub fn remove_groups(
-    context: Context<'_>,
-    call: &Call,
-    name: &str,
-    less: &[String],
-) -> Result<Plan, Refusal> {
-    change(context, call, name, |group| {
-        leave_groups(&Draft::new(context), &call.realm, &mut group.groups, less);
-        Ok(())
-    })
+pub fn leave(draft: &mut Draft<'_>, name: &str, less: &[String]) -> Result<Later<types::Group>, Refusal> {
+    let mut group = find(draft, name)?.clone();
+    leave_groups(draft, &mut group.groups, less);
+    put_checked(draft, draft.realm, &mut group).map(|()| shows(draft, group.name))
 }
 
-pub fn grants(context: Context<'_>, call: &Call, name: &str, page: &Page) -> Result<Plan, Refusal> {
-    let group = find(context, call, name)?;
-    grants_of(context, call, page, Some((&group.name, &group.groups)))
+pub fn grants(draft: &Draft<'_>, name: &str, page: &Page) -> Result<Vec<types::Grant>, Refusal> {
+    find(draft, name).map(|group| grants_of(draft, page, Some((&group.name, &group.groups))))
 }
 
-fn find<'a>(context: Context<'a>, call: &Call, name: &str) -> Result<&'a Group, Refusal> {
-    let missing =
-        || Refusal::not_found(format!("there is no group {:?} in realm {:?}", shown(name), call.realm));
-    context.members(&call.realm).groups.get(name).ok_or_else(missing)
+pub fn find<'a>(draft: &Draft<'a>, name: &str) -> Result<&'a Group, Refusal> {
+    draft.members(draft.realm).groups.get(name).ok_or_else(|| draft.missing("group", name))
 }
 
-fn change(
-    context: Context<'_>,
-    call: &Call,
-    name: &str,
-    change: impl FnOnce(&mut Group) -> Result<(), Refusal>,
-) -> Result<Plan, Refusal> {
-    let before = find(context, call, name)?;
-    let mut wanted = before.clone();
-    change(&mut wanted)?;
-    let mut draft = Draft::new(context);
-    put_checked(&mut draft, &call.realm, Some(before), &mut wanted)?;
-    Ok(shows(draft, call, wanted.name))
-}
-
-fn shows(draft: Draft<'_>, call: &Call, name: String) -> Plan {
-    let realm = call.realm.clone();
-    Plan::write(draft, move |directory| {
-        directory.get(&realm).and_then(|members| members.groups.get(&name)).map(group::show).into()
-    })
+fn shows(draft: &Draft<'_>, name: String) -> Later<types::Group> {
+    let realm = draft.realm.to_owned();
+    Box::new(move |directory| directory.get(&realm)?.groups.get(&name).map(group::show))
 }

@@ -9,7 +9,7 @@
 //! [`CONFIRMED_MAX`]; of two orders that change one object the second is planned when the first is stored; at
 //! most [`PUTS_MAX`] writes are under way.
 
-pub mod access;
+mod access;
 pub mod administrators;
 mod api_keys;
 mod apis;
@@ -20,8 +20,8 @@ mod dynamic_auth;
 pub mod feed;
 pub mod files;
 pub mod grant;
-pub mod group;
-pub mod groups;
+mod group;
+mod groups;
 mod index;
 pub mod issuer;
 pub mod items;
@@ -31,29 +31,29 @@ mod oidc;
 pub mod password;
 pub mod plan;
 pub mod provider;
-pub mod realms;
+mod realms;
 pub mod refusal;
 pub mod revoked;
 mod roles;
 mod route_overlap;
-pub mod settings;
+mod settings;
 mod slots;
-pub mod source;
-pub mod ticket;
+mod source;
+mod ticket;
 pub mod user;
-pub mod users;
+mod users;
 
 use crate::directory::{Directory, Part, Touched};
 use crate::feed::Feed;
 use crate::issuer::KeySource;
 use crate::password::{Job, Outcome, Secrets};
-use crate::plan::{Answer, Call, Context, Plan, Write};
+use crate::plan::{Answer, Draft, Interrupt, Plan, Write};
 use crate::refusal::Refusal;
 use base::binary::RecordError;
 use model::security::VerifyingKey;
 use model::security::order::{Order, Reply};
 use model::uplink::Down;
-use procedures::Declaration;
+use procedures::{Call, Declaration};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -252,14 +252,14 @@ impl Security {
         }
     }
 
-    fn plan(&mut self, (catalog, wall_ms): (&Catalog, u64), id: OrderId) {
+    fn plan(&mut self, context: (&Catalog, u64), id: OrderId) {
         let Some(doing) = self.orders.get_mut(&id) else { return };
-        let context = Context { directory: &self.directory, catalog, wall_ms };
-        let plan = dispatch::plan(doing.procedure, context, &doing.call, &mut doing.secrets);
+        let draft = Draft::new(&self.directory, context, &doing.call, &mut doing.secrets);
+        let plan = dispatch::plan(doing.procedure, &doing.call.args, draft);
         let jobs = doing.secrets.take_wanted();
         match plan {
-            Err(refusal) => self.answer(id, Err(refusal)),
-            Ok(_) if !jobs.is_empty() => self.outputs.push_back(Output::Work { order: id, jobs }),
+            Err(Interrupt::Refused(refusal)) => self.answer(id, Err(refusal)),
+            Err(Interrupt::Waiting) => self.outputs.push_back(Output::Work { order: id, jobs }),
             Ok(Plan { writes, then, answer }) if writes.is_empty() && then.is_empty() => {
                 let value = answer(&self.directory);
                 self.answer(id, Ok(value));

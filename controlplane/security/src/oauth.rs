@@ -5,12 +5,11 @@
 //! replaces it by the next one of its chain, and the use of an earlier one ends the chain (RFC 9700, 4.14.2).
 
 use crate::data::Data;
-use crate::password::Secrets;
-use crate::plan::{Call, Context, Draft, Plan};
+use crate::plan::{Draft, Interrupt};
 use crate::refusal::Refusal;
-use crate::user::StoredUser;
 use crate::{slots, ticket};
 use model::security::{User, opaque, token};
+use procedures::types::{OauthBody, OauthTokens};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -70,39 +69,35 @@ impl Default for OAuthOptions {
 
 /// Keywords: those of the form, and `client` and `owner` if their passwords were right. A refresh token
 /// that may still be on its way from another node is refused as not found.
-pub fn token(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let Some(client) = verified(context, call, "client", CLIENTS) else { return refuse(NO_CLIENT) };
-    let Some(random) = secrets.random("refresh token") else { return Ok(Plan::answer(Value::Null)) };
+pub(crate) fn token(draft: &mut Draft<'_>) -> Result<OauthBody, Interrupt> {
+    let Some(client) = verified(draft, "client", CLIENTS) else { return Ok(error(NO_CLIENT)) };
+    let (random, wall_ms) = (draft.random("refresh token")?, draft.wall_ms);
     let new_name = opaque::digest(&random[..16]);
-    let (user, next) = match (field(call, "grant_type"), field(call, "refresh_token")) {
+    let (user, next) = match (field(draft, "grant_type"), field(draft, "refresh_token")) {
         (Some("client_credentials"), _) => (client.clone(), None),
         (Some("password"), _) => {
-            let Some(owner) = verified(context, call, "owner", OWNERS) else { return refuse(INVALID_GRANT) };
+            let Some(owner) = verified(draft, "owner", OWNERS) else { return Ok(error(INVALID_GRANT)) };
             (owner, Some((None, new_name.as_str(), 0)))
         }
         (Some("refresh_token"), Some(text)) => {
-            let known = find(context, call, &client, text)?;
+            let known = find(draft, &client, text)?;
             if known.number < known.chain.number {
-                return end_chain(context, call, &known, random[0], error(INVALID_GRANT));
+                end_chain(draft, &known, random[0])?;
+                return Ok(error(INVALID_GRANT));
             }
             let Known { user, at, chain, name, number } = known;
-            let is_valid = chain.digest == opaque::digest(text) && chain.is_alive(context, &user);
-            if !is_valid || !is_member(context, call, &user, OWNERS) {
-                return refuse(INVALID_GRANT);
+            let is_valid = chain.digest == opaque::digest(text) && chain.is_alive(wall_ms, &user);
+            if !is_valid || !is_member(draft, &user, OWNERS) {
+                return Ok(error(INVALID_GRANT));
             }
             (user, Some((Some(at), name, number + 1)))
         }
-        (None | Some("refresh_token"), _) => return refuse(INVALID_REQUEST),
-        (Some(_), _) => return refuse(NO_GRANT_TYPE),
+        (None | Some("refresh_token"), _) => return Ok(error(INVALID_REQUEST)),
+        (Some(_), _) => return Ok(error(NO_GRANT_TYPE)),
     };
-    let (mut draft, options) = (Draft::new(context), context.directory.oauth(&call.realm));
-    let signed =
-        ticket::sign(&mut draft, secrets, &call.realm, &user, &client.name, options.access_token_secs)?;
-    let Some((access_token, claims)) = signed else { return Ok(Plan::answer(Value::Null)) };
-    let mut answer = json!({
-        "token_type": "bearer", "access_token": access_token,
-        "expires_in": options.access_token_secs, "scope": user.groups.join(" "),
-    });
+    let options = draft.directory.oauth(draft.realm);
+    let (expires_in, scope, mut refresh_token) = (options.access_token_secs, user.groups.join(" "), None);
+    let (access_token, claims) = ticket::sign(draft, &user, &client.name, expires_in)?;
     if let Some((at, name, number)) = next {
         let text = opaque::join(
             opaque::REFRESH_TOKEN,
@@ -110,112 +105,98 @@ pub fn token(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result
             &format!("{name}.{number}.{}", opaque::digest(random)),
         );
         let chain = Chain {
-            id: chain_id(call, &client, name),
+            id: chain_id(draft, &client, name),
             number,
             digest: opaque::digest(&text),
             issued_ms: claims.issued_ms,
             access_expires_ms: claims.expires_ms,
             expires_ms: claims.issued_ms + u64::from(options.refresh_token_secs) * 1_000,
         };
-        answer["refresh_token"] = text.into();
-        let (home, before) = context.record(&call.realm, &user.name)?;
-        draft.change_user(home, before, |StoredUser { chains, .. }| {
-            let at = at.or_else(|| slots::free(chains, random[31])).unwrap_or(random[31]);
-            chains.retain(|other, chain| *other != at && chain.is_alive(context, &user));
-            while chains.len() >= options.refresh_tokens_max as usize
-                && let Some((&oldest, _)) = chains.iter().min_by_key(|(_, chain)| chain.issued_ms)
-            {
-                chains.remove(&oldest);
-            }
-            chains.insert(at, chain);
-        })?;
+        refresh_token = Some(text);
+        let (home, stored) = draft.record(draft.realm, &user.name)?;
+        let mut stored = stored.clone();
+        let chains = &mut stored.chains;
+        let at = at.or_else(|| slots::free(chains, random[31])).unwrap_or(random[31]);
+        chains.retain(|other, chain| *other != at && chain.is_alive(wall_ms, &user));
+        while chains.len() >= options.refresh_tokens_max as usize
+            && let Some((&oldest, _)) = chains.iter().min_by_key(|(_, chain)| chain.issued_ms)
+        {
+            chains.remove(&oldest);
+        }
+        chains.insert(at, chain);
+        draft.put_user(home, &stored)?;
     }
-    Ok(Plan::write(draft, |_| answer))
+    let tokens = OauthTokens { token_type: "bearer", access_token, expires_in, scope, refresh_token };
+    Ok(OauthBody { tokens: Some(tokens), ..OauthBody::default() })
 }
 
 /// Keywords as for [`token`]. A client revokes its own tokens only, and learns nothing about others.
-pub fn revoke(context: Context<'_>, call: &Call, secrets: &mut Secrets) -> Result<Plan, Refusal> {
-    let Some(client) = verified(context, call, "client", CLIENTS) else { return refuse(NO_CLIENT) };
-    let Some(text) = field(call, "token") else { return refuse(INVALID_REQUEST) };
+pub(crate) fn revoke(draft: &mut Draft<'_>) -> Result<OauthBody, Interrupt> {
+    let Some(client) = verified(draft, "client", CLIENTS) else { return Ok(error(NO_CLIENT)) };
+    let Some(text) = field(draft, "token") else { return Ok(error(INVALID_REQUEST)) };
     if token::is_token(text) {
-        return ticket::withdraw(context, call, secrets, text, &client.name);
+        return ticket::withdraw(draft, text, &client.name);
     }
-    let known = find(context, call, &client, text)?;
-    let Some([random, ..]) = secrets.random("place") else { return Ok(Plan::answer(Value::Null)) };
-    end_chain(context, call, &known, random, json!({}))
+    let (known, [random, ..]) = (find(draft, &client, text)?, draft.random("place")?);
+    end_chain(draft, &known, random)?;
+    Ok(OauthBody::default())
 }
 
 impl Chain {
-    fn is_alive(&self, context: Context<'_>, user: &User) -> bool {
-        self.issued_ms >= user.tickets_since_ms && context.wall_ms < self.expires_ms
+    fn is_alive(&self, wall_ms: u64, user: &User) -> bool {
+        self.issued_ms >= user.tickets_since_ms && wall_ms < self.expires_ms
     }
 }
 
-fn find<'a>(
-    context: Context<'a>,
-    call: &'a Call,
-    client: &User,
-    text: &'a str,
-) -> Result<Known<'a>, Refusal> {
+fn find<'a>(draft: &Draft<'a>, client: &User, text: &'a str) -> Result<Known<'a>, Refusal> {
     let known = || {
         let (username, rest) = opaque::split(opaque::REFRESH_TOKEN, text)?;
         let (name, rest) = rest.split_once('.')?;
-        let (id, number) = (chain_id(call, client, name), rest.split_once('.')?.0.parse().ok()?);
-        let (home, stored) = context.record(&call.realm, &username).ok()?;
+        let (id, number) = (chain_id(draft, client, name), rest.split_once('.')?.0.parse().ok()?);
+        let (home, stored) = draft.record(draft.realm, &username).ok()?;
         let (&at, chain) =
             stored.chains.iter().find(|(_, chain)| chain.id == id && number <= chain.number)?;
-        Some(Known { user: context.directory.user(home, &username)?, at, chain, name, number })
+        Some(Known { user: draft.directory.user(home, &username)?, at, chain, name, number })
     };
     known().ok_or_else(|| Refusal::not_found("there is no such refresh token"))
 }
 
 /// Removes a chain, and makes its last access token void.
-fn end_chain(
-    context: Context<'_>,
-    call: &Call,
-    known: &Known<'_>,
-    random: u8,
-    answer: Value,
-) -> Result<Plan, Refusal> {
-    let ((home, before), mut draft) = (context.record(&call.realm, &known.user.name)?, Draft::new(context));
-    draft.change_user(home, before, |stored| {
-        stored.chains.remove(&known.at);
-        stored.withdraw(known.chain.issued_ms..known.chain.access_expires_ms, context.wall_ms, random);
-    })?;
-    Ok(Plan::write(draft, |_| answer))
+fn end_chain(draft: &mut Draft<'_>, known: &Known<'_>, random: u8) -> Result<(), Refusal> {
+    let (home, stored) = draft.record(draft.realm, &known.user.name)?;
+    let mut stored = stored.clone();
+    stored.chains.remove(&known.at);
+    stored.withdraw(known.chain.issued_ms..known.chain.access_expires_ms, draft.wall_ms, random);
+    draft.put_user(home, &stored)
 }
 
-fn chain_id(call: &Call, client: &User, name: &str) -> String {
-    opaque::digest(json!([call.realm, client.name, name]).to_string())
+fn chain_id(draft: &Draft<'_>, client: &User, name: &str) -> String {
+    opaque::digest(json!([draft.realm, client.name, name]).to_string())
 }
 
 /// The user under this keyword, if it is in the group and its password has not changed since it was checked.
-fn verified(context: Context<'_>, call: &Call, keyword: &str, group: &str) -> Option<User> {
-    let checked = call.kwargs.get(keyword)?;
-    let (user, _) = context.directory.account(&call.realm, checked["name"].as_str()?)?;
-    (checked["since_ms"] == user.tickets_since_ms && is_member(context, call, &user, group)).then_some(user)
+fn verified(draft: &Draft<'_>, keyword: &str, group: &str) -> Option<User> {
+    let checked = draft.kwargs.get(keyword)?;
+    let (user, _) = draft.directory.account(draft.realm, checked["name"].as_str()?)?;
+    (checked["since_ms"] == user.tickets_since_ms && is_member(draft, &user, group)).then_some(user)
 }
 
 /// Whether a user is enabled and belongs to a group, perhaps by way of others.
-fn is_member(context: Context<'_>, call: &Call, user: &User, group: &str) -> bool {
+fn is_member(draft: &Draft<'_>, user: &User, group: &str) -> bool {
     let (mut seen, mut open) = (BTreeSet::new(), Vec::from_iter(&user.groups));
     while let Some(name) = open.pop() {
-        let found = context.directory.group(&call.realm, name).filter(|_| seen.insert(name.as_str()));
+        let found = draft.directory.group(draft.realm, name).filter(|_| seen.insert(name.as_str()));
         open.extend(found.into_iter().flat_map(|found| &found.groups));
     }
     !user.is_disabled && seen.contains(group)
 }
 
-fn field<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
-    call.kwargs.get(name)?.as_str()
+fn field<'a>(draft: &Draft<'a>, name: &str) -> Option<&'a str> {
+    draft.kwargs.get(name)?.as_str()
 }
 
-pub fn error((code, text): (&str, &str)) -> Value {
-    json!({ "error": code, "error_description": text })
-}
-
-fn refuse(cause: (&str, &str)) -> Result<Plan, Refusal> {
-    Ok(Plan::answer(error(cause)))
+pub fn error((code, text): (&'static str, &'static str)) -> OauthBody {
+    OauthBody { tokens: None, error: Some(code), error_description: Some(text) }
 }
 
 const CLIENTS: &str = "api_clients";

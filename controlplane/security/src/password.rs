@@ -7,6 +7,7 @@ use crate::data::Data;
 use crate::refusal::Refusal;
 use model::security::credential::Kdf;
 use model::security::{Credential, User};
+use procedures::types::{self, KdfName, KdfParameters, PasswordProtocol};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -109,14 +110,13 @@ impl PasswordOptions {
         Self { only_scram: credential.is_only_scram(), kdf: credential.kdf }
     }
 
-    pub fn show(self) -> Value {
-        let params = match self.kdf {
-            Kdf::Pbkdf2 { iterations } => json!({ "kdf": PBKDF2, "iterations": iterations }),
-            Kdf::Argon2id { iterations, memory_kib } => {
-                json!({ "kdf": ARGON2, "iterations": iterations, "memory": memory_kib })
-            }
+    pub fn show(self) -> types::PasswordOptions {
+        let (kdf, iterations, memory) = match self.kdf {
+            Kdf::Pbkdf2 { iterations } => (KdfName::Pbkdf2, iterations, None),
+            Kdf::Argon2id { iterations, memory_kib } => (KdfName::Argon2id13, iterations, Some(memory_kib)),
         };
-        json!({ "protocol": if self.only_scram { "scram" } else { "cra" }, "params": params })
+        let protocol = if self.only_scram { PasswordProtocol::Scram } else { PasswordProtocol::Cra };
+        types::PasswordOptions { protocol, params: KdfParameters { kdf, iterations, memory } }
     }
 }
 
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(with(json!({})), Ok(PasswordOptions::default()));
         let scram = with(json!({"protocol": "scram", "params": {"kdf": "argon2id13"}})).unwrap();
         assert!(scram.only_scram && matches!(scram.kdf, Kdf::Argon2id { .. }));
-        assert_eq!(with(scram.show()), Ok(scram));
+        assert_eq!(with(json!(scram.show())), Ok(scram));
         assert_eq!(scram.with(json!({})), Ok(scram));
         for bad in [
             json!({"protocol": "md5"}),

@@ -1,19 +1,21 @@
 //! An order as it is planned: what it reads, what it will write and what it answers. Pure.
 
 use crate::directory::{Directory, Members};
+use crate::group;
 use crate::index::Index;
-use crate::password::PasswordOptions;
+use crate::password::{PasswordOptions, Secrets};
 use crate::refusal::Refusal;
 use crate::settings::{Minimums, Settings};
 use crate::user::StoredUser;
-use serde_json::Value;
+use model::security::Group;
+use model::security::order::Asker;
+use procedures::Call;
+use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use store::catalog::Catalog;
 use store::document::{Fields, Patch};
 use store::record::KEY_BYTES_MAX;
 use store::value::Kind;
-
-pub use procedures::Call;
 
 /// How an order treats an object that may already exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,15 +24,6 @@ pub enum Put {
     Update,
     /// Either of them, as a file of realms does.
     Load,
-}
-
-/// The inputs for planning an order.
-#[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
-    pub directory: &'a Directory,
-    pub catalog: &'a Catalog,
-    /// Milliseconds since 1970.
-    pub wall_ms: u64,
 }
 
 /// A change of one object; no bytes delete it.
@@ -44,6 +37,16 @@ pub struct Write {
 /// Makes the answer once everything is stored.
 pub type Answer = Box<dyn FnOnce(&Directory) -> Value + Send>;
 
+/// A result that is read from the directory once everything is stored. None: it was deleted meanwhile.
+pub type Later<T> = Box<dyn FnOnce(&Directory) -> Option<T> + Send>;
+
+/// Why an order has no plan.
+pub(crate) enum Interrupt {
+    Refused(Refusal),
+    /// It is planned again when the jobs of its [`Secrets`] are done.
+    Waiting,
+}
+
 pub struct Plan {
     pub writes: Vec<Write>,
     /// Writes that begin when the data plane has the first ones.
@@ -51,10 +54,22 @@ pub struct Plan {
     pub answer: Answer,
 }
 
-/// An order's writes so far, layered over the stored objects.
-pub struct Draft<'a> {
-    pub context: Context<'a>,
+/// An order while it is planned: its inputs, and its writes so far, layered over the stored objects.
+pub(crate) struct Draft<'a> {
+    pub directory: &'a Directory,
+    pub catalog: &'a Catalog,
+    /// Milliseconds since 1970.
+    pub wall_ms: u64,
+    pub asker: &'a Asker,
+    pub realm: &'a str,
+    pub kwargs: &'a Map<String, Value>,
+    pub secrets: &'a mut Secrets,
+    /// The changes of documents; none deletes one.
     pub writes: BTreeMap<(Kind, String), Option<Patch>>,
+    /// The change of an object that is no document.
+    pub whole: Option<Write>,
+    /// See [`Plan::then`].
+    pub then: Vec<Write>,
     /// The realm whose settings it has put, and these.
     pub settings: Option<(String, Settings)>,
     /// The groups that it has put, by realm and folded name.
@@ -63,18 +78,41 @@ pub struct Draft<'a> {
     pub user_names: BTreeSet<String>,
 }
 
-impl Plan {
-    /// It writes nothing.
-    pub fn answer(value: Value) -> Self {
-        Self { writes: Vec::new(), then: Vec::new(), answer: Box::new(|_| value) }
-    }
-
-    pub fn write(draft: Draft<'_>, answer: impl FnOnce(&Directory) -> Value + Send + 'static) -> Self {
-        Self { writes: draft.end(), then: Vec::new(), answer: Box::new(answer) }
+impl From<Refusal> for Interrupt {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
     }
 }
 
-impl<'a> Context<'a> {
+impl<'a> Draft<'a> {
+    pub fn new(
+        directory: &'a Directory,
+        (catalog, wall_ms): (&'a Catalog, u64),
+        Call { asker, realm, kwargs, .. }: &'a Call,
+        secrets: &'a mut Secrets,
+    ) -> Self {
+        Self {
+            directory,
+            catalog,
+            wall_ms,
+            asker,
+            realm,
+            kwargs,
+            secrets,
+            writes: BTreeMap::new(),
+            whole: None,
+            then: Vec::new(),
+            settings: None,
+            group_names: BTreeMap::new(),
+            user_names: BTreeSet::new(),
+        }
+    }
+
+    /// Random bytes for this purpose.
+    pub fn random(&mut self, purpose: &str) -> Result<[u8; 32], Interrupt> {
+        self.secrets.random(purpose).ok_or(Interrupt::Waiting)
+    }
+
     pub fn members(&self, realm: &str) -> &'a Members {
         self.directory.get(realm).unwrap_or(&NOBODY)
     }
@@ -86,30 +124,28 @@ impl<'a> Context<'a> {
         found.ok_or_else(|| Refusal::not_found(format!("there is no user {:?}", shown(name))))
     }
 
+    /// The error for a user or group that the realm of the order does not have.
+    pub fn missing(&self, kind: &str, name: &str) -> Refusal {
+        Refusal::not_found(format!("there is no {kind} {:?} in realm {:?}", shown(name), self.realm))
+    }
+
     pub fn check_realm(&self, realm: &str) -> Result<(), Refusal> {
         match self.catalog.get(realm) {
             Some(_) => Ok(()),
             None => Err(Refusal::not_found(format!("there is no realm {:?}", shown(realm)))),
         }
     }
-}
-
-impl<'a> Draft<'a> {
-    pub fn new(context: Context<'a>) -> Self {
-        let (writes, group_names, user_names) = Default::default();
-        Self { context, writes, settings: None, group_names, user_names }
-    }
 
     fn settings(&self, realm: &str) -> Option<&Settings> {
         match &self.settings {
             Some((of, settings)) if of == realm => Some(settings),
-            _ => self.context.members(realm).settings.as_ref(),
+            _ => self.members(realm).settings.as_ref(),
         }
     }
 
     /// As [`Directory::prototype`], once the order is carried out.
     pub fn prototype(&self, realm: &str) -> Option<&'a Members> {
-        let members = self.context.directory.get(&self.settings(realm)?.prototype)?;
+        let members = self.directory.get(&self.settings(realm)?.prototype)?;
         members.settings.as_ref()?.is_prototype.then_some(members)
     }
 
@@ -135,20 +171,13 @@ impl<'a> Draft<'a> {
         Minimums::of(|at| self.lineage(realm).find_map(|settings| settings.limits[at]))
     }
 
-    /// Changes an object from `before`, none: it is new, to `after`. `name`: empty for the realm's settings.
-    pub fn put(
-        &mut self,
-        kind: Kind,
-        (realm, name): (&str, &str),
-        before: Option<Fields>,
-        after: Fields,
-    ) -> Result<(), Refusal> {
-        let key = key(realm, name);
+    /// Changes a document, or makes it if there is no `old` one.
+    pub fn put(&mut self, kind: Kind, key: String, old: Option<Fields>, new: Fields) -> Result<(), Refusal> {
         if key.len() > KEY_BYTES_MAX {
             let text = format!("the names of realm and {} are too long together", kind.name());
             return Err(Refusal::property_range_limit(text));
         }
-        let patch = Patch::between(before.as_ref(), after);
+        let patch = Patch::between(old.as_ref(), new);
         if patch.is_new || !patch.is_empty() {
             self.writes.insert((kind, key), Some(patch));
         } else {
@@ -157,23 +186,29 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    pub fn change_user(
-        &mut self,
-        realm: &str,
-        before: &StoredUser,
-        change: impl FnOnce(&mut StoredUser),
-    ) -> Result<(), Refusal> {
-        let mut after = before.clone();
-        change(&mut after);
-        self.put(Kind::User, (realm, &before.user.name), Some(before.fields()), after.fields())
+    pub fn put_user(&mut self, realm: &str, user: &StoredUser) -> Result<(), Refusal> {
+        let before = self.members(realm).users.get(&user.user.name);
+        self.put(Kind::User, key(realm, &user.user.name), before.map(StoredUser::fields), user.fields())
     }
 
-    pub fn delete(&mut self, kind: Kind, (realm, name): (&str, &str)) {
+    pub fn put_group(&mut self, realm: &str, group: &Group) -> Result<(), Refusal> {
+        let before = self.members(realm).groups.get(&group.name);
+        self.put(Kind::Group, key(realm, &group.name), before.map(group::fields), group::fields(group))
+    }
+
+    pub fn put_settings(&mut self, realm: &str, settings: Settings) -> Result<(), Refusal> {
+        let before = self.members(realm).settings.as_ref();
+        self.put(Kind::Security, realm.to_owned(), before.map(Settings::fields), settings.fields())?;
+        self.settings = Some((realm.to_owned(), settings));
+        Ok(())
+    }
+
+    pub fn delete(&mut self, kind: Kind, realm: &str, name: &str) {
         self.writes.insert((kind, key(realm, name)), None);
     }
 
     /// Writes take effect one by one, so new denials and sources go before new grants and users.
-    pub fn end(self) -> Vec<Write> {
+    pub fn end(self, answer: Answer) -> Plan {
         let write = |((kind, key), patch): (_, Option<Patch>)| Write {
             kind,
             key,
@@ -185,7 +220,7 @@ impl<'a> Draft<'a> {
             (Kind::User, Some(patch)) => patch.is_new,
             _ => false,
         });
-        writes.into_iter().map(write).collect()
+        Plan { writes: writes.into_iter().map(write).chain(self.whole).collect(), then: self.then, answer }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The security settings of a realm as they are stored, asked for and shown.
+//! The security settings of a realm as they are stored and asked for.
 //!
 //! Fields: `description`, `prototype`, `sso_realm` are text, `password_opts` JSON; `is_prototype`,
 //! `is_sso_realm` are there or not. `security`, `connections` and `methods` are there if the realm does not
@@ -117,7 +117,7 @@ impl Settings {
             );
         }
         let objects = [
-            ("password_opts", self.passwords.map(PasswordOptions::show)),
+            ("password_opts", self.passwords.map(|options| json!(options.show()))),
             ("authenticator", self.authenticator.as_ref().map(show_authenticator)),
             ("authorizer", self.authorizer.as_ref().map(show_authorizer)),
             ("oauth2_opts", self.oauth.map(|options| json!(options))),
@@ -197,19 +197,6 @@ impl Settings {
             }
         }
         Ok(())
-    }
-
-    /// Without what it inherits.
-    pub fn show(&self) -> Value {
-        let text = |text: &String| if text.is_empty() { Value::Null } else { json!(text) };
-        json!({
-            "description": self.description,
-            "is_prototype": self.is_prototype,
-            "prototype_uri": text(&self.prototype),
-            "is_sso_realm": self.is_sso_realm,
-            "sso_realm_uri": text(&self.sso_realm),
-            "password_opts": self.passwords.unwrap_or_default().show(),
-        })
     }
 }
 

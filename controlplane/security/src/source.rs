@@ -8,7 +8,8 @@ use crate::names::{ALL, BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::user::{pack_meta, show_meta};
 use model::security::{Method, Network, Roles, Source};
-use serde_json::{Value, json};
+use procedures::types::{self, Names};
+use serde_json::Value;
 use store::document::{Document, Fields};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,24 +54,22 @@ impl StoredSource {
         Ok(users.into_iter().map(source).collect())
     }
 
-    pub fn show(&self) -> Value {
-        let users = if self.user == ALL { json!(ALL) } else { json!([self.user]) };
-        json!({
-            "usernames": users,
-            "cidr": self.network,
-            "authmethod": self.method.name(),
-            "meta": show_meta(&self.meta),
-        })
-    }
-
-    pub fn roles(&self) -> Roles {
-        if self.user == ALL { Roles::All } else { Roles::Named(vec![self.user.clone()]) }
+    pub fn show(&self) -> types::Source {
+        let (usernames, cidr) = (show_role(&self.user), self.network.to_string());
+        types::Source {
+            id: None,
+            usernames,
+            cidr,
+            authmethod: self.method.name(),
+            meta: show_meta(&self.meta),
+        }
     }
 }
 
 impl From<&StoredSource> for Source {
     fn from(source: &StoredSource) -> Self {
-        Self { users: source.roles(), network: source.network, method: source.method }
+        let users = if source.user == ALL { Roles::All } else { Roles::Named(vec![source.user.clone()]) };
+        Self { users, network: source.network, method: source.method }
     }
 }
 
@@ -110,6 +109,10 @@ pub fn names_or_all(data: &mut Data, name: &str) -> Result<Vec<String>, Refusal>
         names = vec![ALL.to_owned()];
     }
     Ok(names)
+}
+
+pub fn show_role(role: &str) -> Names {
+    if role == ALL { Names::All } else { Names::Named(vec![role.to_owned()]) }
 }
 
 const NAMES_MAX: usize = 1_024;

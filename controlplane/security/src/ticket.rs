@@ -6,8 +6,8 @@
 //!
 //! A single sign-on ticket is signed by the SSO realm and names each realm in which it counts.
 
-use crate::password::Secrets;
-use crate::plan::{Call, Context, Draft, Plan, shown};
+use crate::directory::Members;
+use crate::plan::{Draft, Interrupt, Later, NOBODY, key};
 use crate::refusal::Refusal;
 use crate::user::StoredUser;
 use base64::Engine;
@@ -15,6 +15,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use model::security::token::{self, Claims};
 use model::security::{Permission, User, VerifyingKey, folded};
 use procedures::table::TicketIssue;
+use procedures::types::{KeySet, OauthBody, Scope, Ticket, TicketCheck, TicketClaims};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::fmt;
@@ -73,19 +74,14 @@ impl fmt::Debug for SigningKey {
 }
 
 /// For the caller, or for the user that an administrator names.
-pub fn issue(
-    context: Context<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    it: TicketIssue,
-) -> Result<Plan, Refusal> {
-    let name = it.user.unwrap_or_else(|| call.asker.authid.clone());
-    let (directory, realm) = (context.directory, call.realm.as_str());
-    let (user, home) = account(context, call, &name)?;
-    let is_sso = is_sso(context, call, &user, home, it.allow_sso)?;
+pub fn issue(draft: &mut Draft<'_>, it: TicketIssue) -> Result<Ticket, Interrupt> {
+    let name = it.user.unwrap_or_else(|| draft.asker.authid.clone());
+    let (directory, realm) = (draft.directory, draft.realm);
+    let (user, home) = account(draft, &name)?;
+    let is_sso = is_sso(draft, &user, home, it.allow_sso)?;
     let name = user.name;
     if user.is_disabled {
-        return Err(Refusal::not_authorized(format!("user {name:?} is disabled")));
+        return Err(Refusal::not_authorized(format!("user {name:?} is disabled")).into());
     }
     let expiry_ms = match it.expiry_time_secs {
         None => EXPIRY_MS_MAX,
@@ -96,8 +92,7 @@ pub fn issue(
             seconds.ok_or_else(|| Refusal::property_range_limit(text))? * 1_000
         }
     };
-    let (mut draft, signer) = (Draft::new(context), if is_sso { home } else { realm });
-    let Some(key) = newest_key(&mut draft, signer, secrets)? else { return Ok(Plan::answer(Value::Null)) };
+    let key = newest_key(draft, if is_sso { home } else { realm })?;
     // A linked realm may have a user of its own with this name, who is somebody else.
     let linked = directory.dependents(home).map(String::as_str);
     let realms: Vec<_> = if is_sso { linked.chain([home]).collect() } else { vec![realm] };
@@ -107,107 +102,85 @@ pub fn issue(
     });
     let (realms, since_ms): (Vec<_>, Vec<_>) = accounts.unzip();
     let since_ms = since_ms.into_iter().max().unwrap_or(0);
-    let issued_ms = readable(context.wall_ms.max(since_ms));
+    let issued_ms = readable(draft.wall_ms.max(since_ms));
     let expires_ms = issued_ms + expiry_ms;
     let claims =
         Claims { subject: name, audience: realm.to_owned(), issued_ms, expires_ms, ..Claims::default() };
     let ticket = token::sign_for(&key.pair(), &key.id, &claims, &realms);
     if ticket.len() > token::TOKEN_BYTES_MAX {
-        return Err(Refusal::property_range_limit("too many realms for one ticket; set allow_sso to false"));
+        return Err(
+            Refusal::property_range_limit("too many realms for one ticket; set allow_sso to false").into()
+        );
     }
-    let answer = json!({
-        "id": issued_ms.to_string(),
-        "ticket": ticket,
-        "issued_at": issued_ms / 1_000,
-        "expires_at": expires_ms / 1_000,
-        "scope": {
-            "realm": (!is_sso).then_some(realm), "realms": realms,
-            "client_id": it.client_id, "device_id": it.device_id,
-        },
-    });
-    Ok(Plan::write(draft, move |_| answer))
+    let scope = Scope {
+        realm: (!is_sso).then(|| realm.to_owned()),
+        realms: realms.into_iter().map(str::to_owned).collect(),
+        client_id: it.client_id.into(),
+        device_id: it.device_id.into(),
+    };
+    let (issued_at, expires_at) = (issued_ms / 1_000, expires_ms / 1_000);
+    Ok(Ticket { id: issued_ms.to_string(), ticket, issued_at, expires_at, scope })
 }
 
-/// Signs a ticket for one realm; with a `client` it is an access token. None: the order is planned again.
+/// Signs a ticket for the realm of the order; with a `client` it is an access token.
 pub fn sign(
     draft: &mut Draft<'_>,
-    secrets: &mut Secrets,
-    realm: &str,
     user: &User,
     client: &str,
-    seconds: u32,
-) -> Result<Option<(String, Claims)>, Refusal> {
-    let Some(key) = newest_key(draft, realm, secrets)? else { return Ok(None) };
-    let mut issued_ms = readable(draft.context.wall_ms.max(user.tickets_since_ms));
+    secs: u32,
+) -> Result<(String, Claims), Interrupt> {
+    let key = newest_key(draft, draft.realm)?;
+    let mut issued_ms = readable(draft.wall_ms.max(user.tickets_since_ms));
     while user.revoked_tickets.contains(&issued_ms) {
         issued_ms = readable(issued_ms + 1);
     }
     let claims = Claims {
         subject: user.name.clone(),
-        audience: realm.to_owned(),
+        audience: draft.realm.to_owned(),
         issued_ms,
-        expires_ms: issued_ms + u64::from(seconds) * 1_000,
+        expires_ms: issued_ms + u64::from(secs) * 1_000,
         client: client.to_owned(),
         ..Claims::default()
     };
-    Ok(Some((token::sign(&key.pair(), &key.id, &claims), claims)))
+    Ok((token::sign(&key.pair(), &key.id, &claims), claims))
 }
 
 /// Makes a ticket void that its holder gives back. One that does not count, or is of another client, is
 /// ignored.
-pub fn withdraw(
-    context: Context<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    text: &str,
-    client: &str,
-) -> Result<Plan, Refusal> {
-    let (keys, mut draft) = (context.directory.ticket_keys(&call.realm), Draft::new(context));
-    if let Ok(claims) = token::verify(text, &keys, &call.realm, context.wall_ms)
+pub fn withdraw(draft: &mut Draft<'_>, text: &str, client: &str) -> Result<OauthBody, Interrupt> {
+    if let Ok(claims) = claims(draft, text)
         && claims.client == client
-        && let Ok((home, before)) = context.record(&call.realm, &claims.subject)
-        && let Some([random, ..]) = secrets.random("place")
+        && let Ok((home, stored)) = draft.record(draft.realm, &claims.subject)
     {
-        let lifetime = claims.issued_ms..claims.expires_ms;
-        draft.change_user(home, before, |stored| stored.withdraw(lifetime, context.wall_ms, random))?;
+        let mut stored = stored.clone();
+        stored.withdraw(claims.issued_ms..claims.expires_ms, draft.wall_ms, draft.random("place")?[0]);
+        draft.put_user(home, &stored)?;
     }
-    Ok(Plan::write(draft, |_| json!({})))
+    Ok(OauthBody::default())
 }
 
-/// The key that signs for a realm, which may be its first. None: as for [`put_new_key`].
-fn newest_key(
-    draft: &mut Draft<'_>,
-    realm: &str,
-    secrets: &mut Secrets,
-) -> Result<Option<SigningKey>, Refusal> {
-    match draft.context.members(realm).keys.values().max_by_key(|key| (key.created_ms, &key.id)) {
-        Some(key) => Ok(Some(key.clone())),
-        None => put_new_key(draft, realm, secrets),
-    }
+/// The key that signs for a realm, which may be its first.
+fn newest_key(draft: &mut Draft<'_>, realm: &str) -> Result<SigningKey, Interrupt> {
+    let newest = draft.members(realm).keys.values().max_by_key(|key| (key.created_ms, &key.id));
+    newest.map_or_else(|| put_new_key(draft, realm), |key| Ok(key.clone()))
 }
 
 /// Decides the scope of a ticket, or refuses it. Users get the widest one unless they decline it;
 /// administrators have to ask for it.
-fn is_sso(
-    context: Context<'_>,
-    call: &Call,
-    user: &User,
-    home: &str,
-    allow: Option<bool>,
-) -> Result<bool, Refusal> {
-    let directory = context.directory;
-    let is_possible = context.members(home).settings.as_ref().is_some_and(|settings| settings.is_sso_realm)
-        && (home == call.realm || directory.sso_realm(&call.realm) == Some(home));
-    let is_wanted = allow.unwrap_or(!call.asker.is_operator);
-    if call.asker.is_operator {
+fn is_sso(draft: &Draft<'_>, user: &User, home: &str, allow: Option<bool>) -> Result<bool, Refusal> {
+    let directory = draft.directory;
+    let is_possible = draft.members(home).settings.as_ref().is_some_and(|settings| settings.is_sso_realm)
+        && (home == draft.realm || directory.sso_realm(draft.realm) == Some(home));
+    let is_wanted = allow.unwrap_or(!draft.asker.is_operator);
+    if draft.asker.is_operator {
         return Ok(is_wanted && is_possible);
     }
-    let may = |scope| !directory.is_enabled(&call.realm) || is_granted(context, &call.realm, user, scope);
+    let may = |scope| !directory.is_enabled(draft.realm) || is_granted(draft, draft.realm, user, scope);
     // A linked realm decides itself who logs in under a name, so the SSO realm must agree.
     let home_agrees =
-        || directory.user(home, &user.name).is_some_and(|there| is_granted(context, home, &there, "sso"));
+        || directory.user(home, &user.name).is_some_and(|there| is_granted(draft, home, &there, "sso"));
     let is_sso = is_wanted && is_possible && may("sso") && home_agrees();
-    let is_own = call.asker.realm == call.realm && call.asker.authid == user.name;
+    let is_own = draft.asker.realm == draft.realm && draft.asker.authid == user.name;
     if is_own && (is_sso || may("local")) {
         Ok(is_sso)
     } else {
@@ -216,17 +189,15 @@ fn is_sso(
 }
 
 /// Whether the grants of a realm let a user get tickets of this scope.
-fn is_granted(context: Context<'_>, realm: &str, user: &User, scope: &str) -> bool {
-    let access = context.directory.access(realm, &user.name, &user.groups);
+fn is_granted(draft: &Draft<'_>, realm: &str, user: &User, scope: &str) -> bool {
+    let access = draft.directory.access(realm, &user.name, &user.groups);
     ["signalbox", "bondy"]
         .iter()
         .any(|product| access.allows(Permission::Issue, &format!("{product}.ticket.scope.{scope}")))
 }
 
-fn account<'a>(context: Context<'a>, call: &'a Call, name: &str) -> Result<(User, &'a str), Refusal> {
-    let missing =
-        || Refusal::not_found(format!("there is no user {:?} in realm {:?}", shown(name), call.realm));
-    context.directory.account(&call.realm, &folded(name)).ok_or_else(missing)
+fn account<'a>(draft: &Draft<'a>, name: &str) -> Result<(User, &'a str), Refusal> {
+    draft.directory.account(draft.realm, &folded(name)).ok_or_else(|| draft.missing("user", name))
 }
 
 /// A time that is the same after it was written in seconds and read again.
@@ -236,123 +207,90 @@ fn readable(ms: u64) -> u64 {
 }
 
 /// Whose ticket it is and how long it counts, or that it does not.
-pub fn verify(context: Context<'_>, call: &Call, ticket: &Value) -> Result<Plan, Refusal> {
+pub fn verify(draft: &Draft<'_>, ticket: &Value) -> TicketCheck {
     let ticket = ticket.as_str().ok_or_else(|| Refusal::invalid_argument("the ticket must be a text"));
-    let claims = match ticket.and_then(|ticket| claims(context, call, ticket)) {
+    let claims = match ticket.and_then(|ticket| claims(draft, ticket)) {
         Ok(claims) => claims,
-        Err(refusal) => return Ok(Plan::answer(json!({ "valid": false, "reason": refusal.text }))),
+        Err(refusal) => return TicketCheck { valid: false, reason: Some(refusal.text), claims: None },
     };
-    let user = context.directory.account(&call.realm, &claims.subject).map(|(user, _)| user);
+    let user = draft.directory.account(draft.realm, &claims.subject).map(|(user, _)| user);
     let user = user.filter(|user| user.name == claims.subject && !user.is_disabled);
     let is_valid = user.is_some_and(|user| {
         claims.issued_ms >= user.tickets_since_ms && !user.revoked_tickets.contains(&claims.issued_ms)
     });
-    Ok(Plan::answer(json!({
-        "valid": is_valid,
-        "authid": claims.subject,
-        "realm": claims.audience,
-        "issued_at": claims.issued_ms / 1_000,
-        "expires_at": claims.expires_ms / 1_000,
-    })))
+    let (issued_at, expires_at) = (claims.issued_ms / 1_000, claims.expires_ms / 1_000);
+    let claims = TicketClaims { authid: claims.subject, realm: claims.audience, issued_at, expires_at };
+    TicketCheck { valid: is_valid, reason: None, claims: Some(claims) }
 }
 
 /// Makes one ticket void.
-pub fn revoke(context: Context<'_>, call: &Call, ticket: &str) -> Result<Plan, Refusal> {
-    let claims = claims(context, call, ticket)?;
-    change_user(context, call, &claims.subject, |user| {
+pub fn revoke(draft: &mut Draft<'_>, ticket: &str) -> Result<(), Refusal> {
+    let claims = claims(draft, ticket)?;
+    for (realm, mut user) in records(draft, &claims.subject)? {
         let tickets = &mut user.user.revoked_tickets;
         // Those that have expired do not count anyway.
-        tickets.retain(|issued_ms| issued_ms + EXPIRY_MS_MAX > context.wall_ms);
+        tickets.retain(|issued_ms| issued_ms + EXPIRY_MS_MAX > draft.wall_ms);
         if tickets.len() >= REVOKED_MAX && !tickets.contains(&claims.issued_ms) {
             let text = format!("{REVOKED_MAX} tickets of this user are revoked; revoke all of them");
             return Err(Refusal::property_range_limit(text));
         }
         tickets.push(claims.issued_ms);
-        tickets.sort_unstable();
-        tickets.dedup();
-        Ok(())
-    })
+        draft.put_user(realm, &user)?;
+    }
+    Ok(())
 }
 
 /// Makes all tickets of a user void that there are.
-pub fn revoke_all(context: Context<'_>, call: &Call, name: &str) -> Result<Plan, Refusal> {
-    change_user(context, call, name, |user| {
-        user.end_tickets(context.wall_ms);
-        Ok(())
+pub fn revoke_all(draft: &mut Draft<'_>, name: &str) -> Result<(), Refusal> {
+    records(draft, name)?.into_iter().try_for_each(|(realm, mut user)| {
+        user.end_tickets(draft.wall_ms);
+        draft.put_user(realm, &user)
     })
 }
 
-fn change_user(
-    context: Context<'_>,
-    call: &Call,
-    name: &str,
-    change: impl Fn(&mut StoredUser) -> Result<(), Refusal>,
-) -> Result<Plan, Refusal> {
-    let (User { name, .. }, home) = account(context, call, name)?;
-    let mut draft = Draft::new(context);
-    // The record in the SSO realm counts in all linked realms.
-    for realm in [call.realm.as_str(), home] {
-        let Some(before) = context.members(realm).users.get(&name) else { continue };
-        let mut user = before.clone();
-        change(&mut user)?;
-        draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
-    }
-    Ok(Plan::write(draft, |_| Value::Null))
+/// The records of a user by realm. The one in the SSO realm counts in all linked realms.
+fn records<'a>(draft: &Draft<'a>, name: &str) -> Result<Vec<(&'a str, StoredUser)>, Refusal> {
+    let (User { name, .. }, home) = account(draft, name)?;
+    let record = |realm| Some((realm, draft.members(realm).users.get(&name)?.clone()));
+    Ok([draft.realm, home].into_iter().filter_map(record).collect())
 }
 
-fn claims(context: Context<'_>, call: &Call, ticket: &str) -> Result<Claims, Refusal> {
-    let keys = context.directory.ticket_keys(&call.realm);
-    let claims = token::verify(ticket, &keys, &call.realm, context.wall_ms);
+fn claims(draft: &Draft<'_>, ticket: &str) -> Result<Claims, Refusal> {
+    let keys = draft.directory.ticket_keys(draft.realm);
+    let claims = token::verify(ticket, &keys, draft.realm, draft.wall_ms);
     claims.map_err(|error| Refusal::bad_signature(format!("the ticket does not count: {error}")))
 }
 
 /// The public keys of a realm, as a JSON Web Key Set.
-pub fn list_keys(context: Context<'_>, call: &Call) -> Result<Plan, Refusal> {
-    let keys: Vec<_> = context.members(&call.realm).keys.values().map(SigningKey::jwk).collect();
-    Ok(Plan::answer(json!({ "keys": keys })))
+pub fn list_keys(members: &Members) -> KeySet {
+    KeySet { keys: members.keys.values().map(|key| key.jwk().into()).collect() }
 }
 
 /// New tickets get a new key. Earlier ones count on, unless `revoke` is true.
-pub fn rotate_keys(
-    context: Context<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    revoke: bool,
-) -> Result<Plan, Refusal> {
-    let (mut draft, realm) = (Draft::new(context), call.realm.clone());
-    if put_new_key(&mut draft, &realm, secrets)?.is_none() {
-        return Ok(Plan::answer(Value::Null));
-    }
-    let mut before: Vec<_> = context.members(&realm).keys.values().collect();
+pub fn rotate_keys(draft: &mut Draft<'_>, revoke: bool) -> Result<Later<KeySet>, Interrupt> {
+    let realm = draft.realm.to_owned();
+    put_new_key(draft, &realm)?;
+    let mut before: Vec<_> = draft.members(&realm).keys.values().collect();
     before.sort_unstable_by_key(|key| std::cmp::Reverse(key.created_ms));
     // A key has signed nothing since the next one was made.
-    let mut unused_since_ms = context.wall_ms;
+    let mut unused_since_ms = draft.wall_ms;
     for (at, key) in before.into_iter().enumerate() {
-        let is_expired = unused_since_ms + EXPIRY_MS_MAX < context.wall_ms;
+        let is_expired = unused_since_ms + EXPIRY_MS_MAX < draft.wall_ms;
         if revoke || is_expired || at + 1 >= KEYS_MAX {
-            draft.delete(Kind::SigningKey, (&realm, &key.id));
+            draft.delete(Kind::SigningKey, &realm, &key.id);
         }
         unused_since_ms = key.created_ms;
     }
-    Ok(Plan::write(draft, move |directory| {
-        let keys = directory.get(&realm).map(|members| members.keys.values().map(SigningKey::jwk).collect());
-        json!({ "keys": keys.unwrap_or_else(Vec::new) })
-    }))
+    Ok(Box::new(move |directory| Some(list_keys(directory.get(&realm).unwrap_or(&NOBODY)))))
 }
 
-/// None: its seed is yet to be drawn.
-fn put_new_key(
-    draft: &mut Draft<'_>,
-    realm: &str,
-    secrets: &mut Secrets,
-) -> Result<Option<SigningKey>, Refusal> {
-    let Some(seed) = secrets.random("signing key") else { return Ok(None) };
-    let key = SigningKey::new(seed, draft.context.wall_ms);
-    draft.put(Kind::SigningKey, (realm, &key.id), None, key.fields())?;
-    Ok(Some(key))
+fn put_new_key(draft: &mut Draft<'_>, realm: &str) -> Result<SigningKey, Interrupt> {
+    let new = SigningKey::new(draft.random("signing key")?, draft.wall_ms);
+    draft.put(Kind::SigningKey, key(realm, &new.id), None, new.fields())?;
+    Ok(new)
 }
 
-/// How long a ticket counts at most, and if nothing else is said.
+/// How long a ticket counts at most, and by default.
 pub const EXPIRY_SECS_MAX: u32 = 30 * 86_400;
 const EXPIRY_MS_MAX: u64 = EXPIRY_SECS_MAX as u64 * 1_000;
 /// Tickets of a user that are revoked one by one.

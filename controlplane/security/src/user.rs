@@ -14,6 +14,7 @@ use base::hex;
 use base::limits::URI_BYTES_MAX;
 use model::security::User;
 use procedures::GROUPS_MAX;
+use procedures::types::{self, Object, UserSettings};
 use serde_json::{Value, json};
 use std::ops::Range;
 use store::document::{CHAINS, Document, Fields, TICKETS_SINCE, WITHDRAWN};
@@ -161,26 +162,20 @@ impl StoredUser {
     }
 
     /// It shows no secret.
-    pub fn show(&self) -> Value {
+    pub fn show(&self) -> types::User {
         let user = &self.user;
-        let keys: Vec<_> = user.authorized_keys.iter().map(|key| hex::encode(key)).collect();
-        let mut shown = json!({
-            "username": user.name,
-            "aliases": user.aliases,
-            "groups": user.groups,
-            "enabled": !user.is_disabled,
-            "meta": show_meta(&user.meta),
-            "has_password": user.password.is_some(),
-            "has_authorized_keys": !keys.is_empty(),
-            "authorized_keys": keys,
-        });
-        if !self.sso_realm.is_empty() {
-            shown["sso_realm_uri"] = json!(self.sso_realm);
-        }
-        if let Some(password) = &user.password {
-            shown["password_opts"] = PasswordOptions::of(password).show();
-        }
-        shown
+        let settings = UserSettings {
+            username: user.name.clone(),
+            aliases: user.aliases.clone(),
+            groups: user.groups.clone(),
+            enabled: !user.is_disabled,
+            meta: show_meta(&user.meta),
+            authorized_keys: user.authorized_keys.iter().map(|key| hex::encode(key)).collect(),
+            sso_realm_uri: Some(self.sso_realm.clone()).filter(|realm| !realm.is_empty()),
+            password_opts: user.password.as_ref().map(|password| PasswordOptions::of(password).show()),
+        };
+        let has_authorized_keys = !user.authorized_keys.is_empty();
+        types::User { settings, has_password: user.password.is_some(), has_authorized_keys }
     }
 
     /// Makes all tickets void that were issued until now. They may be dated a few milliseconds ahead.
@@ -209,8 +204,8 @@ pub fn pack_meta(meta: &Value) -> Result<String, Refusal> {
     }
 }
 
-pub fn show_meta(meta: &str) -> Value {
-    serde_json::from_str(meta).unwrap_or_else(|_| json!({}))
+pub fn show_meta(meta: &str) -> Object {
+    serde_json::from_str(meta).unwrap_or_else(|_| json!({})).into()
 }
 
 pub const ALIASES_MAX: usize = 5;

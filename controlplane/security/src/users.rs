@@ -2,33 +2,25 @@
 
 use crate::data::Data;
 use crate::names;
-use crate::password::Secrets;
-use crate::plan::{Call, Context, Draft, Plan, Put, add_to, shown};
+use crate::plan::{Draft, Interrupt, Later, Put, add_to, shown};
 use crate::refusal::Refusal;
 use crate::roles::{find_groups, grants_of, is_group, leave_groups, remove_role};
 use crate::user::{ALIASES_MAX, StoredUser};
 use model::security::folded;
 use procedures::table::{UserChangePassword, UserList};
+use procedures::types::{Grant, User};
 use procedures::{GROUPS_MAX, Page};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use store::value::Kind;
 
-pub fn add(context: Context<'_>, call: &Call, secrets: &mut Secrets, data: Value) -> Result<Plan, Refusal> {
-    let mut draft = Draft::new(context);
-    let name = put(&mut draft, call, secrets, data, Put::Add)?;
-    Ok(shows(draft, call, name))
+pub fn add(draft: &mut Draft<'_>, data: Value) -> Result<Later<User>, Refusal> {
+    put(draft, draft.realm, data, Put::Add).map(|name| shows(draft, name))
 }
 
-pub fn update(
-    context: Context<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    username: &str,
-    mut data: Value,
-) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call, username)?;
-    let is_its = |given: &str| context.members(&call.realm).user_named(&folded(given)) == Some(&name);
+pub fn update(draft: &mut Draft<'_>, username: &str, mut data: Value) -> Result<Later<User>, Refusal> {
+    let name = &find(draft, username)?.user.name;
+    let is_its = |given: &str| draft.members(draft.realm).user_named(&folded(given)) == Some(name);
     if let Value::Object(fields) = &mut data
         && let Some(given) = fields.insert("username".to_owned(), json!(name))
         && !given.is_null()
@@ -36,24 +28,15 @@ pub fn update(
     {
         return Err(Refusal::invalid_value("the username of a user cannot change"));
     }
-    let mut draft = Draft::new(context);
-    let name = put(&mut draft, call, secrets, data, Put::Update)?;
-    Ok(shows(draft, call, name))
+    put(draft, draft.realm, data, Put::Update).map(|name| shows(draft, name))
 }
 
-/// Puts a user of the call's realm as `data` describes it. Returns its name.
-pub fn put(
-    draft: &mut Draft<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    data: Value,
-    mode: Put,
-) -> Result<String, Refusal> {
-    let (context, realm) = (draft.context, call.realm.as_str());
+/// Puts a user as `data` describes it. Returns its name.
+pub fn put(draft: &mut Draft<'_>, realm: &str, data: Value, mode: Put) -> Result<String, Refusal> {
     let password_bytes = data["password"].as_str().map(str::len);
     let mut data = Data::new("user", data)?;
     let name = names::user(&data.required("username", names::BYTES_MAX)?)?;
-    let members = context.members(realm);
+    let members = draft.members(realm);
     let before = members.users.get(&name);
     let has_alias = members.aliases.contains_key(&name);
     if mode == Put::Add && (before.is_some() || has_alias) || before.is_none() && has_alias {
@@ -64,14 +47,13 @@ pub fn put(
     }
     let mut user = before.cloned().unwrap_or_default();
     user.user.name.clone_from(&name);
-    if mode == Put::Load {
-        // The credential may be that of the SSO realm.
-        let stored = context.directory.user(realm, &name);
-        if let Some(stored) = stored {
-            secrets.renew(realm, stored);
-        }
+    // The credential may be that of the SSO realm.
+    if mode == Put::Load
+        && let Some(stored) = draft.directory.user(realm, &name)
+    {
+        draft.secrets.renew(realm, stored);
     }
-    user.change(data, draft.passwords(realm), secrets)?;
+    user.change(data, draft.passwords(realm), draft.secrets)?;
     let own_names: BTreeSet<_> = user.user.aliases.iter().chain([&name]).collect();
     let minimums = draft.minimums(if user.sso_realm.is_empty() { realm } else { &user.sso_realm });
     password_bytes.map(|bytes| minimums.check_password(bytes)).transpose()?;
@@ -82,7 +64,7 @@ pub fn put(
     if let Some(twice) = own_names.into_iter().find(|own| !draft.user_names.insert((*own).clone())) {
         return Err(Refusal::already_exists(format!("{twice:?} names an earlier user of the list too")));
     }
-    if secrets.is_waiting() {
+    if draft.secrets.is_waiting() {
         return Ok(name);
     }
     user.user.groups = find_groups(draft, realm, &user.user.groups)?;
@@ -90,7 +72,7 @@ pub fn put(
         check_alias(draft, realm, &name, alias)?;
     }
     if !user.sso_realm.is_empty() {
-        put_in_sso_realm(draft, call, &mut user)?;
+        put_in_sso_realm(draft, realm, &mut user)?;
     }
     let old = before.map(|before| &before.user);
     // A new user must not get in by the tickets of an earlier one of its name.
@@ -102,21 +84,20 @@ pub fn put(
         || has_other_home
         || user.user.is_disabled && old.is_some_and(|old| !old.is_disabled)
     {
-        user.end_tickets(context.wall_ms);
+        user.end_tickets(draft.wall_ms);
     }
-    draft.put(Kind::User, (realm, &name), before.map(StoredUser::fields), user.fields())?;
+    draft.put_user(realm, &user)?;
     Ok(name)
 }
 
 /// The credentials and aliases of such a user are kept in the SSO realm.
-fn put_in_sso_realm(draft: &mut Draft<'_>, call: &Call, user: &mut StoredUser) -> Result<(), Refusal> {
-    let (context, name) = (draft.context, user.user.name.clone());
-    let sso_realm = user.sso_realm.as_str();
-    if draft.sso_realm(&call.realm) != Some(sso_realm) {
-        let text = format!("realm {:?} is not linked to an SSO realm {:?}", call.realm, shown(sso_realm));
+fn put_in_sso_realm(draft: &mut Draft<'_>, realm: &str, user: &mut StoredUser) -> Result<(), Refusal> {
+    let (name, sso_realm) = (user.user.name.clone(), user.sso_realm.as_str());
+    if draft.sso_realm(realm) != Some(sso_realm) {
+        let text = format!("realm {realm:?} is not linked to an SSO realm {:?}", shown(sso_realm));
         return Err(Refusal::invalid_value(text));
     }
-    let there = context.members(sso_realm).users.get(&name);
+    let there = draft.members(sso_realm).users.get(&name);
     let password = user.user.password.take();
     let keys = std::mem::take(&mut user.user.authorized_keys);
     let aliases = std::mem::take(&mut user.user.aliases);
@@ -126,7 +107,7 @@ fn put_in_sso_realm(draft: &mut Draft<'_>, call: &Call, user: &mut StoredUser) -
         return there.map(drop).ok_or_else(missing);
     }
     // It would give an administrator of one realm the accounts of others.
-    if there.is_some() && !call.asker.is_operator {
+    if there.is_some() && !draft.asker.is_operator {
         let text = format!("user {name:?} exists in realm {sso_realm:?}; change its credentials there");
         return Err(Refusal::already_exists(text));
     }
@@ -145,195 +126,135 @@ fn put_in_sso_realm(draft: &mut Draft<'_>, call: &Call, user: &mut StoredUser) -
         }
     }
     if there.is_none_or(|there| there.fields() != wanted.fields()) {
-        wanted.end_tickets(context.wall_ms);
+        wanted.end_tickets(draft.wall_ms);
     }
-    let before = there.map(StoredUser::fields);
-    draft.put(Kind::User, (sso_realm, &name), before, wanted.fields())
+    draft.put_user(sso_realm, &wanted)
 }
 
 /// Whether `alias` may be another name of `name`.
-fn check_alias(draft: &mut Draft<'_>, realm: &str, name: &str, alias: &str) -> Result<(), Refusal> {
-    let holder = draft.context.members(realm).user_named(alias);
+fn check_alias(draft: &Draft<'_>, realm: &str, name: &str, alias: &str) -> Result<(), Refusal> {
+    let holder = draft.members(realm).user_named(alias);
     if holder.is_some_and(|holder| holder != name) || alias == name || is_group(draft, realm, alias) {
         return Err(Refusal::already_exists(format!("{alias:?} is taken in realm {realm:?}")));
     }
     Ok(())
 }
 
-pub fn get(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
-    let (_, user) = find(context, call, username)?;
-    Ok(Plan::answer(user.show()))
-}
-
-pub fn list(context: Context<'_>, call: &Call, it: UserList) -> Result<Plan, Refusal> {
+pub fn list(draft: &Draft<'_>, it: UserList) -> Result<Vec<User>, Refusal> {
     let UserList { page, group, enabled } = it;
     let group =
         Data::new("filter", json!({ "group": group }))?.text("group", names::BYTES_MAX)?.unwrap_or_default();
-    let users = context.members(&call.realm).users.range::<str, _>(page.range());
+    let users = draft.members(draft.realm).users.range::<str, _>(page.range());
     let users = users.filter(|(_, StoredUser { user, .. })| {
         (group.is_empty() || user.groups.contains(&group)) && enabled != Some(user.is_disabled)
     });
-    Ok(Plan::answer(page.select(users).map(StoredUser::show).collect()))
+    Ok(page.select(users).map(StoredUser::show).collect())
 }
 
 /// With what it has in realms that are linked to this SSO realm, or a later user of that name would have it.
-pub fn delete(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call, username)?;
-    let mut draft = Draft::new(context);
-    draft.delete(Kind::User, (&call.realm, &name));
-    remove_role(&mut draft, &call.realm, &name);
-    let directory = context.directory;
-    for realm in directory.dependents(&call.realm) {
-        match context.members(realm).users.get(&name) {
-            Some(user) if user.sso_realm == call.realm => draft.delete(Kind::User, (realm, &name)),
-            None if directory.sso_realm(realm) == Some(&call.realm) => {}
+pub fn delete(draft: &mut Draft<'_>, username: &str) -> Result<(), Refusal> {
+    let name = &find(draft, username)?.user.name;
+    draft.delete(Kind::User, draft.realm, name);
+    remove_role(draft, draft.realm, name);
+    let directory = draft.directory;
+    for realm in directory.dependents(draft.realm) {
+        match draft.members(realm).users.get(name) {
+            Some(user) if user.sso_realm == draft.realm => draft.delete(Kind::User, realm, name),
+            None if directory.sso_realm(realm) == Some(draft.realm) => {}
             _ => continue,
         }
-        remove_role(&mut draft, realm, &name);
+        remove_role(draft, realm, name);
     }
-    Ok(Plan::write(draft, |_| Value::Null))
+    Ok(())
 }
 
-pub fn enable(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
-    change(context, call, username, |user| {
-        user.user.is_disabled = false;
-        Ok(())
-    })
-}
-
-pub fn disable(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
-    change(context, call, username, |user| {
-        user.user.is_disabled = true;
-        user.end_tickets(context.wall_ms);
-        Ok(())
-    })
-}
-
-pub fn is_enabled(context: Context<'_>, call: &Call, username: &str) -> Result<Plan, Refusal> {
-    let (_, user) = find(context, call, username)?;
-    Ok(Plan::answer(json!(!user.user.is_disabled)))
+pub fn enable(draft: &mut Draft<'_>, username: &str, is_enabled: bool) -> Result<Later<User>, Refusal> {
+    let mut user = find(draft, username)?.clone();
+    user.user.is_disabled = !is_enabled;
+    if !is_enabled {
+        user.end_tickets(draft.wall_ms);
+    }
+    save(draft, user)
 }
 
 /// The old password is needed where the password counts in other realms too.
-pub fn change_password(
-    context: Context<'_>,
-    call: &Call,
-    secrets: &mut Secrets,
-    it: UserChangePassword,
-) -> Result<Plan, Refusal> {
-    let (name, local) = find(context, call, &it.user)?;
-    let realm = if local.sso_realm.is_empty() { &call.realm } else { &local.sso_realm };
+pub fn change_password(draft: &mut Draft<'_>, it: UserChangePassword) -> Result<(), Interrupt> {
+    let StoredUser { user: local, sso_realm, .. } = find(draft, &it.user)?;
+    let (name, realm) = (&local.name, if sso_realm.is_empty() { draft.realm } else { sso_realm });
     let missing = || Refusal::no_such_users(format!("there is no user {name:?} in realm {realm:?}"));
-    let before = context.members(realm).users.get(&name).ok_or_else(missing)?;
+    let mut user = draft.members(realm).users.get(name).ok_or_else(missing)?.clone();
     let (wanted, old) = (it.new_password, it.old_password.map(Some).or(it.old));
-    let is_foreign = *realm != call.realm && !call.asker.is_operator;
-    if is_foreign && old.is_none() {
-        return Err(Refusal::missing_required_value(format!(
-            "the password counts in realm {realm:?} too; to change it here, the old one is needed"
-        )));
+    if realm != draft.realm && !draft.asker.is_operator && old.is_none() {
+        let text =
+            format!("the password counts in realm {realm:?} too; to change it here, the old one is needed");
+        return Err(Refusal::missing_required_value(text).into());
     }
     if let Some(old) = old {
         let old = old.ok_or_else(|| Refusal::invalid_argument("the old password must be a text"))?;
         let wrong = || Refusal::bad_signature("the old password is wrong");
-        let credential = before.user.password.as_ref().ok_or_else(wrong)?;
-        match secrets.check(&name, old, credential) {
-            Some(false) => return Err(wrong()),
-            Some(true) => {}
-            None => return Ok(Plan::answer(Value::Null)),
+        let credential = user.user.password.as_ref().ok_or_else(wrong)?;
+        if !draft.secrets.check(name, old, credential).ok_or(Interrupt::Waiting)? {
+            return Err(wrong().into());
         }
     }
-    context.directory.minimums(realm).check_password(wanted.len())?;
-    let mut user = before.clone();
-    let options = context.directory.passwords(realm).after(before.user.password.as_ref());
-    user.user.password = secrets.derive(&name, wanted, options)?;
-    user.end_tickets(context.wall_ms);
-    let mut draft = Draft::new(context);
-    draft.put(Kind::User, (realm, &name), Some(before.fields()), user.fields())?;
+    draft.directory.minimums(realm).check_password(wanted.len())?;
+    let options = draft.directory.passwords(realm).after(user.user.password.as_ref());
+    user.user.password = draft.secrets.derive(name, wanted, options)?;
+    user.end_tickets(draft.wall_ms);
+    draft.put_user(realm, &user)?;
     draft.writes.values_mut().flatten().for_each(|patch| patch.is_initial = it.initial == Some(true));
-    Ok(Plan::write(draft, |_| Value::Null))
+    Ok(())
 }
 
-pub fn add_alias(context: Context<'_>, call: &Call, username: &str, alias: &str) -> Result<Plan, Refusal> {
-    let (name, _) = find(context, call, username)?;
-    let alias = names::user(alias)?;
-    context.directory.minimums(&call.realm).check_name(&alias)?;
-    check_alias(&mut Draft::new(context), &call.realm, &name, &alias)?;
-    change(context, call, username, |user| {
-        if !user.sso_realm.is_empty() {
-            let text = format!("the aliases of this user are kept in realm {:?}", user.sso_realm);
-            return Err(Refusal::invalid_value(text));
-        }
-        add_to(&mut user.user.aliases, vec![alias], ALIASES_MAX, "aliases")
-    })
+pub fn add_alias(draft: &mut Draft<'_>, username: &str, alias: &str) -> Result<Later<User>, Refusal> {
+    let (mut user, alias) = (find(draft, username)?.clone(), names::user(alias)?);
+    draft.directory.minimums(draft.realm).check_name(&alias)?;
+    check_alias(draft, draft.realm, &user.user.name, &alias)?;
+    if !user.sso_realm.is_empty() {
+        let text = format!("the aliases of this user are kept in realm {:?}", user.sso_realm);
+        return Err(Refusal::invalid_value(text));
+    }
+    add_to(&mut user.user.aliases, vec![alias], ALIASES_MAX, "aliases")?;
+    save(draft, user)
 }
 
-pub fn remove_alias(context: Context<'_>, call: &Call, username: &str, alias: &str) -> Result<Plan, Refusal> {
-    let alias = folded(alias);
-    change(context, call, username, |user| {
-        user.user.aliases.retain(|other| *other != alias);
-        Ok(())
-    })
+pub fn remove_alias(draft: &mut Draft<'_>, username: &str, alias: &str) -> Result<Later<User>, Refusal> {
+    let (mut user, alias) = (find(draft, username)?.clone(), folded(alias));
+    user.user.aliases.retain(|other| *other != alias);
+    save(draft, user)
 }
 
-pub fn add_groups(
-    context: Context<'_>,
-    call: &Call,
-    username: &str,
-    groups: &[String],
-) -> Result<Plan, Refusal> {
-    let groups = find_groups(&Draft::new(context), &call.realm, groups)?;
-    change(context, call, username, |user| add_to(&mut user.user.groups, groups, GROUPS_MAX, "groups"))
+pub fn join(draft: &mut Draft<'_>, username: &str, groups: &[String]) -> Result<Later<User>, Refusal> {
+    let groups = find_groups(draft, draft.realm, groups)?;
+    let mut user = find(draft, username)?.clone();
+    add_to(&mut user.user.groups, groups, GROUPS_MAX, "groups")?;
+    save(draft, user)
 }
 
-pub fn remove_groups(
-    context: Context<'_>,
-    call: &Call,
-    username: &str,
-    groups: &[String],
-) -> Result<Plan, Refusal> {
-    change(context, call, username, |user| {
-        leave_groups(&Draft::new(context), &call.realm, &mut user.user.groups, groups);
-        Ok(())
-    })
+pub fn leave(draft: &mut Draft<'_>, username: &str, groups: &[String]) -> Result<Later<User>, Refusal> {
+    let mut user = find(draft, username)?.clone();
+    leave_groups(draft, &mut user.user.groups, groups);
+    save(draft, user)
 }
 
 /// A user's permissions: its own grants, those of its groups and those of all.
-pub fn grants(context: Context<'_>, call: &Call, username: &str, page: &Page) -> Result<Plan, Refusal> {
-    let (name, user) = find(context, call, username)?;
-    grants_of(context, call, page, Some((&name, &user.user.groups)))
+pub fn grants(draft: &Draft<'_>, username: &str, page: &Page) -> Result<Vec<Grant>, Refusal> {
+    let user = &find(draft, username)?.user;
+    Ok(grants_of(draft, page, Some((&user.name, &user.groups))))
 }
 
-/// A user by its name or an alias, and its own name.
-pub fn find<'a>(
-    context: Context<'a>,
-    call: &Call,
-    username: &str,
-) -> Result<(String, &'a StoredUser), Refusal> {
-    let name = folded(username);
-    let members = context.members(&call.realm);
-    let user = members.user_named(&name).and_then(|name| members.users.get_key_value(name));
-    let missing =
-        || Refusal::not_found(format!("there is no user {:?} in realm {:?}", shown(&name), call.realm));
-    user.map(|(name, user)| (name.clone(), user)).ok_or_else(missing)
+/// A user by its name or an alias.
+pub fn find<'a>(draft: &Draft<'a>, username: &str) -> Result<&'a StoredUser, Refusal> {
+    let (name, members) = (folded(username), draft.members(draft.realm));
+    let user = members.user_named(&name).and_then(|name| members.users.get(name));
+    user.ok_or_else(|| draft.missing("user", &name))
 }
 
-fn change(
-    context: Context<'_>,
-    call: &Call,
-    username: &str,
-    change: impl FnOnce(&mut StoredUser) -> Result<(), Refusal>,
-) -> Result<Plan, Refusal> {
-    let (name, before) = find(context, call, username)?;
-    let mut user = before.clone();
-    change(&mut user)?;
-    let mut draft = Draft::new(context);
-    draft.put(Kind::User, (&call.realm, &name), Some(before.fields()), user.fields())?;
-    Ok(shows(draft, call, name))
+fn save(draft: &mut Draft<'_>, user: StoredUser) -> Result<Later<User>, Refusal> {
+    draft.put_user(draft.realm, &user).map(|()| shows(draft, user.user.name))
 }
 
-fn shows(draft: Draft<'_>, call: &Call, name: String) -> Plan {
-    let realm = call.realm.clone();
-    Plan::write(draft, move |directory| {
-        directory.get(&realm).and_then(|members| members.users.get(&name)).map(StoredUser::show).into()
-    })
+fn shows(draft: &Draft<'_>, name: String) -> Later<User> {
+    let realm = draft.realm.to_owned();
+    Box::new(move |directory| directory.get(&realm)?.users.get(&name).map(StoredUser::show))
 }

@@ -2,37 +2,34 @@
 
 pub mod apis;
 pub mod backup;
-mod changes;
-mod cluster;
+pub mod changes;
+pub mod cluster;
 pub mod consensus;
 mod orders;
-mod sessions;
+pub mod sessions;
 mod top;
 
-pub use changes::{reload, restart_data, tls_reload};
-pub use cluster::{conflicts, forget, join, leave, members, status as cluster_status};
 pub use orders::{Show, Wanted, order};
-pub use sessions::{session_kill, session_list, stored_session_list};
 pub use top::top;
 
 use blake3::Hash;
 use http::{Method, header};
 use http_client::{BodyError, Connection, SendError, Tls};
-use local::admin::realm::show_wanted;
 use local::admin::{LONG_ORDER_MAX, OPERATOR_FILE};
 use local::security_files;
 use model::config::{Config, RealmConfig};
 use model::process::chain;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use procedures::table::{ListRealms, LoadSecurity, PutRealm, ReloadConfig, RemoveRealm, ShowStatus};
+use procedures::types::{RealmChange, RealmSettings, Status};
 use procedures::{Passed, Procedure, Request};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::error::Error;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 use store::db;
 use store::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
@@ -40,9 +37,12 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+/// The text that a command prints at its end.
+pub type Output = Result<String, OperatorError>;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-enum OperatorError {
+pub enum OperatorError {
     #[error(
         "no node answers on {address} ({source}); is it running, and with this --config? see `signalbox run`"
     )]
@@ -58,52 +58,46 @@ enum OperatorError {
 }
 
 /// `signalbox status`
-pub fn status(config: &Config) -> ExitCode {
-    report(call(config, ShowStatus {}).map(|status| show_status(&status)))
+pub fn status(config: &Config) -> Output {
+    call(config, ShowStatus {}).map(show_status)
 }
 
 /// `signalbox realm add`
-pub fn realm_add(config: &Config, realm: RealmConfig) -> ExitCode {
-    let settings = Value::Object(show_wanted(&realm));
-    let answer = call(config, PutRealm { realm: realm.name.clone(), settings });
-    report(answer.map(|answer| changed("added", &realm.name, &answer)))
+pub fn realm_add(config: &Config, realm: RealmConfig) -> Output {
+    let settings = json!(RealmSettings::from(&realm));
+    call(config, PutRealm { realm: realm.name, settings }).map(|change| changed("added", change))
 }
 
 /// `signalbox realm load`
-pub fn realm_load(config: &Config, files: &[PathBuf]) -> ExitCode {
-    let declared = security_files::read(files, config).map_err(|error| OperatorError::Refused(chain(&error)));
-    report(declared.and_then(|declared| {
-        let realms = declared.into_iter().map(|one| one.realm).collect();
-        let answer = call(config, LoadSecurity { realms })?;
-        Ok(format!("realms loaded: {}, objects changed: {}\n", answer["realms"], answer["changed"]))
-    }))
+pub fn realm_load(config: &Config, files: &[PathBuf]) -> Output {
+    let realms = security_files::read(files, config).map_err(refused)?.into_iter().map(|one| one.realm);
+    let loaded = call(config, LoadSecurity { realms: realms.collect() })?;
+    Ok(format!("realms loaded: {}, objects changed: {}\n", loaded.realms, loaded.changed))
 }
 
 /// `signalbox realm list`
-pub fn realm_list(config: &Config, json: bool) -> ExitCode {
-    let show = |answer: Value| {
-        let realms = &answer["realms"];
-        if json { format!("{realms:#}\n") } else { show_realms(realms) }
-    };
-    report(call(config, ListRealms::default()).map(show))
+pub fn realm_list(config: &Config, json: bool) -> Output {
+    let realms = &send(config, ListRealms::default().request())?["realms"];
+    Ok(if json { format!("{realms:#}\n") } else { table(REALMS, realms) })
 }
 
 /// `signalbox realm remove`
-pub fn realm_remove(config: &Config, name: &str) -> ExitCode {
-    let answer = call(config, RemoveRealm { realm: name.to_owned(), force: None });
-    report(answer.map(|answer| changed("removed", name, &answer)))
+pub fn realm_remove(config: &Config, realm: String) -> Output {
+    call(config, RemoveRealm { realm, force: None }).map(|change| changed("removed", change))
 }
 
 /// `signalbox store reset`: for a node that is stopped.
-pub fn store_reset(config: &Config) -> ExitCode {
-    let reset = db::reset::reset(&config.data_dir, SystemTime::now());
-    let told =
-        |aside: PathBuf| format!("the store is now {}; the next start makes a new one\n", aside.display());
-    report(reset.map(told).map_err(|error| OperatorError::Refused(chain(&error))))
+pub fn store_reset(config: &Config) -> Output {
+    let aside = db::reset::reset(&config.data_dir, SystemTime::now()).map_err(refused)?;
+    Ok(format!("the store is now {}; the next start makes a new one\n", aside.display()))
+}
+
+pub fn refused(error: impl Error) -> OperatorError {
+    OperatorError::Refused(chain(&error))
 }
 
 /// Writes to standard output. False: the reader went away, which is no failure of the command.
-fn write_out(text: &str) -> Result<bool, OperatorError> {
+pub fn write_out(text: &str) -> Result<bool, OperatorError> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -112,37 +106,11 @@ fn write_out(text: &str) -> Result<bool, OperatorError> {
     }
 }
 
-/// The whole of a command that only prints a text.
-pub fn print(text: impl Into<String>) -> ExitCode {
-    report(Ok(text.into()))
-}
-
-fn report(result: Result<String, OperatorError>) -> ExitCode {
-    match result.and_then(|text| write_out(&text)) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("signalbox: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn changed(done: &str, name: &str, answer: &Value) -> String {
-    match answer["note"].as_str() {
+fn changed(done: &str, RealmChange { name, note, .. }: RealmChange) -> String {
+    match note {
         None => format!("realm {name} {done}; in force on all shards\n"),
         Some(note) => format!("realm {name} {done}: {note}\n"),
     }
-}
-
-fn show_realms(realms: &Value) -> String {
-    let rows = realms.as_array().map(Vec::as_slice).unwrap_or_default();
-    let mut table = vec![["REALM", "DEGREE", "URI", "ANONYMOUS", "ORIGIN", "SESSIONS"].map(str::to_owned)];
-    for realm in rows {
-        let text = |key: &str| realm[key].as_str().unwrap_or("?").to_owned();
-        let sessions = realm["sessions"].to_string();
-        table.push([text("name"), text("degree"), text("uri"), text("anonymous"), text("origin"), sessions]);
-    }
-    columns(&table)
 }
 
 /// A list of objects as a table: titles and keys.
@@ -154,10 +122,6 @@ fn table(columns: &[(&str, &str)], rows: &Value) -> String {
 }
 
 /// A table whose columns line up.
-fn columns<const N: usize>(table: &[[String; N]]) -> String {
-    lines(&table.iter().map(|row| row.to_vec()).collect::<Vec<_>>())
-}
-
 fn lines(table: &[Vec<String>]) -> String {
     let count = table.first().map_or(0, Vec::len);
     let width = |column: usize| table.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
@@ -171,57 +135,39 @@ fn lines(table: &[Vec<String>]) -> String {
     out
 }
 
-fn show_status(status: &Value) -> String {
+fn show_status(status: Status) -> String {
+    let Status { control_plane: control, snapshot, store, .. } = status;
     let mut out = String::new();
     let mut line = |name: &str, text: String| _ = writeln!(out, "{name:<14} {text}");
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
-    line("version", status["version"].as_str().unwrap_or("?").to_owned());
-    line(
-        "ready",
-        match status["not_ready_because"].as_str() {
-            None => "yes".into(),
-            Some(reason) => format!("no: {reason}"),
-        },
-    );
-    line("uptime", show_seconds(number(&status["uptime_seconds"])));
-    line("data folder", status["data_dir"].as_str().unwrap_or("?").to_owned());
-    let control = &status["control_plane"];
-    let memory = show_bytes(number(&control["memory_bytes"]));
-    line("control plane", format!("pid {}, {memory}, CPUs {}", number(&control["pid"]), control["cpus"]));
-    let data = &status["data_plane"];
-    if data.is_object() {
-        let memory = show_bytes(number(&data["memory_bytes"]));
-        let (pid, linked) = (number(&data["pid"]), show_seconds(number(&data["linked_seconds"])));
-        line("data plane", format!("pid {pid}, {memory}, linked for {linked}"));
-        line("shards", format!("{} on CPUs {}", number(&data["shards"]), data["cpus"]));
-        for listener in data["listeners"].as_array().map(Vec::as_slice).unwrap_or_default() {
-            let text = |key: &str| listener[key].as_str().unwrap_or("?").to_owned();
-            line("listener", format!("{} {}", text("transport"), text("address")));
-        }
-        line("connections", number(&data["connections"]).to_string());
+    line("version", status.version);
+    line("ready", status.not_ready_because.map_or("yes".into(), |reason| format!("no: {reason}")));
+    line("uptime", show_seconds(status.uptime_seconds));
+    line("data folder", status.data_dir);
+    let memory = show_bytes(control.memory_bytes.unwrap_or(0));
+    line("control plane", format!("pid {}, {memory}, CPUs {}", control.pid, json!(control.cpus)));
+    if let Some(data) = status.data_plane {
+        let (memory, linked) =
+            (show_bytes(data.memory_bytes.unwrap_or(0)), show_seconds(data.linked_seconds));
+        line("data plane", format!("pid {}, {memory}, linked for {linked}", data.pid));
+        line("shards", format!("{} on CPUs {}", data.shards, json!(data.cpus)));
+        data.listeners.iter().for_each(|it| line("listener", format!("{} {}", it.transport, it.address)));
+        line("connections", data.connections.to_string());
     } else {
         line("data plane", "none".into());
     }
-    for warning in status["warnings"].as_array().map(Vec::as_slice).unwrap_or_default() {
-        let text = |key: &str| warning[key].as_str().unwrap_or("?");
-        line("warning", format!("{}: {}", text("subject"), text("text")));
-    }
-    line("realms", number(&status["realms_total"]).to_string());
-    line("sessions", number(&status["sessions"]).to_string());
-    line("routes", number(&status["routes"]).to_string());
-    let snapshot = &status["snapshot"];
-    let taken = snapshot["taken"].as_u64().map_or("none".into(), |version| version.to_string());
-    line("snapshot", format!("{taken} in use, {} refused", number(&snapshot["refused"])));
-    let store = &status["store"];
-    let state = match (store["poisoned"].as_bool(), number(&store["corrupt_records"])) {
-        (Some(true), _) => "takes no writes after a failed commit; restart the control plane".to_owned(),
-        (_, 0) => "in order".to_owned(),
-        (_, corrupt) => format!("{corrupt} damaged records"),
+    status.warnings.iter().for_each(|it| line("warning", format!("{}: {}", it.subject, it.text)));
+    line("realms", status.realms_total.to_string());
+    line("sessions", status.sessions.to_string());
+    line("routes", status.routes.to_string());
+    let taken = snapshot.taken.map_or("none".into(), |version| version.to_string());
+    line("snapshot", format!("{taken} in use, {} refused", snapshot.refused));
+    let state = match store.corrupt_records {
+        _ if store.poisoned => "takes no writes after a failed commit; restart the control plane".to_owned(),
+        0 => "in order".to_owned(),
+        corrupt => format!("{corrupt} damaged records"),
     };
-    line("store", format!("{state}, {} used", show_bytes(number(&store["used_bytes"]))));
-    for text in changes::needs_restart(&status["needs_restart"]) {
-        line("not in force", text);
-    }
+    line("store", format!("{state}, {} used", show_bytes(store.used_bytes)));
+    changes::needs_restart(&status.needs_restart).for_each(|text| line("not in force", text));
     out
 }
 
@@ -250,10 +196,16 @@ fn escaped(value: &Value) -> String {
     if is_id { text } else { utf8_percent_encode(&text, ESCAPED).to_string() }
 }
 
-/// One request to a route of the table; the answer's JSON.
-fn call(config: &Config, endpoint: impl Procedure) -> Result<Value, OperatorError> {
-    let (method, path, body) = http_request(endpoint.request());
-    send(config, method, &path, &body)
+/// One request to a route of the table.
+fn call<P: Procedure<Result: DeserializeOwned>>(
+    config: &Config,
+    endpoint: P,
+) -> Result<P::Result, OperatorError> {
+    serde_json::from_value(send(config, endpoint.request())?).map_err(|error| not_a_node(config, error))
+}
+
+fn not_a_node(config: &Config, reason: impl ToString) -> OperatorError {
+    OperatorError::NotANode { address: admin_address(config), reason: reason.to_string() }
 }
 
 /// Method, path and body.
@@ -266,10 +218,10 @@ fn http_request(Request { declaration, args, kwargs }: Request) -> (&'static str
     let fields: Value = match layout.passed {
         Passed::Nothing => return (route.method, path, String::new()),
         Passed::Body => args.next().unwrap_or_default(),
-        Passed::Fields(names) | Passed::Query(names) => names.into_iter().zip(args).collect(),
+        Passed::Positional => layout.rest.iter().map(|it| it.name).zip(args).collect(),
         Passed::Keywords => kwargs.into(),
     };
-    if layout.body.is_some() {
+    if layout.has_body {
         return (route.method, path, fields.as_str().map_or_else(|| fields.to_string(), str::to_owned));
     }
     for (at, (key, value)) in fields.as_object().into_iter().flatten().enumerate() {
@@ -278,22 +230,21 @@ fn http_request(Request { declaration, args, kwargs }: Request) -> (&'static str
     (route.method, path, String::new())
 }
 
-fn send(config: &Config, method: &str, path: &str, body: &str) -> Result<Value, OperatorError> {
-    let address = admin_address(config);
+fn send(config: &Config, request: Request) -> Result<Value, OperatorError> {
+    let (address, (method, path, body)) = (admin_address(config), http_request(request));
     let trusted = local::tls::trusted(config, runs(config, CONTROL_LOCK));
     let answer = trusted.and_then(|trusted| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(exchange(address, trusted, (method, path), token(config), body))
+        runtime.block_on(exchange(address, trusted, (method, &path), token(config), &body))
     });
     let (status, body) = answer.map_err(|source| match source.kind() {
-        io::ErrorKind::InvalidData => OperatorError::NotANode { address, reason: source.to_string() },
+        io::ErrorKind::InvalidData => not_a_node(config, source),
         _ if runs(config, DATA_LOCK) && !runs(config, CONTROL_LOCK) => {
             OperatorError::DataPlaneAlone { folder: config.data_dir.display().to_string() }
         }
         _ => OperatorError::NoNode { address, source },
     })?;
-    let not_a_node = |reason: String| OperatorError::NotANode { address, reason };
-    let value: Value = serde_json::from_slice(&body).map_err(|error| not_a_node(error.to_string()))?;
+    let value: Value = serde_json::from_slice(&body).map_err(|error| not_a_node(config, error))?;
     match (status, value["error"].as_str()) {
         (200..=299, _) => Ok(value),
         (401, Some(error)) => Err(OperatorError::Refused(format!(
@@ -302,7 +253,7 @@ fn send(config: &Config, method: &str, path: &str, body: &str) -> Result<Value, 
             config.data_dir.join(OPERATOR_FILE).display()
         ))),
         (_, Some(error)) => Err(OperatorError::Refused(error.to_owned())),
-        (status, None) => Err(not_a_node(format!("HTTP status {status}"))),
+        (status, None) => Err(not_a_node(config, format!("HTTP status {status}"))),
     }
 }
 
@@ -386,6 +337,14 @@ fn invalid(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
+const REALMS: &[(&str, &str)] = &[
+    ("REALM", "name"),
+    ("DEGREE", "degree"),
+    ("URI", "uri"),
+    ("ANONYMOUS", "anonymous"),
+    ("ORIGIN", "origin"),
+    ("SESSIONS", "sessions"),
+];
 /// The environment variable with a token for commands.
 const TOKEN_VARIABLE: &str = "SIGNALBOX_TOKEN";
 const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -396,7 +355,6 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -434,7 +392,7 @@ mod tests {
     #[test]
     fn any_name_fits_a_path() {
         let (method, path, _) =
-            http_request(RemoveRealm { realm: "a.b/é".into(), force: Some(false) }.request());
+            http_request(RemoveRealm { realm: "a.b/é".into(), force: Some(false.into()) }.request());
         assert_eq!((method, path.as_str()), ("DELETE", "/realms/a%2Eb%2F%C3%A9?force=false"));
     }
 
@@ -447,7 +405,7 @@ mod tests {
         }]);
         let expected = "REALM   DEGREE      URI    ANONYMOUS  ORIGIN  SESSIONS\n\
             realm1  compatible  loose  loopback   config  3\n";
-        assert_eq!(show_realms(&realms), expected);
+        assert_eq!(table(REALMS, &realms), expected);
     }
 
     #[test]
@@ -464,7 +422,7 @@ mod tests {
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let mut config = Config::default();
         config.admin.address = port;
-        let error = call(&config, ShowStatus {}).unwrap_err();
+        let error = status(&config).unwrap_err();
         assert!(error.to_string().contains("no node answers on 127.0.0.1:"), "{error}");
     }
 }

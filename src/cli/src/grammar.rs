@@ -63,10 +63,8 @@ pub enum Command {
     /// Run the bridge alone: it sends the HTTP requests of upstreams, services and webhooks
     Bridge,
     /// Check a configuration file, or print the default
-    Config {
-        #[command(subcommand)]
-        command: ConfigCommand,
-    },
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Show what the running node does
     Status,
     /// Show a live table of the cores of the running node, and the nodes of its cluster
@@ -84,92 +82,58 @@ pub enum Command {
     /// Make the running node read its configuration again; shows what changed and what needs a restart
     Reload,
     /// Use renewed certificates
-    Tls {
-        #[command(subcommand)]
-        command: TlsCommand,
-    },
+    #[command(subcommand)]
+    Tls(TlsCommand),
     /// Restart a part of the running node
-    Restart {
-        #[command(subcommand)]
-        command: RestartCommand,
-    },
+    #[command(subcommand)]
+    Restart(RestartCommand),
     /// Add, list or remove realms of the running node
-    Realm {
-        #[command(subcommand)]
-        command: RealmCommand,
-    },
+    #[command(subcommand)]
+    Realm(RealmCommand),
     /// Add, list, change or remove users of a realm
-    User {
-        #[command(subcommand)]
-        command: UserCommand,
-    },
+    #[command(subcommand)]
+    User(UserCommand),
     /// Add, list or remove groups of users; for groups of sessions, see `session-group`
-    Group {
-        #[command(subcommand)]
-        command: GroupCommand,
-    },
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Add, list or remove networks from where users may log in
-    Source {
-        #[command(subcommand)]
-        command: SourceCommand,
-    },
+    #[command(subcommand)]
+    Source(SourceCommand),
     /// Add, list or remove what users and groups may do
-    Grant {
-        #[command(subcommand)]
-        command: GrantCommand,
-    },
+    #[command(subcommand)]
+    Grant(GrantCommand),
     /// List or end sessions of the whole cluster
-    Session {
-        #[command(subcommand)]
-        command: SessionCommand,
-    },
+    #[command(subcommand)]
+    Session(SessionCommand),
     /// Make, list and remove the API keys of users
-    ApiKey {
-        #[command(subcommand)]
-        command: ApiKeyCommand,
-    },
+    #[command(subcommand)]
+    ApiKey(ApiKeyCommand),
     /// Make tickets for logins, or make them void
-    Ticket {
-        #[command(subcommand)]
-        command: TicketCommand,
-    },
+    #[command(subcommand)]
+    Ticket(TicketCommand),
     /// Add, list or remove bearer tokens of the admin endpoint
-    Token {
-        #[command(subcommand)]
-        command: TokenCommand,
-    },
+    #[command(subcommand)]
+    Token(TokenCommand),
     #[command(flatten)]
     Coordination(coordination::CoordinationCommand),
     /// Check, load, list or remove specifications of the API gateway
-    Api {
-        #[command(subcommand)]
-        command: api::ApiCommand,
-    },
+    #[command(subcommand)]
+    Api(api::ApiCommand),
     /// Show the webhooks of the running node, list their failed events, or send those again
-    Webhook {
-        #[command(subcommand)]
-        command: webhook::WebhookCommand,
-    },
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
     /// Copy the store of the running node, check a copy, or put one back while the node is stopped
-    Backup {
-        #[command(subcommand)]
-        command: BackupCommand,
-    },
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Show the cluster and its nodes, join another node, leave, or forget a node that is gone
-    Cluster {
-        #[command(subcommand)]
-        command: ClusterCommand,
-    },
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Show the consensus core, change its leader, remove a member, or recover from a lost majority
-    Consensus {
-        #[command(subcommand)]
-        command: consensus::ConsensusCommand,
-    },
+    #[command(subcommand)]
+    Consensus(consensus::ConsensusCommand),
     /// Repair the store of a node whose control plane is stopped
-    Store {
-        #[command(subcommand)]
-        command: StoreCommand,
-    },
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Print the version
     Version,
     /// Print the completions of the command line for a shell
@@ -525,9 +489,7 @@ mod tests {
             .unwrap();
         let path = file.path().to_str().unwrap();
         let cli = Cli::try_parse_from(["signalbox", "realm", "add", "a", "--rules", path]).unwrap();
-        let Some(Command::Realm { command: RealmCommand::Add(args) }) = cli.command else {
-            panic!("another")
-        };
+        let Some(Command::Realm(RealmCommand::Add(args))) = cli.command else { panic!("another") };
         let rules = RealmConfig::from(args).rules;
         assert_eq!((rules.bounds.get(Bound::Uri), rules.roles()[0].name.as_str()), (64, "a"));
     }

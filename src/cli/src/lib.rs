@@ -9,10 +9,12 @@ mod manual;
 pub use grammar::{Error, Options};
 
 use clap::Parser;
+use commands::{OperatorError, Output, Wanted, backup, changes, cluster, sessions};
 use grammar::{
     BackupCommand, Cli, ClusterCommand, Command, ConfigCommand, RealmCommand, RestartCommand, SessionCommand,
     StoreCommand, TlsCommand,
 };
+use model::config::Config;
 use model::process::status;
 use procedures::table::SessionKill;
 use std::io::{self, Write};
@@ -50,113 +52,98 @@ pub fn print_message(text: &str) {
 impl Cli {
     fn call(self, perform: Perform) -> Result<ExitCode, Error> {
         let options = self.options;
-        match self.command.unwrap_or(Command::Run) {
-            Command::Run => perform(Task::Node, &options),
-            Command::Control => perform(Task::Control, &options),
-            Command::Data => perform(Task::Data, &options),
-            Command::Bridge => perform(Task::Bridge, &options),
-            Command::Config { command: ConfigCommand::Check { file, elsewhere } } => {
-                perform(Task::Check { elsewhere }, &Options { config: file.or(options.config), ..options })
+        // Only the commands that need the configuration fail if it is wrong.
+        let config = || options.load();
+        let order = |config: Config, wanted: Wanted| commands::order(&config, &wanted);
+        let output = match self.command.unwrap_or(Command::Run) {
+            Command::Run => return perform(Task::Node, &options),
+            Command::Control => return perform(Task::Control, &options),
+            Command::Data => return perform(Task::Data, &options),
+            Command::Bridge => return perform(Task::Bridge, &options),
+            Command::Config(ConfigCommand::Check { file, elsewhere }) => {
+                let options = Options { config: file.or(options.config), ..options };
+                return perform(Task::Check { elsewhere }, &options);
             }
-            Command::Config { command: ConfigCommand::Default } => {
-                Ok(commands::print(model::config::default_text()))
-            }
-            Command::Status => Ok(commands::status(&options.load()?)),
+            Command::Config(ConfigCommand::Default) => Ok(model::config::default_text().into()),
+            Command::Status => commands::status(&config()?),
             Command::Top { interval, count } => {
-                Ok(commands::top(&options.load()?, Duration::from_secs(interval), count))
+                commands::top(&config()?, Duration::from_secs(interval), count)
             }
-            Command::Reload => Ok(commands::reload(&options.load()?)),
-            Command::Tls { command: TlsCommand::Reload } => Ok(commands::tls_reload(&options.load()?)),
-            Command::Restart { command: RestartCommand::Data } => {
-                Ok(commands::restart_data(&options.load()?))
+            Command::Reload => changes::reload(&config()?),
+            Command::Tls(TlsCommand::Reload) => changes::tls_reload(&config()?),
+            Command::Restart(RestartCommand::Data) => changes::restart_data(&config()?),
+            Command::Realm(command) => realm(&config()?, command),
+            Command::Api(command) => command.run(&options)?,
+            Command::User(command) => {
+                let (wanted, config) = (command.order(), config()?);
+                wanted.map_err(commands::refused).and_then(|wanted| order(config, wanted))
             }
-            Command::Realm { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    RealmCommand::Add(realm) => commands::realm_add(&config, realm.into()),
-                    RealmCommand::List { json } => commands::realm_list(&config, json),
-                    RealmCommand::Show { name, json } => {
-                        commands::order(&config, &grammar::realm_show(&name, json))
-                    }
-                    RealmCommand::Secure { name, methods, off } => {
-                        commands::order(&config, &grammar::realm_secure(&name, &methods, off))
-                    }
-                    RealmCommand::Setting(setting) => commands::order(&config, &setting.order()),
-                    RealmCommand::Load { files } => commands::realm_load(&config, &files),
-                    RealmCommand::Remove { name } => commands::realm_remove(&config, &name),
-                })
+            Command::Group(command) => order(config()?, command.order()),
+            Command::Coordination(command) => order(config()?, command.order()),
+            Command::Source(command) => order(config()?, command.order()),
+            Command::Grant(command) => order(config()?, command.order()),
+            Command::ApiKey(command) => order(config()?, command.order()),
+            Command::Ticket(command) => order(config()?, command.order()),
+            Command::Token(command) => order(config()?, command.order()),
+            Command::Webhook(command) => order(config()?, command.order()),
+            Command::Session(command) => session(&config()?, command),
+            Command::Backup(BackupCommand::Create { file }) => backup::create(&config()?, file.as_deref()),
+            Command::Backup(BackupCommand::Verify { file }) => backup::verify(&file),
+            Command::Backup(BackupCommand::Restore { file, consensus, mqtt }) => {
+                backup::restore(&config()?, &file, consensus, mqtt)
             }
-            Command::Api { command } => command.run(&options),
-            Command::User { command } => order(&options, command.order()),
-            Command::Group { command } => order(&options, command.order()),
-            Command::Coordination(command) => order(&options, Ok(command.order())),
-            Command::Source { command } => order(&options, command.order()),
-            Command::Grant { command } => order(&options, command.order()),
-            Command::ApiKey { command } => order(&options, command.order()),
-            Command::Ticket { command } => order(&options, command.order()),
-            Command::Token { command } => order(&options, command.order()),
-            Command::Webhook { command } => order(&options, Ok(command.order())),
-            Command::Session { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    SessionCommand::List { filter, stored, json } => {
-                        let list =
-                            if stored { commands::stored_session_list } else { commands::session_list };
-                        list(&config, filter.realm.clone(), &filter.into(), json)
-                    }
-                    SessionCommand::Show(session) => commands::order(&config, &session.show()),
-                    SessionCommand::Remove(session) => commands::order(&config, &session.remove()),
-                    SessionCommand::Kill { id, filter } => {
-                        let realm = filter.realm.clone();
-                        let kill = SessionKill { session: id, filter: filter.into(), ..Default::default() };
-                        commands::session_kill(&config, realm, &kill)
-                    }
-                })
+            Command::Store(StoreCommand::Reset) => commands::store_reset(&config()?),
+            Command::Cluster(ClusterCommand::Members) => cluster::members(&config()?),
+            Command::Cluster(ClusterCommand::Status) => cluster::status(&config()?),
+            Command::Cluster(ClusterCommand::Conflicts) => cluster::conflicts(&config()?),
+            Command::Cluster(ClusterCommand::Join { target }) => cluster::join(&config()?, target),
+            Command::Cluster(ClusterCommand::Leave) => cluster::leave(&config()?),
+            Command::Cluster(ClusterCommand::Forget { node }) => cluster::forget(&config()?, node),
+            Command::Consensus(command) => command.run(&config()?),
+            Command::Version => Ok(format!("signalbox {}\n", env!("CARGO_PKG_VERSION"))),
+            Command::Completions { shell } => {
+                manual::print_completions(shell).map(|()| String::new()).map_err(commands::refused)
             }
-            Command::Backup { command } => Ok(match command {
-                BackupCommand::Create { file } => commands::backup::create(&options.load()?, file.as_deref()),
-                BackupCommand::Verify { file } => commands::backup::verify(&file),
-                BackupCommand::Restore { file, consensus, mqtt } => {
-                    commands::backup::restore(&options.load()?, &file, consensus, mqtt)
-                }
-            }),
-            Command::Store { command: StoreCommand::Reset } => Ok(commands::store_reset(&options.load()?)),
-            Command::Cluster { command } => {
-                let config = options.load()?;
-                Ok(match command {
-                    ClusterCommand::Members => commands::members(&config),
-                    ClusterCommand::Status => commands::cluster_status(&config),
-                    ClusterCommand::Conflicts => commands::conflicts(&config),
-                    ClusterCommand::Join { target } => commands::join(&config, &target),
-                    ClusterCommand::Leave => commands::leave(&config),
-                    ClusterCommand::Forget { node } => commands::forget(&config, node),
-                })
-            }
-            Command::Consensus { command } => Ok(command.run(&options.load()?)),
-            Command::Version => Ok(commands::print(format!("signalbox {}\n", env!("CARGO_PKG_VERSION")))),
-            Command::Completions { shell } => exit_code(manual::print_completions(shell)),
-            Command::Manual { folder } => exit_code(
-                manual::write_pages(&folder)
-                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", folder.display()))),
-            ),
-        }
+            Command::Manual { folder } => manual::write_pages(&folder)
+                .map(|()| String::new())
+                .map_err(|error| OperatorError::Refused(format!("{}: {error}", folder.display()))),
+        };
+        let Err(error) = output.and_then(|text| commands::write_out(&text)) else {
+            return Ok(ExitCode::SUCCESS);
+        };
+        print_message(&error.to_string());
+        Ok(ExitCode::from(status::FAILED))
     }
 }
 
-fn order(options: &Options, wanted: io::Result<commands::Wanted>) -> Result<ExitCode, Error> {
-    let config = options.load()?;
-    match wanted {
-        Ok(wanted) => Ok(commands::order(&config, &wanted)),
-        Err(error) => exit_code(Err(error)),
-    }
+fn realm(config: &Config, command: RealmCommand) -> Output {
+    let wanted = match command {
+        RealmCommand::Add(realm) => return commands::realm_add(config, realm.into()),
+        RealmCommand::List { json } => return commands::realm_list(config, json),
+        RealmCommand::Load { files } => return commands::realm_load(config, &files),
+        RealmCommand::Remove { name } => return commands::realm_remove(config, name),
+        RealmCommand::Show { name, json } => grammar::realm_show(&name, json),
+        RealmCommand::Secure { name, methods, off } => grammar::realm_secure(&name, &methods, off),
+        RealmCommand::Setting(setting) => setting.order(),
+    };
+    commands::order(config, &wanted)
 }
 
-fn exit_code(result: io::Result<()>) -> Result<ExitCode, Error> {
-    Ok(match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_message(&error.to_string());
-            ExitCode::from(status::FAILED)
+fn session(config: &Config, command: SessionCommand) -> Output {
+    match command {
+        SessionCommand::List { filter, stored, json } => {
+            let list = if stored { sessions::list_stored } else { sessions::list };
+            list(config, filter.realm.clone(), &filter.into(), json)
         }
-    })
+        SessionCommand::Show(session) => commands::order(config, &session.show()),
+        SessionCommand::Remove(session) => commands::order(config, &session.remove()),
+        SessionCommand::Kill { id, filter } => {
+            let realm = filter.realm.clone();
+            sessions::kill(
+                config,
+                realm,
+                &SessionKill { session: id, filter: filter.into(), ..Default::default() },
+            )
+        }
+    }
 }

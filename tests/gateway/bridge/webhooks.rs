@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use testkit::cluster::Cluster;
+use testkit::endpoint::Endpoint;
 use testkit::tls::Folder;
 use testkit::{Client, Node, Wire, eventually, http};
 
@@ -90,7 +91,10 @@ fn failed_events_are_bounded_kept_listed_and_sent_again() {
     signal_bridge(&node, Signal::KILL);
     await_field(&node, 0, "failed", 3);
 
-    let list = |query: &str| admin(&node, "GET", &format!("/webhooks/a/failed?{query}"), "").1;
+    // It checks the bridge's answers against their schemas.
+    let endpoint = Endpoint::of(&node);
+    assert_eq!(endpoint.get("/webhooks")["webhooks"][0]["failed"], 3);
+    let list = |query: &str| endpoint.get(&format!("/webhooks/a/failed?{query}"));
     let page = list("limit=2");
     let attempt = &page["failed"][0]["attempts"][1];
     assert!(page["more"] == true && attempt["status"] == 404 && attempt["answer"] == r#"{"n":1}"#, "{page}");
@@ -110,8 +114,7 @@ fn failed_events_are_bounded_kept_listed_and_sent_again() {
     assert!(run(&node, &["webhook", "list"]).contains(&server.url));
 
     reload(&node, |text| text.replace("/404", "/200"));
-    let one = json!({ "id": page["after"] }).to_string();
-    assert_eq!(admin(&node, "POST", "/webhooks/a/resend", &one).1["queued"], 1);
+    assert_eq!(endpoint.done("POST /webhooks/a/resend", json!({ "id": page["after"] }))["queued"], 1);
     await_field(&node, 0, "failed", 2);
     run(&node, &["webhook", "resend", "a"]);
     await_field(&node, 0, "failed", 0);

@@ -81,7 +81,12 @@ impl Endpoint {
             let errors: Option<Vec<_>> = choices.iter().map(|one| self.check(one, value).err()).collect();
             return errors.map_or(Ok(()), |errors| Err(errors.join(", and ")));
         }
-        let fits = match (schema["type"].as_str(), value) {
+        // A type that allows null is a list of two.
+        let kind = match list("type") {
+            Some(kinds) => kinds.iter().find(|kind| (*kind == "null") == value.is_null()),
+            None => schema.get("type"),
+        };
+        let fits = match (kind.and_then(Value::as_str), value) {
             (Some("array"), Value::Array(items)) => {
                 return items.iter().try_for_each(|item| self.check(&schema["items"], item));
             }
@@ -100,7 +105,7 @@ impl Endpoint {
             (Some("number"), Value::Number(_))
             | (Some("boolean"), Value::Bool(_))
             | (Some("null"), Value::Null) => true,
-            _ => *schema == json!({}),
+            _ => schema.as_object().is_some_and(|keys| keys.keys().all(|key| key == "description")),
         };
         if fits { Ok(()) } else { Err(format!("{value} is described as {schema}")) }
     }

@@ -3,16 +3,14 @@
 //! Administrators of one realm get `hello` only. A stream ends when its token is void or its reader lags.
 
 use crate::access::{self, Gate};
-use crate::answer::fail;
+use crate::answer::{Failure, fail};
 use crate::console::history::{COLUMNS, History, PERIOD};
 use crate::console::nodes::Nodes;
 use crate::console::page::VERSION;
 use crate::cores;
 use crate::node::Node;
 use crate::request::Client;
-use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -83,19 +81,17 @@ impl Console {
     }
 }
 
-pub async fn follow(
-    State((console, gate)): State<(Arc<Console>, Gate)>,
-    Extension(asker): Extension<Asker>,
-    Extension(client): Extension<Client>,
+pub fn follow(
+    console: Arc<Console>,
+    gate: Gate,
+    asker: Asker,
+    client: Client,
     headers: HeaderMap,
-) -> Response {
-    let places = if asker.is_operator { &console.operator_streams } else { &console.realm_streams };
-    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
-        return fail(
-            StatusCode::TOO_MANY_REQUESTS,
-            format!("{STREAMS_MAX} consoles follow this node already"),
-        );
-    };
+) -> Result<Response, Failure> {
+    let streams = if asker.is_operator { &console.operator_streams } else { &console.realm_streams };
+    let full =
+        |_| fail(StatusCode::TOO_MANY_REQUESTS, format!("{STREAMS_MAX} consoles follow this node already"));
+    let permit = Arc::clone(streams).try_acquire_owned().map_err(full)?;
     let (viewer, queued) = mpsc::channel(EVENTS_MAX);
     let hello = json!({ "version": *VERSION, "columns": COLUMNS, "buckets_us": INSIDE_MICROS });
     let _ = viewer.try_send(event("hello", &hello));
@@ -109,7 +105,7 @@ pub async fn follow(
     // Without the last header, nginx would hold events back.
     let headers =
         [("content-type", "text/event-stream"), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-    (headers, Body::new(Stream { queued, _place: place })).into_response()
+    Ok((headers, Body::new(Stream { queued, _permit: permit })).into_response())
 }
 
 /// Returns when the viewer lags.
@@ -145,7 +141,7 @@ fn event(name: &str, data: &impl Serialize) -> Bytes {
 
 struct Stream {
     queued: mpsc::Receiver<Bytes>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl hyper::body::Body for Stream {

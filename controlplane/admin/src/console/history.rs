@@ -1,6 +1,6 @@
 //! The last 15 minutes of this node's cores: a fixed number of samples, whatever the load.
 
-use local::admin::cores::{Core, Cores, p99_bucket};
+use procedures::types::{Core, Cores, p99_bucket};
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,12 +1,13 @@
-//! The lists of the console. Each covers the whole cluster and answers with one page: `rows`, the cursor
-//! `next` if there are more, and `partial` if a node has not answered. `checked` counts the items searched.
+//! The lists of the console. Each covers the whole cluster and answers with one page.
 
+use crate::reply::Stopping;
 use crate::sessions::ask_router;
 use base::uri::wamp;
 use drivers::io::driver::{Handle, View};
-use model::security::order::{ADMIN_REALM, Reply};
+use model::security::order::{ADMIN_REALM, Asker, Reply};
 use procedures::table::ConsoleSubscriptions;
-use procedures::{Call, Listing, Paging, Procedure, Request, RowPage};
+use procedures::types::{RealmRow, Rows};
+use procedures::{Call, Procedure, Request, RowPage};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -15,10 +16,10 @@ pub async fn subscriptions(
     handle: &Handle,
     call: &Call,
     mut it: ConsoleSubscriptions,
-) -> Result<Value, Reply> {
+) -> Result<Rows, Reply> {
     let page = survey(handle, call, "subscriptions", it.clone().request()).await?;
     let search = it.routes.page.search.take().unwrap_or_default();
-    if page["rows"][0].is_object() || !search.contains(['/', '+']) {
+    if !page.rows.is_empty() || !search.contains(['/', '+']) {
         return Ok(page);
     }
     let realm = it.routes.realm.as_ref().unwrap_or(&call.realm).clone();
@@ -33,7 +34,7 @@ pub async fn subscriptions(
 }
 
 /// The data plane gets the keywords of `request`, but for `realm`.
-pub async fn survey(handle: &Handle, call: &Call, subject: &str, request: Request) -> Result<Value, Reply> {
+pub async fn survey(handle: &Handle, call: &Call, subject: &str, request: Request) -> Result<Rows, Reply> {
     // The realm is no part of the path: its name may have a slash, which proxies decode or refuse.
     let mut terms = request.kwargs;
     let realm = terms.remove("realm");
@@ -50,34 +51,30 @@ pub async fn survey(handle: &Handle, call: &Call, subject: &str, request: Reques
         }
         answer => answer?,
     };
-    let (keys, rows): (Vec<_>, Vec<_>) = answer["value"]["rows"].as_object().into_iter().flatten().unzip();
-    let (rows, after) = (rows.into_iter().cloned().collect(), json!(keys.last()));
-    let mut page = Paging::Rows.encode(Listing {
-        rows,
-        after,
-        more: answer["more"] == true,
+    let rows = answer["value"]["rows"].as_object();
+    Ok(Rows {
+        rows: rows.into_iter().flat_map(|rows| rows.values()).map(|row| row.clone().into()).collect(),
+        next: rows.and_then(|rows| rows.keys().next_back()).filter(|_| answer["more"] == true).cloned(),
         partial: answer["partial"] == true,
-    });
-    page["checked"] = answer["value"]["checked"].clone();
-    Ok(page)
+        checked: answer["value"]["checked"].as_u64(),
+    })
 }
 
 /// Sessions are counted for the realms on the page only.
-pub async fn realms(handle: &Handle, call: &Call, page: RowPage) -> Result<Listing, Reply> {
+pub async fn realms(handle: &Handle, asker: Asker, page: RowPage) -> Result<Rows<RealmRow>, Reply> {
     let (search, after) = (page.search.unwrap_or_default(), page.after.unwrap_or_default());
-    let (asker, limit) = (call.asker.clone(), page.limit.unwrap_or(REALMS_MAX).clamp(1, REALMS_MAX) as usize);
+    let limit = page.limit.unwrap_or(REALMS_MAX).clamp(1, REALMS_MAX) as usize;
     let is_wanted = move |name: &str| {
         let is_shown =
             if asker.is_operator { name != ADMIN_REALM || name == search } else { name == asker.realm };
         is_shown && name > after.as_str() && name.contains(&search)
     };
-    let rows = handle.view(move |view| first_realms(view, is_wanted, limit + 1)).await;
-    let mut rows = rows.ok_or_else(|| Reply::failed(wamp::UNAVAILABLE, "the control plane is stopping"))?;
-    let next = (rows.len() > limit).then(|| rows[limit - 1]["name"].clone());
+    let mut rows = handle.view(move |view| first_realms(view, is_wanted, limit + 1)).await.ok_or(Stopping)?;
+    let next = (rows.len() > limit).then(|| rows[limit - 1].name.clone());
     rows.truncate(limit);
     let mut counts = JoinSet::new();
     for (at, row) in rows.iter().enumerate() {
-        let (handle, realm) = (handle.clone(), row["name"].as_str().unwrap_or_default().to_owned());
+        let (handle, realm) = (handle.clone(), row.name.clone());
         counts.spawn(async move {
             (at, ask_router(&handle, &realm, "wamp.session.count".to_owned(), json!([]), json!({})).await)
         });
@@ -86,23 +83,22 @@ pub async fn realms(handle: &Handle, call: &Call, page: RowPage) -> Result<Listi
     for (at, count) in counts.join_all().await {
         let count = count.unwrap_or_default();
         partial |= count["partial"] != false;
-        rows[at]["sessions"] = count["value"].clone();
+        rows[at].sessions = count["value"].as_u64();
     }
-    Ok(Listing { rows, more: next.is_some(), after: next.into(), partial })
+    Ok(Rows { rows, next, partial, checked: None })
 }
 
-fn first_realms(view: &View<'_>, is_wanted: impl Fn(&str) -> bool, count: usize) -> Vec<Value> {
+fn first_realms(view: &View<'_>, is_wanted: impl Fn(&str) -> bool, count: usize) -> Vec<RealmRow> {
     let mut found: Vec<_> =
         view.node.catalog().iter().filter(|entry| is_wanted(&entry.config.name)).collect();
     found.sort_unstable_by_key(|entry| &entry.config.name);
-    let rows = found.into_iter().take(count).map(|entry| {
-        let members = view.control_plane.security().directory().get(&entry.config.name);
-        json!({
-            "name": entry.config.name,
-            "origin": entry.origin.name(),
-            "anonymous": entry.config.anonymous.name(),
-            "users": members.map_or(0, |members| members.users.len()),
-        })
+    let directory = view.control_plane.security().directory();
+    let rows = found.into_iter().take(count).map(|entry| RealmRow {
+        name: entry.config.name.clone(),
+        origin: entry.origin.name(),
+        anonymous: entry.config.anonymous.name(),
+        users: directory.get(&entry.config.name).map_or(0, |members| members.users.len()),
+        sessions: None,
     });
     rows.collect()
 }

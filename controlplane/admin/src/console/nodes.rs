@@ -2,8 +2,8 @@
 
 use crate::cluster;
 use crate::node::Node;
+use crate::reply::hex;
 use crate::sessions::ask_router;
-use axum::extract::State;
 use model::security::order::ADMIN_REALM;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -44,27 +44,27 @@ impl Nodes {
     /// A node that does not answer in time has no `load`. `None`: the control plane is stopping.
     pub async fn look(&mut self, this: &Node) -> Option<Value> {
         let loads = self.advance(shards(this).await.unwrap_or_default());
-        let mut cluster = cluster::show(State(this.clone())).await.ok()?.0;
+        let cluster = cluster::show(this).await.ok()?;
         let own = this.handle.view(|view| {
-            let epoch = view.node.data_plane().map(|data| format!("{:016x}", data.epoch.0));
+            let epoch = view.node.data_plane().map(|data| hex(data.epoch.0));
             (epoch, view.control_plane.ready().err().map(|reason| reason.to_string()))
         });
         let (epoch, not_ready) = own.await?;
-        let mut nodes = cluster["nodes"].take();
-        if cluster["configured"] == false {
+        let mut nodes = json!(cluster.nodes);
+        if !cluster.configured {
             nodes = json!([{
                 "id": Uuid::from_bytes(this.store.actor().node).to_string(),
                 "address": this.facts.address.to_string(),
                 "state": "alive",
                 "version": env!("CARGO_PKG_VERSION"),
                 "data_epoch": epoch,
-                "consensus_role": cluster["consensus"]["role"],
+                "consensus_role": cluster.consensus.role,
             }]);
         }
         for node in nodes.as_array_mut().into_iter().flatten() {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
-        let (core, warnings) = (cluster["consensus"].take(), this.reload.warnings());
+        let (core, warnings) = (cluster.consensus, this.reload.warnings());
         Some(json!({ "nodes": nodes, "not_ready": not_ready, "warnings": warnings, "consensus": core }))
     }
 

@@ -3,8 +3,7 @@
 //! Their addresses are relative, so a proxy may add a prefix. They contain a hash of all files, so a browser
 //! can keep them for ever and never mixes two versions.
 
-use crate::answer::fail;
-use axum::extract::Path;
+use crate::answer::{Failure, fail};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use std::sync::LazyLock;
@@ -20,16 +19,17 @@ pub fn index() -> Response {
     file("text/html; charset=utf-8", "no-store", INDEX.replace("{version}", &VERSION))
 }
 
-pub async fn asset(Path((version, name)): Path<(String, String)>) -> Response {
+pub fn asset(version: &str, name: &str) -> Result<Response, Failure> {
     let Some((_, text)) = ASSETS.iter().find(|(known, _)| *known == name && version == *VERSION) else {
-        return fail(StatusCode::NOT_FOUND, "this version of the console has no such file; reload the page");
+        let text = "this version of the console has no such file; reload the page";
+        return Err(fail(StatusCode::NOT_FOUND, text));
     };
     let kind = match name.rsplit('.').next() {
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
-    file(kind, "max-age=31536000, immutable", *text)
+    Ok(file(kind, "max-age=31536000, immutable", *text))
 }
 
 fn file(kind: &'static str, caching: &'static str, body: impl IntoResponse) -> Response {

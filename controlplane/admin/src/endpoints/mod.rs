@@ -76,7 +76,7 @@ impl Endpoints {
         match order.procedure.as_str() {
             // RFC 7009, 2.2.
             "oauth2.revoke" => Response::json(200, &json!({})),
-            _ => Response::json(400, &error(INVALID_GRANT)),
+            _ => Response::json(400, &json!(error(INVALID_GRANT))),
         }
     }
 }

@@ -49,15 +49,8 @@ pub async fn respond(orders: &Orders, discovery: &Discovery, order: Order) -> Re
     let request: Request = serde_json::from_str(&order.kwargs).map_err(|_| Response::unavailable())?;
     let (realm, name) = (order.asker.realm.clone(), request.provider.clone());
     let provider = orders.handle.view(move |view| {
-        view.control_plane
-            .security()
-            .directory()
-            .get(&realm)?
-            .settings
-            .as_ref()?
-            .providers
-            .get(&name)
-            .cloned()
+        let members = view.control_plane.security().directory().get(&realm)?;
+        members.settings.as_ref()?.providers.get(&name).cloned()
     });
     let unknown = || Response::error(404, "unknown_provider", "the realm has no such provider");
     let provider = provider.await.flatten().ok_or_else(unknown)?;

@@ -2,7 +2,7 @@
 
 use security::oauth::error;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[derive(Serialize)]
 pub struct Response {
@@ -22,7 +22,7 @@ impl Response {
 
     /// The texts are fixed, so nothing of a request or a provider is sent back.
     pub fn error(status: u16, code: &'static str, text: &'static str) -> Self {
-        Self::json(status, &error((code, text)))
+        Self::json(status, &json!(error((code, text))))
     }
 
     pub fn unavailable() -> Self {

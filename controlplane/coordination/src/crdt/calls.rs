@@ -5,10 +5,11 @@ use crate::crdt::Crdt;
 use crate::crdt::table::{REALM_BYTES_MAX, value_of};
 use crate::kv::procedures::{keys, stored, watched};
 use crate::streams::Selection;
-use crate::values::{Call, NOT_FOUND, Outcome, Refusal};
-use procedures::table::{CoordinationProcedure as P, KvWatch};
-use procedures::{KeyPage, RESULT_BYTES_MAX};
-use serde_json::{Value, json};
+use crate::values::{Call, NOT_FOUND, Refusal};
+use procedures::table::{CoordinationProcedure as P, KvPut, KvWatch};
+use procedures::types::{Items, KeyValue, KeyValues, StoreInfo, Written};
+use procedures::{KeyPage, Procedure, RESULT_BYTES_MAX};
+use serde_json::json;
 use std::ops::Bound::Unbounded;
 use store::entry::Entry;
 use store::record::KEY_BYTES_MAX;
@@ -23,32 +24,34 @@ impl Crdt {
         }
         let wall_ms = self.clock.ms(cx.now);
         match call.read()? {
-            P::KvGet(it) => {
+            P::KvGet(it, to) => {
                 let entry = self.table.live().get(&path(call, &it.key)?);
-                cx.reply(id, Ok(describe(&it.key, entry, wall_ms)));
+                cx.reply(id, Ok(to.encode(describe(&it.key, entry, wall_ms))));
             }
-            P::KvGetMany(it) => cx.reply(id, self.get_many(call, &keys(it.keys)?, wall_ms)),
-            P::KvList(it) => cx.reply(id, self.list(call, &it.page, wall_ms)),
-            P::KvInfo(_) => cx.reply(id, self.info(call)),
-            P::KvWatch(it) => self.watch(cx, id, call, it)?,
-            P::KvPut(it) => {
+            P::KvGetMany(it, to) => {
+                cx.reply(id, Ok(to.encode(self.get_many(call, &keys(it.keys)?, wall_ms)?)))
+            }
+            P::KvList(it, to) => cx.reply(id, Ok(to.encode(self.list(call, &it.page, wall_ms)?))),
+            P::KvInfo(_, to) => cx.reply(id, Ok(to.encode(self.info(call)?))),
+            P::KvWatch(it, _) => self.watch(cx, id, call, it)?,
+            P::KvPut(it, _) => {
                 let json = Some(stored(&it.value)?.into());
                 self.write(cx, id, path(call, &it.key)?, json, it.ttl_ms, it.durable)?;
             }
-            P::KvRefresh(it) => {
+            P::KvRefresh(it, _) => {
                 let path = path(call, &it.key)?;
                 it.ttl_ms.ok_or_else(|| Refusal::invalid("ttl_ms is missing"))?;
                 let old = self.table.live().get(&path);
                 let json = old.ok_or_else(|| Refusal::new(NOT_FOUND, "there is no such key"))?.json.clone();
                 self.write(cx, id, path, json, it.ttl_ms, it.durable)?;
             }
-            P::KvDelete(it) => self.write(cx, id, path(call, &it.key)?, None, None, it.durable)?,
+            P::KvDelete(it, _) => self.write(cx, id, path(call, &it.key)?, None, None, it.durable)?,
             _ => return Err(needs_raft(&call.procedure)),
         }
         Ok(())
     }
 
-    fn get_many(&self, call: &Call, keys: &[String], wall_ms: u64) -> Outcome {
+    fn get_many(&self, call: &Call, keys: &[String], wall_ms: u64) -> Result<KeyValues, Refusal> {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for key in keys {
             let entry = self.table.live().get(&path(call, key)?);
@@ -58,10 +61,10 @@ impl Crdt {
             }
             items.push(describe(key, entry, wall_ms));
         }
-        Ok(json!({ "items": items }))
+        Ok(KeyValues { items, revision: None })
     }
 
-    fn list(&self, call: &Call, page: &KeyPage, wall_ms: u64) -> Outcome {
+    fn list(&self, call: &Call, page: &KeyPage, wall_ms: u64) -> Result<Items<KeyValue>, Refusal> {
         let space = path(call, "")?;
         let rows = self.table.live().range((page.start().map(|key| space.clone() + &key), Unbounded));
         Ok(page.fill(rows.map_while(|(path, entry)| {
@@ -69,10 +72,10 @@ impl Crdt {
         })))
     }
 
-    fn info(&self, call: &Call) -> Outcome {
+    fn info(&self, call: &Call) -> Result<StoreInfo, Refusal> {
         let keys = Selection { path: path(call, "")?, is_prefix: true }.of(self.table.live()).count();
         let bytes = self.table.bytes_of(&call.realm);
-        Ok(json!({ "store": "crdt", "keys": keys, "bytes": bytes, "bytes_max": REALM_BYTES_MAX }))
+        Ok(StoreInfo { store: "crdt", keys, bytes, bytes_max: REALM_BYTES_MAX, revision: None })
     }
 
     fn watch(&mut self, cx: &mut Context, id: u64, call: &Call, watch: KvWatch) -> Result<(), Refusal> {
@@ -100,11 +103,9 @@ impl Crdt {
         let entry = Entry { stamp: self.clock.tick(cx.now, self.table.stamp(&path)), end_ms, json };
         self.table.check_room(&path, &entry)?;
         self.outbox.check_room()?;
-        let mut result = json!({ "revision": entry.stamp });
         // A key that is absent here is deleted all the same: its put may be on the way.
-        if entry.json.is_none() {
-            result["deleted"] = old.is_some().into();
-        }
+        let deleted = entry.json.is_none().then_some(old.is_some());
+        let result = KvPut::RETURNS.encode(Written { revision: entry.stamp, deleted });
         if durable != Some(false) {
             self.commit(cx.now, path, entry, Some((id, result)));
         } else {
@@ -123,14 +124,15 @@ fn path(call: &Call, key: &str) -> Result<String, Refusal> {
     Ok(path)
 }
 
-fn describe(key: &str, entry: Option<&Entry>, wall_ms: u64) -> Value {
-    json!({
-        "key": key,
-        "found": entry.is_some(),
-        "value": entry.and_then(value_of),
-        "version": entry.map_or(0, |entry| entry.stamp),
-        "ttl_ms": entry.and_then(|entry| entry.end_ms).map(|end| end.saturating_sub(wall_ms)),
-    })
+fn describe(key: &str, entry: Option<&Entry>, wall_ms: u64) -> KeyValue {
+    KeyValue {
+        key: key.to_owned(),
+        found: entry.is_some(),
+        value: entry.and_then(value_of).unwrap_or_default(),
+        version: entry.map_or(0, |entry| entry.stamp),
+        ttl_ms: entry.and_then(|entry| entry.end_ms).map(|end| end.saturating_sub(wall_ms)),
+        revision: None,
+    }
 }
 
 fn needs_raft(subject: &str) -> Refusal {

@@ -4,8 +4,9 @@ use crate::kv::table::{Action, Entry, KeyTable, REALM_BYTES_MAX, Step, Transacti
 use crate::kv::watches::Watch;
 use crate::values::{Call, LockId, Outcome, Refusal, Space};
 use procedures::table::{CoordinationProcedure as P, KeySpace, KvWatch};
-use procedures::{Field, Key, KeyPage, Kind, RESULT_BYTES_MAX};
-use serde_json::{Value, json};
+use procedures::types::{Items, KeyValue, KeyValues, StoreInfo};
+use procedures::{Field, Key, KeyPage, Kind, RESULT_BYTES_MAX, Returns};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -16,10 +17,10 @@ pub enum Procedure {
 }
 
 pub enum Query {
-    Get(String),
-    GetMany(Vec<String>),
-    List(KeyPage),
-    Info,
+    Get(String, Returns<KeyValue>),
+    GetMany(Vec<String>, Returns<KeyValues>),
+    List(KeyPage, Returns<Items<KeyValue>>),
+    Info(Returns<StoreInfo>),
 }
 
 impl Procedure {
@@ -30,16 +31,16 @@ impl Procedure {
         let space = Space { realm: call.realm.clone(), namespace: call.namespace()? };
         call.refuse(&["durable"], "in the raft store")?;
         let steps = match call.read()? {
-            P::KvGet(it) => return Ok(Self::Read(space, Query::Get(it.key))),
-            P::KvGetMany(it) => return Ok(Self::Read(space, Query::GetMany(keys(it.keys)?))),
-            P::KvList(it) => return Ok(Self::Read(space, Query::List(it.page))),
-            P::KvInfo(_) => return Ok(Self::Read(space, Query::Info)),
-            P::KvWatch(it) => {
+            P::KvGet(it, to) => return Ok(Self::Read(space, Query::Get(it.key, to))),
+            P::KvGetMany(it, to) => return Ok(Self::Read(space, Query::GetMany(keys(it.keys)?, to))),
+            P::KvList(it, to) => return Ok(Self::Read(space, Query::List(it.page, to))),
+            P::KvInfo(_, to) => return Ok(Self::Read(space, Query::Info(to))),
+            P::KvWatch(it, _) => {
                 call.refuse(&["consistency"], "in the raft store")?;
                 let (after, (key, is_prefix)) = (it.after_revision, watched(it)?);
                 return Ok(Self::Watch { watch: Watch { space, key, is_prefix }, after });
             }
-            P::KvTransact(it) => steps(it.steps)?,
+            P::KvTransact(it, _) => steps(it.steps)?,
             write => vec![step(call, write)?],
         };
         Ok(Self::Write(Transaction { space, guard: guard(call)?, steps }))
@@ -47,38 +48,37 @@ impl Procedure {
 }
 
 impl Query {
-    pub fn answer(&self, table: &KeyTable, space: &Space, revision: u64) -> Outcome {
-        let entries = table.keys(space);
-        let mut result = match self {
-            Self::Get(key) => describe(key, entries.get(key)),
-            Self::GetMany(keys) => {
+    pub fn answer(self, table: &KeyTable, space: &Space, revision: u64) -> Outcome {
+        let (entries, revision) = (table.keys(space), Some(revision));
+        Ok(match self {
+            Self::Get(key, to) => to.encode(KeyValue { revision, ..describe(&key, entries.get(&key)) }),
+            Self::GetMany(keys, to) => {
                 fits(keys.iter().filter_map(|key| entries.get(key)).map(|entry| entry.value.len()).sum())?;
-                json!({ "items": keys.iter().map(|key| describe(key, entries.get(key))).collect::<Value>() })
+                let items = keys.iter().map(|key| describe(key, entries.get(key))).collect();
+                to.encode(KeyValues { items, revision })
             }
-            Self::List(page) => {
+            Self::List(page, to) => {
                 let entries = entries.range((page.start(), Bound::Unbounded));
-                page.fill(entries.map(|(key, entry)| (key.as_str(), describe(key, Some(entry)))))
+                let items = page.fill(entries.map(|(key, entry)| (key.as_str(), describe(key, Some(entry)))));
+                to.encode(Items { revision, ..items })
             }
-            Self::Info => json!({
-                "store": "raft",
-                "keys": entries.len(),
-                "bytes": table.bytes_of(&space.realm),
-                "bytes_max": REALM_BYTES_MAX,
-            }),
-        };
-        result["revision"] = revision.into();
-        Ok(result)
+            Self::Info(to) => {
+                let (keys, bytes) = (entries.len(), table.bytes_of(&space.realm));
+                to.encode(StoreInfo { store: "raft", keys, bytes, bytes_max: REALM_BYTES_MAX, revision })
+            }
+        })
     }
 }
 
-fn describe(key: &str, entry: Option<&Entry>) -> Value {
-    json!({
-        "key": key,
-        "found": entry.is_some(),
-        "value": entry.and_then(|entry| entry.value.parse::<Value>().ok()),
-        "version": entry.map_or(0, |entry| entry.version),
-        "ttl_ms": entry.and_then(|entry| entry.ttl_ms),
-    })
+fn describe(key: &str, entry: Option<&Entry>) -> KeyValue {
+    KeyValue {
+        key: key.to_owned(),
+        found: entry.is_some(),
+        value: entry.and_then(|entry| entry.value.parse().ok()).unwrap_or_default(),
+        version: entry.map_or(0, |entry| entry.version),
+        ttl_ms: entry.and_then(|entry| entry.ttl_ms),
+        revision: None,
+    }
 }
 
 /// The key or prefix of a watch, and whether it is a prefix.
@@ -124,11 +124,11 @@ fn steps(steps: Option<Value>) -> Result<Vec<Step>, Refusal> {
 
 fn step(call: &Call, write: P) -> Result<Step, Refusal> {
     let (key, action, if_version, if_value) = match write {
-        P::KvPut(it) => {
+        P::KvPut(it, _) => {
             (it.key, Action::Put { value: stored(&it.value)?, ttl_ms: it.ttl_ms }, it.if_version, it.if_value)
         }
-        P::KvRefresh(it) => (it.key, Action::Refresh { ttl_ms: it.ttl_ms }, it.if_version, it.if_value),
-        P::KvDelete(it) => (it.key, Action::Delete, it.if_version, it.if_value),
+        P::KvRefresh(it, _) => (it.key, Action::Refresh { ttl_ms: it.ttl_ms }, it.if_version, it.if_value),
+        P::KvDelete(it, _) => (it.key, Action::Delete, it.if_version, it.if_value),
         _ => return Err(Refusal::no_procedure(call)),
     };
     Ok(Step { key, action, if_version, if_value: if_value.as_ref().map(stored).transpose()? })

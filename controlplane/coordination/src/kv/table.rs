@@ -4,6 +4,9 @@ use crate::kv::history::{Change, ChangeKind, History};
 use crate::ledger::{Ledger, Notice, Timed};
 use crate::quota::Quota;
 use crate::values::{CONFLICT, LockId, NOT_FOUND, Outcome, Refusal, Space};
+use procedures::Procedure;
+use procedures::table::KvTransact;
+use procedures::types::Written;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value, json};
 use std::collections::BTreeMap;
@@ -90,7 +93,7 @@ impl KeyTable {
 
     pub fn apply(&mut self, ledger: &mut Ledger, Transaction { space, steps, .. }: Transaction) -> Outcome {
         self.admit(&space, &steps)?;
-        let mut result = json!({ "revision": ledger.index });
+        let mut deleted = None;
         for Step { key, action, .. } in steps {
             match action {
                 Action::Check => {}
@@ -103,11 +106,11 @@ impl KeyTable {
                 Action::Refresh { ttl_ms } => self.refresh(ledger, &space, key, ttl_ms),
                 Action::Delete => {
                     let existed = self.remove(ledger, &space, key, ChangeKind::Delete);
-                    result["deleted"] = (existed || result["deleted"] == true).into();
+                    deleted = deleted.max(Some(existed));
                 }
             }
         }
-        Ok(result)
+        Ok(KvTransact::RETURNS.encode(Written { revision: ledger.index, deleted }))
     }
 
     pub fn expire(&mut self, ledger: &mut Ledger, space: &Space, key: String) {

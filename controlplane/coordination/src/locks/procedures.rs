@@ -2,9 +2,10 @@
 
 use crate::locks::table::{Bid, Lock, LockCommand, LockTable, Proof};
 use crate::values::{Call, Holder, LockId, NOT_AUTHORIZED, Refusal, Ticket};
-use procedures::KeyPage;
 use procedures::table::CoordinationProcedure as P;
-use serde_json::{Value, json};
+use procedures::types::{self, Checked, Items};
+use procedures::{KeyPage, Returns};
+use serde_json::Value;
 use std::ops::Bound;
 
 pub enum Procedure {
@@ -15,16 +16,16 @@ pub enum Procedure {
 }
 
 pub enum Query {
-    Get(LockId),
-    Check(LockId, u64),
-    List { realm: String, page: KeyPage },
+    Get(LockId, Returns<types::Lock>),
+    Check(LockId, u64, Returns<Checked>),
+    List { realm: String, page: KeyPage, to: Returns<Items<types::Lock>> },
 }
 
 impl Procedure {
     pub fn parse(call: &Call, holder: Option<Holder>, ticket: Ticket) -> Result<Self, Refusal> {
         let lock = |name| LockId { realm: call.realm.clone(), name };
         Ok(match call.read()? {
-            P::LockAcquire(it) => {
+            P::LockAcquire(it, _) => {
                 let ttl_ms = it.ttl_ms.filter(|ttl_ms| *ttl_ms > 0);
                 if holder.is_none() && ttl_ms.is_none() {
                     return Err(Refusal::invalid(
@@ -34,36 +35,36 @@ impl Procedure {
                 let bid = Bid { ticket, holder, ttl_ms, label: it.label };
                 Self::Acquire { lock: lock(it.name), bid, wait_ms: it.wait_ms.unwrap_or(0) }
             }
-            P::LockRefresh(it) => {
+            P::LockRefresh(it, _) => {
                 Self::Refresh { lock: lock(it.name), proof: proof(holder, it.token)?, ttl_ms: it.ttl_ms }
             }
-            P::LockRelease(it) => Self::Release(match (it.force == Some(true), call.is_operator) {
+            P::LockRelease(it, _) => Self::Release(match (it.force == Some(true), call.is_operator) {
                 (false, _) => LockCommand::Release { lock: lock(it.name), proof: proof(holder, it.token)? },
                 (true, true) => LockCommand::Revoke { lock: lock(it.name), token: it.token },
                 (true, false) => return Err(Refusal::new(NOT_AUTHORIZED, "only operators may use force")),
             }),
-            P::LockCheck(it) => Self::Read(Query::Check(lock(it.name), it.token)),
-            P::LockGet(it) => Self::Read(Query::Get(lock(it.name))),
-            P::LockList(it) => Self::Read(Query::List { realm: call.realm.clone(), page: it.page }),
+            P::LockCheck(it, to) => Self::Read(Query::Check(lock(it.name), it.token, to)),
+            P::LockGet(it, to) => Self::Read(Query::Get(lock(it.name), to)),
+            P::LockList(it, to) => Self::Read(Query::List { realm: call.realm.clone(), page: it.page, to }),
             _ => return Err(Refusal::no_procedure(call)),
         })
     }
 }
 
 impl Query {
-    pub fn answer(&self, table: &LockTable, revision: u64) -> Value {
-        let mut result = match self {
-            Self::Check(id, token) => return json!({ "valid": table.check(id, *token).is_ok() }),
-            Self::Get(id) => describe(id, table.all().get(id)),
-            Self::List { realm, page } => {
+    pub fn answer(self, table: &LockTable, revision: u64) -> Value {
+        let revision = Some(revision);
+        match self {
+            Self::Check(id, token, to) => to.encode(Checked { valid: table.check(&id, token).is_ok() }),
+            Self::Get(id, to) => to.encode(types::Lock { revision, ..describe(&id, table.all().get(&id)) }),
+            Self::List { realm, page, to } => {
                 let start = page.start().map(|name| LockId { realm: realm.clone(), name });
                 let locks =
-                    table.all().range((start, Bound::Unbounded)).take_while(|(id, _)| id.realm == *realm);
-                page.fill(locks.map(|(id, lock)| (id.name.as_str(), describe(id, Some(lock)))))
+                    table.all().range((start, Bound::Unbounded)).take_while(|(id, _)| id.realm == realm);
+                let items = page.fill(locks.map(|(id, lock)| (id.name.as_str(), describe(id, Some(lock)))));
+                to.encode(Items { revision, ..items })
             }
-        };
-        result["revision"] = revision.into();
-        result
+        }
     }
 }
 
@@ -74,7 +75,7 @@ fn proof(holder: Option<Holder>, token: Option<u64>) -> Result<Proof, Refusal> {
     }
 }
 
-fn describe(id: &LockId, lock: Option<&Lock>) -> Value {
+fn describe(id: &LockId, lock: Option<&Lock>) -> types::Lock {
     let waiting = lock.map_or(0, |lock| lock.waiters.len());
-    json!({ "name": id.name, "owner": lock.map(Lock::describe_owner), "waiting": waiting })
+    types::Lock { name: id.name.clone(), owner: lock.map(Lock::describe_owner), waiting, revision: None }
 }

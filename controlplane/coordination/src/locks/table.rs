@@ -7,8 +7,11 @@ use crate::ledger::{Ledger, Notice, Timed};
 use crate::quota::Quota;
 use crate::values::{BUSY, Holder, LockId, Loss, Outcome, Refusal, STALE_TOKEN, Ticket};
 use base::ids::NodeId;
+use procedures::Procedure;
+use procedures::table::{LockAcquire, LockRefresh, LockRelease};
+use procedures::types::{Acquired, Denied, LockOwner, Refreshed, Released};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -209,7 +212,7 @@ impl LockTable {
         }
         lock.owner.ttl_ms = ttl_ms.or(lock.owner.ttl_ms);
         lock.start_timer(ledger, id);
-        Ok(json!({ "token": lock.token, "ttl_ms": lock.owner.ttl_ms }))
+        Ok(LockRefresh::RETURNS.encode(Refreshed { token: lock.token, ttl_ms: lock.owner.ttl_ms }))
     }
 
     fn free(
@@ -223,7 +226,7 @@ impl LockTable {
         if is_released {
             self.pass_on(ledger, id, loss);
         }
-        Ok(json!({ "released": is_released }))
+        Ok(LockRelease::RETURNS.encode(Released { released: is_released }))
     }
 
     /// Waiters go first, so that none of them is granted the lock on the way.
@@ -254,10 +257,10 @@ impl Lock {
         self.owner.ticket == ticket || self.place_of(ticket).is_some()
     }
 
-    pub fn describe_owner(&self) -> Value {
+    pub fn describe_owner(&self) -> LockOwner {
         let Bid { ticket, holder, ttl_ms, label } = &self.owner;
         let (node, session) = (ticket.node.to_string(), holder.as_ref().map(|holder| holder.session));
-        json!({ "node": node, "session": session, "token": self.token, "label": label, "ttl_ms": ttl_ms })
+        LockOwner { node, session, token: self.token, label: label.clone(), ttl_ms: *ttl_ms }
     }
 
     fn place_of(&self, ticket: Ticket) -> Option<usize> {
@@ -286,11 +289,12 @@ impl Bid {
 }
 
 fn granted(token: u64) -> Value {
-    json!({ "acquired": true, "token": token })
+    LockAcquire::RETURNS.encode(Acquired { acquired: true, token: Some(token), denied: None })
 }
 
 pub fn denied(lock: Option<&Lock>) -> Value {
-    json!({ "acquired": false, "owner": lock.map(Lock::describe_owner) })
+    let denied = Some(Denied { owner: lock.map(Lock::describe_owner) });
+    LockAcquire::RETURNS.encode(Acquired { acquired: false, token: None, denied })
 }
 
 pub fn stale(id: &LockId) -> Refusal {

@@ -12,7 +12,8 @@ use crate::values::{FULL, Holder, Outcome, Refusal};
 use base::ids::NodeId;
 use model::names::{GRANTED, Grant, RELEASED, REVOKED, Scope};
 use procedures::KeyPage;
-use serde_json::{Value, json};
+use procedures::types::{self, Items};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -69,7 +70,13 @@ impl Directory {
         self.bindings(cx, id).find(|binding| scope.is_none_or(|scope| scope == binding.scope))
     }
 
-    pub fn list(&self, cx: &Context, realm: u64, page: &KeyPage, scope: Option<Scope>) -> Value {
+    pub fn list(
+        &self,
+        cx: &Context,
+        realm: u64,
+        page: &KeyPage,
+        scope: Option<Scope>,
+    ) -> Items<types::Binding> {
         let next = |from: Bound<&NameId>| {
             let within = |wanted: &[Scope]| scope.is_none_or(|scope| wanted.contains(&scope));
             let firsts = [
@@ -127,7 +134,7 @@ impl Directory {
             self.grant(cx, holder, grant);
             self.settle(cx, &id, End::CutOff);
         }
-        Ok(Binding::new(scope, Some(holder), None).describe(&id))
+        Ok(Binding::new(scope, Some(holder), None).registered(&id))
     }
 
     /// Takes a grant back from its shard after a new uplink, and revokes it if it has ended meanwhile.

@@ -14,8 +14,10 @@ use base::ids::{NodeId, RealmId};
 use base::uri::{UriRule, is_valid};
 use cluster::routes::marks::MarkChange;
 use model::names::{Grant, RESTORE, Scope, read_mark};
-use procedures::KeyPage;
-use procedures::table::{CoordinationProcedure as P, NameFree, NameRegister, NameUnregister};
+use procedures::table::{
+    CoordinationProcedure as P, NameFree, NameList, NameLookup, NameRegister, NameUnregister,
+};
+use procedures::{KeyPage, Procedure};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,14 +66,14 @@ impl Service for Names {
             return Ok(());
         }
         let result = match call.read()? {
-            P::NameRegister(it) => self.register(cx, number, call, it)?,
-            P::NameUnregister(it) => self.unregister(cx, number, call, it)?,
-            P::NameFree(it) => self.free(cx, number, call, it)?,
-            P::NameLookup(it) => {
+            P::NameRegister(it, _) => self.register(cx, number, call, it)?,
+            P::NameUnregister(it, _) => self.unregister(cx, number, call, it)?,
+            P::NameFree(it, _) => self.free(cx, number, call, it)?,
+            P::NameLookup(it, _) => {
                 let id = NameId::new(&call.realm, name(&it.name)?);
                 self.read(cx, number, call, Read::Lookup(id, scope(it.scope)?))?
             }
-            P::NameList(it) => {
+            P::NameList(it, _) => {
                 self.read(cx, number, call, Read::List(RealmId::of(&call.realm), it.page, scope(it.scope)?))?
             }
             _ => return Err(Refusal::no_procedure(call)),
@@ -272,10 +274,12 @@ impl Names {
     fn answer(&self, cx: &Context, read: &Read) -> Outcome {
         match read {
             Read::Lookup(id, scope) => match self.directory.lookup(cx, id, *scope) {
-                Some(binding) => Ok(binding.describe(id)),
+                Some(binding) => Ok(NameLookup::RETURNS.encode(binding.describe(id))),
                 None => Err(Refusal::new(NOT_FOUND, format!("nobody holds the name {}", id.name))),
             },
-            Read::List(realm, page, scope) => Ok(self.directory.list(cx, realm.0, page, *scope)),
+            Read::List(realm, page, scope) => {
+                Ok(NameList::RETURNS.encode(self.directory.list(cx, realm.0, page, *scope)))
+            }
         }
     }
 
@@ -313,7 +317,7 @@ impl Wait {
                 let entry = cx.state.names.active(&self.id).filter(|entry| entry.token == *token);
                 let ended = || unknown("the registration ended before this node learnt its outcome");
                 let failure = || failures.get(token).cloned().unwrap_or_else(ended);
-                Some(entry.map(|entry| entry.binding().describe(&self.id)).ok_or_else(failure))
+                Some(entry.map(|entry| entry.binding().registered(&self.id)).ok_or_else(failure))
             }
             _ if cx.now < self.until => None,
             _ => Some(Err(unknown("other nodes did not answer in time; the change may still be made"))),

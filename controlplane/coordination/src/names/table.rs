@@ -126,7 +126,7 @@ impl NameTable {
                 if !nodes.is_empty() && self.reservations.len() >= RESERVATIONS_MAX {
                     return Err(Refusal::new(BUSY, "too many strong registrations are under way"));
                 }
-                let binding = self.insert(ledger, request, ttl_ms)?.describe(&id);
+                let binding = self.insert(ledger, request, ttl_ms)?.registered(&id);
                 if nodes.is_empty() {
                     self.activate(ledger, id);
                 } else {
@@ -220,7 +220,7 @@ impl NameTable {
         if let Some(ttl_ms) = entry.ttl_ms.filter(|_| !is_reserved) {
             ledger.start(Timed::Name(id.clone()), ttl_ms);
         }
-        Ok(entry.binding().describe(&id))
+        Ok(entry.binding().registered(&id))
     }
 
     fn count(&mut self, ledger: &mut Ledger, vote: &Vote) {

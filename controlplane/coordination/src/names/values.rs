@@ -3,6 +3,9 @@
 use crate::values::{Holder, Refusal};
 use base::ids::{NodeId, RealmId};
 use model::names::Scope;
+use procedures::Procedure;
+use procedures::table::{NameRegister, NameUnregister};
+use procedures::types::{self, Released};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -36,15 +39,20 @@ impl Binding {
         self.owner == Some((holder.node, holder.session))
     }
 
-    pub fn describe(&self, id: &NameId) -> Value {
-        json!({
-            "name": id.name,
-            "scope": self.scope,
-            "node": self.owner.map(|(node, _)| node.to_string()),
-            "session": self.owner.map(|(_, session)| session),
-            "token": self.token,
-            "procedure": self.owner.map(|_| self.scope.procedure(&id.name)),
-        })
+    pub fn describe(&self, id: &NameId) -> types::Binding {
+        types::Binding {
+            name: id.name.clone(),
+            scope: self.scope,
+            node: self.owner.map(|(node, _)| node.to_string()),
+            session: self.owner.map(|(_, session)| session),
+            token: self.token,
+            procedure: self.owner.map(|_| self.scope.procedure(&id.name)),
+        }
+    }
+
+    /// The result for the caller that got the name.
+    pub fn registered(&self, id: &NameId) -> Value {
+        NameRegister::RETURNS.encode(self.describe(id))
     }
 
     /// The error for others that want the name.
@@ -94,7 +102,7 @@ pub fn pending(id: &NameId) -> Refusal {
 }
 
 pub fn released(is_released: bool) -> Value {
-    json!({ "released": is_released })
+    NameUnregister::RETURNS.encode(Released { released: is_released })
 }
 
 pub const TAKEN: &str = "signalbox.error.name_taken";

@@ -4,15 +4,13 @@ mod coordination;
 mod endpoints;
 mod node;
 mod security;
-mod shapes;
 
 pub use coordination::*;
 pub use endpoints::*;
 pub use node::*;
 pub use security::*;
-pub use shapes::SHAPES;
 
-use crate::declaration::Declaration;
+use crate::declaration::{Declaration, Route, Service};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -21,23 +19,36 @@ pub fn named(name: &str) -> Option<&'static Declaration> {
     PROCEDURES.get(name).copied()
 }
 
-/// All procedures. [`Endpoint::all`] has the routes that call none.
-pub fn procedures() -> impl Iterator<Item = &'static Declaration> {
+/// Whether a call changes nothing. An unknown name counts as reading if it ends like that of a reading
+/// procedure, so that the audit log has no lines for misspelt questions.
+pub fn is_reading(name: &str) -> bool {
+    let ends_alike = |it: &Declaration| it.name.rsplit('.').next() == name.rsplit('.').next();
+    match named(name) {
+        Some(declaration) => declaration.audit().is_none(),
+        None => procedures()
+            .any(|it| it.service != Service::Coordination && it.audit().is_none() && ends_alike(it)),
+    }
+}
+
+/// All admin routes, whether they call a procedure or not.
+pub fn routes() -> impl Iterator<Item = (&'static Declaration, &'static Route)> {
+    let all = Endpoint::all().into_iter().chain(procedures());
+    all.flat_map(|it| it.routes.iter().map(move |route| (it, route)))
+}
+
+fn procedures() -> impl Iterator<Item = &'static Declaration> {
     PROCEDURES.values().copied()
 }
 
 static PROCEDURES: LazyLock<BTreeMap<&str, &Declaration>> = LazyLock::new(|| {
-    let security = SecurityProcedure::all().into_iter().map(|(it, _)| it);
-    let coordination = CoordinationProcedure::all().into_iter().map(|(it, _)| it);
-    let node = NodeProcedure::all().into_iter().map(|(it, _)| it);
-    security.chain(coordination).chain(node).map(|it| (it.name, it)).collect()
+    let all = [SecurityProcedure::all(), CoordinationProcedure::all(), NodeProcedure::all()];
+    all.into_iter().flatten().map(|it| (it.name, it)).collect()
 });
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::arguments::{Field, Procedure};
-    use crate::declaration::{Access, Service};
     use model::security::order::{Asker, Order};
     use serde_json::json;
 
@@ -46,11 +57,23 @@ mod tests {
         let count = SecurityProcedure::all().len() + CoordinationProcedure::all().len();
         assert_eq!(procedures().count(), count + NodeProcedure::all().len());
         for it in procedures() {
-            let is_forwarded = model::coordination::Procedure::named(it.name).is_some();
-            assert_eq!(is_forwarded, it.service == Service::Coordination, "{}", it.name);
-            let order = Order { procedure: it.name.into(), ..Ping {}.request().order(Asker::default()) };
-            let reads = matches!(it.access, Access::Read | Access::ReadAll);
-            assert!(order.is_reading() == reads || it.access == Access::Operator, "{}", it.name);
+            let forwarded = model::coordination::Procedure::named(it.name);
+            assert_eq!(forwarded.is_some(), it.service == Service::Coordination, "{}", it.name);
+            // Shards check the permissions for the subject that the handler will use.
+            if let Some(forwarded) = forwarded {
+                let first = it.parameters.iter().find(|parameter| parameter.may_be_positional);
+                assert_eq!(first.map(|it| it.name), forwarded.subjects.first().copied(), "{}", it.name);
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_not_known_to_read_changes_something() {
+        for name in ["user.get", "realm.security.status", "ping", "rbac.authorize", "kv.watch", "usr.get"] {
+            assert!(is_reading(name), "{name}");
+        }
+        for name in ["user.add", "", "get.", "user.change_password", "list.x", "ticket.issue", "kv.put"] {
+            assert!(!is_reading(name), "{name}");
         }
     }
 

@@ -1,13 +1,12 @@
 //! `signalbox backup`: create asks the running node, verify and restore work on files.
 
 use crate::commands::orders::perform;
-use crate::commands::{OperatorError, report, show_bytes};
+use crate::commands::{OperatorError, Output, refused, show_bytes};
 use base::ids::NodeId;
 use consensus::{Consensus, Settings};
 use coordination::State;
 use local::clock::wall_us;
 use model::config::Config;
-use model::process::chain;
 use mqtt_store::Inbox;
 use procedures::Procedure;
 use procedures::table::BackupCreate;
@@ -15,57 +14,46 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::{Instant, SystemTime};
-use store::db::backup::{self, BackupError, Summary};
+use store::db::backup::{self, Summary};
 use store::db::consensus_log::{self, Rows, read_backup};
 use store::db::inbox_file;
 use store::db::table_file::{self, Records};
 
 /// `file`: where to put it; none: it stays in the node's folder for backups.
-pub fn create(config: &Config, file: Option<&Path>) -> ExitCode {
-    let create = || {
-        let made = perform(config, &BackupCreate {}.request())?;
-        let made = Path::new(made["file"].as_str().unwrap_or_default()).to_owned();
-        let Some(file) = file else { return describe(&made) };
-        let moved = move_file(&made, file);
-        let error = |error| format!("{}: {error}; the backup is {}", file.display(), made.display());
-        moved.map_err(|source| OperatorError::Refused(error(source)))?;
-        describe(file)
-    };
-    report(create())
-}
-
-pub fn verify(file: &Path) -> ExitCode {
-    report(describe(file))
+pub fn create(config: &Config, file: Option<&Path>) -> Output {
+    let made = perform(config, &BackupCreate {}.request())?;
+    let made = Path::new(made["file"].as_str().unwrap_or_default()).to_owned();
+    let Some(file) = file else { return verify(&made) };
+    let moved = move_file(&made, file);
+    let error = |error| format!("{}: {error}; the backup is {}", file.display(), made.display());
+    moved.map_err(|source| OperatorError::Refused(error(source)))?;
+    verify(file)
 }
 
 /// `with_consensus`: the node becomes the only voter of a core with the state of the backup.
 /// `with_mqtt`: it gets the backup's MQTT sessions.
-pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bool) -> ExitCode {
-    let restore = || {
-        let mut tables = Vec::new();
-        if with_consensus {
-            tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
-        }
-        if with_mqtt {
-            tables.push((inbox_file::NAMES, read_sessions(file)?));
-        }
-        backup::restore(file, &tables, &config.data_dir, SystemTime::now()).map_err(refused)
-    };
-    report(restore().map(|(summary, aside)| {
-        let mut text = format!("restored: {}", show(&summary));
-        if let Some(aside) = aside {
-            text += &format!("the store that was there is now {}\n", aside.display());
-        }
-        if !with_consensus && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
-            text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
-        }
-        if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
-            text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n";
-        }
-        text
-    }))
+pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bool) -> Output {
+    let mut tables = Vec::new();
+    if with_consensus {
+        tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
+    }
+    if with_mqtt {
+        tables.push((inbox_file::NAMES, read_sessions(file)?));
+    }
+    let restored = backup::restore(file, &tables, &config.data_dir, SystemTime::now());
+    let (summary, aside) = restored.map_err(refused)?;
+    let mut text = format!("restored: {}", show(&summary));
+    if let Some(aside) = aside {
+        text += &format!("the store that was there is now {}\n", aside.display());
+    }
+    if !with_consensus && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
+        text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
+    }
+    if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
+        text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n";
+    }
+    Ok(text)
 }
 
 fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
@@ -78,7 +66,7 @@ fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
 
 /// Checks the consensus log of a backup, which may be empty.
 fn read_consensus(file: &Path, summary: &Summary) -> Result<Consensus<State>, OperatorError> {
-    let rows = read_backup(file).map_err(|error| OperatorError::Refused(chain(&error)))?;
+    let rows = read_backup(file).map_err(refused)?;
     let (now, node) = (Instant::now(), NodeId(summary.node.into_bytes()));
     let seed = uuid::Uuid::new_v4().as_u64_pair().0;
     let core = Consensus::new(now, node, Settings::default(), seed, rows, State::default());
@@ -90,8 +78,7 @@ fn read_consensus(file: &Path, summary: &Summary) -> Result<Consensus<State>, Op
 
 /// Checks the MQTT sessions of a backup.
 fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
-    let records = table_file::read_backup(file, inbox_file::NAMES);
-    let mut records = records.map_err(|error| OperatorError::Refused(chain(&error)))?;
+    let mut records = table_file::read_backup(file, inbox_file::NAMES).map_err(refused)?;
     if inbox_file::drop_damaged(&mut records) > 0 {
         return Err(OperatorError::Refused(format!("MQTT sessions in {} are damaged", file.display())));
     }
@@ -105,7 +92,7 @@ fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> 
     Ok(Inbox::new(wall_us() / 1_000, node, 0, mqtt_store::Settings::default(), records).status().owned)
 }
 
-fn describe(file: &Path) -> Result<String, OperatorError> {
+pub fn verify(file: &Path) -> Output {
     let summary = backup::verify(file).map_err(refused)?;
     let log = if read_consensus(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
     let sessions = match count_sessions(file, &summary)? {
@@ -117,10 +104,6 @@ fn describe(file: &Path) -> Result<String, OperatorError> {
 
 fn show(summary: &Summary) -> String {
     format!("{} objects of node {}, {}\n", summary.objects, summary.node, show_bytes(summary.bytes))
-}
-
-fn refused(error: BackupError) -> OperatorError {
-    OperatorError::Refused(chain(&error))
 }
 
 /// Also to another disk. Nothing is written over.

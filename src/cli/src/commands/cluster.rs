@@ -1,215 +1,159 @@
 //! `signalbox cluster ...`
 
-use crate::commands::{call, columns, report, show_bytes, show_seconds};
+use crate::commands::{Output, call, lines, show_bytes, show_seconds};
+use local::clock::wall_us;
 use model::config::Config;
 use procedures::table::{ForgetNode, JoinCluster, LeaveCluster, ListConflicts, ShowCluster};
-use serde_json::Value;
+use procedures::types::{Cluster, Conflicts, JoinTarget, Left, Membership, Node, NodeState, Relays, Sibling};
+use serde_json::json;
 use std::fmt::Write as _;
-use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 use uuid::Uuid;
 
-/// `signalbox cluster members`
-pub fn members(config: &Config) -> ExitCode {
-    report(call(config, ShowCluster {}).map(|answer| show_members(&answer)))
+pub fn members(config: &Config) -> Output {
+    call(config, ShowCluster {}).map(|cluster| show(cluster, show_members))
 }
 
-/// `signalbox cluster status`
-pub fn status(config: &Config) -> ExitCode {
-    report(call(config, ShowCluster {}).map(|answer| show_status(&answer)))
+pub fn status(config: &Config) -> Output {
+    call(config, ShowCluster {}).map(|cluster| show(cluster, show_status))
 }
 
-/// `signalbox cluster conflicts`
-pub fn conflicts(config: &Config) -> ExitCode {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64);
-    report(call(config, ListConflicts::default()).map(|answer| show_conflicts(&answer, now_ms)))
+pub fn conflicts(config: &Config) -> Output {
+    call(config, ListConflicts::default()).map(|conflicts| show_conflicts(conflicts, wall_us() / 1_000))
 }
 
-/// `signalbox cluster join`
-pub fn join(config: &Config, target: &str) -> ExitCode {
-    let answer = call(config, JoinCluster { target: target.to_owned() });
-    report(answer.map(|answer| {
-        let addresses =
-            list(&answer["asked"]).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-        format!("asked {addresses}; `signalbox cluster members` shows the node once it has answered\n")
-    }))
+pub fn join(config: &Config, target: String) -> Output {
+    let addresses = call(config, JoinCluster { target: json!(JoinTarget { target }) })?.asked.join(", ");
+    Ok(format!("asked {addresses}; `signalbox cluster members` shows the node once it has answered\n"))
 }
 
-/// `signalbox cluster leave`
-pub fn leave(config: &Config) -> ExitCode {
-    let answer = call(config, LeaveCluster {});
-    report(answer.map(|answer| {
-        let left = "left the cluster; the node serves by itself and is not ready until it is started again\n";
-        match ["kept_sessions", "kept_messages"].map(|key| answer[key].as_u64().unwrap_or(0)) {
-            [0, 0] => left.to_owned(),
-            [sessions, messages] => format!(
-                "{left}not handed over: MQTT sessions {sessions}, messages {messages}. To save them, restart \
-                 this node and leave again while another node is up and has room\n"
-            ),
-        }
-    }))
+pub fn leave(config: &Config) -> Output {
+    let left = "left the cluster; the node serves by itself and is not ready until it is started again\n";
+    Ok(match call(config, LeaveCluster {})? {
+        Left { kept_sessions: 0, kept_messages: 0, .. } => left.to_owned(),
+        Left { kept_sessions: sessions, kept_messages: messages, .. } => format!(
+            "{left}not handed over: MQTT sessions {sessions}, messages {messages}. To save them, restart \
+             this node and leave again while another node is up and has room\n"
+        ),
+    })
 }
 
-/// `signalbox cluster forget`
-pub fn forget(config: &Config, node: Uuid) -> ExitCode {
-    let answer = call(config, ForgetNode { node: node.to_string() });
-    report(answer.map(|_| format!("node {node} forgotten by this node; others may still list it\n")))
+pub fn forget(config: &Config, node: Uuid) -> Output {
+    call(config, ForgetNode { node: node.to_string() })?;
+    Ok(format!("node {node} forgotten by this node; others may still list it\n"))
 }
 
-pub(super) fn show_members(cluster: &Value) -> String {
-    if let Some(text) = none_configured(cluster) {
-        return text;
+/// A node that is in no cluster only says so.
+fn show(cluster: Cluster, show: fn(Membership, Vec<Node>) -> String) -> String {
+    match cluster.membership.filter(|_| cluster.configured) {
+        Some(membership) => show(membership, cluster.nodes),
+        None => cluster.note.unwrap_or_default() + "\n",
     }
+}
+
+fn show_members(cluster: Membership, nodes: Vec<Node>) -> String {
     let head = ["NODE", "ADDRESS", "RELAY", "STATE", "FOR", "VERSION", "RTT", "SYNCED", "ROUTES", "DOMAIN"];
-    let mut table = vec![head.map(str::to_owned)];
-    for node in list(&cluster["nodes"]) {
-        let own = if node["id"] == cluster["local"] { " (this)" } else { "" };
+    let mut table = vec![head.map(str::to_owned).into()];
+    for node in nodes {
+        let (own, peer) = (node.id == cluster.local, node.peer.unwrap_or_default());
         let serves =
-            if node["state"] == "down" && node["relay_connected"] == true { ", serves clients" } else { "" };
-        let rtt = node["rtt_ms"].as_f64().map_or_else(String::new, |ms| format!("{ms:.1} ms"));
-        let routes = node["routes"].as_u64().map_or_else(String::new, |routes| routes.to_string());
-        table.push([
-            text(node, "id"),
-            text(node, "address"),
-            text(node, "relay"),
-            text(node, "state") + own + serves,
-            seconds(node, "state_seconds"),
-            text(node, "version"),
-            rtt,
-            seconds(node, "synced_seconds"),
-            routes,
-            text(node, "failure_domain"),
+            if node.state == NodeState::Down && peer.relay_connected { ", serves clients" } else { "" };
+        table.push(vec![
+            node.id,
+            node.address,
+            node.relay.unwrap_or_default(),
+            format!("{}{}", node.state, if own { " (this)" } else { serves }),
+            if own { String::new() } else { show_seconds(peer.state_seconds) },
+            node.version,
+            peer.rtt_ms.map(|ms| format!("{ms:.1} ms")).unwrap_or_default(),
+            peer.synced_seconds.map(show_seconds).unwrap_or_default(),
+            node.routes.to_string(),
+            node.failure_domain,
         ]);
     }
-    format!("{}env {}\n", columns(&table), text(cluster, "env"))
+    format!("{}env {}\n", lines(&table), cluster.env)
 }
 
-fn show_status(cluster: &Value) -> String {
-    if let Some(text) = none_configured(cluster) {
-        return text;
-    }
-    let mut out = String::new();
-    let mut line = |name: &str, text: String| _ = writeln!(out, "{name:<14} {text}");
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
-    line("env", text(cluster, "env"));
-    line("node", text(cluster, "local"));
-    let without = list(&cluster["without"]).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-    let nodes = list(&cluster["nodes"]);
-    let has_left = nodes.iter().any(|node| node["id"] == cluster["local"] && node["state"] == "left");
-    line(
-        "joined",
-        match cluster["waiting_for"].as_str() {
-            _ if has_left => "no: this node has left the cluster".to_owned(),
-            Some(reason) => format!("no: {reason}, for {}", seconds(cluster, "waiting_seconds")),
-            None if without.is_empty() => "yes".to_owned(),
-            None => format!("yes, without the state of {without}"),
-        },
-    );
-    let mut states: Vec<(String, usize)> = vec![];
+fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
+    let Membership { objects, claims, exchange, broadcast, .. } = cluster;
+    let has_left = nodes.iter().any(|node| node.id == cluster.local && node.state == NodeState::Left);
+    let waited = cluster.waiting_seconds.map(show_seconds).unwrap_or_default();
+    let joined = match cluster.waiting_for {
+        _ if has_left => "no: this node has left the cluster".to_owned(),
+        Some(reason) => format!("no: {reason}, for {waited}"),
+        None if cluster.without.is_empty() => "yes".to_owned(),
+        None => format!("yes, without the state of {}", cluster.without.join(", ")),
+    };
+    let mut states: Vec<(NodeState, usize)> = vec![];
     for node in nodes {
-        let state = text(node, "state");
-        match states.iter_mut().find(|(name, _)| *name == state) {
+        match states.iter_mut().find(|(state, _)| *state == node.state) {
             Some((_, count)) => *count += 1,
-            None => states.push((state, 1)),
+            None => states.push((node.state, 1)),
         }
     }
     let states: Vec<_> = states.iter().map(|(state, count)| format!("{count} {state}")).collect();
-    line("nodes", states.join(", "));
-    line("clocks", text(cluster, "clocks"));
-    let (objects, claims) = (&cluster["objects"], &cluster["claims"]);
-    line("objects", format!("{}, digest {}", number(&objects["records"]), text(objects, "digest")));
-    let (own, others) = (number(&claims["routes"]), number(&claims["remote_routes"]));
-    line("routes", format!("{own} own, {others} of other nodes, digest {}", text(claims, "digest")));
-    let cuts = match number(&cluster["cuts"]) {
+    let splits = match cluster.cuts {
         0 => "none since the start".to_owned(),
-        cuts => format!("{cuts} healed since the start, {} apart in all", seconds(cluster, "cut_seconds")),
+        count => {
+            format!("{count} healed since the start, {} apart in all", show_seconds(cluster.cut_seconds))
+        }
     };
-    line("cuts", cuts);
-    let exchange = &cluster["exchange"];
-    let sum = number(&exchange["bytes_in"]) + number(&exchange["bytes_out"]);
-    line(
-        "exchanges",
-        format!(
-            "{} ended, {} broken off, {} found differences, {} records repaired here, {} moved",
-            number(&exchange["ended"]),
-            number(&exchange["aborted"]),
-            number(&exchange["divergent"]),
-            number(&exchange["repaired"]),
-            show_bytes(sum)
-        ),
+    let exchanges = format!(
+        "{} ended, {} broken off, {} found differences, {} records repaired here, {} moved",
+        exchange.ended,
+        exchange.aborted,
+        exchange.divergent,
+        exchange.repaired,
+        show_bytes(exchange.bytes_in + exchange.bytes_out)
     );
-    let broadcast = &cluster["broadcast"];
-    let (peers, eager) = (number(&broadcast["peers"]), number(&broadcast["eager"]));
-    line(
-        "broadcast",
-        format!("{peers} peers, {eager} of them eager, {} owed", number(&broadcast["missing"])),
-    );
-    let (open, missing) = (number(&cluster["relays"]["open"]), number(&cluster["relays"]["missing"]));
-    line(
-        "relays",
-        match missing {
-            0 => format!("{open} open"),
-            _ => format!("{open} open, {missing} missing: the data plane's log says why"),
-        },
-    );
+    let relays = match cluster.relays {
+        Relays { open, missing: 0 } => format!("{open} open"),
+        Relays { open, missing } => format!("{open} open, {missing} missing: the data plane's log says why"),
+    };
+    let mut out = String::new();
+    let mut line = |name: &str, text: String| _ = writeln!(out, "{name:<14} {text}");
+    line("env", cluster.env);
+    line("node", cluster.local);
+    line("joined", joined);
+    line("nodes", states.join(", "));
+    line("clocks", cluster.clocks);
+    line("objects", format!("{}, digest {}", objects.records, objects.digest));
+    let (own, others) = (claims.routes, claims.remote_routes);
+    line("routes", format!("{own} own, {others} of other nodes, digest {}", claims.digest));
+    line("cuts", splits);
+    line("exchanges", exchanges);
+    let (peers, eager) = (broadcast.peers, broadcast.eager);
+    line("broadcast", format!("{peers} peers, {eager} of them eager, {} owed", broadcast.missing));
+    line("relays", relays);
     out
 }
 
-fn show_conflicts(answer: &Value, now_ms: u64) -> String {
-    let rows = list(&answer["conflicts"]);
-    if rows.is_empty() {
+fn show_conflicts(Conflicts { conflicts, total, competing }: Conflicts, now_ms: u64) -> String {
+    if conflicts.is_empty() {
         return "no object was written by two nodes that did not know of each other's value\n".to_owned();
     }
-    let mut table = vec![["TYPE", "NAME", "FOUND", "WRITTEN BY", "RULE", "USED"].map(str::to_owned)];
-    for row in rows {
-        let ago = |stamp: &Value| {
-            let seconds = now_ms.saturating_sub(stamp.as_u64().unwrap_or(now_ms)) / 1_000;
-            format!("{} ago", show_seconds(seconds))
-        };
-        let sibling = |sibling: &Value| {
-            format!("{} {} ({})", text(sibling, "node"), ago(&sibling["stamp_ms"]), text(sibling, "wrote"))
-        };
-        let siblings: Vec<_> = list(&row["siblings"]).iter().map(sibling).collect();
-        table.push([
-            text(row, "type"),
-            text(row, "name"),
-            ago(&row["found_ms"]),
-            siblings.join(", "),
-            text(row, "rule"),
-            text(row, "used"),
-        ]);
+    let ago = |stamp_ms| format!("{} ago", show_seconds(now_ms.saturating_sub(stamp_ms) / 1_000));
+    let sibling = |it: &Sibling| format!("{} {} ({})", it.node, ago(it.stamp_ms), it.wrote);
+    let mut table = vec![["TYPE", "NAME", "FOUND", "WRITTEN BY", "RULE", "USED"].map(str::to_owned).into()];
+    for row in conflicts {
+        let siblings = row.siblings.iter().map(sibling).collect::<Vec<_>>().join(", ");
+        table.push(vec![row.r#type, row.name, ago(row.found_ms), siblings, row.rule, row.used.to_string()]);
     }
-    let number = |key: &str| answer[key].as_u64().unwrap_or(0);
-    let (total, competing) = (number("total"), number("competing"));
-    format!("{}{total} since the start, {competing} not settled yet\n", columns(&table))
-}
-
-/// The text for a node that is in no cluster; none: it is in one.
-fn none_configured(cluster: &Value) -> Option<String> {
-    (cluster["configured"].as_bool() != Some(true)).then(|| format!("{}\n", text(cluster, "note")))
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// A text, empty when it is not there.
-fn text(value: &Value, key: &str) -> String {
-    value[key].as_str().unwrap_or_default().to_owned()
-}
-
-fn seconds(value: &Value, key: &str) -> String {
-    value[key].as_u64().map(show_seconds).unwrap_or_default()
+    format!("{}{total} since the start, {competing} not settled yet\n", lines(&table))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde::de::DeserializeOwned;
+    use serde_json::Value;
+
+    fn read<T: DeserializeOwned>(answer: &Value) -> T {
+        T::deserialize(answer).unwrap()
+    }
 
     #[test]
     fn members_line_up_and_say_which_is_this() {
-        assert_eq!(show_members(&json!({ "configured": false, "note": "no" })), "no\n");
+        assert_eq!(show(read(&json!({ "configured": false, "note": "no" })), show_members), "no\n");
         let node = |id: &str, since: Option<u64>, rtt: Option<f64>| {
             json!({
                 "id": id, "address": "10.0.0.1:1", "relay": "10.0.0.1:2",
@@ -224,7 +168,7 @@ mod tests {
             a     10.0.0.1:1  10.0.0.1:2  alive (this)         1                        3\n\
             b     10.0.0.1:1  10.0.0.1:2  alive         1m 1s  1        0.2 ms  1m 1s   3\n\
             env e\n";
-        assert_eq!(show_members(&cluster), expected);
+        assert_eq!(show(read(&cluster), show_members), expected);
     }
 
     #[test]
@@ -240,7 +184,7 @@ mod tests {
             "broadcast": { "peers": 2, "eager": 1, "missing": 0 }, "cuts": 2, "cut_seconds": 70,
             "relays": { "open": 3, "missing": 1 },
         });
-        let shown = show_status(&cluster);
+        let shown = show(read(&cluster), show_status);
         for part in [
             "joined         no: no link to b, for 3s\n",
             "nodes          2 alive, 1 down\n",
@@ -254,17 +198,17 @@ mod tests {
         cluster["waiting_for"] = Value::Null;
         cluster["without"] = json!(["b"]);
         cluster["relays"]["missing"] = json!(0);
-        let shown = show_status(&cluster);
+        let shown = show(read(&cluster), show_status);
         assert!(shown.contains("joined         yes, without the state of b\n"), "{shown}");
         assert!(shown.ends_with("relays         3 open\n"), "{shown}");
         cluster["nodes"] = json!([{ "id": "a", "state": "left" }]);
-        let shown = show_status(&cluster);
+        let shown = show(read(&cluster), show_status);
         assert!(shown.contains("joined         no: this node has left the cluster\n"), "{shown}");
     }
 
     #[test]
     fn conflicts_are_listed_and_their_absence_is_told() {
-        assert!(show_conflicts(&json!({ "conflicts": [] }), 0).starts_with("no object"));
+        assert!(show_conflicts(read(&json!({ "conflicts": [] })), 0).starts_with("no object"));
         let sibling = |node: &str, wrote: &str| json!({ "node": node, "stamp_ms": 1_000, "wrote": wrote });
         let row = json!({
             "type": "realm", "name": "com.a", "found_ms": 1_000, "rule": "fields", "used": "value",
@@ -274,6 +218,6 @@ mod tests {
         let expected = "TYPE   NAME   FOUND      WRITTEN BY                                   RULE    USED\n\
             realm  com.a  1m 1s ago  a 1m 1s ago (value), b 1m 1s ago (deletion)  fields  value\n\
             3 since the start, 0 not settled yet\n";
-        assert_eq!(show_conflicts(&answer, 62_000), expected);
+        assert_eq!(show_conflicts(read(&answer), 62_000), expected);
     }
 }

@@ -1,17 +1,16 @@
 //! `signalbox consensus status`
 
 use crate::commands::orders::cell;
-use crate::commands::{call, lines, report, table};
+use crate::commands::{Output, lines, send, table};
 use model::config::Config;
+use procedures::Procedure;
 use procedures::table::ShowCluster;
 use serde_json::Value;
-use std::process::ExitCode;
 
-pub fn status(config: &Config, json: bool) -> ExitCode {
-    report(call(config, ShowCluster {}).map(|mut cluster| {
-        let core = cluster["consensus"].take();
-        if json { format!("{core:#}\n") } else { show(core, &cluster["nodes"]) }
-    }))
+pub fn status(config: &Config, json: bool) -> Output {
+    let mut cluster = send(config, ShowCluster {}.request())?;
+    let core = cluster["consensus"].take();
+    Ok(if json { format!("{core:#}\n") } else { show(core, &cluster["nodes"]) })
 }
 
 fn show(mut core: Value, nodes: &Value) -> String {

@@ -1,13 +1,12 @@
 //! Commands that call a procedure of the node, and what they print.
 
-use crate::commands::{OperatorError, call, report, table};
+use crate::commands::{OperatorError, Output, call, table};
 use base::time::iso_8601;
 use model::config::Config;
 use procedures::table::{CallProcedure, GrantCreate, SecurityIsEnabled};
-use procedures::{Listing, Paging, Procedure, Request};
+use procedures::{Listing, Procedure, Request};
 use security::grant::mqtt_advice;
 use serde_json::{Value, json};
-use std::process::ExitCode;
 
 /// A procedure to call, and how to show its result.
 pub struct Wanted {
@@ -38,35 +37,31 @@ pub enum Show {
     If { flag: &'static str, field: Option<&'static str>, otherwise: &'static str },
 }
 
-pub fn order(config: &Config, wanted: &Wanted) -> ExitCode {
+pub fn order(config: &Config, wanted: &Wanted) -> Output {
     let result = match wanted.show {
-        Show::Table(_) => perform_all(config, wanted.request.clone()).map(|all| all.rows.into()),
-        _ => perform(config, &wanted.request),
+        Show::Table(_) => perform_all(config, wanted.request.clone())?.rows.into(),
+        _ => perform(config, &wanted.request)?,
     };
-    report(result.and_then(|result| match wanted.show {
+    match wanted.show {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
         _ => Ok(wanted.text(&result) + &misspelt(wanted) + &without_effect(config, wanted)),
-    }))
+    }
 }
 
 /// As [`perform`], with all pages of a list.
 pub(super) fn perform_all(config: &Config, mut request: Request) -> Result<Listing, OperatorError> {
     let mut all = Listing::default();
     loop {
-        let page = listing(&request, &perform(config, &request)?);
+        let page = Listing::of(&perform(config, &request)?);
         all.rows.extend(page.rows);
         all.partial |= page.partial;
-        if !page.more || request.kwargs.get("after") == Some(&page.after) {
+        let Some(next) = page.next.filter(|next| request.kwargs.get("after") != Some(next)) else {
             return Ok(all);
-        }
-        request.kwargs.insert("after".to_owned(), page.after);
+        };
+        request.kwargs.insert("after".to_owned(), next);
     }
-}
-
-fn listing(request: &Request, result: &Value) -> Listing {
-    request.declaration.paging.unwrap_or(Paging::Bare).decode(result)
 }
 
 /// A warning after a grant whose URI is written as an MQTT topic.
@@ -114,12 +109,12 @@ impl Wanted {
             Show::Done(text) => format!("{text}\n"),
             Show::Table(columns) => table(columns, result),
             Show::Page(columns) | Show::Sorted(columns) => {
-                let Listing { mut rows, after, more, .. } = listing(&self.request, result);
+                let Listing { mut rows, next, .. } = Listing::of(result);
                 for row in rows.iter_mut().filter(|_| matches!(self.show, Show::Sorted(_))) {
                     *row = columns.iter().map(|(_, key)| (*key, literal(&row[key]))).collect();
                 }
-                let page = table(columns, &rows.into());
-                if more { format!("{page}more with --after {after}\n") } else { page }
+                let more = next.map(|after| format!("more with --after {after}\n"));
+                table(columns, &rows.into()) + &more.unwrap_or_default()
             }
             Show::Field(key) => format!("{}\n", cell(&result[key])),
             Show::If { flag, field: None, .. } => format!("{flag}\n"),

@@ -1,79 +1,63 @@
 //! `signalbox session`: live sessions of all protocols, and the stored ones of MQTT clients.
 
 use crate::commands::orders::{cell, perform, perform_all};
-use crate::commands::{OperatorError, report, show_bytes, table};
+use crate::commands::{OperatorError, Output, show_bytes, table};
 use model::config::Config;
 use procedures::Procedure;
 use procedures::table::{MqttSessionList, RealmList, SessionFilter, SessionKill, SessionList};
 use serde_json::Value;
-use std::process::ExitCode;
 
 /// `signalbox session list`: of one realm, or of all.
-pub fn session_list(config: &Config, realm: Option<String>, filter: &SessionFilter, json: bool) -> ExitCode {
-    let list = || {
-        let (mut rows, mut notes) = (Vec::new(), String::new());
-        for realm in realms(config, realm)? {
-            let list = SessionList { filter: filter.clone(), ..SessionList::default() };
-            let found = perform_all(config, list.in_realm(&realm))?;
-            if found.partial {
-                notes = "some shards or nodes did not answer in time; their sessions are missing\n".into();
-            }
-            rows.extend(found.rows.into_iter().map(|mut session| {
-                session["realm"] = realm.as_str().into();
-                session["address"] = session["transport"]["peer"].clone();
-                session["client_id"] = session["transport"]["client_id"].clone();
-                let version = session["transport"]["version"].as_str();
-                session["protocol"] =
-                    version.map_or_else(|| "wamp".to_owned(), |it| format!("mqtt-{it}")).into();
-                session
-            }));
+pub fn list(config: &Config, realm: Option<String>, filter: &SessionFilter, json: bool) -> Output {
+    let (mut rows, mut notes) = (Vec::new(), String::new());
+    for realm in realms(config, realm)? {
+        let list = SessionList { filter: filter.clone(), ..SessionList::default() };
+        let found = perform_all(config, list.in_realm(&realm))?;
+        if found.partial {
+            notes = "some shards or nodes did not answer in time; their sessions are missing\n".into();
         }
-        Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(SESSIONS, &rows.into()) + &notes })
-    };
-    report(list())
+        rows.extend(found.rows.into_iter().map(|mut session| {
+            session["realm"] = realm.as_str().into();
+            session["address"] = session["transport"]["peer"].clone();
+            session["client_id"] = session["transport"]["client_id"].clone();
+            let version = session["transport"]["version"].as_str();
+            session["protocol"] = version.map_or_else(|| "wamp".to_owned(), |it| format!("mqtt-{it}")).into();
+            session
+        }));
+    }
+    Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(SESSIONS, &rows.into()) + &notes })
 }
 
 /// `signalbox session list --stored`
-pub fn stored_session_list(
-    config: &Config,
-    realm: Option<String>,
-    filter: &SessionFilter,
-    json: bool,
-) -> ExitCode {
-    let list = || {
-        let mut rows = Vec::new();
-        for realm in realms(config, realm)? {
-            let list = MqttSessionList { user: filter.user.clone(), ..MqttSessionList::default() };
-            for mut row in perform_all(config, list.in_realm(&realm))?.rows {
-                row["realm"] = realm.as_str().into();
-                if !json {
-                    row["size"] = row["queued_bytes"].as_u64().map(show_bytes).into();
-                }
-                rows.push(row);
+pub fn list_stored(config: &Config, realm: Option<String>, filter: &SessionFilter, json: bool) -> Output {
+    let mut rows = Vec::new();
+    for realm in realms(config, realm)? {
+        let list = MqttSessionList { user: filter.user.clone(), ..MqttSessionList::default() };
+        for mut row in perform_all(config, list.in_realm(&realm))?.rows {
+            row["realm"] = realm.as_str().into();
+            if !json {
+                row["size"] = row["queued_bytes"].as_u64().map(show_bytes).into();
             }
+            rows.push(row);
         }
-        Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(STORED, &rows.into()) })
-    };
-    report(list())
+    }
+    Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(STORED, &rows.into()) })
 }
 
 /// `signalbox session kill`
-pub fn session_kill(config: &Config, realm: Option<String>, kill: &SessionKill) -> ExitCode {
-    let kill = || {
-        let (mut ended, mut refused) = (0, None);
-        for realm in realms(config, realm)? {
-            match perform(config, &kill.clone().in_realm(&realm)) {
-                Ok(answer) => ended += answer["ended"].as_u64().unwrap_or(0),
-                Err(OperatorError::Refused(text)) => refused = Some(text),
-                Err(error) => return Err(error),
-            }
+pub fn kill(config: &Config, realm: Option<String>, kill: &SessionKill) -> Output {
+    let (mut ended, mut refused) = (0, None);
+    for realm in realms(config, realm)? {
+        match perform(config, &kill.clone().in_realm(&realm)) {
+            Ok(answer) => ended += answer["ended"].as_u64().unwrap_or(0),
+            Err(OperatorError::Refused(text)) => refused = Some(text),
+            Err(error) => return Err(error),
         }
-        match refused {
-            Some(text) if ended == 0 => Err(OperatorError::Refused(text)),
-            _ => Ok(format!("sessions ended: {ended}\n")),
-        }
-    };
-    report(kill())
+    }
+    match refused {
+        Some(text) if ended == 0 => Err(OperatorError::Refused(text)),
+        _ => Ok(format!("sessions ended: {ended}\n")),
+    }
 }
 
 fn realms(config: &Config, realm: Option<String>) -> Result<Vec<String>, OperatorError> {

@@ -1,55 +1,43 @@
 //! `signalbox top`: a live table of the cores, and the nodes below it.
 
-use crate::commands::cluster::show_members;
-use crate::commands::{OperatorError, call, columns, report, show_bytes, write_out};
-use local::admin::cores::{Core, Cores, p99_bucket};
+use crate::commands::cluster;
+use crate::commands::{Output, call, lines, show_bytes, write_out};
 use model::config::Config;
-use procedures::table::{ShowCluster, ShowCores};
+use procedures::table::ShowCores;
+use procedures::types::{Core, Cores, p99_bucket};
 use std::io::{self, IsTerminal};
-use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Shows `count` tables, one each `interval`. Without a count: until it is interrupted, or one if the output
 /// is no terminal.
-pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> ExitCode {
+pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> Output {
     let is_live = io::stdout().is_terminal() && count.is_none();
-    let mut before = match cores(config) {
-        Ok(cores) => cores,
-        Err(error) => return report(Err(error)),
-    };
+    let mut before = call(config, ShowCores {})?;
     for _ in 0..count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
         let text = match next_table(config, interval, &mut before) {
-            Ok(text) => text,
             // The node may be restarting.
             Err(error) if is_live => format!("{error}\n"),
-            Err(error) => return report(Err(error)),
+            text => text?,
         };
-        match write_out(&format!("{}{text}\n", if is_live { CLEAR } else { "" })) {
-            Ok(true) => {}
-            Ok(false) => break,
-            Err(error) => return report(Err(error)),
+        if !write_out(&format!("{}{text}\n", if is_live { CLEAR } else { "" }))? {
+            break;
         }
     }
-    ExitCode::SUCCESS
-}
-
-fn cores(config: &Config) -> Result<Cores, OperatorError> {
-    let cores = serde_json::from_value(call(config, ShowCores {})?);
-    cores.map_err(|error| OperatorError::Refused(format!("cannot read /cores: {error}")))
+    Ok(String::new())
 }
 
 /// Waits until every shard has reported again, or one is overdue.
-fn next_table(config: &Config, interval: Duration, before: &mut Cores) -> Result<String, OperatorError> {
+fn next_table(config: &Config, interval: Duration, before: &mut Cores) -> Output {
     sleep(interval);
-    let (until, mut now) = (Instant::now() + REPORT_TIME, cores(config)?);
+    let (until, mut now) = (Instant::now() + REPORT_TIME, call(config, ShowCores {})?);
     while Instant::now() < until && now.cores.iter().zip(&before.cores).any(|(a, b)| a.at_us() == b.at_us()) {
         sleep(POLL);
-        now = cores(config)?;
+        now = call(config, ShowCores {})?;
     }
     let table = show_cores(before, &now);
     *before = now;
-    Ok(format!("{table}\n{}", show_members(&call(config, ShowCluster {})?)))
+    Ok(format!("{table}\n{}", cluster::members(config)?))
 }
 
 fn show_cores(before: &Cores, now: &Cores) -> String {
@@ -57,12 +45,12 @@ fn show_cores(before: &Cores, now: &Cores) -> String {
         return "no data plane is linked\n".to_owned();
     }
     let head = ["SHARD", "CPU", "SESSIONS", "QUEUED", "BUSY", "IN/S", "OUT/S", "CROSS", "DROPS/S", "P99"];
-    let (mut table, start) = (vec![head.map(str::to_owned)], Core::default());
+    let (mut table, start) = (vec![head.map(str::to_owned).into()], Core::default());
     for core in &now.cores {
         let old = before.cores.iter().find(|old| old.shard == core.shard && before.pid == now.pid);
-        table.push(row(old.unwrap_or(&start), core, &now.inside_us));
+        table.push(row(old.unwrap_or(&start), core, &now.inside_us).into());
     }
-    columns(&table)
+    lines(&table)
 }
 
 /// A shard that has not reported since has dashes.

@@ -1,12 +1,11 @@
 //! `signalbox api`: the specifications of the API gateway.
 
-use crate::commands::{self, Show, Wanted, apis};
+use crate::commands::{self, Output, Show, Wanted, apis};
 use crate::grammar::{Error, Options};
 use clap::Subcommand;
 use procedures::Procedure;
 use procedures::table::{ApiDelete, ApiGet, ApiList};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub enum ApiCommand {
@@ -33,7 +32,7 @@ pub enum ApiCommand {
 }
 
 impl ApiCommand {
-    pub fn run(self, options: &Options) -> Result<ExitCode, Error> {
+    pub fn run(self, options: &Options) -> Result<Output, Error> {
         let wanted = match self {
             Self::Check { files } => return Ok(apis::check(&files)),
             Self::Load { files } => return Ok(apis::load(&options.load()?, &files)),

@@ -1,12 +1,11 @@
 //! `signalbox consensus`: the core that decides over locks, consistent names and keys.
 
-use crate::commands::{self, Wanted};
+use crate::commands::{self, Output, Wanted};
 use crate::grammar::node_id;
 use clap::Subcommand;
 use model::config::Config;
 use procedures::Procedure;
 use procedures::table::{ConsensusRecover, ConsensusRemove, ConsensusTransfer};
-use std::process::ExitCode;
 use uuid::Uuid;
 
 #[derive(Debug, Subcommand)]
@@ -41,7 +40,7 @@ pub enum ConsensusCommand {
 }
 
 impl ConsensusCommand {
-    pub fn run(self, config: &Config) -> ExitCode {
+    pub fn run(self, config: &Config) -> Output {
         let (request, done) = match self {
             Self::Status { json } => return commands::consensus::status(config, json),
             Self::Transfer { node } => {

@@ -1,6 +1,6 @@
 //! `signalbox kv`, `lock`, `name` and `session-group`.
 
-use super::security::InRealm;
+use super::security::{InRealm, Named};
 use crate::commands::{Show, Wanted};
 use clap::{ArgGroup, Args, Subcommand};
 use procedures::KeyPage;
@@ -28,14 +28,14 @@ pub enum KvCommand {
     /// Print the value of a key; fails if there is none
     Get {
         #[command(flatten)]
-        key: One,
+        key: Named,
         #[command(flatten)]
         store: Store,
     },
     /// Set a key, and print its new version
     Put {
         #[command(flatten)]
-        key: One,
+        key: Named,
         /// JSON; anything else counts as a text
         #[arg(allow_negative_numbers = true)]
         value: String,
@@ -51,7 +51,7 @@ pub enum KvCommand {
     /// Delete a key
     Delete {
         #[command(flatten)]
-        key: One,
+        key: Named,
         #[command(flatten)]
         store: Store,
         /// Only if the key has this version
@@ -72,7 +72,7 @@ pub enum LockCommand {
     /// Acquire a lock and print its token; fails if another holds it
     Acquire {
         #[command(flatten)]
-        lock: One,
+        lock: Named,
         /// Release it after this time
         #[arg(long)]
         ttl_ms: u64,
@@ -86,7 +86,7 @@ pub enum LockCommand {
     /// Start the time to live of a lock again
     Refresh {
         #[command(flatten)]
-        lock: One,
+        lock: Named,
         /// As printed by `acquire`
         #[arg(long)]
         token: u64,
@@ -95,7 +95,7 @@ pub enum LockCommand {
     #[command(group = ArgGroup::new("proof").args(["token", "force"]).required(true))]
     Release {
         #[command(flatten)]
-        lock: One,
+        lock: Named,
         /// As printed by `acquire`
         #[arg(long)]
         token: Option<u64>,
@@ -104,7 +104,7 @@ pub enum LockCommand {
         force: bool,
     },
     /// Show the owner of a lock
-    Show(One),
+    Show(Named),
     /// List the locks that are held
     List(Many),
 }
@@ -131,9 +131,9 @@ pub enum NameCommand {
         token: u64,
     },
     /// Take a name from its owner
-    Free(One),
+    Free(Named),
     /// Show the owner of a name
-    Lookup(One),
+    Lookup(Named),
     /// List names
     List(Many),
 }
@@ -145,18 +145,11 @@ pub enum SessionGroupCommand {
     /// List the members of a group
     Members {
         #[command(flatten)]
-        group: One,
+        group: Named,
         /// Continue after this session
         #[arg(long)]
         after: Option<u64>,
     },
-}
-
-#[derive(Debug, Args)]
-pub struct One {
-    name: String,
-    #[command(flatten)]
-    at: InRealm,
 }
 
 #[derive(Debug, Args)]
@@ -173,7 +166,7 @@ pub struct Many {
 #[derive(Debug, Args)]
 pub struct Scoped {
     #[command(flatten)]
-    one: One,
+    one: Named,
     /// By default `consistent` for a new name; the other scopes need a session
     #[arg(long, value_parser = ["consistent", "strong"])]
     scope: Option<String>,
@@ -199,7 +192,7 @@ impl CoordinationCommand {
                 let which = table::GroupWhich { page: page(prefix, after), local: None };
                 at.order(which, Show::Sorted(&[("GROUP", "group"), ("MEMBERS", "members")]))
             }
-            Self::SessionGroup(SessionGroupCommand::Members { group: One { name, at }, after }) => {
+            Self::SessionGroup(SessionGroupCommand::Members { group: Named { name, at }, after }) => {
                 let members = table::GroupMembers { group: name, after, ..Default::default() };
                 at.order(members, Show::Sorted(&[("SESSION", "session"), ("NODE", "node")]))
             }
@@ -211,16 +204,16 @@ impl KvCommand {
     fn order(self) -> Wanted {
         let space = |Store { store, namespace }| KeySpace { store: Some(store), namespace };
         match self {
-            Self::Get { key: One { name, at }, store } => {
+            Self::Get { key: Named { name, at }, store } => {
                 at.order(table::KvGet { key: name, space: space(store), ..Default::default() }, FOUND)
             }
-            Self::Put { key: One { name: key, at }, value, store, ttl_ms, if_version } => {
+            Self::Put { key: Named { name: key, at }, value, store, ttl_ms, if_version } => {
                 let (value, space) =
                     (serde_json::from_str(&value).unwrap_or(Value::String(value)), space(store));
                 let put = table::KvPut { key, value, space, ttl_ms, if_version, ..Default::default() };
                 at.order(put, Show::Field("revision"))
             }
-            Self::Delete { key: One { name: key, at }, store, if_version } => {
+            Self::Delete { key: Named { name: key, at }, store, if_version } => {
                 let delete = table::KvDelete { key, space: space(store), if_version, ..Default::default() };
                 at.order(delete, Show::Fields)
             }
@@ -236,17 +229,17 @@ impl KvCommand {
 impl LockCommand {
     fn order(self) -> Wanted {
         match self {
-            Self::Acquire { lock: One { name, at }, ttl_ms, wait_ms, label } => {
+            Self::Acquire { lock: Named { name, at }, ttl_ms, wait_ms, label } => {
                 at.order(table::LockAcquire { name, ttl_ms: Some(ttl_ms), wait_ms, label }, ACQUIRED)
             }
-            Self::Refresh { lock: One { name, at }, token } => {
+            Self::Refresh { lock: Named { name, at }, token } => {
                 at.order(table::LockRefresh { name, token: Some(token), ttl_ms: None }, Show::Fields)
             }
-            Self::Release { lock: One { name, at }, token, force } => {
+            Self::Release { lock: Named { name, at }, token, force } => {
                 let show = if force { FREED } else { RELEASED };
                 at.order(table::LockRelease { name, token, force: Some(force) }, show)
             }
-            Self::Show(One { name, at }) => {
+            Self::Show(Named { name, at }) => {
                 at.order(table::LockGet { name, ..Default::default() }, Show::Fields)
             }
             Self::List(Many { prefix, after, at }) => {
@@ -260,16 +253,16 @@ impl LockCommand {
 impl NameCommand {
     fn order(self) -> Wanted {
         match self {
-            Self::Register { name: Scoped { one: One { name, at }, scope }, ttl_ms, token } => {
+            Self::Register { name: Scoped { one: Named { name, at }, scope }, ttl_ms, token } => {
                 let (scope, ttl_ms) = (scope.or_else(|| Some("consistent".to_owned())), Some(ttl_ms));
                 let register = table::NameRegister { name, scope, ttl_ms, token, ..Default::default() };
                 at.order(register, Show::Field("token"))
             }
-            Self::Unregister { name: Scoped { one: One { name, at }, scope }, token } => {
+            Self::Unregister { name: Scoped { one: Named { name, at }, scope }, token } => {
                 at.order(table::NameUnregister { name, scope, token: Some(token) }, RELEASED)
             }
-            Self::Free(One { name, at }) => at.order(table::NameFree { name }, FREED),
-            Self::Lookup(One { name, at }) => {
+            Self::Free(Named { name, at }) => at.order(table::NameFree { name }, FREED),
+            Self::Lookup(Named { name, at }) => {
                 at.order(table::NameLookup { name, ..Default::default() }, Show::Fields)
             }
             Self::List(Many { prefix, after, at }) => {

@@ -19,6 +19,13 @@ pub struct InRealm {
     json: bool,
 }
 
+#[derive(Debug, Args)]
+pub struct Named {
+    pub(super) name: String,
+    #[command(flatten)]
+    pub(super) at: InRealm,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Add a user; without other options, the password is asked for
@@ -38,11 +45,7 @@ pub enum UserCommand {
     /// List the users of a realm
     List(InRealm),
     /// Show a user
-    Show {
-        name: String,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Show(Named),
     /// Set the password of a user
     Password {
         name: String,
@@ -52,39 +55,24 @@ pub enum UserCommand {
         password: Secret,
     },
     /// Let a disabled user log in again
-    Enable {
-        name: String,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Enable(Named),
     /// End the sessions of a user, and let it log in no more
-    Disable {
-        name: String,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Disable(Named),
     /// Make a user a member of groups
-    Join {
-        name: String,
-        #[arg(required = true)]
-        groups: Vec<String>,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Join(Membership),
     /// Take a user out of groups
-    Leave {
-        name: String,
-        #[arg(required = true)]
-        groups: Vec<String>,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Leave(Membership),
     /// Delete a user with its grants and sources
-    Remove {
-        name: String,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Remove(Named),
+}
+
+#[derive(Debug, Args)]
+pub struct Membership {
+    name: String,
+    #[arg(required = true)]
+    groups: Vec<String>,
+    #[command(flatten)]
+    at: InRealm,
 }
 
 #[derive(Debug, Subcommand)]
@@ -101,11 +89,7 @@ pub enum GroupCommand {
     /// List the groups of a realm
     List(InRealm),
     /// Delete a group with its grants
-    Remove {
-        name: String,
-        #[command(flatten)]
-        at: InRealm,
-    },
+    Remove(Named),
 }
 
 #[derive(Debug, Subcommand)]
@@ -301,21 +285,18 @@ pub enum TokenRole {
     Viewer,
 }
 
-/// A command as an order to the node.
-pub type Ordered = io::Result<Wanted>;
-
 impl InRealm {
     pub(super) fn order(self, procedure: impl Procedure, show: Show) -> Wanted {
         Wanted { request: procedure.in_realm(&self.realm), show, json: self.json }
     }
 
-    fn done(self, procedure: impl Procedure, text: String) -> Wanted {
+    fn done(self, text: String, procedure: impl Procedure) -> Wanted {
         self.order(procedure, Show::Done(text))
     }
 }
 
 impl UserCommand {
-    pub fn order(self) -> Ordered {
+    pub fn order(self) -> io::Result<Wanted> {
         Ok(match self {
             Self::Add { name, at, groups, keys, password } => {
                 let has_keys = !keys.is_empty();
@@ -324,86 +305,82 @@ impl UserCommand {
                     user["password"] = password.into();
                 }
                 let text = format!("user {name} added to realm {}", at.realm);
-                at.done(table::UserAdd { user }, text)
+                at.done(text, table::UserAdd { user })
             }
             Self::List(at) => at.order(table::UserList::default(), Show::Table(USERS)),
-            Self::Show { name, at } => at.order(table::UserGet { user: name }, Show::Fields),
+            Self::Show(Named { name, at }) => at.order(table::UserGet { user: name }, Show::Fields),
             Self::Password { name, at, password } => {
                 let missing = || io::Error::other("the new password must be a text");
                 let new_password = password.read_unless(false)?.ok_or_else(missing)?;
                 let text = format!("the password of {name} is changed");
-                at.done(table::UserChangePassword { user: name, new_password, ..Default::default() }, text)
+                at.done(text, table::UserChangePassword { user: name, new_password, ..Default::default() })
             }
-            Self::Enable { name, at } => {
-                let text = format!("user {name} may log in");
-                at.done(table::UserEnable { user: name }, text)
+            Self::Enable(Named { name, at }) => {
+                at.done(format!("user {name} may log in"), table::UserEnable { user: name })
             }
-            Self::Disable { name, at } => {
-                let text = format!("user {name} is disabled");
-                at.done(table::UserDisable { user: name }, text)
+            Self::Disable(Named { name, at }) => {
+                at.done(format!("user {name} is disabled"), table::UserDisable { user: name })
             }
-            Self::Join { name, groups, at } => {
+            Self::Join(Membership { name, groups, at }) => {
                 let text = format!("user {name} is a member of {}", groups.join(", "));
-                at.done(table::UserAddGroups { user: name, groups }, text)
+                at.done(text, table::UserAddGroups { user: name, groups })
             }
-            Self::Leave { name, groups, at } => {
+            Self::Leave(Membership { name, groups, at }) => {
                 let text = format!("user {name} is no member of {}", groups.join(", "));
-                at.done(table::UserRemoveGroups { user: name, groups }, text)
+                at.done(text, table::UserRemoveGroups { user: name, groups })
             }
-            Self::Remove { name, at } => {
-                let text = format!("user {name} removed");
-                at.done(table::UserDelete { user: name }, text)
+            Self::Remove(Named { name, at }) => {
+                at.done(format!("user {name} removed"), table::UserDelete { user: name })
             }
         })
     }
 }
 
 impl GroupCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Add { name, at, groups } => {
                 let group = json!({ "name": name, "groups": groups });
                 let text = format!("group {name} added to realm {}", at.realm);
-                at.done(table::GroupAdd { group }, text)
+                at.done(text, table::GroupAdd { group })
             }
             Self::List(at) => {
                 at.order(table::GroupList::default(), Show::Table(&[("GROUP", "name"), ("HAS", "groups")]))
             }
-            Self::Remove { name, at } => {
-                let text = format!("group {name} removed");
-                at.done(table::GroupDelete { group: name }, text)
+            Self::Remove(Named { name, at }) => {
+                at.done(format!("group {name} removed"), table::GroupDelete { group: name })
             }
-        })
+        }
     }
 }
 
 impl SourceCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Add { user, cidr, method, at } => {
                 let text = format!("{user} may log in by {method} from {cidr}");
                 let source = json!({ "usernames": [user], "cidr": cidr, "authmethod": method });
-                at.done(table::SourceAdd { source }, text)
+                at.done(text, table::SourceAdd { source })
             }
             Self::List(at) => at.order(table::SourceList::default(), Show::Table(SOURCES)),
             Self::Remove { user, cidr, at } => {
                 let text = format!("sources of {user} at {cidr} removed");
-                at.done(table::SourceDelete { username: user, cidr, authmethod: None }, text)
+                at.done(text, table::SourceDelete { username: user, cidr, authmethod: None })
             }
-        })
+        }
     }
 }
 
 impl GrantCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Add(grant) => {
                 let text = if grant.deny { "forbidden" } else { "granted" };
                 grant.order(|grant| table::GrantCreate { grant }, text)
             }
             Self::List(at) => at.order(table::RealmGrants::default(), Show::Table(GRANTS)),
             Self::Remove(grant) => grant.order(|grant| table::GrantRevoke { grant }, "revoked"),
-        })
+        }
     }
 }
 
@@ -414,17 +391,17 @@ impl GrantArgs {
             [all] if all == "all" => MESSAGES.iter().map(|name| format!("wamp.{name}")).collect(),
             names => names.iter().map(long).collect(),
         };
-        let compare = match self.compare {
-            Compare::Exact => "exact",
-            Compare::Prefix => "prefix",
-            Compare::Wildcard => "wildcard",
-        };
         let grant = json!({
             "roles": [self.role], "permissions": permissions,
-            "uri": self.uri, "match": compare, "deny": self.deny,
+            "uri": self.uri, "match": name_of(&self.compare), "deny": self.deny,
         });
-        self.at.done(procedure(grant), text.to_owned())
+        self.at.done(text.to_owned(), procedure(grant))
     }
+}
+
+/// A choice as the command line spells it.
+fn name_of(choice: &impl ValueEnum) -> Option<String> {
+    choice.to_possible_value().map(|value| value.get_name().to_owned())
 }
 
 fn session_id(text: &str) -> Result<u64, &'static str> {
@@ -442,7 +419,7 @@ impl StoredSession {
     pub fn remove(self) -> Wanted {
         let text = format!("removed the session of {}", self.client_id);
         let session = table::StoredSession { client_id: self.client_id, user: self.user };
-        self.at.done(table::MqttSessionDelete { session }, text)
+        self.at.done(text, table::MqttSessionDelete { session })
     }
 }
 
@@ -453,8 +430,8 @@ impl From<SessionFilter> for table::SessionFilter {
 }
 
 impl ApiKeyCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Add { user, name, at, days } => {
                 let key = json!({ "name": name, "expires_in": days.map(|days| u64::from(days) * 86_400) });
                 at.order(table::ApiKeyAdd { user, key }, Show::Field("key"))
@@ -464,16 +441,15 @@ impl ApiKeyCommand {
                 at.order(table::ApiKeyList { user }, Show::Table(columns))
             }
             Self::Remove { user, name, at } => {
-                let text = format!("API key {name} of {user} is void");
-                at.done(table::ApiKeyDelete { user, name }, text)
+                at.done(format!("API key {name} of {user} is void"), table::ApiKeyDelete { user, name })
             }
-        })
+        }
     }
 }
 
 impl TicketCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Issue { user, at, hours, sso } => {
                 let expiry_time_secs = hours.map(|hours| i64::from(hours) * 3_600);
                 let (user, allow_sso) = (Some(user), Some(sso));
@@ -481,23 +457,18 @@ impl TicketCommand {
                 at.order(issue, Show::Field("ticket"))
             }
             Self::Revoke { user, at } => {
-                let text = format!("all tickets of {user} are void");
-                at.done(table::TicketRevokeAll { user }, text)
+                at.done(format!("all tickets of {user} are void"), table::TicketRevokeAll { user })
             }
-        })
+        }
     }
 }
 
 impl TokenCommand {
-    pub fn order(self) -> Ordered {
-        Ok(match self {
+    pub fn order(self) -> Wanted {
+        match self {
             Self::Add { name, role, realm, days } => {
-                let role = match role {
-                    TokenRole::Administrator => "administrator",
-                    TokenRole::Viewer => "viewer",
-                };
                 let expires_in = days.map(|days| u64::from(days) * 86_400);
-                let create = table::TokenCreate { name, role: Some(role.to_owned()), realm, expires_in };
+                let create = table::TokenCreate { name, role: name_of(&role), realm, expires_in };
                 Wanted { request: create.request(), show: Show::Field("token"), json: false }
             }
             Self::List { json } => {
@@ -507,7 +478,7 @@ impl TokenCommand {
                 let text = format!("token {name} is void");
                 Wanted::done(table::TokenRevoke { name }.request(), text)
             }
-        })
+        }
     }
 }
 

@@ -1,13 +1,10 @@
-//! A realm and its rules as JSON: the keys of `[[realm]]` and `[[realm.role]]` in the configuration file,
-//! sizes in bytes.
+//! Reads the rules of a realm from JSON, and names the key that is wrong.
 
 use codec::topics::Space;
 use model::features::{FEATURES, Feature, FeatureSet};
-use model::history::History;
-use model::realm::RealmConfig;
 use model::rules::{BOUNDS, Bounds, RoleRules, Rules};
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 const FEATURES_OFF: &str = "features_off";
 const ROLES: &str = "roles";
@@ -91,70 +88,12 @@ fn bounds(from: &mut Map<String, Value>) -> Result<Bounds, String> {
     })
 }
 
-/// A realm without its name as JSON, as it is put.
-pub fn show_wanted(realm: &RealmConfig) -> Map<String, Value> {
-    let history = realm.histories.iter().map(show_history).collect();
-    let values = [
-        ("degree", json!(realm.degree())),
-        ("uri", json!(realm.uri_rule())),
-        ("anonymous", json!(realm.anonymous.name())),
-        ("history", history),
-    ];
-    let mut shown: Map<_, _> = values.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    show_rules(&realm.rules, &mut shown);
-    shown
-}
-
-/// A history as JSON, as it is put.
-fn show_history(history: &History) -> Value {
-    json!({
-        "uri": history.uri,
-        "match": history.policy.name(),
-        "events_max": history.events_max,
-        "bytes_max": history.bytes_max,
-        "age_max_ms": history.age_max_ms,
-    })
-}
-
-/// Adds the keys of rules to a realm's JSON; unset ones are left out.
-fn show_rules(rules: &Rules, realm: &mut Map<String, Value>) {
-    realm.insert(FEATURES_OFF.to_owned(), rules.off.names().collect());
-    show_bounds(&rules.bounds, realm);
-    show_mqtt(rules.mqtt(), realm);
-    let role = |role: &RoleRules| {
-        let mut shown = Map::from_iter([("name".to_owned(), json!(role.name))]);
-        if let Some(off) = role.off {
-            shown.insert(FEATURES_OFF.to_owned(), off.names().collect());
-        }
-        show_bounds(&role.bounds, &mut shown);
-        Value::Object(shown)
-    };
-    realm.insert(ROLES.to_owned(), rules.roles().iter().map(role).collect());
-}
-
-fn show_mqtt(space: &Space, into: &mut Map<String, Value>) {
-    if space.is_off {
-        into.insert(MQTT.to_owned(), false.into());
-    }
-    if !space.prefix().is_empty() {
-        into.insert(MQTT_PREFIX.to_owned(), space.prefix().into());
-    }
-    if !space.payloads().is_empty() {
-        into.insert(MQTT_PAYLOADS.to_owned(), space.payloads().iter().map(ToString::to_string).collect());
-    }
-}
-
-fn show_bounds(bounds: &Bounds, into: &mut Map<String, Value>) {
-    for (bound, name) in BOUNDS {
-        if bounds.get(bound) != u32::MAX {
-            into.insert(name.to_owned(), bounds.get(bound).into());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::realm::RealmConfig;
+    use procedures::types::RealmSettings;
+    use serde_json::json;
 
     fn taken(text: &str) -> Result<(Rules, Map<String, Value>), String> {
         let mut realm = serde_json::from_str(text).expect("an object");
@@ -167,9 +106,9 @@ mod tests {
             [{"name": "a", "features_off": []}, {"name": "b", "payload_max": 1024}]}"#;
         let (rules, rest) = taken(text).unwrap();
         assert!(rest.is_empty());
-        let mut shown = Map::new();
-        show_rules(&rules, &mut shown);
-        assert_eq!(Value::Object(shown), serde_json::from_str::<Value>(text).unwrap());
+        let mut shown = json!(RealmSettings::from(&RealmConfig { rules, ..RealmConfig::named("a") }));
+        shown.as_object_mut().unwrap().retain(|key, _| rule_keys().any(|known| known == key));
+        assert_eq!(shown, serde_json::from_str::<Value>(text).unwrap());
         let (nothing, rest) =
             taken(r#"{"degree": "strict", "uri_max": 0, "roles": [{"name": "a"}]}"#).unwrap();
         assert_eq!((nothing, rest.len()), (Rules::default(), 1));

@@ -1,0 +1,18 @@
+//! The results of procedures, and the documents that they take. `/openapi.json` shows their doc comments.
+
+mod cluster;
+mod coordination;
+mod node;
+mod realms;
+mod security;
+mod sessions;
+mod status;
+
+pub use crate::json::{Object, Raw};
+pub use cluster::*;
+pub use coordination::*;
+pub use node::*;
+pub use realms::*;
+pub use security::*;
+pub use sessions::*;
+pub use status::*;
