@@ -1,6 +1,5 @@
 //! Procedures of the control plane, called by clients, by the admin endpoint and by the command line.
 
-use crate::coordination::Procedure;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -55,14 +54,6 @@ impl Asker {
     }
 }
 
-impl Order {
-    /// Whether it changes nothing. Viewers may give such orders only, and the audit log leaves them out.
-    pub fn is_reading(&self) -> bool {
-        let verb = self.procedure.rsplit('.').next().unwrap_or_default();
-        READING.contains(&verb) || Procedure::named(&self.procedure).is_some_and(|known| !known.writes)
-    }
-}
-
 impl Reply {
     pub fn failed(uri: &str, text: impl Into<String>) -> Self {
         Self::Failed { uri: uri.to_owned(), text: text.into() }
@@ -71,40 +62,5 @@ impl Reply {
 
 const GATEWAY: &str = "gateway";
 
-/// The last parts of the names of procedures that only read.
-const READING: [&str; 12] = [
-    "authorize",
-    "get",
-    "grants",
-    "info",
-    "is_enabled",
-    "list",
-    "match",
-    "members",
-    "ping",
-    "self",
-    "status",
-    "verify",
-];
-
 /// The realm whose sessions may administer every realm.
 pub const ADMIN_REALM: &str = "signalbox.admin";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_not_known_to_read_changes_something() {
-        let is_reading = |procedure: &str| {
-            let (args, kwargs) = ("[]".to_owned(), "{}".to_owned());
-            Order { asker: Asker::default(), procedure: procedure.to_owned(), args, kwargs }.is_reading()
-        };
-        for procedure in ["user.get", "realm.security.status", "ping", "rbac.authorize"] {
-            assert!(is_reading(procedure), "{procedure}");
-        }
-        for procedure in ["user.add", "", "get.", "user.change_password", "list.x", "ticket.issue"] {
-            assert!(!is_reading(procedure), "{procedure}");
-        }
-    }
-}
