@@ -5,7 +5,7 @@ use crate::reply::{Stopping, invalid};
 use axum::http::StatusCode;
 use base::ids::NodeId;
 use consensus::{MemberStatus, Operation, Role};
-use drivers::io::coordination::{CoordinationHandle, PROTOCOL_MIN, Report};
+use drivers::io::coordination::{CoordinationHandle, Report};
 use local::clock::wall_us;
 use model::security::order::Reply;
 use procedures::table::ConsensusRecover;
@@ -76,7 +76,6 @@ pub fn describe_cluster(cluster: &mut Cluster, report: Report) {
     for row in &mut cluster.nodes {
         let (consensus_role, consensus_lag) = match raft_group.members.iter().find(|it| it.node == row.id) {
             Some(member) => (member.role, member.lag),
-            None if row.protocol.last() < Some(&PROTOCOL_MIN) => (ConsensusRole::Off, None),
             None => (ConsensusRole::Client, None),
         };
         row.consensus = Some(NodeRole { consensus_role, consensus_lag });

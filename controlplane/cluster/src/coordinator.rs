@@ -157,11 +157,6 @@ impl Coordinator {
         self.settle(now);
     }
 
-    /// Records the protocol version of `node` before its link comes up. The default is this node's version.
-    pub fn peer_speaks(&mut self, node: NodeId, protocol: u16) {
-        self.store(Purpose::Members, StoreTask::Speaks { peer: node, protocol });
-    }
-
     /// A link to `node` has come up.
     pub fn peer_up(&mut self, now: Instant, node: NodeId) {
         self.members.link_up(now, node);

@@ -330,7 +330,7 @@ fn worker(node: usize, seed: u64, wall_ms: &Arc<AtomicU64>) -> Worker {
         Sources { wall_ms: Box::new(move || wall_ms.load(Relaxed)), random: Box::new(move || rng.u64(..)) };
     let disk = Memory::default();
     let settings = store::db::Settings::of(&config);
-    Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default()).unwrap().0
+    Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default()).unwrap().0
 }
 
 #[test]

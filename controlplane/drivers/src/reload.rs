@@ -8,10 +8,9 @@
 //! Invariant: an invalid configuration changes nothing.
 
 use crate::banner::{self, banner};
+use crate::io::child;
 use crate::io::driver::{Handle, UplinkState};
 use crate::io::placement::{self, control_cpus, shard_cpus};
-use crate::io::{child, proc};
-use crate::node::DataPlane;
 use base::ids::BootEpoch;
 use local::bridge_socket::{self, Question};
 use local::object_files::{Leftovers, ObjectFiles};
@@ -362,19 +361,15 @@ impl Reload {
         self.handle.replace_data_plane().await.ok_or(RestartError::NoDataPlane)
     }
 
-    /// Sends SIGHUP to the data plane if it handles the signal; older versions would be killed by it. Waits
-    /// for one that is just starting, because it may have read the old file.
+    /// Sends SIGHUP to the data plane. Waits for one that is just starting: it may have read the old file.
     async fn hang_up(&self) -> Result<(), &'static str> {
         let until = Instant::now() + LINKED_MAX;
         loop {
             let pid = self.handle.view(|view| view.node.data_plane().map(|data| data.pid)).await.flatten();
             match pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) {
-                Some(pid) if proc::takes(pid, Signal::HUP) => {
+                Some(pid) => {
                     child::signal(pid, Signal::HUP);
                     return Ok(());
-                }
-                Some(_) => {
-                    return Err("the data plane is of a version that does not read its configuration again");
                 }
                 None if Instant::now() >= until => return Err("no data plane is linked"),
                 None => tokio::time::sleep(LINKED_POLL).await,
@@ -428,27 +423,8 @@ impl Reload {
             return Vec::new();
         };
         let noted = std::fs::read_to_string(config.data_dir.join(SETTINGS_FILE)).ok();
-        match noted.and_then(|text| read_settings(&text, data.epoch)) {
-            Some(in_use) => changes(&in_use, &config.settings()),
-            None => self.seen(config, &data),
-        }
-    }
-
-    /// As [`Reload::differences`], for an older data plane without a settings file: compares what it reported
-    /// when it linked.
-    fn seen(&self, config: &Config, data: &DataPlane) -> Vec<Change> {
-        let shards = shard_cpus(&config.cores, &self.facts.allowed).len();
-        let change = |key: &str, old: String, new: String| {
-            (old != new).then(|| Change { key: key.to_owned(), old, new, applies: Applies::Data })
-        };
-        let cores = change("cores", format!("{} shards", data.shards), format!("{shards} shards"));
-        let of_ip = config.listeners.iter().zip(&data.listeners);
-        let of_ip = of_ip.filter(|(wanted, _)| wanted.socket.is_none() && wanted.address.port() != 0);
-        let listeners = of_ip.filter_map(|(wanted, (transport, address))| {
-            let new = format!("{} {}", wanted.transport.name(), wanted.address);
-            change("listener.address", format!("{transport} {address}"), new)
-        });
-        cores.into_iter().chain(listeners).collect()
+        let in_use = noted.and_then(|text| read_settings(&text, data.epoch));
+        in_use.map_or_else(Vec::new, |in_use| changes(&in_use, &config.settings()))
     }
 
     /// Prints or logs that the node serves. `placed`: the shards run on the configured CPUs.

@@ -52,8 +52,7 @@ impl Node {
         };
         let sources = Sources { wall_ms: Box::new(|| 1_000_000), random: Box::new(random) };
         let disk = Memory::default();
-        let (worker, _) =
-            Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default()).unwrap();
+        let (worker, _) = Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default()).unwrap();
         let catalog = Catalog::new(&[RealmConfig::named(REALM)], 100).unwrap();
         let mut security = Security::default();
         let now = Instant::now();

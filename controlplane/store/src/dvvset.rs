@@ -10,7 +10,7 @@
 //! therefore prunes all but the last [`LIVES_MAX`] incarnations of each node. A replica that knows those is
 //! considered to have seen all of the node's earlier writes, which thus need no record and cannot come back.
 //! A merge prunes only what the better informed side has pruned. If both know the same, the longer history
-//! stays, so that nodes agree with earlier versions, which prune nothing.
+//! stays: stores of early versions hold histories that were never pruned.
 //!
 //! Invariants: entries are sorted by actor and unique; no counter is 0; no entry has more values than its
 //! counter; [`DvvSet::sync`] is commutative and idempotent, associative as long as no incarnation is pruned,

@@ -219,7 +219,7 @@ fn fits(key: &str, clock: &DvvSet<Value>) -> bool {
     clock.values().count() <= SIBLINGS_MAX && length <= RECORD_BYTES_MAX
 }
 
-/// The first protocol version whose nodes accept this record: see [`Kind::since`].
+/// [`Kind::since`] of an encoded record.
 pub fn since(record: &[u8]) -> u16 {
     record.get(MAGIC.len()).and_then(|kind| Kind::from_number(*kind).ok()).map_or(1, Kind::since)
 }

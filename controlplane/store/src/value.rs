@@ -84,10 +84,7 @@ impl Kind {
         }
     }
 
-    /// The protocol version between nodes that brought the latest kind.
-    pub const NEWEST: u16 = Self::ALL[Self::ALL.len() - 1].since();
-
-    /// The protocol version between nodes that brought this kind. Exchanges with earlier nodes leave it out.
+    /// The protocol version that brought this kind. It selects the partial sums of a digest.
     pub const fn since(self) -> u16 {
         match self {
             Self::Realm | Self::Retained => 1,

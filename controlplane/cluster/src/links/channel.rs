@@ -14,9 +14,9 @@ pub enum Channel {
     Swim = 4,
     /// Announcements of the horizon before which tombstones are collected.
     Horizon = 5,
-    /// The Raft group, names, locks and stores. Since protocol 3.
+    /// The Raft group, names, locks and stores.
     Coordination = 6,
-    /// Persistent MQTT sessions and their messages. Since protocol 4.
+    /// Persistent MQTT sessions and their messages.
     Inbox = 7,
 }
 

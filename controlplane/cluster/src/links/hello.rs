@@ -5,7 +5,7 @@
 //!
 //! Numbers are big-endian. The env and the key are settled by the handshake itself.
 
-use crate::swim::identity::{CodecError, TEXT_BYTES_MAX, get_array, get_text, put_text};
+use crate::swim::identity::{CodecError, TEXT_BYTES_MAX, check_protocol, get_array, get_text, put_text};
 use base::ids::NodeId;
 use bytes::{Buf, BufMut};
 
@@ -25,10 +25,9 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// The greatest protocol version that both ends speak.
-    pub fn common_protocol(&self, other: &Self) -> Option<u16> {
-        let (least, most) = (self.protocol.0.max(other.protocol.0), self.protocol.1.min(other.protocol.1));
-        (least <= most).then_some(most)
+    /// See [`check_protocol`].
+    pub fn check_protocol(&self, own: &Self) -> Result<(), String> {
+        check_protocol(own.protocol, self.protocol, self.node, &self.version)
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -73,11 +72,13 @@ pub mod tests {
     }
 
     #[test]
-    fn the_greatest_common_version_is_spoken() {
-        let speaks = |protocol| Hello { protocol, ..hello(1) }.common_protocol(&hello(2));
-        assert_eq!(speaks((0, 9)), Some(PROTOCOL.1));
-        assert_eq!(speaks((0, PROTOCOL.0)), Some(PROTOCOL.0));
-        assert_eq!(speaks((PROTOCOL.1 + 1, PROTOCOL.1 + 2)), None);
+    fn a_common_version_is_needed_and_nodes_before_0_1_0_have_none() {
+        let check = |protocol| Hello { protocol, ..hello(1) }.check_protocol(&hello(2));
+        for protocol in [(0, 9), (0, PROTOCOL.0), (1, 4)] {
+            assert_eq!(check(protocol), Ok(()), "{protocol:?}");
+        }
+        assert!(!check((PROTOCOL.1 + 1, PROTOCOL.1 + 2)).unwrap_err().contains("0.1.0"));
+        assert!(check((1, 3)).unwrap_err().ends_with("upgrade it to 0.1.0 first"));
     }
 
     #[test]

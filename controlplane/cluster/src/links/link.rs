@@ -205,18 +205,7 @@ impl Link {
 
     fn judge(&self, hello: &Hello) -> Result<(), End> {
         let refuse = |reason, detail| Err(End::Refused { reason, detail });
-        if hello.common_protocol(&self.own).is_none() {
-            let detail = format!(
-                "{} of version {} speaks protocols {} to {}, this node {} to {}",
-                hello.node,
-                hello.version,
-                hello.protocol.0,
-                hello.protocol.1,
-                self.own.protocol.0,
-                self.own.protocol.1
-            );
-            return refuse(Refusal::Incompatible, detail);
-        }
+        hello.check_protocol(&self.own).or_else(|detail| refuse(Refusal::Incompatible, detail))?;
         if hello.node == self.own.node {
             return refuse(Refusal::Own, String::new());
         }

@@ -82,6 +82,11 @@ impl Identity {
         NodeId(self.node.into_bytes())
     }
 
+    /// See [`check_protocol`].
+    pub fn check_protocol(&self) -> Result<(), String> {
+        check_protocol(PROTOCOL, self.about.protocol, self.id(), &self.about.version)
+    }
+
     fn life(&self) -> (u64, u32) {
         (self.epoch, self.generation)
     }
@@ -327,6 +332,24 @@ pub fn is_reachable(address: SocketAddr) -> bool {
     address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && !broadcast
 }
 
+/// Checks that a node has a protocol version in common with this one. The error is for the log.
+pub fn check_protocol(
+    own: (u16, u16),
+    theirs: (u16, u16),
+    node: NodeId,
+    version: &str,
+) -> Result<(), String> {
+    let ((own_least, own_most), (least, most)) = (own, theirs);
+    if least <= own_most && own_least <= most {
+        return Ok(());
+    }
+    let advice = if most < PROTOCOL.0 { "; upgrade it to 0.1.0 first" } else { "" };
+    Err(format!(
+        "{node} of version {version} speaks protocols {least} to {most}, this node {own_least} to \
+         {own_most}{advice}"
+    ))
+}
+
 /// Longest version or failure domain.
 pub const TEXT_BYTES_MAX: usize = 64;
 /// Longest full identity, with room for what later versions add.
@@ -334,9 +357,8 @@ const IDENTITY_BYTES_MAX: usize = 512;
 /// The maximum size of the heads and members that this version writes.
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
-/// The protocol versions this build speaks, least and greatest. Each new kind of object raises it.
-pub const PROTOCOL: (u16, u16) = (1, 4);
-const _: () = assert!(PROTOCOL.1 >= store::value::Kind::NEWEST);
+/// The lowest and highest protocol version that this build speaks. 0.1.0 speaks 1 to 4.
+pub const PROTOCOL: (u16, u16) = (4, 4);
 
 #[cfg(test)]
 pub mod tests {

@@ -3,7 +3,7 @@
 use crate::swim::drop_reason::DropReason;
 use crate::swim::fallback::Probe;
 use crate::swim::health::Health;
-use crate::swim::identity::{CodecError, Identity, PROTOCOL, Wire};
+use crate::swim::identity::{CodecError, Identity, Wire};
 use crate::swim::member::{Change, MEMBERS_MAX, Member, State};
 use crate::swim::replay::Window;
 use crate::swim::seal::Sealer;
@@ -348,14 +348,7 @@ impl Swim {
             let other_life = source.epoch != own.epoch;
             return if other_life { Err(bare(DropReason::Own)) } else { Ok(None) };
         }
-        if !speaks_with_us(&source) {
-            let (least, most) = source.about.protocol;
-            let detail = format!(
-                "{} of version {} speaks protocols {least} to {most}, this node {} to {}",
-                source.node, source.about.version, PROTOCOL.0, PROTOCOL.1
-            );
-            return Err((DropReason::Incompatible, detail));
-        }
+        source.check_protocol().map_err(|detail| (DropReason::Incompatible, detail))?;
         self.take_number(&source, number)?;
         if header.dst.node == own.node && header.dst.epoch > own.epoch {
             self.outlive(header.dst.epoch);
@@ -426,7 +419,7 @@ impl Swim {
             let update = Wire.decode_member(&mut rest).map_err(|_| malformed())?;
             let id = update.id();
             let known = self.known.contains_key(&id.node);
-            if (id.node == own.node && id != own) || !speaks_with_us(id) || (!known && room == 0) {
+            if (id.node == own.node && id != own) || id.check_protocol().is_err() || (!known && room == 0) {
                 continue;
             }
             room = room.saturating_sub(usize::from(!known));
@@ -644,11 +637,6 @@ struct Heard {
 }
 
 type Admitted = (Vec<u8>, Option<u16>);
-
-fn speaks_with_us(identity: &Identity) -> bool {
-    let (least, most) = identity.about.protocol;
-    least <= PROTOCOL.1 && PROTOCOL.0 <= most
-}
 
 fn encode(header: &Header<Identity>, updates: &[foca::Member<Identity>]) -> Result<Vec<u8>, CodecError> {
     let mut data = vec![];

@@ -565,10 +565,13 @@ fn nodes_of_another_env_key_or_protocol_stay_strangers_and_are_named() {
     let own = format!("{} to {}", PROTOCOL.0, PROTOCOL.1);
     let named = format!("of version 9 speaks protocols {least} to {newest}, this node {own}");
     other_protocol.identity.about = Arc::new(about);
+    let mut before_0_1_0 = settings(2, 9, 9);
+    before_0_1_0.identity.about = Arc::new(About { protocol: (1, 3), ..About::default() });
     for (settings, reason, detail) in [
         (other_env, DropReason::Env, ""),
         (other_key, DropReason::Key, ""),
         (other_protocol, DropReason::Incompatible, &*named),
+        (before_0_1_0, DropReason::Incompatible, "upgrade it to 0.1.0 first"),
     ] {
         let mut world = World::new(3, 3);
         world.boot_with(2, settings);
@@ -579,6 +582,16 @@ fn nodes_of_another_env_key_or_protocol_stay_strangers_and_are_named() {
         assert!(told.2.contains(detail), "{}", told.2);
         assert!(world.swim(0).counts().dropped[reason as usize] > 0);
     }
+}
+
+#[test]
+fn a_node_with_the_protocols_of_0_1_0_is_a_member() {
+    let mut released = settings(2, 9, 9);
+    released.identity.about = Arc::new(About { protocol: (1, 4), ..About::default() });
+    let mut world = World::new(3, 3);
+    world.boot_with(2, released);
+    world.run(Duration::from_secs(20));
+    world.demand_all(State::Alive);
 }
 
 #[test]

@@ -5,8 +5,7 @@
 //!                              ▲     └▶ Write ─▶ disk, on another thread
 //!                              └───── flushed ◀───┘
 //! ```
-//! A turn takes all waiting inputs before any output, so that they share frames and one flush. Nodes of
-//! earlier builds are hidden from the machine: they would close a link that carries its channel.
+//! A turn takes all waiting inputs before any output, so that they share frames and one flush.
 
 mod handle;
 
@@ -88,7 +87,7 @@ struct Task {
     inputs: mpsc::Receiver<Input>,
     /// None: the node is in no cluster.
     cluster: Option<ClusterEvents>,
-    /// Linked nodes that know the channel.
+    /// Nodes whose links the machine knows of.
     linked: BTreeSet<NodeId>,
     disk: Disk<consensus::Write>,
     deliveries: mpsc::Sender<Output>,
@@ -141,14 +140,13 @@ impl Task {
     }
 
     fn on_cluster_event(&mut self, event: ClusterEvent) {
-        let (now, knows_channel) = (Instant::now(), |protocol: (u16, u16)| protocol.1 >= PROTOCOL_MIN);
+        let now = Instant::now();
         match event {
             ClusterEvent::Members(members) => {
-                let living = members.living().map(|member| &member.identity);
-                let able = living.filter(|identity| knows_channel(identity.about.protocol));
-                self.machine.members(now, &able.map(|identity| identity.id()).collect::<Vec<_>>());
+                let living: Vec<_> = members.living().map(|member| member.identity.id()).collect();
+                self.machine.members(now, &living);
             }
-            ClusterEvent::Peer(LinkEvent::Up { node, hello, .. }) if knows_channel(hello.protocol) => {
+            ClusterEvent::Peer(LinkEvent::Up { node, .. }) => {
                 self.linked.insert(node);
                 self.machine.link_up(now, node);
             }
@@ -201,8 +199,6 @@ impl Task {
     }
 }
 
-/// The protocol version that brought [`Channel::Coordination`].
-pub const PROTOCOL_MIN: u16 = 3;
 /// Ids below it are those of calls.
 const OPERATION_FIRST: u64 = 1 << 63;
 /// Inputs that wait for the task; senders pause beyond it.

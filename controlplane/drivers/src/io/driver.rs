@@ -413,10 +413,7 @@ impl Driver {
             // A node that has left the cluster serves by itself.
             ClusterEvent::Members(members) if members.left => cluster.members(now, &[]),
             ClusterEvent::Members(members) => cluster.members(now, &members.members),
-            ClusterEvent::Peer(LinkEvent::Up { node, hello, .. }) => {
-                cluster.peer_speaks(node, hello.protocol.1);
-                cluster.peer_up(now, node);
-            }
+            ClusterEvent::Peer(LinkEvent::Up { node, .. }) => cluster.peer_up(now, node),
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => cluster.peer_down(now, node),
             ClusterEvent::Peer(LinkEvent::Frame { node, channel, body }) => {
                 cluster.frame(now, node, channel, &body);

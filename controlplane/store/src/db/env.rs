@@ -11,7 +11,6 @@ use heed::{CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOpti
 use std::fs::File;
 use std::io::Write as _;
 use std::ops::Bound;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Sizes of the memory map, bytes: address space, not disk. Multiples of the page size.
@@ -32,8 +31,8 @@ pub struct LmdbEngine {
 }
 
 impl LmdbEngine {
-    /// Opens or creates the store in `folder`, which exists. Returns the number of its file too.
-    pub fn open(folder: &Path, map: MapBytes) -> Result<(Self, u64), EngineError> {
+    /// Opens or creates the store in `folder`, which exists.
+    pub fn open(folder: &Path, map: MapBytes) -> Result<Self, EngineError> {
         let file = folder.join(DATA_FILE);
         check(&file).map_err(broken)?;
         if !file.exists() {
@@ -58,7 +57,7 @@ impl LmdbEngine {
         created.and(clear().map_err(broken))
     }
 
-    fn open_checked(folder: &Path, map: MapBytes) -> Result<(Self, u64), EngineError> {
+    fn open_checked(folder: &Path, map: MapBytes) -> Result<Self, EngineError> {
         let mut options = EnvOpenOptions::new().read_txn_without_tls();
         options.max_dbs(DATABASES_MAX).max_readers(READERS_MAX);
         let known = std::fs::metadata(folder.join(DATA_FILE)).map_or(0, |file| file.len() as usize);
@@ -78,9 +77,7 @@ impl LmdbEngine {
             })
             .map_err(broken)?
             .unwrap_commit();
-        let inode = std::fs::metadata(folder.join(DATA_FILE)).map_err(broken)?.ino();
-        let engine = Self { env, objects, sums, meta, map_max: map.max, folder: folder.to_owned() };
-        Ok((engine, inode))
+        Ok(Self { env, objects, sums, meta, map_max: map.max, folder: folder.to_owned() })
     }
 
     /// Opens an unused copy for reading.

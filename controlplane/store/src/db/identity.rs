@@ -1,6 +1,6 @@
 //! The identity of the store, kept next to the objects. Pure.
 //!
-//! `"SBM" version u8 │ node [16] │ epoch u64 │ inode u64 │ versions reserved u64 │ checksum [16]`
+//! `"SBM" version u8 │ node [16] │ epoch u64 │ unused u64 │ versions reserved u64 │ checksum [16]`
 
 use crate::dvvset::Actor;
 use base::binary::{RecordError, require, sealed, unsealed};
@@ -9,9 +9,6 @@ use base::binary::{RecordError, require, sealed, unsealed};
 pub struct Identity {
     /// The node and the epoch of its store.
     pub actor: Actor,
-    /// The data file's number. Nothing follows from it: a copy often has another, but not always. Earlier
-    /// versions compare it.
-    pub inode: u64,
     /// Snapshot versions up to this one may have been used.
     pub versions_reserved: u64,
 }
@@ -20,7 +17,7 @@ impl Identity {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend_from_slice(&self.actor.node);
-        for number in [self.actor.epoch, self.inode, self.versions_reserved] {
+        for number in [self.actor.epoch, 0, self.versions_reserved] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         sealed(out)
@@ -29,9 +26,9 @@ impl Identity {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let mut reader = unsealed(bytes, MAGIC)?;
         let actor = Actor { node: reader.array()?, epoch: reader.u64()? };
-        let identity = Self { actor, inode: reader.u64()?, versions_reserved: reader.u64()? };
+        let (_unused, versions_reserved) = (reader.u64()?, reader.u64()?);
         require(reader.0.is_empty(), "bytes after the end")?;
-        Ok(identity)
+        Ok(Self { actor, versions_reserved })
     }
 }
 
@@ -69,7 +66,7 @@ mod tests {
     #[test]
     fn what_is_encoded_is_decoded_and_damage_is_found() {
         let actor = Actor { node: [3; 16], epoch: 4 };
-        let identity = Identity { actor, inode: 5, versions_reserved: 6 };
+        let identity = Identity { actor, versions_reserved: 6 };
         let bytes = identity.encode();
         assert_eq!(Identity::decode(&bytes), Ok(identity));
         for at in 0..bytes.len() {

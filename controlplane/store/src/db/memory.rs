@@ -19,7 +19,6 @@ pub struct Disk {
     pub meta: BTreeMap<Row, Vec<u8>>,
     /// Saved files, by name.
     pub aside: BTreeMap<String, Vec<u8>>,
-    pub inode: u64,
     /// Every commit fails from now on.
     pub broken: bool,
     /// Commits of at least this many objects do not fit.
@@ -37,11 +36,6 @@ impl Memory {
     /// A copy of all that is committed, on a disk of its own.
     pub fn copy(&self) -> Self {
         Self(Arc::new(Mutex::new(self.disk().clone())))
-    }
-
-    /// For [`Worker::open`](super::worker::Worker::open).
-    pub fn inode(&self) -> u64 {
-        self.disk().inode
     }
 }
 

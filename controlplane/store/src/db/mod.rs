@@ -100,11 +100,11 @@ impl Store {
         let failed = |source| OpenError::Engine { path: file.clone(), source };
         fault::watch(&file);
         fault::reads_map(true);
-        let (engine, inode) = LmdbEngine::open(folder, map).map_err(failed)?;
+        let engine = LmdbEngine::open(folder, map).map_err(failed)?;
         let stats = Arc::new(Stats::default());
         let sources = Sources { wall_ms: Box::new(wall_ms), random: Box::new(random) };
         let (worker, loaded) =
-            Worker::open(Box::new(engine), inode, settings, sources, Arc::clone(&stats)).map_err(failed)?;
+            Worker::open(Box::new(engine), settings, sources, Arc::clone(&stats)).map_err(failed)?;
         fault::reads_map(false);
         let (actor, settings) = (worker.actor(), settings.clone());
         let (orders, queue) = crossbeam_channel::bounded(ORDERS_MAX);

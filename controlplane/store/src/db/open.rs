@@ -61,7 +61,6 @@ pub struct Scan {
 /// write under it.
 pub fn identify(
     engine: &mut dyn Engine,
-    inode: u64,
     pace: Pace,
     sources: &mut Sources,
     stats: &Stats,
@@ -81,13 +80,13 @@ pub fn identify(
     let identity = match known {
         Some(known) => {
             let actor = Actor { epoch: epoch(known.actor.epoch), ..known.actor };
-            Identity { actor, inode, ..known }
+            Identity { actor, ..known }
         }
         None => {
             let epoch = epoch(0);
             let node = uuid::Uuid::from_u64_pair((sources.random)(), (sources.random)());
             let actor = Actor { node: node.into_bytes(), epoch };
-            Identity { actor, inode, versions_reserved: 0 }
+            Identity { actor, versions_reserved: 0 }
         }
     };
     let mut horizon = horizon(engine, NodeId(identity.actor.node), pace)?;

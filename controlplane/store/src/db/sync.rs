@@ -6,13 +6,12 @@ use crate::db::stage::{Change, Overlay};
 use crate::db::sums;
 use crate::db::worker::{Changes, Worker};
 use crate::hlc::{DRIFT_MS_MAX, Hlc};
-use crate::record::{Object, place, since};
+use crate::record::{Object, place};
 use crate::replica::exchange::{self, Exchange, ExchangeError, Next, SCAN_MAX};
-use crate::replica::hashtree::{Digest, FINGERPRINT_BYTES, HashTree, Sum, bucket_of, shard_of};
+use crate::replica::hashtree::{FINGERPRINT_BYTES, HashTree, bucket_of, shard_of};
 use crate::replica::horizon::{Stale, Stamps};
 use crate::replica::message::Message;
 use crate::replica::objects::{Found, MergeTally, Objects, Unreadable};
-use crate::value::Kind;
 use base::ids::NodeId;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -78,20 +77,6 @@ impl Worker {
         Answered { reply, changes: self.take_changes() }
     }
 
-    /// Another node is linked that speaks this protocol version.
-    pub fn peer_speaks(&mut self, peer: NodeId, protocol: u16) {
-        if protocol < Kind::NEWEST {
-            self.old_peers.insert(peer, protocol);
-        } else {
-            self.old_peers.remove(&peer);
-        }
-    }
-
-    /// The peer of the current step knows the kinds of objects up to this protocol version.
-    fn peer_protocol(&self) -> u16 {
-        self.peer.and_then(|peer| self.old_peers.get(&peer).copied()).unwrap_or(Kind::NEWEST)
-    }
-
     /// A page of objects from a place on, and the place of the next page.
     pub fn page(&mut self, from: &Place) -> Result<(Vec<Object>, Option<Place>), StoreError> {
         let (mut objects, mut next) = (Vec::new(), None);
@@ -111,10 +96,6 @@ impl Worker {
 impl Objects for Worker {
     fn tree(&self) -> &HashTree {
         &self.tree
-    }
-
-    fn compared(&self, digest: Digest) -> Sum {
-        digest.known_to(self.peer_protocol())
     }
 
     fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES] {
@@ -151,10 +132,6 @@ impl Objects for Worker {
     }
 
     fn synced(&mut self, shard: usize, promise: Hlc, mark: Hlc) {
-        // It does not hold everything.
-        if self.peer_protocol() < Kind::NEWEST {
-            return;
-        }
         // Limits promises of a node whose clock is ahead, which cannot keep them.
         let latest = Hlc::at(self.wall_ms().saturating_add(DRIFT_MS_MAX));
         let (promise, mark) = (promise.min(latest), mark.min(latest));
@@ -162,9 +139,7 @@ impl Objects for Worker {
     }
 
     fn walk(&mut self, from: &Place, found: Found<'_>) -> Result<(), Unreadable> {
-        let skips = |record: &[u8]| since(record) > self.peer_protocol();
         let walked = self.engine.walk(from, &mut |at, record| match sums::sound(at, record) {
-            Some(_) if skips(record) => ControlFlow::Continue(()),
             Some((place, object)) if self.counts(&place, &object) => {
                 found(&place, self.key.hash(&place, record).sum, record)
             }
@@ -176,8 +151,7 @@ impl Objects for Worker {
     fn record(&mut self, place: &Place) -> Result<Option<Vec<u8>>, Unreadable> {
         let record = self.engine.get(place).map_err(unreadable)?;
         let is_there = |record: &Vec<u8>| {
-            since(record) <= self.peer_protocol()
-                && sums::sound(place, record).is_some_and(|(place, object)| self.counts(&place, &object))
+            sums::sound(place, record).is_some_and(|(place, object)| self.counts(&place, &object))
         };
         Ok(record.filter(is_there))
     }

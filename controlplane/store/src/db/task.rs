@@ -36,8 +36,6 @@ pub enum StoreTask {
     Upkeep { cluster_ms: Option<i64> },
     /// These nodes belong to the cluster.
     Members(Vec<NodeId>),
-    /// This node is linked and speaks this protocol version.
-    Speaks { peer: NodeId, protocol: u16 },
 }
 
 #[derive(Debug)]
@@ -52,7 +50,6 @@ pub enum StoreDone {
     Announce(Vec<u8>),
     Hear(Result<Changes, RecordError>),
     Upkeep(Upkeep),
-    /// Also of [`StoreTask::Speaks`].
     Members,
     /// The task was not run.
     Failed(StoreError),
@@ -80,10 +77,6 @@ impl StoreTask {
             Self::Upkeep { cluster_ms } => StoreDone::Upkeep(worker.upkeep(cluster_ms)),
             Self::Members(nodes) => {
                 worker.members(&nodes);
-                StoreDone::Members
-            }
-            Self::Speaks { peer, protocol } => {
-                worker.peer_speaks(peer, protocol);
                 StoreDone::Members
             }
         }

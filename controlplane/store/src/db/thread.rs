@@ -166,7 +166,7 @@ mod tests {
 
     /// On the same disk as before; the clock stands at one second.
     fn worker(disk: &Memory) -> Worker {
-        let identity = Identity { actor: ACTOR, inode: 0, versions_reserved: 0 };
+        let identity = Identity { actor: ACTOR, versions_reserved: 0 };
         disk.disk().meta.insert(Row::Identity, identity.encode());
         let settings = settings();
         let mut drawn = 1;
@@ -175,7 +175,7 @@ mod tests {
             drawn
         };
         let sources = Sources { wall_ms: Box::new(|| 1_000), random: Box::new(random) };
-        let opened = Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default());
+        let opened = Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default());
         disk.disk().commits.clear();
         opened.unwrap().0
     }

@@ -43,9 +43,7 @@ pub struct Worker {
     pub(super) siblings: BTreeMap<Place, u64>,
     pub(super) conflicts: Conflicts,
     /// The peer of the current step, the objects it changed, and whether all were discarded.
-    pub peer: Option<NodeId>,
-    /// Linked nodes that do not know every kind of object.
-    pub(super) old_peers: BTreeMap<NodeId, u16>,
+    pub(super) peer: Option<NodeId>,
     pub(super) changed: Vec<Object>,
     pub(super) reset: bool,
     /// The identity is to be written with the next group.
@@ -72,16 +70,15 @@ pub struct Changes {
 }
 
 impl Worker {
-    /// Reads and proves all that the engine holds. `inode`: the data file's number.
+    /// Reads and proves all that the engine holds.
     pub fn open(
         mut engine: Box<dyn Engine>,
-        inode: u64,
         settings: &Settings,
         mut sources: Sources,
         stats: Arc<Stats>,
     ) -> Result<(Self, Loaded), EngineError> {
         let pace = Pace::of(settings.grace);
-        let (identity, horizon) = open::identify(&mut *engine, inode, pace, &mut sources, &stats)?;
+        let (identity, horizon) = open::identify(&mut *engine, pace, &mut sources, &stats)?;
         let key = TreeKey::of(&settings.secret);
         let scan = open::scan(&*engine, &key, &horizon, settings.tombstones_max, &stats)?;
         let differences = sums::settle(&mut *engine, &key, &scan.tree)?;
@@ -108,7 +105,6 @@ impl Worker {
             siblings: scan.siblings,
             conflicts: Conflicts::default(),
             peer: None,
-            old_peers: BTreeMap::new(),
             changed: Vec::new(),
             reset: false,
             identity_dirty: true,

@@ -107,7 +107,7 @@ impl Exchange {
             step_deadline: now + STEP_TIMEOUT,
             deadline: now + timeout,
         };
-        let sums = objects.tree().roots().iter().map(|root| short(objects.compared(*root))).collect();
+        let sums = objects.tree().roots().iter().map(|root| short(root.sum)).collect();
         (exchange, Message { round, body: Body::Roots { state: state(objects), sums } })
     }
 
@@ -298,7 +298,7 @@ fn compare(objects: &mut dyn Objects, theirs: &State, sums: &[Short]) -> Body {
     objects.begins(&theirs.bounds);
     let mut bits = 0;
     for (shard, theirs_sum) in sums.iter().enumerate() {
-        if short(objects.compared(objects.tree().roots()[shard])) == *theirs_sum {
+        if short(objects.tree().roots()[shard].sum) == *theirs_sum {
             objects.synced(shard, theirs.promise, theirs.marks[shard]);
         } else {
             bits |= 1 << shard;
@@ -395,7 +395,7 @@ impl Batch {
 
 fn sums(objects: &dyn Objects, shard: u8) -> Vec<Short> {
     let first = usize::from(shard) * SHARD_BUCKETS;
-    let sum = |bucket: usize| short(objects.compared(objects.tree().bucket(bucket as u16)));
+    let sum = |bucket: usize| short(objects.tree().bucket(bucket as u16).sum);
     (first..first + SHARD_BUCKETS).map(sum).collect()
 }
 
@@ -441,7 +441,7 @@ mod tests {
             tombstones_max: usize::MAX,
         };
         let sources = Sources { wall_ms: Box::new(move || wall_ms), random: Box::new(move || node) };
-        Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default()).unwrap().0
+        Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default()).unwrap().0
     }
 
     fn put(replica: &mut Worker, key: usize, value: &[u8]) {
@@ -503,9 +503,7 @@ mod tests {
         for first in (0..100_000).step_by(1_000) {
             one.work((first..first + 1_000).map(|key| request(key, b"value")).collect());
         }
-        let copy = disk.copy();
-        copy.disk().inode = 1;
-        let mut other = on(copy, 2);
+        let mut other = on(disk.copy(), 2);
         put(&mut other, 4_711, b"changed");
         let (tally, messages, bytes) = run(&mut one, &mut other);
         println!("one changed record in 100,000: {bytes} bytes in {messages} messages");
@@ -514,33 +512,13 @@ mod tests {
         assert!(bytes <= 64 * 1_024, "{bytes}");
     }
 
-    /// A node of the first protocol version rejects users, so they are neither sent to it nor counted as a
-    /// difference.
     #[test]
-    fn what_the_other_node_does_not_know_costs_nothing() {
-        let (mut one, mut old) = (replica(1), replica(2));
-        (0..50).for_each(|key| put(&mut one, key, b"one"));
-        run(&mut one, &mut old);
-        for key in 0..500 {
-            one.put(Kind::User, &format!("realm1 user{key}"), Some(vec![1, 0, 0])).unwrap();
-        }
-        one.put(Kind::Api, "shop", Some(vec![1])).unwrap();
-        let old_node = NodeId(old.actor().node);
-        one.peer_speaks(old_node, 1);
-        one.peer = Some(old_node);
-        let (tally, messages, _) = run(&mut one, &mut old);
-        assert_eq!((tally, messages), (Tally::default(), 2));
-        let (tally, messages, _) = run(&mut old, &mut one);
-        assert_eq!((tally, messages), (Tally::default(), 2), "also when it asks");
-        put(&mut one, 7, b"changed");
-        assert_eq!(run(&mut one, &mut old).0.sent, 1);
-        // With each upgrade it gets the kinds that it then knows.
-        one.peer_speaks(old_node, 2);
-        assert_eq!(run(&mut one, &mut old).0.sent, 500);
-        assert_eq!((run(&mut one, &mut old).1, run(&mut old, &mut one).1), (2, 2));
-        one.peer_speaks(old_node, Kind::NEWEST);
-        assert_eq!(run(&mut one, &mut old).0.sent, 1);
-        assert_eq!(one.tree(), old.tree());
+    fn objects_of_every_kind_are_exchanged() {
+        let (mut one, mut other) = (replica(1), replica(2));
+        Kind::ALL.into_iter().for_each(|kind| _ = one.put(kind, "key", Some(vec![1; 20])).unwrap());
+        assert_eq!(run(&mut one, &mut other).0.sent as usize, Kind::ALL.len());
+        assert_eq!(one.tree(), other.tree());
+        assert_eq!((run(&mut one, &mut other).1, run(&mut other, &mut one).1), (2, 2));
     }
 
     #[test]

@@ -4,13 +4,12 @@
 //! keyed hash a record, modulo 2^256; a shard's root adds up its buckets. So a write updates one sum and one
 //! root in constant time. The key prevents forged collisions.
 //!
-//! Digests also sum up the records that nodes of each earlier protocol version refuse. Without these, trees
-//! can be compared with such nodes, and a difference that cannot be repaired costs nothing.
+//! Digests also have partial sums for later kinds of objects. Exchanges ignore them, but they are part of the
+//! stored rows and of the digest that operators compare between nodes, so they stay as 0.1.0 has them.
 //!
 //! Invariant: the sums are always those of the stored records.
 
 use crate::record::since;
-use crate::value::Kind;
 use std::ops::{AddAssign, SubAssign};
 
 /// A number modulo 2^256, least significant part first.
@@ -23,7 +22,7 @@ pub struct Digest {
     pub sum: Sum,
     /// Records.
     pub count: u32,
-    /// The parts of `sum` that nodes of protocol version 1, 2 and so on refuse.
+    /// The parts of `sum` from kinds that came after protocol version 1, and after version 2.
     pub newer: [Sum; EARLIER_VERSIONS],
 }
 
@@ -31,7 +30,7 @@ pub struct Digest {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashed {
     pub sum: Sum,
-    /// See [`Kind::since`].
+    /// See [`since`].
     pub since: u16,
 }
 
@@ -151,15 +150,7 @@ impl Digest {
         self.count = self.count.wrapping_sub(1);
     }
 
-    /// The sum of the records that a node of this protocol version may have.
-    pub fn known_to(self, protocol: u16) -> Sum {
-        let mut sum = self.sum;
-        sum -= self.newer.get(usize::from(protocol.saturating_sub(1))).copied().unwrap_or_default();
-        sum
-    }
-
-    /// `sum [32] │ count u32 │ newer [32] ...`, little-endian. Empty parts at the end are left out, so the
-    /// records of an earlier version have the digest that it gives them.
+    /// `sum [32] │ count u32 │ newer [32] ...`, little-endian. Empty parts at the end are left out.
     pub fn encode(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(DIGEST_BYTES);
         out.extend_from_slice(&self.sum.to_bytes());
@@ -237,7 +228,7 @@ pub const BUCKETS: usize = SHARDS * SHARD_BUCKETS;
 const SUM_BYTES: usize = 32;
 /// Longest encoded [`Digest`].
 const DIGEST_BYTES: usize = (1 + EARLIER_VERSIONS) * SUM_BYTES + 4;
-const EARLIER_VERSIONS: usize = Kind::NEWEST as usize - 1;
+const EARLIER_VERSIONS: usize = 2;
 pub const FINGERPRINT_BYTES: usize = 16;
 
 const _: () = assert!(BUCKETS == 1 << 16);
@@ -253,7 +244,7 @@ mod tests {
     }
 
     fn hashed(low: u64, rest: u64) -> Hashed {
-        Hashed { sum: sum(low, rest), since: low as u16 % Kind::NEWEST + 1 }
+        Hashed { sum: sum(low, rest), since: low as u16 % 3 + 1 }
     }
 
     #[test]

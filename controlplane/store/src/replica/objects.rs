@@ -1,7 +1,7 @@
 //! The interface between an exchange and a node's objects.
 
 use crate::hlc::Hlc;
-use crate::replica::hashtree::{Digest, FINGERPRINT_BYTES, HashTree, Sum};
+use crate::replica::hashtree::{FINGERPRINT_BYTES, HashTree, Sum};
 use crate::replica::horizon::{Stale, Stamps};
 use std::ops::ControlFlow;
 
@@ -17,11 +17,6 @@ pub type Found<'a> = &'a mut dyn FnMut(&Place, Sum, &[u8]) -> ControlFlow<()>;
 /// Damaged records and tombstones before the horizon are excluded, here and in the tree.
 pub trait Objects {
     fn tree(&self) -> &HashTree;
-
-    /// The part of a digest that is compared: the other node may not know every kind of object.
-    fn compared(&self, digest: Digest) -> Sum {
-        digest.sum
-    }
 
     /// Of the key the tree's sums are made with.
     fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES];

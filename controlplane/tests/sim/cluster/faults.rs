@@ -293,7 +293,6 @@ impl World {
         let wiped = self.rng.bool();
         let site = &mut self.sites[at];
         site.disk = if wiped { Memory::default() } else { site.backup.copy() };
-        site.disk.disk().inode = self.disks_lost as u64;
         (site.backup, site.disk_lost) = (site.disk.copy(), true);
         let disks: Vec<&Memory> = self.sites.iter().map(|site| &site.disk).collect();
         self.tally.lost_with_disks += self.oracle.disk_lost(at, &disks);

@@ -147,7 +147,7 @@ impl Site {
             random: Box::new(move || rng.u64(..)),
         };
         let settings = db::Settings::of(config);
-        Worker::open(Box::new(self.disk.clone()), self.disk.inode(), &settings, sources, Arc::default())
+        Worker::open(Box::new(self.disk.clone()), &settings, sources, Arc::default())
             .map_err(|error| error.to_string())
     }
 

@@ -149,7 +149,7 @@ impl Node {
             tombstones_max: usize::MAX,
         };
         let sources = Sources { wall_ms: Box::new(|| WALL_MS), random: Box::new(move || rng.u64(..)) };
-        let opened = Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default());
+        let opened = Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default());
         let mut node = Self {
             machine: Coordination::new(now, NodeId([number; 16]), 1, None),
             store: opened.unwrap().0,

@@ -516,7 +516,7 @@ pub fn open_bounded(
     let (wall_ms, mut rng) = (Arc::clone(wall_ms), fastrand::Rng::with_seed(seed));
     let sources =
         Sources { wall_ms: Box::new(move || wall_ms.load(Relaxed)), random: Box::new(move || rng.u64(..)) };
-    let opened = Worker::open(Box::new(disk.clone()), disk.inode(), &settings, sources, Arc::default());
+    let opened = Worker::open(Box::new(disk.clone()), &settings, sources, Arc::default());
     opened.expect("a disk in memory opens").0
 }
 

@@ -138,7 +138,6 @@ fn frames_of_all_channels_arrive_both_ways() {
     assert_eq!(pair.ends.each_ref().map(Link::queued_bytes), [0, 0]);
 }
 
-/// Earlier versions do not say what their clocks show.
 #[test]
 fn an_end_learns_how_far_the_others_clock_is_ahead_if_that_says_it() {
     let mut pair = Pair::open();
@@ -162,7 +161,10 @@ fn nothing_is_sent_before_the_handshake_is_over() {
 fn who_does_not_belong_here_is_refused_on_both_sides() {
     let mut newer = config(2, 1, "e");
     newer.hello.protocol = (PROTOCOL.1 + 1, PROTOCOL.1 + 1);
+    let mut before_0_1_0 = config(2, 1, "e");
+    before_0_1_0.hello.protocol = (1, 3);
     for (other, expected) in [
+        (before_0_1_0, Refusal::Incompatible),
         (config(2, 1, "staging"), Refusal::Env),
         (config(2, 9, "e"), Refusal::Key),
         (newer, Refusal::Incompatible),

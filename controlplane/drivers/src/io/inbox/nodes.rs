@@ -1,6 +1,4 @@
 //! The pipes between the inbox and those of other nodes. They also carry operators' questions about queues.
-//!
-//! Nodes of earlier builds are hidden from the machine: they would close a link that carries its channel.
 
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::inbox::WAITING_BYTES_MAX;
@@ -21,7 +19,6 @@ use tracing::warn;
 pub struct Nodes {
     /// None: the node is in no cluster.
     pub cluster: Option<ClusterEvents>,
-    /// Linked nodes that know the channel.
     linked: BTreeMap<NodeId, Peer>,
     /// When to offer packets again that a full link has refused.
     pub retry_at: Option<u64>,
@@ -55,20 +52,17 @@ impl Nodes {
         match event {
             ClusterEvent::Members(view) => {
                 // A node that has left or was replaced is a voter only while it has a mailbox or a copy.
-                let members = view.members.iter().filter(|member| {
-                    member.state != State::Left
-                        && member.identity.about.protocol.1 >= PROTOCOL_MIN
-                        && !view.is_replaced(member)
-                });
+                let members = view
+                    .members
+                    .iter()
+                    .filter(|member| member.state != State::Left && !view.is_replaced(member));
                 machine.members(now, &members.map(|member| member.identity.id()).collect::<Vec<_>>());
             }
-            ClusterEvent::Peer(LinkEvent::Up { node, hello, link }) => {
+            ClusterEvent::Peer(LinkEvent::Up { node, link, .. }) => {
                 self.unlink(machine, now, node);
-                if hello.protocol.1 >= PROTOCOL_MIN {
-                    let peer = Peer { link, pipe: Pipe::default(), refused: None, askers: VecDeque::new() };
-                    self.linked.insert(node, peer);
-                    machine.linked(now, node);
-                }
+                let peer = Peer { link, pipe: Pipe::default(), refused: None, askers: VecDeque::new() };
+                self.linked.insert(node, peer);
+                machine.linked(now, node);
             }
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => self.unlink(machine, now, node),
             ClusterEvent::Peer(LinkEvent::Frame { node, body, .. }) => {
@@ -150,8 +144,6 @@ impl Peer {
     }
 }
 
-/// The protocol version that brought [`Channel::Inbox`].
-const PROTOCOL_MIN: u16 = 4;
 const LINK_RETRY_MS: u64 = 5;
 /// Unanswered questions to one node.
 const QUESTIONS_MAX: usize = 64;
