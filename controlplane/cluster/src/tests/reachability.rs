@@ -42,6 +42,23 @@ fn a_node_whose_control_plane_is_away_is_used_while_its_data_plane_is_reached() 
 }
 
 #[test]
+fn a_data_plane_that_restarts_uses_a_node_whose_control_plane_is_away_once_it_reaches_it() {
+    let mut world = World::joined(17, 2);
+    world.claim(1, RouteKind::Procedure, "p", true);
+    world.reach(0, &[(id(1), life(1, 1))]);
+    world.unlink(0, 1);
+    world.tell_members(&[State::Alive, State::Down]);
+    world.nodes[0].machine.data_plane_lost(world.now, false);
+    world.reach(0, &[]);
+    world.data_plane(0, 2);
+    world.run(secs(5));
+    let state = |world: &World| (world.nodes[0].peers.clone(), world.nodes[0].routes.len());
+    assert_eq!((state(&world), &world.nodes[0].watched[..]), ((vec![], 0), &[id(1)][..]));
+    world.reach(0, &[(id(1), life(1, 1))]);
+    assert_eq!(state(&world), (vec![id(1)], 1));
+}
+
+#[test]
 fn a_machine_that_comes_back_takes_nothing_from_those_who_stood_in_for_it() {
     let mut world = World::joined(16, 3);
     let [first, second, third] = [0, 1, 2].map(|node| (id(node), life(node, 1)));

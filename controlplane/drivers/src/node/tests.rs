@@ -236,6 +236,17 @@ fn nothing_of_other_nodes_is_told_while_held_and_then_peers_come_before_the_snap
 }
 
 #[test]
+fn a_data_plane_that_restarts_is_told_to_dial_the_nodes_that_are_down() {
+    let (mut node, now) = (node(), Instant::now());
+    node.frame(now, A, hello(5));
+    node.watch(vec![peer(2)]);
+    drain(&mut node, now);
+    node.closed(A);
+    node.frame(now, B, hello(6));
+    assert!(sent(&drain(&mut node, now)).contains(&&Down::Watch { peers: vec![peer(2)] }));
+}
+
+#[test]
 fn changes_of_other_nodes_are_sent_at_once_also_while_a_snapshot_is_built() {
     let (mut node, now) = (node(), Instant::now());
     node.frame(now, A, hello(5));
