@@ -75,7 +75,17 @@ fn only_start_up_code_depends_on_admin_bridge_or_commands() {
 fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
     let is_layered = |member: &&String| {
-        let names = ["store", "cluster", "bridge", "http-client", "local", "identity", "admin", "procedures"];
+        let names = [
+            "store",
+            "cluster",
+            "coordination",
+            "bridge",
+            "http-client",
+            "local",
+            "identity",
+            "admin",
+            "procedures",
+        ];
         member.starts_with("common") || names.contains(&name_of(member).as_str())
     };
     for member in members().iter().filter(is_layered) {

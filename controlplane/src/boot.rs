@@ -15,7 +15,7 @@ use cluster::links::Channel;
 use cluster::routes::publisher::Policy;
 use drivers::control_plane::{ControlPlane, RelayAddress};
 use drivers::io::bridge::BridgeSupervisor;
-use drivers::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, own_program};
+use drivers::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, hurried, own_program, stopped};
 use drivers::io::driver::{Driver, Handle};
 use drivers::io::front::Front;
 use drivers::io::inbox::InboxHandle;
@@ -52,19 +52,11 @@ use tracing::{error, info, warn};
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     #[error("cannot use the data folder {}", path.display())]
-    Folder {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Folder { path: PathBuf, source: io::Error },
     #[error("another control plane runs on this data folder")]
     Taken(#[source] io::Error),
     #[error("cannot run on CPUs {cpus}")]
-    Cpus {
-        cpus: String,
-        #[source]
-        source: io::Error,
-    },
+    Cpus { cpus: String, source: io::Error },
     #[error(transparent)]
     Store(#[from] OpenError),
     #[error("the configuration has a realm that cannot be")]
@@ -72,17 +64,9 @@ pub enum BootError {
     #[error("cannot start the runtime")]
     Runtime(#[source] io::Error),
     #[error("cannot listen on {}", path.display())]
-    Uplink {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Uplink { path: PathBuf, source: io::Error },
     #[error("admin.address: cannot listen on {address}")]
-    Admin {
-        address: SocketAddr,
-        #[source]
-        source: io::Error,
-    },
+    Admin { address: SocketAddr, source: io::Error },
     #[error(transparent)]
     FirstToken(#[from] GivenTokenError),
     #[error(transparent)]
@@ -311,8 +295,7 @@ async fn serve(
         serves();
         // The data plane keeps running, and other nodes keep its routes, as after a crash of the control
         // plane.
-        let mut stop = stop;
-        let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
+        stopped(&mut stop.clone()).await;
         coordination.hand_over().await;
         settle(&handle, false, stop.clone()).await;
         unless_hurried(inbox.settle(), stop).await;
@@ -332,14 +315,12 @@ async fn serve(
         SupervisorEnd::Stopped => {
             coordination.hand_over().await;
             settle(&handle, true, stop.clone()).await;
-            if membership.is_some() {
+            if let Some(membership) = membership {
                 unless_hurried(inbox.depart(DEPARTURE_MAX), stop).await;
+                // The routes ended with the sessions while the data plane drained.
+                let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
             } else {
                 unless_hurried(inbox.settle(), stop).await;
-            }
-            // The routes ended with the sessions while the data plane drained.
-            if let Some(membership) = membership {
-                let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
             }
             ended()
         }
@@ -354,22 +335,19 @@ async fn announce_departure(inbox: InboxHandle, mut stop: watch::Receiver<Stop>)
 }
 
 /// Waits until pending retained events are stored. `is_alone`: the data plane has ended.
-async fn settle(handle: &Handle, is_alone: bool, mut stop: watch::Receiver<Stop>) {
-    let ended = tokio::select! {
-        ended = tokio::time::timeout(SETTLE_MAX, handle.settle(is_alone)) => ended.is_ok(),
-        _ = stop.wait_for(|stop| *stop >= Stop::Now) => false,
-    };
-    if !ended {
+async fn settle(handle: &Handle, is_alone: bool, stop: watch::Receiver<Stop>) {
+    let settled = unless_hurried(tokio::time::timeout(SETTLE_MAX, handle.settle(is_alone)), stop).await;
+    if !matches!(settled, Some(Ok(_))) {
         let unstored = handle.view(|view| view.control_plane.retained().unstored()).await;
         warn!(topics = unstored, "ended before all retained events were stored");
     }
 }
 
 /// Waits for `work` or a second signal.
-async fn unless_hurried(work: impl Future, mut stop: watch::Receiver<Stop>) {
+async fn unless_hurried<T>(work: impl Future<Output = T>, mut stop: watch::Receiver<Stop>) -> Option<T> {
     tokio::select! {
-        _ = work => {}
-        _ = stop.wait_for(|stop| *stop >= Stop::Now) => {}
+        done = work => Some(done),
+        () = hurried(&mut stop) => None,
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Response {
     pub headers: HeaderMap,
     pub body: Vec<u8>,
     /// Only the start of the body is here: it is longer than `bridge.answer_max`, or was not needed.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ impl Client {
         loop {
             let outcome = self.send(request.clone()).await;
             let may_repeat = match &outcome {
-                Ok(response) if response.is_cut => return Err(too_long()),
+                Ok(response) if response.is_truncated => return Err(too_long()),
                 Ok(response) => {
                     request.method.is_idempotent() && matches!(response.status.as_u16(), 502..=504)
                 }
@@ -171,7 +171,7 @@ impl Client {
             };
         let mut body = Vec::new();
         let reading = response.body.read_into(&mut body, self.config.answer_max as usize);
-        let is_cut = if request.needs_body {
+        let is_truncated = if request.needs_body {
             match reading.await {
                 Err(BodyError::Broken(error)) => return Err(broken(error)),
                 read => read.is_err(),
@@ -179,10 +179,10 @@ impl Client {
         } else {
             !matches!(timeout(NEEDLESS_BODY_TIME.min(request.timeout / 2), reading).await, Ok(Ok(())))
         };
-        if !is_cut {
+        if !is_truncated {
             self.pool.keep(origin, connection, &response.headers);
         }
-        Ok(Response { status: response.status, headers: response.headers, body, is_cut })
+        Ok(Response { status: response.status, headers: response.headers, body, is_truncated })
     }
 
     async fn connect(&self, url: &Url) -> Result<Connection, HttpError> {

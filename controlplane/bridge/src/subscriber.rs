@@ -39,7 +39,7 @@ pub async fn serve(mut session: Session, webhook: &Webhook) -> io::Result<Infall
                 None => webhook.count_dropped(1, "a payload has no JSON form"),
                 Some(delivery) if webhook.role.get() == Role::Sending => webhook.accept(delivery),
                 Some(delivery) => {
-                    while recent.bytes >= config.queue_max && recent.pop().is_some() {}
+                    recent.trim(|_, bytes| bytes >= config.queue_max);
                     recent.push(delivery);
                 }
             },
@@ -56,9 +56,7 @@ pub async fn serve(mut session: Session, webhook: &Webhook) -> io::Result<Infall
                 webhook.role.set(Role::Standby);
                 may_ask = true;
                 let sent_elsewhere = wall_us().saturating_sub(OVERLAP_US);
-                while recent.deliveries.front().is_some_and(|oldest| oldest.id < sent_elsewhere) {
-                    recent.pop();
-                }
+                recent.trim(|oldest, _| oldest.id < sent_elsewhere);
             }
             code::UNSUBSCRIBED => return Err(io::Error::other("the subscription was revoked")),
             _ => {}

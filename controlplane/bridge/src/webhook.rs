@@ -9,6 +9,7 @@
 
 use crate::failed::{Delivery, Failed};
 use crate::receiver::Receiver;
+use base::backoff::Backoff;
 use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use base::time::iso_8601;
 use local::bridge_socket::Filter;
@@ -59,8 +60,8 @@ struct State {
 /// Deliveries and the memory that they take.
 #[derive(Default)]
 pub struct Queue {
-    pub deliveries: VecDeque<Delivery>,
-    pub bytes: u64,
+    deliveries: VecDeque<Delivery>,
+    bytes: u64,
 }
 
 impl Queue {
@@ -71,6 +72,13 @@ impl Queue {
 
     pub fn pop(&mut self) -> Option<Delivery> {
         self.deliveries.pop_front().inspect(|delivery| self.bytes -= Self::bytes_of(delivery))
+    }
+
+    /// Drops the oldest deliveries while `is_dropped` says so, given the oldest and the size of all.
+    pub fn trim(&mut self, is_dropped: impl Fn(&Delivery, u64) -> bool) {
+        while self.deliveries.front().is_some_and(|oldest| is_dropped(oldest, self.bytes)) {
+            self.pop();
+        }
     }
 
     fn bytes_of(delivery: &Delivery) -> u64 {
@@ -158,7 +166,7 @@ impl Webhook {
                 break;
             }
             self.state.borrow_mut().queue.deliveries[0].clone_from(&delivery);
-            let pause = receiver.config.retry_wait * (1 << retry.min(20));
+            let pause = Backoff { first: receiver.config.retry_wait, max: PAUSE_MAX }.pause(retry);
             tokio::time::sleep(pause.max(asked).min(PAUSE_MAX)).await;
         }
         self.state.borrow_mut().queue.pop();

@@ -10,16 +10,18 @@ use crate::output::{Notice, Output};
 use crate::reachability::{Known, Reach};
 use crate::routes::claims::{self, About, Claims, RouteKey, Wanted};
 use crate::swim::Member;
+use base::binary::RecordError;
 use base::ids::{BootEpoch, NodeId};
 use bytes::Bytes;
 use model::config;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use store::db::task::{StoreDone, StoreTask, Token};
 use store::db::{Changes, Upkeep};
 use store::hlc::Hlc;
 use store::record::Object;
 use store::value::Kind;
+use tracing::{error, info, warn};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -35,20 +37,6 @@ pub struct Settings {
     pub aae: config::Aae,
     /// Seeds all random choices.
     pub seed: u64,
-}
-
-/// Why the store was given a task.
-#[derive(Clone, Copy, Debug)]
-enum Purpose {
-    Put,
-    Merge,
-    Start { round: u64 },
-    Step { round: u64 },
-    Answer { peer: NodeId },
-    Announce { peer: NodeId },
-    Hear { peer: NodeId },
-    Upkeep,
-    Members,
 }
 
 pub struct Coordinator {
@@ -73,11 +61,10 @@ pub struct Coordinator {
     again_at: Option<Instant>,
     /// When the store's next upkeep is due; none: it runs now.
     upkeep_at: Option<Instant>,
-    /// That was logged.
+    /// The log has said that the clocks differ.
     clocks_differ: bool,
-    pending: BTreeMap<Token, Purpose>,
+    pending: BTreeSet<Token>,
     tokens_last: u64,
-    pub(super) remote_routes: usize,
     pub(super) outputs: VecDeque<Output>,
 }
 
@@ -119,9 +106,8 @@ impl Coordinator {
             again_at: None,
             upkeep_at: Some(now + UPKEEP_PERIOD),
             clocks_differ: false,
-            pending: BTreeMap::new(),
+            pending: BTreeSet::new(),
             tokens_last: 0,
-            remote_routes: 0,
             outputs: VecDeque::new(),
             settings,
         }
@@ -140,7 +126,7 @@ impl Coordinator {
         if changes.iter().any(|change| matches!(change, Change::Up(_))) {
             // A deletion is forgotten only once every node that was ever alive has seen it.
             let alive = self.members.alive().map(|(node, _)| node).collect();
-            self.store(Purpose::Members, StoreTask::Members(alive));
+            self.store(StoreTask::Members(alive));
         }
         for change in changes {
             match change {
@@ -163,7 +149,7 @@ impl Coordinator {
         self.broadcast.up(node);
         self.claims.peer_up(now, node);
         self.exchanges.up(now, node, !self.joining.is_done());
-        self.store(Purpose::Announce { peer: node }, StoreTask::Announce);
+        self.store(StoreTask::Announce { peer: node });
         self.settle(now);
     }
 
@@ -191,13 +177,12 @@ impl Coordinator {
     /// A frame of `node` has come.
     pub fn frame(&mut self, now: Instant, node: NodeId, channel: Channel, body: &[u8]) {
         let taken = match channel {
-            Channel::Broadcast => self.broadcast.frame(now, node, body).map_err(|error| error.to_string()),
-            Channel::Claims => self.claims.receive(now, node, body).map_err(|error| error.to_string()),
-            Channel::Exchange => self.exchanges.frame(now, node, body).map_err(|error| error.to_string()),
+            Channel::Broadcast => self.broadcast.frame(now, node, body),
+            Channel::Claims => self.claims.receive(now, node, body),
+            Channel::Exchange => self.exchanges.frame(now, node, body),
             // A dropped announcement is repeated.
             Channel::Horizon if self.pending.len() < STORE_TASKS_MAX => {
-                let task = StoreTask::Hear { peer: node, announcement: body.to_vec() };
-                self.store(Purpose::Hear { peer: node }, task);
+                self.store(StoreTask::Hear { peer: node, announcement: body.to_vec() });
                 Ok(())
             }
             // Membership, coordination and MQTT sessions have tasks of their own.
@@ -209,8 +194,8 @@ impl Coordinator {
         self.settle(now);
     }
 
-    fn violation(&mut self, peer: NodeId, channel: Channel, reason: String) {
-        self.outputs.push_back(Output::Notice(Notice::Violation { peer, channel, reason }));
+    fn violation(&mut self, peer: NodeId, channel: Channel, reason: RecordError) {
+        error!(%peer, channel = channel.name(), reason = reason.to_string(), "closed the link to a node");
         self.outputs.push_back(Output::Close { peer });
     }
 
@@ -219,51 +204,41 @@ impl Coordinator {
     /// Stores an object's value, or its deletion if there are no bytes, and replicates it. [`Output::Put`]
     /// reports when it is durable.
     pub fn put(&mut self, kind: Kind, key: &str, bytes: Option<Vec<u8>>) -> Token {
-        self.store(Purpose::Put, StoreTask::Put { kind, key: key.to_owned(), bytes })
+        self.store(StoreTask::Put { kind, key: key.to_owned(), bytes })
     }
 
     /// Handles a result of the store.
     pub fn stored(&mut self, now: Instant, token: Token, done: StoreDone) {
-        let Some(purpose) = self.pending.remove(&token) else { return };
-        match (purpose, done) {
-            (Purpose::Put, StoreDone::Put(result)) => {
+        if !self.pending.remove(&token) {
+            return;
+        }
+        match done {
+            StoreDone::Put(result) => {
                 let result = result.map(|record| {
-                    if let Ok(object) = Object::decode(&record) {
-                        self.changed(object);
-                    }
+                    self.outputs.extend(Object::decode(&record).map(Output::Object));
                     self.broadcast.send(now, record);
                 });
                 self.outputs.push_back(Output::Put { token, result });
             }
-            (Purpose::Merge, StoreDone::Merge(Ok(Some(object)))) => {
+            StoreDone::Merge(Ok(Some(object))) => {
                 self.counts.merged += 1;
-                self.changed(object);
+                self.outputs.push_back(Output::Object(object));
             }
-            (Purpose::Merge, StoreDone::Merge(Ok(None))) => {}
-            (Purpose::Merge, StoreDone::Merge(Err(error))) => self.refused(error.to_string()),
-            (Purpose::Start { round }, StoreDone::Start(exchange, message)) => {
-                self.exchanges.started(now, round, Some((exchange, message)));
-            }
-            (Purpose::Start { round }, StoreDone::Failed(_)) => self.exchanges.started(now, round, None),
-            (Purpose::Step { round }, StoreDone::Step(exchange, stepped)) => {
+            StoreDone::Merge(Ok(None)) | StoreDone::Nothing => {}
+            StoreDone::Merge(Err(error)) => self.refused(error.to_string()),
+            StoreDone::Step(round, Some((exchange, stepped))) => {
                 self.repaired(now, stepped.changes);
                 self.exchanges.stepped(now, round, Some((exchange, stepped.next)));
             }
-            (Purpose::Step { round }, StoreDone::Failed(_)) => self.exchanges.stepped(now, round, None),
-            (Purpose::Answer { peer }, StoreDone::Answer(answered)) => {
+            StoreDone::Step(round, None) => self.exchanges.stepped(now, round, None),
+            StoreDone::Answer(peer, answered) => {
                 self.repaired(now, answered.changes);
                 self.exchanges.answered(now, peer, answered.reply);
             }
-            (Purpose::Announce { peer }, StoreDone::Announce(bytes)) => self.announce(peer, bytes.into()),
-            (Purpose::Hear { .. }, StoreDone::Hear(Ok(changes))) => self.repaired(now, changes),
-            (Purpose::Hear { peer }, StoreDone::Hear(Err(error))) => {
-                self.violation(peer, Channel::Horizon, error.to_string());
-            }
-            (Purpose::Upkeep, StoreDone::Upkeep(upkeep)) => self.upkeep_done(now, upkeep),
-            (Purpose::Upkeep, StoreDone::Failed(_)) => self.upkeep_done(now, Upkeep::default()),
-            // A request that is not answered times out at the peer; announcements and members are repeated.
-            (_, StoreDone::Failed(_) | StoreDone::Members) => {}
-            (purpose, done) => unreachable!("{purpose:?} was answered with {done:?}"),
+            StoreDone::Announce(peer, bytes) => self.send(peer, Channel::Horizon, bytes.into()),
+            StoreDone::Hear(_, Ok(changes)) => self.repaired(now, changes),
+            StoreDone::Hear(peer, Err(error)) => self.violation(peer, Channel::Horizon, error),
+            StoreDone::Upkeep(upkeep) => self.upkeep_done(now, upkeep),
         }
         self.settle(now);
     }
@@ -277,17 +252,17 @@ impl Coordinator {
         }
         for object in changed {
             self.broadcast.send(now, object.encode());
-            self.changed(object);
+            self.outputs.push_back(Output::Object(object));
         }
         if let Some(announcement) = upkeep.announcement {
             let announcement = Bytes::from(announcement);
             let linked: Vec<_> = self.members.linked().collect();
-            linked.into_iter().for_each(|peer| self.announce(peer, announcement.clone()));
+            linked.into_iter().for_each(|peer| self.send(peer, Channel::Horizon, announcement.clone()));
         }
     }
 
-    fn announce(&mut self, to: NodeId, bytes: Bytes) {
-        self.outputs.push_back(Output::Send { to, channel: Channel::Horizon, bytes });
+    fn send(&mut self, to: NodeId, channel: Channel, bytes: Bytes) {
+        self.outputs.push_back(Output::Send { to, channel, bytes });
     }
 
     // This node's data plane.
@@ -295,7 +270,7 @@ impl Coordinator {
     /// The data planes that this node's data plane is connected to now.
     pub fn reached(&mut self, now: Instant, data_planes: &[(NodeId, BootEpoch)]) {
         self.reach.set(now, data_planes);
-        self.joining.data_plane_told();
+        self.joining.data_plane_reported();
         self.follow_reach(now);
         self.settle(now);
     }
@@ -362,10 +337,12 @@ impl Coordinator {
         if self.upkeep_at.is_some_and(|at| at <= now) {
             self.upkeep_at = None;
             let clocks = self.clocks();
-            if clocks.differ() != std::mem::replace(&mut self.clocks_differ, clocks.differ()) {
-                self.outputs.push_back(Output::Notice(Notice::Clocks(clocks)));
+            match (std::mem::replace(&mut self.clocks_differ, clocks.differ()), clocks.differ()) {
+                (false, true) => warn!("{clocks}; is NTP running everywhere?"),
+                (true, false) => info!("{clocks}"),
+                _ => {}
             }
-            self.store(Purpose::Upkeep, StoreTask::Upkeep { cluster_ms: clocks.cluster_ms });
+            self.store(StoreTask::Upkeep { cluster_ms: clocks.cluster_ms });
         }
         self.broadcast.timeout(now);
         self.claims.timeout(now);
@@ -476,7 +453,7 @@ impl Coordinator {
         for (node, apart) in healed {
             self.counts.partitions += 1;
             self.counts.partition_time += apart;
-            self.outputs.push_back(Output::Notice(Notice::Reunited { node, apart }));
+            warn!(%node, ?apart, "a node is back that was cut off: events published meanwhile did not cross");
         }
     }
 
@@ -489,15 +466,13 @@ impl Coordinator {
 
     fn on_broadcast(&mut self, now: Instant, output: broadcast::Output) {
         match output {
-            broadcast::Output::Send { to, bytes } => {
-                self.outputs.push_back(Output::Send { to, channel: Channel::Broadcast, bytes });
-            }
+            broadcast::Output::Send { to, bytes } => self.send(to, Channel::Broadcast, bytes),
             broadcast::Output::Deliver { from, payload } => match Object::decode(&payload) {
                 Ok(_) if self.pending.len() >= STORE_TASKS_MAX => {
                     self.counts.dropped += 1;
                     self.exchanges.owe(now, from);
                 }
-                Ok(object) => _ = self.store(Purpose::Merge, StoreTask::Merge(object)),
+                Ok(object) => _ = self.store(StoreTask::Merge(object)),
                 Err(error) => self.refused(error.to_string()),
             },
             broadcast::Output::Owes(peer) => self.exchanges.owe(now, peer),
@@ -506,13 +481,8 @@ impl Coordinator {
 
     fn on_claims(&mut self, output: claims::Output) {
         match output {
-            claims::Output::Send { to, bytes } => {
-                self.outputs.push_back(Output::Send { to, channel: Channel::Claims, bytes });
-            }
-            claims::Output::Routes(changes) => {
-                self.remote_routes = self.claims.routes_len();
-                self.outputs.push_back(Output::Routes(changes));
-            }
+            claims::Output::Send { to, bytes } => self.send(to, Channel::Claims, bytes),
+            claims::Output::Routes(changes) => self.outputs.push_back(Output::Routes(changes)),
             // The lists of usable nodes depend on it.
             claims::Output::Owner { .. } => self.reach_is_stale = true,
             claims::Output::OwnerGone { .. } => {}
@@ -524,30 +494,14 @@ impl Coordinator {
 
     fn on_exchange(&mut self, action: Action) {
         match action {
-            Action::Start { peer, round } => {
-                let timeout = self.settings.aae.data_exchange_timeout;
-                self.store(Purpose::Start { round }, StoreTask::Start { peer, round, timeout });
-            }
-            Action::Step { peer, exchange, message } => {
-                let round = message.round;
-                self.store(Purpose::Step { round }, StoreTask::Step { peer, exchange, message });
-            }
-            Action::Answer { peer, message } if self.pending.len() >= STORE_TASKS_MAX => {
+            Action::Store(StoreTask::Answer { peer, message }) if self.pending.len() >= STORE_TASKS_MAX => {
                 self.exchanges.unanswered(peer, message.round);
             }
-            Action::Answer { peer, message } => {
-                self.store(Purpose::Answer { peer }, StoreTask::Answer { peer, message });
-            }
-            Action::Send { to, bytes } => {
-                self.outputs.push_back(Output::Send { to, channel: Channel::Exchange, bytes });
-            }
-            Action::Ended { peer, tally } => {
+            Action::Store(task) => _ = self.store(task),
+            Action::Send(to, bytes) => self.send(to, Channel::Exchange, bytes),
+            Action::Ended(peer) => {
                 self.is_refetching = false;
                 self.broadcast.exchanged(peer);
-                self.outputs.push_back(Output::Notice(Notice::Exchanged { peer, tally }));
-            }
-            Action::Aborted { peer, why } => {
-                self.outputs.push_back(Output::Notice(Notice::Aborted { peer, why }));
             }
         }
     }
@@ -578,10 +532,6 @@ impl Coordinator {
         }
     }
 
-    fn changed(&mut self, object: Object) {
-        self.outputs.push_back(Output::Object(object));
-    }
-
     fn repaired(&mut self, now: Instant, changes: Changes) {
         if changes.reset {
             self.outputs.push_back(Output::Reset);
@@ -592,7 +542,7 @@ impl Coordinator {
             self.joining.received_objects(now);
         }
         self.counts.repaired += changes.changed.len() as u64;
-        changes.changed.into_iter().for_each(|object| self.changed(object));
+        self.outputs.extend(changes.changed.into_iter().map(Output::Object));
     }
 
     fn refused(&mut self, reason: String) {
@@ -600,10 +550,10 @@ impl Coordinator {
         self.outputs.push_back(Output::Notice(Notice::Refused { reason }));
     }
 
-    fn store(&mut self, purpose: Purpose, task: StoreTask) -> Token {
+    fn store(&mut self, task: StoreTask) -> Token {
         self.tokens_last += 1;
         let token = Token(self.tokens_last);
-        self.pending.insert(token, purpose);
+        self.pending.insert(token);
         self.outputs.push_back(Output::Store { token, task });
         token
     }

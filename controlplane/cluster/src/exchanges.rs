@@ -24,41 +24,20 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
+use store::db::task::StoreTask;
 use store::replica::exchange::{Exchange, ExchangeError, Next, STEP_TIMEOUT, Tally};
 use store::replica::message::{Body, Message};
+use tracing::{debug, info};
 
 /// An action for the coordinator to perform.
 #[derive(Debug)]
 pub enum Action {
-    /// Ask the store to begin; then [`Exchanges::started`].
-    Start {
-        peer: NodeId,
-        round: u64,
-    },
-    /// Ask the store to take an answer; then [`Exchanges::stepped`].
-    Step {
-        peer: NodeId,
-        exchange: Box<Exchange>,
-        message: Message,
-    },
-    /// Ask the store to answer; then [`Exchanges::answered`].
-    Answer {
-        peer: NodeId,
-        message: Message,
-    },
-    Send {
-        to: NodeId,
-        bytes: Bytes,
-    },
-    /// Our exchange is complete: both sides hold what either held when it began.
-    Ended {
-        peer: NodeId,
-        tally: Tally,
-    },
-    Aborted {
-        peer: NodeId,
-        why: Abort,
-    },
+    /// Its result goes to [`Exchanges::stepped`] or [`Exchanges::answered`].
+    Store(StoreTask),
+    /// A frame for this peer.
+    Send(NodeId, Bytes),
+    /// Our exchange with this peer is complete: both sides hold what either held when it began.
+    Ended(NodeId),
 }
 
 /// An exchange and the result of its last step.
@@ -115,7 +94,7 @@ pub struct Exchanges {
     budget: Budget<Held>,
     next_at: Instant,
     rounds_last: u64,
-    action: VecDeque<Action>,
+    actions: VecDeque<Action>,
     counts: Counts,
 }
 
@@ -159,7 +138,7 @@ impl Exchanges {
             budget: Budget::new(now, config.exchange_rate),
             next_at: now + config.exchange_timer,
             rounds_last: seed,
-            action: VecDeque::new(),
+            actions: VecDeque::new(),
             counts: Counts::default(),
             config,
         }
@@ -167,7 +146,7 @@ impl Exchanges {
 
     /// A link is up. `at_once`: this node is joining, so the exchange starts immediately.
     pub fn up(&mut self, now: Instant, peer: NodeId, at_once: bool) {
-        let pause = if at_once { Duration::ZERO } else { self.jittered(GREET_DELAY) };
+        let pause = if at_once { Duration::ZERO } else { GREET_DELAY.mul_f64(self.jitter()) };
         let soon = self.config.enabled.then_some(now + pause);
         self.peers.insert(peer, Peer { soon, ..Peer::default() });
     }
@@ -184,7 +163,7 @@ impl Exchanges {
     /// Schedules an exchange because an update to or from this peer may be lost.
     pub fn owe(&mut self, now: Instant, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer).filter(|_| self.config.enabled) {
-            peer.soon = Some(peer.soon.map_or(now, |soon| soon.min(now)));
+            peer.schedule(now);
         }
     }
 
@@ -197,16 +176,16 @@ impl Exchanges {
             require(reader.0.is_empty(), "bytes after the end")?;
             Ok(round)
         };
-        let message = match kind {
-            0 => Message::decode(rest)?,
-            1 => {
+        let message = match *kind {
+            MESSAGE => Message::decode(rest)?,
+            BUSY => {
                 let round = round(rest)?;
                 if self.outbound.as_ref().is_some_and(|ours| (ours.peer, ours.round) == (from, round)) {
                     self.abort(now, Abort::Busy);
                 }
                 return Ok(());
             }
-            2 => {
+            DONE => {
                 round(rest)?;
                 self.inbound.remove(&from);
                 self.budget.retain(|held| held.to != from || held.is_ours);
@@ -226,19 +205,7 @@ impl Exchanges {
         Ok(())
     }
 
-    /// The store has started the exchange of `round`; none: it failed.
-    pub fn started(&mut self, now: Instant, round: u64, begun: Option<(Box<Exchange>, Message)>) {
-        let Some(outbound) = self.outbound.as_mut().filter(|ours| ours.round == round) else { return };
-        match begun {
-            Some((exchange, message)) => {
-                outbound.exchange = Some(exchange);
-                self.ask(now, &message);
-            }
-            None => self.abort(now, Abort::Store),
-        }
-    }
-
-    /// The store has handled an answer in the exchange of `round`; none: it failed.
+    /// The store has done a step in the exchange of `round`; none: it failed.
     pub fn stepped(&mut self, now: Instant, round: u64, stepped: Option<Step>) {
         let Some(outbound) = self.outbound.as_mut().filter(|ours| ours.round == round) else { return };
         match stepped {
@@ -281,7 +248,7 @@ impl Exchanges {
     /// Refuses a request because the store is busy.
     pub fn unanswered(&mut self, peer: NodeId, round: u64) {
         self.inbound.remove(&peer);
-        self.send_control(peer, 1, round);
+        self.send_control(peer, BUSY, round);
     }
 
     pub fn timeout(&mut self, now: Instant) {
@@ -325,7 +292,7 @@ impl Exchanges {
     }
 
     pub fn poll(&mut self) -> Option<Action> {
-        self.action.pop_front()
+        self.actions.pop_front()
     }
 
     pub fn counts(&self) -> Counts {
@@ -361,19 +328,20 @@ impl Exchanges {
         state.soon = None;
         self.rounds_last = self.rounds_last.wrapping_add(1);
         let round = self.rounds_last;
+        let timeout = self.config.data_exchange_timeout;
         self.counts.begun += 1;
         self.outbound = Some(Outbound { peer, round, began: now, is_held: false, exchange: None });
-        self.action.push_back(Action::Start { peer, round });
+        self.actions.push_back(Action::Store(StoreTask::Start { peer, round, timeout }));
     }
 
     fn question(&mut self, now: Instant, from: NodeId, message: Message) {
         self.inbound.retain(|_, until| *until > now);
         if !self.inbound.contains_key(&from) && self.inbound.len() >= INBOUND_MAX {
-            return self.send_control(from, 1, message.round);
+            return self.send_control(from, BUSY, message.round);
         }
         // The peer must continue within this time.
         self.inbound.insert(from, now + STEP_TIMEOUT);
-        self.action.push_back(Action::Answer { peer: from, message });
+        self.actions.push_back(Action::Store(StoreTask::Answer { peer: from, message }));
     }
 
     fn answer(&mut self, from: NodeId, message: Message) {
@@ -381,7 +349,7 @@ impl Exchanges {
         let Some(outbound) = self.outbound.as_mut().filter(ours) else { return };
         // No answer is expected while the store works or the request is delayed: this is a duplicate.
         if let Some(exchange) = outbound.exchange.take_if(|_| !outbound.is_held) {
-            self.action.push_back(Action::Step { peer: from, exchange, message });
+            self.actions.push_back(Action::Store(StoreTask::Step { peer: from, exchange, message }));
         }
     }
 
@@ -403,34 +371,37 @@ impl Exchanges {
             peer.failures = 0;
         }
         if tally.shards > 0 {
-            self.send_control(peer, 2, round);
+            self.send_control(peer, DONE, round);
         }
-        self.action.push_back(Action::Ended { peer, tally });
+        if tally == Tally::default() {
+            debug!(%peer, "objects are equal");
+        } else {
+            let Tally { shards, merged, sent, refused } = tally;
+            info!(%peer, shards, merged, sent, refused, "objects were compared and differed");
+        }
+        self.actions.push_back(Action::Ended(peer));
     }
 
     fn abort(&mut self, now: Instant, why: Abort) {
         let Some(Outbound { peer, round, .. }) = self.outbound.take() else { return };
         self.budget.retain(|held| !held.is_ours);
         self.counts.aborted[why as usize] += 1;
-        let pause = match self.peers.get_mut(&peer) {
-            Some(_) if why == Abort::Busy => RETRY_MIN,
-            Some(state) => {
-                state.failures = state.failures.saturating_add(1);
-                Backoff { first: RETRY_MIN, max: self.config.exchange_timer }.pause(state.failures - 1)
-            }
-            None => Duration::ZERO,
-        };
-        let at = now + self.jittered(pause);
+        let jitter = self.jitter();
         if let Some(state) = self.peers.get_mut(&peer) {
-            state.soon = Some(state.soon.map_or(at, |soon| soon.min(at)));
-            self.send_control(peer, 2, round);
+            let mut pause = RETRY_MIN;
+            if why != Abort::Busy {
+                pause = Backoff { first: RETRY_MIN, max: self.config.exchange_timer }.pause(state.failures);
+                state.failures = state.failures.saturating_add(1);
+            }
+            state.schedule(now + pause.mul_f64(jitter));
+            self.send_control(peer, DONE, round);
         }
-        self.action.push_back(Action::Aborted { peer, why });
+        debug!(%peer, %why, "an exchange broke off");
     }
 
-    /// Randomizes a duration by half.
-    fn jittered(&mut self, time: Duration) -> Duration {
-        time.mul_f64(self.rng.random_range(0.5..1.5))
+    /// A factor that randomizes a duration by half.
+    fn jitter(&mut self) -> f64 {
+        self.rng.random_range(0.5..1.5)
     }
 
     /// The next message of the exchange of ours.
@@ -459,24 +430,31 @@ impl Exchanges {
 
     fn send(&mut self, to: NodeId, bytes: Bytes) {
         self.counts.bytes_out += bytes.len() as u64;
-        self.action.push_back(Action::Send { to, bytes });
+        self.actions.push_back(Action::Send(to, bytes));
     }
 
     fn send_control(&mut self, to: NodeId, kind: u8, round: u64) {
-        let bytes = [&[kind][..], &round.to_le_bytes()].concat();
-        self.counts.bytes_out += bytes.len() as u64;
-        self.action.push_back(Action::Send { to, bytes: bytes.into() });
+        self.send(to, [&[kind][..], &round.to_le_bytes()].concat().into());
+    }
+}
+
+impl Peer {
+    fn schedule(&mut self, at: Instant) {
+        self.soon = Some(self.soon.map_or(at, |soon| soon.min(at)));
     }
 }
 
 fn packed(message: &Message) -> Bytes {
-    [&[0][..], &message.encode()].concat().into()
+    [&[MESSAGE][..], &message.encode()].concat().into()
 }
 
 fn is_question(body: &Body) -> bool {
     matches!(body, Body::Roots { .. } | Body::Buckets { .. } | Body::Rows { .. } | Body::Push(_))
 }
 
+const MESSAGE: u8 = 0;
+const BUSY: u8 = 1;
+const DONE: u8 = 2;
 /// Exchanges served for other nodes at a time.
 pub const INBOUND_MAX: usize = 2;
 /// Messages delayed under `aae.exchange_rate`. Requests beyond this number, or with a longer delay than half

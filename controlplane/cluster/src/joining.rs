@@ -77,7 +77,7 @@ impl Joining {
         self.data_plane_until = Some(self.alone_at);
     }
 
-    pub fn data_plane_told(&mut self) {
+    pub fn data_plane_reported(&mut self) {
         self.data_plane_until = None;
     }
 
@@ -100,7 +100,7 @@ impl Joining {
         if self.is_done() {
             return false;
         }
-        self.skip_deaf_time(now);
+        self.skip_stalled_time(now);
         let mut without = Vec::new();
         let mut waiting: Option<(Waiting, Instant)> = None;
         if members.is_empty() {
@@ -121,8 +121,8 @@ impl Joining {
                 }
             }
         }
-        let untold = self.data_plane_until.filter(|until| now < *until);
-        self.waiting = waiting.or(untold.map(|until| (Waiting::DataPlane, until)));
+        let unreported = self.data_plane_until.filter(|until| now < *until);
+        self.waiting = waiting.or(unreported.map(|until| (Waiting::DataPlane, until)));
         if self.is_done() {
             self.without = without;
         }
@@ -131,12 +131,12 @@ impl Joining {
 
     /// Prolongs the waits by the time in which this process did not listen: before the first look, and while
     /// a look was overdue.
-    fn skip_deaf_time(&mut self, now: Instant) {
+    fn skip_stalled_time(&mut self, now: Instant) {
         let listened_until = self.looked_at.replace(now).map_or(self.began, |at| at + 2 * LOOK_PERIOD);
-        let deaf = now.saturating_duration_since(listened_until);
+        let stalled = now.saturating_duration_since(listened_until);
         for until in self.data_plane_until.iter_mut().chain([&mut self.alone_at]) {
             if *until > listened_until {
-                *until += deaf;
+                *until += stalled;
             }
         }
     }
@@ -269,7 +269,7 @@ mod tests {
             assert!(!joining.look(now, &[progress(1, now)]));
             assert_eq!(joining.waiting(), Some(Waiting::DataPlane));
             if tells {
-                joining.data_plane_told();
+                joining.data_plane_reported();
             }
             let wait = if tells { LOOK_PERIOD } else { 3 * SECOND };
             assert_eq!(end(&mut joining, &[progress(1, now)]), now + wait);

@@ -10,7 +10,7 @@ pub struct Members {
     rows: BTreeMap<NodeId, Row>,
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Row {
     /// None: the node is linked but not, or no longer, a member.
     pub member: Option<Member>,
@@ -40,7 +40,7 @@ pub enum Change {
 
 impl Row {
     pub fn is_alive(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| lives(member.state))
+        self.member.as_ref().is_some_and(|member| member.state.is_alive())
     }
 
     /// Its control plane does not answer, and the node has not left.
@@ -49,18 +49,13 @@ impl Row {
     }
 }
 
-/// Suspects still count as alive.
-fn lives(state: State) -> bool {
-    matches!(state, State::Alive | State::Suspect)
-}
-
 impl Members {
     /// Replaces the list of members. Returns the changes.
     pub fn set(&mut self, now: Instant, members: &[Member]) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut seen: BTreeMap<NodeId, &Member> = BTreeMap::new();
         for member in members.iter().take(NODES_MAX) {
-            seen.insert(NodeId(member.identity.node.into_bytes()), member);
+            seen.insert(member.identity.id(), member);
         }
         for (node, row) in &mut self.rows {
             if row.member.is_some() && !seen.contains_key(node) {
@@ -70,12 +65,12 @@ impl Members {
             }
         }
         for (node, member) in seen {
-            let row = self.rows.entry(node).or_insert(Row { member: None, link: None, lives_since: None });
+            let row = self.rows.entry(node).or_default();
             let was = row.member.replace(member.clone());
             let before = was.as_ref().map(|was| was.state);
             let renewed = was.is_some_and(|was| was.identity != member.identity);
-            let is_up = lives(member.state);
-            if is_up && (renewed || !before.is_some_and(lives)) {
+            let is_up = member.state.is_alive();
+            if is_up && (renewed || !before.is_some_and(State::is_alive)) {
                 row.lives_since = Some(now);
                 changes.push(Change::Up(node));
             } else if !is_up {
@@ -92,7 +87,7 @@ impl Members {
     }
 
     pub fn link_up(&mut self, now: Instant, node: NodeId) {
-        let row = self.rows.entry(node).or_insert(Row { member: None, link: None, lives_since: None });
+        let row = self.rows.entry(node).or_default();
         row.link = Some(Link { since: now, rtt: None, clock_ms: None });
     }
 

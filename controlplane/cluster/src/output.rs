@@ -1,7 +1,5 @@
 //! The coordinator's commands to its driver.
 
-use crate::clocks::Clocks;
-use crate::exchanges::Abort;
 use crate::links::Channel;
 use base::ids::{Match, NodeId, RealmId};
 use bytes::Bytes;
@@ -10,7 +8,6 @@ use std::time::Duration;
 use store::db::StoreError;
 use store::db::task::{StoreTask, Token};
 use store::record::Object;
-use store::replica::exchange::Tally;
 
 #[derive(Debug)]
 pub enum Output {
@@ -54,39 +51,13 @@ pub enum Output {
     Notice(Notice),
 }
 
-/// An event for the log.
+/// An event that the control plane acts on or logs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
     /// The node may serve, `after` this time and `without` the state of some nodes.
-    Joined {
-        after: Duration,
-        members: usize,
-        without: Vec<NodeId>,
-    },
-    Exchanged {
-        peer: NodeId,
-        tally: Tally,
-    },
-    Aborted {
-        peer: NodeId,
-        why: Abort,
-    },
-    Violation {
-        peer: NodeId,
-        channel: Channel,
-        reason: String,
-    },
+    Joined { after: Duration, members: usize, without: Vec<NodeId> },
     /// The data plane did not come back in time; its claims have ended.
     ClaimsEnded,
-    /// A node is reachable again after a network split.
-    Reunited {
-        node: NodeId,
-        apart: Duration,
-    },
     /// The store refused a record of another node.
-    Refused {
-        reason: String,
-    },
-    /// The clocks of the nodes differ, or agree again.
-    Clocks(Clocks),
+    Refused { reason: String },
 }

@@ -5,7 +5,7 @@
 //! return with the connection.
 //! ```text
 //! alive ─────────────────────────────────────▶ used
-//! alive, and was started again ── its data plane is reached, or it has told of another ─▶ used
+//! alive, and was started again ── its data plane is reached, or it has named another ─▶ used
 //!                              └─ neither ───▶ only watched: its machine may have been down
 //! down ── its data plane is reached ─────────▶ used
 //!      └─ it is not ─────────────────────────▶ only watched
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The data planes that this node's data plane is connected to.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Reach {
     /// The epoch of each, and since when it is connected.
     rows: BTreeMap<NodeId, (BootEpoch, Instant)>,
@@ -49,14 +49,7 @@ impl Reach {
     /// A node that is in no cluster has no list to send.
     pub fn new(is_clustered: bool) -> Self {
         let empty = || (!is_clustered).then(Vec::new);
-        Self {
-            rows: BTreeMap::new(),
-            inherited: BTreeSet::new(),
-            is_reported: false,
-            partitions: Partitions::default(),
-            used: empty(),
-            watched: empty(),
-        }
+        Self { used: empty(), watched: empty(), ..Self::default() }
     }
 
     /// All data planes that are reached now, in place of those before.

@@ -131,7 +131,7 @@ impl Coordinator {
             claims: ClaimsStatus {
                 version: own.as_ref().map_or(0, |map| map.head.version),
                 routes: own.map_or(0, |map| map.routes),
-                remote_routes: self.remote_routes,
+                remote_routes: claims.routes_len(),
                 digest: claims.digest(),
                 counts: claims.counts(),
             },

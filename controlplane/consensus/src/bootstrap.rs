@@ -34,11 +34,11 @@ impl Bootstrap {
             context.peers.report(other.node).is_some_and(|report| report.standing.pledge == pledge)
         };
         self.founders.iter().skip(1).all(has_pledged).then(|| {
-            let chosen = choose(&self.founders, &Roster::default(), context.raft_member(), &context.settings);
+            let chosen = choose(&self.founders, &Roster::default(), context.member_id(), &context.settings);
             // The founder needs a replica to distribute the roster, even if it is not chosen.
-            let own = RaftMember { id: context.raft_member(), node: context.node, is_voter: false };
-            let first = Roster { index: FIRST_INDEX, raft_members: vec![own], barred: vec![] };
-            chosen.into_iter().fold(first, |roster, raft_member| roster.with(raft_member))
+            let own = RaftMember { id: context.member_id(), node: context.node, is_voter: false };
+            let first = Roster { index: FIRST_INDEX, members: vec![own], barred: vec![] };
+            chosen.into_iter().fold(first, |roster, member| roster.with(member))
         })
     }
 
@@ -81,11 +81,8 @@ fn founders(context: &Context) -> Result<Vec<Candidate>, String> {
     if expected == 0 || !context.settings.eligible {
         return Err("waiting for other nodes to form the core".to_owned());
     }
-    let mut founders = vec![Candidate {
-        node: context.node,
-        raft_member: context.raft_member(),
-        profile: context.profile(),
-    }];
+    let mut founders =
+        vec![Candidate { node: context.node, member: context.member_id(), profile: context.profile() }];
     for (node, peer) in context.peers.iter() {
         let report = match peer.report.as_ref().filter(|_| peer.is_linked) {
             Some(report) => report,
@@ -101,11 +98,7 @@ fn founders(context: &Context) -> Result<Vec<Candidate>, String> {
         if theirs != expected {
             return Err(format!("bootstrap_expect is {expected} here and {theirs} on node {node}"));
         }
-        founders.push(Candidate {
-            node,
-            raft_member: report.standing.raft_member,
-            profile: report.profile.clone(),
-        });
+        founders.push(Candidate { node, member: report.standing.member, profile: report.profile.clone() });
     }
     if founders.len() < expected {
         return Err(format!("{} of the {expected} nodes of bootstrap_expect are there", founders.len()));

@@ -27,8 +27,8 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn raft_member(&self) -> MemberId {
-        self.disk.header().raft_member
+    pub fn member_id(&self) -> MemberId {
+        self.disk.header().member
     }
 
     pub fn raft_group(&self) -> Option<RaftGroupId> {
@@ -57,7 +57,7 @@ impl Context {
 
     pub fn send(&mut self, to: NodeId, body: Body) {
         if self.peers.is_linked(to) {
-            let mark = Mark { raft_member: self.raft_member(), life: self.life, writes: self.disk.flushed() };
+            let mark = Mark { member: self.member_id(), life: self.life, writes: self.disk.flushed() };
             let frame = encode(&Frame { raft_group: self.raft_group(), mark, body });
             self.outputs.push_back(Output::Send { to, frame });
         }

@@ -29,9 +29,7 @@ pub struct Disk {
 /// Goes with every write.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Header {
-    #[serde(rename = "seat")]
-    pub raft_member: MemberId,
-    #[serde(rename = "core")]
+    pub member: MemberId,
     pub raft_group: Option<RaftGroupId>,
     pub pledge: Option<Pledge>,
     pub hard: HardState,
@@ -89,7 +87,7 @@ impl Disk {
             Some(header) if header.snapshot_index == 0 => Found::Nothing,
             Some(header) => read_log(stored, header).unwrap_or(Found::Damage),
         };
-        let header = header.unwrap_or(Header { raft_member: new_member_id, ..Header::default() });
+        let header = header.unwrap_or(Header { member: new_member_id, ..Header::default() });
         (Self { header, flushed: header.writes, ..Self::default() }, found)
     }
 
@@ -104,9 +102,9 @@ impl Disk {
     }
 
     /// Discards the member id and the log. The records stay until [`Self::clear`].
-    pub fn reset_member(&mut self, raft_member: MemberId) {
+    pub fn reset_member(&mut self, member: MemberId) {
         self.header = Header {
-            raft_member,
+            member,
             raft_group: self.header.raft_group,
             writes: self.header.writes,
             ..Header::default()

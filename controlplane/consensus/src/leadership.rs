@@ -62,8 +62,8 @@ impl Leadership {
         self.term
     }
 
-    pub fn heard(&mut self, now: Instant, raft_member: MemberId) {
-        self.heard.insert(raft_member, now);
+    pub fn heard(&mut self, now: Instant, member: MemberId) {
+        self.heard.insert(member, now);
     }
 
     /// A proposal that finds no room is dropped; its origin repeats it.
@@ -94,7 +94,7 @@ impl Leadership {
     }
 
     /// Hands the batches to the engine. Reads wait until an entry of this term is applied.
-    pub fn submit(&mut self, engine: &mut dyn Engine, applied_term: u64) {
+    pub fn submit(&mut self, engine: &mut Engine, applied_term: u64) {
         let (keys, data): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         if !data.is_empty() && !engine.append(data, false) {
             keys.iter().for_each(|key| _ = self.open.remove(key));
@@ -110,8 +110,8 @@ impl Leadership {
         self.snapshots.insert(to.id, Sending::start(context, to, self.term, snapshot));
     }
 
-    pub fn piece_taken(&mut self, context: &mut Context, raft_member: MemberId, index: u64, bytes: usize) {
-        if let Some(sending) = self.snapshots.get_mut(&raft_member) {
+    pub fn piece_taken(&mut self, context: &mut Context, member: MemberId, index: u64, bytes: usize) {
+        if let Some(sending) = self.snapshots.get_mut(&member) {
             sending.taken(context, index, bytes);
         }
     }
@@ -124,7 +124,7 @@ impl Leadership {
     pub fn obey(
         &mut self,
         context: &mut Context,
-        engine: &mut dyn Engine,
+        engine: &mut Engine,
         roster: &Roster,
         order: Order,
     ) -> Result<(), &'static str> {
@@ -135,16 +135,15 @@ impl Leadership {
             }
             Order::Succeed { .. } => Ok(()),
             Order::Remove(id) => {
-                let Some(raft_member) = roster.raft_member(id).filter(|_| !roster.barred.contains(&id))
-                else {
+                let Some(member) = roster.member(id).filter(|_| !roster.barred.contains(&id)) else {
                     return Ok(());
                 };
                 if !self.health.carries(&roster.without(id)) {
                     return Err("without this node, no majority of the voters would be left");
                 }
                 let life =
-                    context.peers.get(raft_member.node).map(|peer| peer.heard.life).filter(|life| *life != 0);
-                let life = if id == context.raft_member() { context.life } else { life.unwrap_or(id) };
+                    context.peers.get(member.node).map(|peer| peer.heard.life).filter(|life| *life != 0);
+                let life = if id == context.member_id() { context.life } else { life.unwrap_or(id) };
                 engine.append(vec![encode(&roster.barring([id, life])).into()], true);
                 Ok(())
             }
@@ -154,11 +153,11 @@ impl Leadership {
     fn hand_over(
         &self,
         context: &mut Context,
-        engine: &mut dyn Engine,
+        engine: &mut Engine,
         roster: &Roster,
         heir: Option<MemberId>,
     ) -> Option<()> {
-        let others = self.health.responsive.iter().copied().filter(|id| *id != context.raft_member());
+        let others = self.health.responsive.iter().copied().filter(|id| *id != context.member_id());
         let fit = others.filter(|id| roster.is_voter(*id) && heir.is_none_or(|heir| heir == *id));
         let best = fit.max_by_key(|id| engine.matched(*id))?;
         if !engine.position().is_transferring {
@@ -168,16 +167,16 @@ impl Leadership {
         Some(())
     }
 
-    pub fn timeout(&mut self, context: &mut Context, engine: &mut dyn Engine, roster: &Roster) {
+    pub fn timeout(&mut self, context: &mut Context, engine: &mut Engine, roster: &Roster) {
         if context.now < self.tick_at {
             return;
         }
         self.tick_at = context.now + context.settings.heartbeat;
         engine.handle(Input::Tick);
-        self.snapshots.retain(|raft_member, sending| {
-            let goes_on = sending.tick(context, engine.matched(*raft_member));
+        self.snapshots.retain(|member, sending| {
+            let goes_on = sending.tick(context, engine.matched(*member));
             if !goes_on {
-                engine.handle(Input::SnapshotEnded(*raft_member));
+                engine.handle(Input::SnapshotEnded(*member));
             }
             goes_on
         });
@@ -186,7 +185,7 @@ impl Leadership {
         if context.is_stopping {
             self.hand_over(context, engine, roster, None);
         } else if let Some(next) = self.reconciler.next(context, roster, &self.health) {
-            if !next.is_voter(context.raft_member()) {
+            if !next.is_voter(context.member_id()) {
                 self.hand_over(context, engine, roster, None);
             } else if engine.append(vec![encode(&next).into()], true) {
                 self.count_change(context, roster, &next);
@@ -198,11 +197,11 @@ impl Leadership {
         }
     }
 
-    fn examine(&mut self, context: &mut Context, engine: &dyn Engine, roster: &Roster) {
+    fn examine(&mut self, context: &mut Context, engine: &Engine, roster: &Roster) {
         let mut health = Health::default();
-        self.heard.retain(|id, _| roster.raft_member(*id).is_some());
-        self.heard(context.now, context.raft_member());
-        for &RaftMember { id, node, .. } in &roster.raft_members {
+        self.heard.retain(|id, _| roster.member(*id).is_some());
+        self.heard(context.now, context.member_id());
+        for &RaftMember { id, node, .. } in &roster.members {
             let silence = context.now - *self.heard.entry(id).or_insert(context.now);
             let is_linked = node == context.node || context.peers.is_linked(node);
             if is_linked && silence < context.settings.election_timeout && engine.matched(id) > 0 {
@@ -222,9 +221,8 @@ impl Leadership {
         if old.voters().eq(new.voters()) {
             return;
         }
-        let is_evicted = |raft_member: RaftMember| {
-            new.raft_member(raft_member.id).is_none() && !old.barred.contains(&raft_member.id)
-        };
+        let is_evicted =
+            |member: RaftMember| new.member(member.id).is_none() && !old.barred.contains(&member.id);
         context.counters.voter_operations += 1;
         context.counters.voter_evictions += u64::from(old.voters().any(is_evicted));
         self.voter_changes.retain(|at| context.now < *at + CHURN_WINDOW);

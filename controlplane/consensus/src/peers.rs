@@ -93,9 +93,7 @@ impl Peers {
 
     pub fn witness(&mut self, node: NodeId, mark: Mark) {
         if let Some(peer) = self.peers.get_mut(&node)
-            && peer
-                .witnessed
-                .is_none_or(|old| old.raft_member != mark.raft_member || old.writes < mark.writes)
+            && peer.witnessed.is_none_or(|old| old.member != mark.member || old.writes < mark.writes)
         {
             peer.witnessed = Some(mark);
         }

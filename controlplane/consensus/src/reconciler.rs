@@ -19,7 +19,7 @@ pub struct Reconciler {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub node: NodeId,
-    pub raft_member: MemberId,
+    pub member: MemberId,
     pub profile: Profile,
 }
 
@@ -34,7 +34,7 @@ pub struct Health {
 
 impl Health {
     pub fn carries(&self, roster: &Roster) -> bool {
-        roster.is_valid() && roster.has_majority(|raft_member| self.responsive.contains(&raft_member.id))
+        roster.is_valid() && roster.has_majority(|member| self.responsive.contains(&member.id))
     }
 }
 
@@ -54,12 +54,11 @@ impl Reconciler {
         let debounce = context.settings.reconcile_debounce;
         self.changed
             .take_if(|(first, last)| now >= (*last + debounce).min(*first + debounce * DEBOUNCES_MAX));
-        let is_ordered =
-            roster.raft_members.iter().any(|raft_member| roster.barred.contains(&raft_member.id));
+        let is_ordered = roster.members.iter().any(|member| roster.barred.contains(&member.id));
         if self.changed.is_some() && !is_ordered {
             return None;
         }
-        let wanted = choose(&self.candidates, roster, context.raft_member(), &context.settings);
+        let wanted = choose(&self.candidates, roster, context.member_id(), &context.settings);
         let next = steps(context, roster, health, &wanted).into_iter().find(|next| health.carries(next));
         self.settled = next.is_none().then(|| (revision, health.clone()));
         next
@@ -74,12 +73,12 @@ pub fn choose(
     settings: &Settings,
 ) -> Vec<RaftMember> {
     let mut rest: Vec<_> = candidates.iter().collect();
-    rest.sort_by_key(|Candidate { node, raft_member, profile }| {
+    rest.sort_by_key(|Candidate { node, member, profile }| {
         (
             profile.priority,
-            *raft_member != leader,
-            !roster.is_voter(*raft_member),
-            roster.raft_member(*raft_member).is_none(),
+            *member != leader,
+            !roster.is_voter(*member),
+            roster.member(*member).is_none(),
             *node,
         )
     });
@@ -98,28 +97,23 @@ pub fn choose(
         voters.extend(best.map(|at| rest.remove(at)));
     }
     let chosen = voters.into_iter().chain(rest.into_iter().take(settings.standbys_max)).enumerate();
-    chosen.map(|(at, one)| RaftMember { id: one.raft_member, node: one.node, is_voter: at < count }).collect()
+    chosen.map(|(at, one)| RaftMember { id: one.member, node: one.node, is_voter: at < count }).collect()
 }
 
 fn candidates(context: &Context, roster: &Roster, health: &Health) -> Vec<Candidate> {
-    let mut all = vec![Candidate {
-        node: context.node,
-        raft_member: context.raft_member(),
-        profile: context.profile(),
-    }];
+    let mut all =
+        vec![Candidate { node: context.node, member: context.member_id(), profile: context.profile() }];
     for (node, peer) in context.peers.iter().filter(|(_, peer)| !roster.barred.contains(&peer.heard.life)) {
         let Some(report) = &peer.report else {
             let profile = Profile { is_eligible: true, priority: u32::MAX, ..Profile::default() };
-            let voter = roster.member_of(node).filter(|raft_member| raft_member.is_voter && peer.is_alive);
-            all.extend(voter.map(|raft_member| Candidate { node, raft_member: raft_member.id, profile }));
+            let voter = roster.member_of(node).filter(|member| member.is_voter && peer.is_alive);
+            all.extend(voter.map(|member| Candidate { node, member: member.id, profile }));
             continue;
         };
         let standing = &report.standing;
-        let is_there = match roster.raft_member(standing.raft_member) {
+        let is_there = match roster.member(standing.member) {
             // A voter is dead only when both membership and the leader miss it.
-            Some(raft_member) => {
-                (raft_member.is_voter && peer.is_alive) || !health.silent.contains(&raft_member.id)
-            }
+            Some(member) => (member.is_voter && peer.is_alive) || !health.silent.contains(&member.id),
             None => {
                 peer.is_alive
                     && peer.is_linked
@@ -128,56 +122,48 @@ fn candidates(context: &Context, roster: &Roster, health: &Health) -> Vec<Candid
             }
         };
         if is_there && !standing.is_disk_failing {
-            all.push(Candidate { node, raft_member: standing.raft_member, profile: report.profile.clone() });
+            all.push(Candidate { node, member: standing.member, profile: report.profile.clone() });
         }
     }
-    all.retain(|candidate| candidate.profile.is_eligible && !roster.barred.contains(&candidate.raft_member));
+    all.retain(|candidate| candidate.profile.is_eligible && !roster.barred.contains(&candidate.member));
     all
 }
 
 /// The single changes that lead towards `wanted`, the most urgent first.
 fn steps(context: &Context, roster: &Roster, health: &Health, wanted: &[RaftMember]) -> Vec<Roster> {
-    let is_abandoned = |raft_member: &RaftMember| {
-        let report = context.peers.get(raft_member.node).and_then(|peer| peer.current());
-        report.is_some_and(|report| report.standing.raft_member != raft_member.id)
+    let is_abandoned = |member: &RaftMember| {
+        let report = context.peers.get(member.node).and_then(|peer| peer.current());
+        report.is_some_and(|report| report.standing.member != member.id)
     };
-    let is_spare = |raft_member: &RaftMember| {
-        !raft_member.is_voter && wanted.iter().all(|other| other.id != raft_member.id)
-    };
-    let useless =
-        roster.raft_members.iter().filter(|raft_member| is_abandoned(raft_member) || is_spare(raft_member));
-    let mut steps: Vec<_> = useless.map(|raft_member| roster.without(raft_member.id)).collect();
+    let is_spare = |member: &RaftMember| !member.is_voter && wanted.iter().all(|other| other.id != member.id);
+    let useless = roster.members.iter().filter(|member| is_abandoned(member) || is_spare(member));
+    let mut steps: Vec<_> = useless.map(|member| roster.without(member.id)).collect();
 
-    let wanted_voters = wanted.iter().filter(|raft_member| raft_member.is_voter);
+    let wanted_voters = wanted.iter().filter(|member| member.is_voter);
     let ready = wanted_voters
         .clone()
-        .find(|raft_member| !roster.is_voter(raft_member.id) && health.caught_up.contains(&raft_member.id));
+        .find(|member| !roster.is_voter(member.id) && health.caught_up.contains(&member.id));
     let (voters, voters_max) = (roster.voters().count(), context.settings.voters_max);
     let must_make_room = ready.is_some() && voters >= voters_max.max(VOTERS_KEPT);
-    steps.extend(ready.filter(|_| !must_make_room).map(|raft_member| roster.with(*raft_member)));
+    steps.extend(ready.filter(|_| !must_make_room).map(|member| roster.with(*member)));
 
-    let mut surplus: Vec<_> = roster.voters().filter(|raft_member| !wanted.contains(raft_member)).collect();
-    surplus.sort_by_key(|raft_member| {
-        (health.responsive.contains(&raft_member.id), raft_member.id == context.raft_member())
-    });
-    for raft_member in surplus {
-        let is_responsive = health.responsive.contains(&raft_member.id);
-        let kept = if is_responsive || roster.barred.contains(&raft_member.id) {
-            1
-        } else {
-            VOTERS_KEPT.min(voters_max)
-        };
+    let mut surplus: Vec<_> = roster.voters().filter(|member| !wanted.contains(member)).collect();
+    surplus.sort_by_key(|member| (health.responsive.contains(&member.id), member.id == context.member_id()));
+    for member in surplus {
+        let is_responsive = health.responsive.contains(&member.id);
+        let kept =
+            if is_responsive || roster.barred.contains(&member.id) { 1 } else { VOTERS_KEPT.min(voters_max) };
         if must_make_room || voters > wanted_voters.clone().count().max(kept) {
             // A live voter first becomes a standby: those who miss the change may still need its vote.
             steps.push(if is_responsive {
-                roster.with(RaftMember { is_voter: false, ..raft_member })
+                roster.with(RaftMember { is_voter: false, ..member })
             } else {
-                roster.without(raft_member.id)
+                roster.without(member.id)
             });
         }
     }
-    let newcomers = wanted.iter().filter(|raft_member| roster.member_of(raft_member.node).is_none());
-    steps.extend(newcomers.map(|raft_member| roster.with(RaftMember { is_voter: false, ..*raft_member })));
+    let newcomers = wanted.iter().filter(|member| roster.member_of(member.node).is_none());
+    steps.extend(newcomers.map(|member| roster.with(RaftMember { is_voter: false, ..*member })));
     steps
 }
 

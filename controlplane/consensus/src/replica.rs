@@ -4,7 +4,7 @@ use crate::applied::Applied;
 use crate::context::Context;
 use crate::disk::Snapshot;
 use crate::election::Election;
-use crate::engine::{self, Engine, Input, Position, Start, Work};
+use crate::engine::{Engine, Input, Position, Start, Work};
 use crate::leadership::Leadership;
 use crate::requests::Requests;
 use crate::roster::{MemberId, Roster};
@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 pub struct Replica {
-    engine: Box<dyn Engine>,
+    engine: Engine,
     applied: Applied,
     leadership: Option<Leadership>,
     election: Election,
@@ -53,8 +53,8 @@ impl Replica {
     /// The machine must be in the state of `snapshot`. A newcomer starts from the default one.
     pub fn new(context: &mut Context, snapshot: Snapshot, entries: Vec<Entry>) -> Self {
         let settings = &context.settings;
-        let engine = engine::start(Start {
-            raft_member: context.raft_member(),
+        let engine = Engine::start(Start {
+            member: context.member_id(),
             hard: context.disk.header().hard,
             roster: &snapshot.roster,
             snapshot_index: snapshot.index,
@@ -98,15 +98,15 @@ impl Replica {
         self.leader_commit.max(self.position().hard.commit).saturating_sub(self.applied.index)
     }
 
-    pub fn lag_of(&self, raft_member: MemberId) -> Option<u64> {
+    pub fn lag_of(&self, member: MemberId) -> Option<u64> {
         self.leadership
             .as_ref()
-            .map(|_| self.position().last_index.saturating_sub(self.engine.matched(raft_member)))
+            .map(|_| self.position().last_index.saturating_sub(self.engine.matched(member)))
     }
 
     pub fn obey(&mut self, context: &mut Context, order: Order) -> Result<(), &'static str> {
         let Some(leadership) = &mut self.leadership else { return Ok(()) };
-        leadership.obey(context, &mut *self.engine, &self.applied.roster, order)
+        leadership.obey(context, &mut self.engine, &self.applied.roster, order)
     }
 
     pub fn message(&mut self, context: &mut Context, from: MemberId, message: Message) -> Result<(), Defect> {
@@ -141,10 +141,9 @@ impl Replica {
 
     /// After a start, the other members first get time to report that our disk is an old copy.
     fn may_vote(&self, context: &Context) -> bool {
-        let mut others =
-            self.applied.roster.raft_members.iter().filter(|raft_member| raft_member.node != context.node);
+        let mut others = self.applied.roster.members.iter().filter(|member| member.node != context.node);
         context.now >= self.started_at + context.settings.election_timeout
-            || others.all(|raft_member| context.peers.has_answered(raft_member.node))
+            || others.all(|member| context.peers.has_answered(member.node))
     }
 
     pub fn piece(&mut self, context: &mut Context, node: NodeId, from: MemberId, piece: &Piece) {
@@ -160,11 +159,7 @@ impl Replica {
 
     /// Takes a hint that `node` does not lead. If it is wrong, the others refuse the pre-vote.
     pub fn doubt(&mut self, context: &mut Context, node: NodeId) {
-        if self
-            .applied
-            .roster
-            .member_of(node)
-            .is_some_and(|raft_member| self.position().leader == Some(raft_member.id))
+        if self.applied.roster.member_of(node).is_some_and(|member| self.position().leader == Some(member.id))
         {
             self.forget_leader(context);
         }
@@ -178,7 +173,7 @@ impl Replica {
 
     fn follow_role(&mut self, context: &Context) {
         let position = self.position();
-        let term = (position.leader == Some(context.raft_member())).then_some(position.hard.term);
+        let term = (position.leader == Some(context.member_id())).then_some(position.hard.term);
         if term != self.leadership.as_ref().map(Leadership::term) {
             self.leadership = term.map(|term| Leadership::new(context, term));
             self.election.heard_leader(context);
@@ -187,7 +182,7 @@ impl Replica {
 
     pub fn timeout(&mut self, context: &mut Context) {
         if let Some(leadership) = &mut self.leadership {
-            leadership.timeout(context, &mut *self.engine, &self.applied.roster);
+            leadership.timeout(context, &mut self.engine, &self.applied.roster);
         } else if context.now < self.election.deadline() {
             return;
         } else if self.position().leader.is_some() {
@@ -218,7 +213,7 @@ impl Replica {
         }
         loop {
             if let Some(leadership) = &mut self.leadership {
-                leadership.submit(&mut *self.engine, self.applied.term);
+                leadership.submit(&mut self.engine, self.applied.term);
             }
             if let Some(mut work) = self.engine.poll() {
                 self.store(context, machine, &mut work)?;
@@ -282,9 +277,8 @@ impl Replica {
 
     fn send(&self, context: &mut Context, message: Message) {
         // A lagging member also answers replicas that are not in its roster yet.
-        let reported =
-            || context.peers.reports().find(|(_, report)| report.standing.raft_member == message.to);
-        let in_roster = self.applied.roster.raft_member(message.to).map(|raft_member| raft_member.node);
+        let reported = || context.peers.reports().find(|(_, report)| report.standing.member == message.to);
+        let in_roster = self.applied.roster.member(message.to).map(|member| member.node);
         let Some(node) = in_roster.or_else(|| Some(reported()?.0)) else { return };
         match message.kind {
             Kind::Append => context.counters.append_entries += 1,
@@ -335,9 +329,8 @@ impl Replica {
                 }
             }
         }
-        for raft_member in work.snapshots_wanted.iter().filter_map(|id| self.applied.roster.raft_member(*id))
-        {
-            leadership.send_snapshot(context, raft_member, &self.applied.snapshot(machine));
+        for member in work.snapshots_wanted.iter().filter_map(|id| self.applied.roster.member(*id)) {
+            leadership.send_snapshot(context, member, &self.applied.snapshot(machine));
         }
     }
 

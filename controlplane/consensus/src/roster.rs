@@ -22,27 +22,26 @@ pub struct NodeBytes(pub [u8; 16]);
 pub struct Roster {
     /// The log entry that made it.
     pub index: u64,
-    #[serde(rename = "seats")]
-    pub raft_members: Vec<RaftMember>,
+    pub members: Vec<RaftMember>,
     /// Member ids and incarnations of the nodes that an operator removed, oldest first.
     pub barred: Vec<u64>,
 }
 
 impl Roster {
-    pub fn raft_member(&self, id: MemberId) -> Option<RaftMember> {
-        self.raft_members.iter().copied().find(|raft_member| raft_member.id == id)
+    pub fn member(&self, id: MemberId) -> Option<RaftMember> {
+        self.members.iter().copied().find(|member| member.id == id)
     }
 
     pub fn member_of(&self, node: NodeId) -> Option<RaftMember> {
-        self.raft_members.iter().copied().find(|raft_member| raft_member.node == node)
+        self.members.iter().copied().find(|member| member.node == node)
     }
 
     pub fn voters(&self) -> impl Iterator<Item = RaftMember> {
-        self.raft_members.iter().copied().filter(|raft_member| raft_member.is_voter)
+        self.members.iter().copied().filter(|member| member.is_voter)
     }
 
     pub fn is_voter(&self, id: MemberId) -> bool {
-        self.voters().any(|raft_member| raft_member.id == id)
+        self.voters().any(|member| member.id == id)
     }
 
     pub fn has_majority(&self, counts: impl Fn(&RaftMember) -> bool) -> bool {
@@ -51,14 +50,14 @@ impl Roster {
 
     pub fn without(&self, id: MemberId) -> Self {
         let mut next = self.clone();
-        next.raft_members.retain(|raft_member| raft_member.id != id);
+        next.members.retain(|member| member.id != id);
         next
     }
 
-    pub fn with(&self, raft_member: RaftMember) -> Self {
-        let mut next = self.without(raft_member.id);
-        next.raft_members.push(raft_member);
-        next.raft_members.sort_by_key(|raft_member| raft_member.node);
+    pub fn with(&self, member: RaftMember) -> Self {
+        let mut next = self.without(member.id);
+        next.members.push(member);
+        next.members.sort_by_key(|member| member.node);
         next
     }
 
@@ -70,20 +69,17 @@ impl Roster {
     }
 
     pub fn is_bounded(&self) -> bool {
-        self.raft_members.len() <= ROSTER_MAX && self.barred.len() <= BARRED_MAX
+        self.members.len() <= ROSTER_MAX && self.barred.len() <= BARRED_MAX
     }
 
     pub fn is_valid(&self) -> bool {
-        let is_unique = |raft_member: &RaftMember| {
-            self.raft_members
-                .iter()
-                .filter(|other| other.id == raft_member.id || other.node == raft_member.node)
-                .count()
+        let is_unique = |member: &RaftMember| {
+            self.members.iter().filter(|other| other.id == member.id || other.node == member.node).count()
                 == 1
         };
         self.is_bounded()
             && self.voters().next().is_some()
-            && self.raft_members.iter().all(|raft_member| raft_member.id != 0 && is_unique(raft_member))
+            && self.members.iter().all(|member| member.id != 0 && is_unique(member))
     }
 }
 

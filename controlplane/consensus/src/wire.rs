@@ -1,4 +1,4 @@
-//! Frames between nodes and the content of log entries, in MessagePack.
+//! Frames between nodes and the content of log entries, in MessagePack. Fields are encoded by position.
 
 use crate::roster::{MemberId, NodeBytes, Roster};
 use crate::values::{Failure, Read};
@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
 pub struct Frame {
-    #[serde(rename = "core")]
     pub raft_group: Option<RaftGroupId>,
     pub mark: Mark,
     pub body: Body,
@@ -29,8 +28,7 @@ pub struct RaftGroupId {
 /// it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Mark {
-    #[serde(rename = "seat")]
-    pub raft_member: MemberId,
+    pub member: MemberId,
     /// Drawn at each start.
     pub life: u64,
     pub writes: u64,
@@ -76,9 +74,7 @@ pub struct Report {
 /// The part of a report whose changes are announced to all nodes at once.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standing {
-    #[serde(rename = "seat")]
-    pub raft_member: MemberId,
-    #[serde(rename = "core")]
+    pub member: MemberId,
     pub raft_group: Option<RaftGroupId>,
     pub pledge: Option<Pledge>,
     pub term: u64,

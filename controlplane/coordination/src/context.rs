@@ -2,10 +2,9 @@
 
 use crate::arguments::Freshness;
 use crate::callers::Callers;
-use crate::crdt::WallTime;
 use crate::ledger::Notice;
 use crate::state::{Command, State};
-use crate::values::{Call, DISABLED, Holder, Outcome, Output, Refusal, encode};
+use crate::values::{Call, DISABLED, Holder, Outcome, Output, Refusal, WallTime, encode};
 use base::ids::NodeId;
 use cluster::routes::marks::MarkChange;
 use serde_json::Value;

@@ -6,6 +6,7 @@ use model::security::order::Reply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::time::Instant;
 
 pub use model::coordination::{BUSY, UNAVAILABLE, UNKNOWN};
 
@@ -53,6 +54,20 @@ pub struct Holder {
     pub epoch: u64,
     pub realm: String,
     pub session: u64,
+}
+
+/// A reading of the cluster's clock.
+#[derive(Clone, Copy, Debug)]
+pub struct WallTime {
+    pub at: Instant,
+    /// Microseconds since 1970.
+    pub wall_us: u64,
+}
+
+impl WallTime {
+    pub fn us(self, now: Instant) -> u64 {
+        self.wall_us + now.saturating_duration_since(self.at).as_micros() as u64
+    }
 }
 
 /// A lock: its realm and its name.

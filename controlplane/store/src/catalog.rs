@@ -8,6 +8,7 @@ use crate::record::Object;
 use crate::value::Kind;
 use base::binary::RecordError;
 use base::ids::RealmId;
+use base::labels;
 use base::uri::{self, UriRule};
 use model::config::RealmConfig;
 use model::history::{History, HistoryError};
@@ -23,12 +24,14 @@ pub struct Catalog {
     realms_max: usize,
 }
 
-/// Where a realm comes from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Origin {
-    /// The configuration file; it cannot be changed at run time.
-    Config,
-    Store,
+labels! {
+    /// Where a realm comes from.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Origin {
+        /// The configuration file; it cannot be changed at run time.
+        Config = "config",
+        Store = "store",
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -255,15 +258,6 @@ impl Catalog {
     fn insert(&mut self, config: RealmConfig, origin: Origin) {
         self.names.insert(RealmId::of(&config.name), config.name.clone());
         self.realms.insert(config.name.clone(), Entry { config, origin });
-    }
-}
-
-impl Origin {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Config => "config",
-            Self::Store => "store",
-        }
     }
 }
 

@@ -41,12 +41,12 @@ pub struct Settings {
 pub fn encode(realm: &RealmConfig) -> Vec<u8> {
     let rules = realm.rules.pack();
     let version = match (realm.histories.is_empty(), rules.is_empty()) {
-        (true, true) => WISH,
-        (true, false) => WISH_WITH_RULES,
-        (false, _) => WISH_WITH_HISTORIES,
+        (true, true) => UNSTAMPED,
+        (true, false) => UNSTAMPED_WITH_RULES,
+        (false, _) => UNSTAMPED_WITH_HISTORIES,
     };
     let mut out = vec![version, realm.strict.into(), realm.uri_strict.into(), realm.anonymous as u8];
-    if version == WISH_WITH_HISTORIES {
+    if version == UNSTAMPED_WITH_HISTORIES {
         put_histories(&mut out, &realm.histories);
     }
     out.extend_from_slice(&rules);
@@ -98,14 +98,12 @@ pub fn stamped(put: &[u8], before: Option<Settings>, stamp: Hlc) -> Vec<u8> {
         return secured(before.encode());
     }
     match Settings::decode(put, stamp) {
-        Ok(settings) if is_wish(put[0]) => {
+        Ok(mut settings) if is_unstamped(put[0]) => {
             // A realm that never had rules or histories has the form of versions without them.
-            let said_before =
-                before.clone().map_or_else(Default::default, |said| (said.rules, said.histories));
-            let rules = field((stamp, settings.rules.1.clone()), said_before.0);
-            let histories = field((stamp, settings.histories.1.clone()), said_before.1);
-            let settings = before.map_or(settings.clone(), |before| settings.after(before));
-            Settings { rules, histories, ..settings }.encode()
+            let blank =
+                Settings { rules: Default::default(), histories: Default::default(), ..settings.clone() };
+            (settings.rules.0, settings.histories.0) = (stamp, stamp);
+            settings.after(before.unwrap_or(blank)).encode()
         }
         _ => put.to_vec(),
     }
@@ -115,7 +113,7 @@ pub fn stamped(put: &[u8], before: Option<Settings>, stamp: Hlc) -> Vec<u8> {
 /// they are.
 pub fn not_after(bytes: Vec<u8>, stamp: Hlc) -> Vec<u8> {
     match Settings::decode(&bytes, stamp) {
-        Ok(settings) if !is_wish(bytes[0]) => settings.not_after(stamp).encode(),
+        Ok(settings) if !is_unstamped(bytes[0]) => settings.not_after(stamp).encode(),
         _ => bytes,
     }
 }
@@ -126,13 +124,13 @@ impl Settings {
         let mut reader = Reader(bytes);
         let version = reader.byte()?;
         let (version, is_secured) = (version & !SECURED, version & SECURED != 0);
-        if !(WISH..=STAMPED_WITH_HISTORIES).contains(&version) {
+        if !(UNSTAMPED..=STAMPED_WITH_HISTORIES).contains(&version) {
             return Err(RecordError::Version);
         }
         let (strict, uri_strict) = (reader.flag()?, reader.flag()?);
         let who = reader.byte()?;
         anonymous(who)?;
-        let is_stamped = !is_wish(version);
+        let is_stamped = !is_unstamped(version);
         let stamp = |reader: &mut Reader<'_>| match is_stamped {
             true => reader.u64().map(Hlc),
             false => Ok(stamp),
@@ -141,7 +139,7 @@ impl Settings {
         let (strict, uri_strict) = ((stamp(from)?, strict), (stamp(from)?, uri_strict));
         let anonymous = (stamp(from)?, who);
         let mut histories = (Hlc::default(), Vec::new());
-        if matches!(version, WISH_WITH_HISTORIES | STAMPED_WITH_HISTORIES) {
+        if matches!(version, UNSTAMPED_WITH_HISTORIES | STAMPED_WITH_HISTORIES) {
             histories = (stamp(from)?, read_histories(from)?);
             let is_needed = !histories.1.is_empty() || is_stamped && histories.0 != Hlc::default();
             require(is_needed, "histories that say nothing")?;
@@ -155,8 +153,8 @@ impl Settings {
                 || version == STAMPED_WITH_RULES && stamp != Hlc::default()
                 || version > STAMPED_WITH_RULES;
             require(is_needed, "rules that say nothing")?;
-            let is_said = is_stamped || read != Rules::default();
-            rules = (if is_said { stamp } else { Hlc::default() }, read);
+            let has_stamp = is_stamped || read != Rules::default();
+            rules = (if has_stamp { stamp } else { Hlc::default() }, read);
         }
         require(from.0.is_empty(), "bytes after a realm")?;
         Ok(Self { strict, uri_strict, anonymous, rules, histories, is_secured })
@@ -229,8 +227,8 @@ fn field<T: PartialEq>(new: (Hlc, T), old: (Hlc, T)) -> (Hlc, T) {
     if new.1 == old.1 { old } else { new }
 }
 
-const fn is_wish(version: u8) -> bool {
-    matches!(version & !SECURED, WISH | WISH_WITH_RULES | WISH_WITH_HISTORIES)
+const fn is_unstamped(version: u8) -> bool {
+    matches!(version & !SECURED, UNSTAMPED | UNSTAMPED_WITH_RULES | UNSTAMPED_WITH_HISTORIES)
 }
 
 fn anonymous(number: u8) -> Result<Anonymous, RecordError> {
@@ -273,11 +271,11 @@ fn read_histories(reader: &mut Reader<'_>) -> Result<Vec<History>, RecordError> 
 }
 
 /// Versions: without and with stamps, and the same with histories.
-const WISH: u8 = 1;
+const UNSTAMPED: u8 = 1;
 const STAMPED: u8 = 2;
-const WISH_WITH_RULES: u8 = 3;
+const UNSTAMPED_WITH_RULES: u8 = 3;
 const STAMPED_WITH_RULES: u8 = 4;
-const WISH_WITH_HISTORIES: u8 = 5;
+const UNSTAMPED_WITH_HISTORIES: u8 = 5;
 const STAMPED_WITH_HISTORIES: u8 = 6;
 const SECURED: u8 = 128;
 /// Put over a stored realm, this marks it as secured and changes nothing else.
@@ -381,11 +379,11 @@ mod tests {
     proptest! {
         #[test]
         fn a_realm_has_one_form(mut bytes in proptest::collection::vec(0u8..5, 0..30), rules in 0u64..3) {
-            if bytes.first().is_some_and(|version| *version >= WISH_WITH_RULES) {
+            if bytes.first().is_some_and(|version| *version >= UNSTAMPED_WITH_RULES) {
                 bytes.extend_from_slice(&off(rules).pack());
             }
             if let Ok(settings) = Settings::decode(&bytes, Hlc(0)) {
-                if !is_wish(bytes[0]) {
+                if !is_unstamped(bytes[0]) {
                     prop_assert_eq!(settings.encode(), bytes);
                 } else {
                     prop_assert_eq!(encode(&decode("a", &bytes).unwrap()), bytes);

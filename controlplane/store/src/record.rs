@@ -34,7 +34,7 @@ pub enum Merged {
     Known,
     Changed,
     /// Changed, and values were dropped because too many competed.
-    Cut,
+    Truncated,
 }
 
 /// Why an object was not changed.
@@ -86,7 +86,7 @@ impl Object {
         let mut merged = Merged::Changed;
         if !fits(&self.key, &clock) {
             clock.keep_greatest(by_stamp);
-            merged = Merged::Cut;
+            merged = Merged::Truncated;
             if !fits(&self.key, &clock) {
                 return Err(ObjectError::Bytes);
             }
@@ -224,10 +224,13 @@ pub fn since(record: &[u8]) -> u16 {
     record.get(MAGIC.len()).and_then(|kind| Kind::from_number(*kind).ok()).map_or(1, Kind::since)
 }
 
+/// Where an object is kept: see [`place`].
+pub type Place = [u8; PLACE_BYTES];
+
 /// Where an object is kept: the BLAKE3 hash of its kind and key. Its first 16 bits are the hash tree's bucket
 /// (6 bits of shard, 10 of bucket within it), so the objects of a bucket lie together. This order is for
 /// ever: it is on disk and between nodes.
-pub fn place(kind: Kind, key: &str) -> [u8; PLACE_BYTES] {
+pub fn place(kind: Kind, key: &str) -> Place {
     let mut hasher = blake3::Hasher::new_derive_key("signalbox 2026 object place");
     hasher.update(&[kind as u8]);
     hasher.update(key.as_bytes());
@@ -395,7 +398,7 @@ mod tests {
         for epoch in 1..=SIBLINGS_MAX as u64 {
             assert_eq!(merged.merge(&written(epoch)), Ok(Merged::Changed));
         }
-        assert_eq!(merged.merge(&written(50)), Ok(Merged::Cut));
+        assert_eq!(merged.merge(&written(50)), Ok(Merged::Truncated));
         assert_eq!(merged.values().collect::<Vec<_>>(), [&value(99, b"x")]);
         assert_eq!(merged.merge(&written(2)), Ok(Merged::Known), "what was given up does not come back");
     }

@@ -72,7 +72,7 @@ pub struct Retain {
 pub type Waiter = (ShardId, u64);
 
 /// A put, or with no bytes a deletion.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Put {
     pub name: String,
     pub bytes: Option<Vec<u8>>,
@@ -89,15 +89,7 @@ pub struct Put {
 
 impl Put {
     fn new(name: &str, bytes: Option<Vec<u8>>) -> Self {
-        Self {
-            name: name.to_owned(),
-            bytes,
-            waiters: Vec::new(),
-            is_late: false,
-            deletes: None,
-            put_ms: 0,
-            expires_ms: 0,
-        }
+        Self { name: name.to_owned(), bytes, ..Self::default() }
     }
 
     fn held(&self) -> Option<RetainedObject> {
@@ -112,7 +104,7 @@ struct Row {
     arrived_ms: u64,
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Retained {
     me: NodeId,
     table: BTreeMap<String, Row>,
@@ -125,8 +117,6 @@ pub struct Retained {
     puts: BTreeMap<Token, Put>,
     /// Results to send to the data plane: request numbers by shard and outcome.
     answers: BTreeMap<(ShardId, Option<String>), Vec<u64>>,
-    /// Topics not held because there are too many.
-    refused: u64,
     swept: Option<String>,
     sweep_at_ms: u64,
     flush_interval: Duration,
@@ -139,22 +129,7 @@ pub struct Retained {
 
 impl Retained {
     pub fn new(me: NodeId) -> Self {
-        Self {
-            me,
-            table: BTreeMap::new(),
-            unsent: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            last_taken: None,
-            puts: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            refused: 0,
-            swept: None,
-            sweep_at_ms: 0,
-            flush_interval: Duration::ZERO,
-            flushed_at: None,
-            is_urgent: false,
-            is_holding: false,
-        }
+        Self { me, ..Self::default() }
     }
 
     pub const fn set_flush_interval(&mut self, interval: Duration) {
@@ -197,7 +172,6 @@ impl Retained {
         let expires_ms = if ttl_ms == 0 { 0 } else { published_ms.saturating_add(ttl_ms) };
         let name = key(realm, &topic);
         if !self.table.contains_key(&name) && self.table.len() + self.waiting.len() >= TOPICS_MAX {
-            self.refused += 1;
             let text = format!("the cluster retains events of {TOPICS_MAX} topics");
             return self.answer(waiter, Some(text));
         }
@@ -336,7 +310,7 @@ impl Retained {
                     self.unsent.insert(name.to_owned(), Some((old.realm, old.topic)));
                 }
             }
-            Some(_) if !self.table.contains_key(name) && self.table.len() >= TOPICS_MAX => self.refused += 1,
+            Some(_) if !self.table.contains_key(name) && self.table.len() >= TOPICS_MAX => {}
             Some(held) => {
                 if held.node == self.me || !self.has_later_put(name, held.put_ms) {
                     self.unsent.insert(name.to_owned(), None);
@@ -376,7 +350,7 @@ impl Retained {
     /// The next frame for the data plane.
     pub fn frame(&mut self, wall_ms: u64) -> Option<Down> {
         let (held, mut topics) = (|name: &String| self.table.get(name).map(|row| &row.held), Vec::new());
-        let told = |name: &String, gone: &Option<(RealmId, String)>| match (gone, held(name)) {
+        let topic_of = |name: &String, gone: &Option<(RealmId, String)>| match (gone, held(name)) {
             (_, Some(held)) if !held.is_expired(wall_ms, 0) => Some(held.to_topic(wall_ms)),
             (None, None) => None,
             (Some((realm, topic)), _) => Some(nothing((*realm, topic.clone()))),
@@ -389,7 +363,7 @@ impl Retained {
         while topics.is_empty() && !self.unsent.is_empty() {
             for _ in 0..count_in_one_frame(self.unsent.iter().map(bytes)) {
                 let Some((name, gone)) = self.unsent.pop_first() else { break };
-                topics.extend(told(&name, &gone));
+                topics.extend(topic_of(&name, &gone));
             }
         }
         (!topics.is_empty()).then_some(Down::Retained { topics })

@@ -16,26 +16,28 @@ use crate::realm;
 use base::binary::RecordError;
 use base::labels;
 
-/// Types of objects; the numbers are stored.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(u8)]
-pub enum Kind {
-    Realm = 1,
-    /// The retained events of a topic.
-    Retained = 2,
-    /// The security settings of a realm; it has the realm's name. The keys of those below are
-    /// `"{realm} {name}"`.
-    Security = 3,
-    User = 4,
-    Group = 5,
-    Source = 6,
-    Grant = 7,
-    /// A key that signs tickets.
-    SigningKey = 8,
-    /// An API specification; the key is its id.
-    Api = 9,
-    /// A key of the `crdt` store: `"{realm} {namespace} {key}"`.
-    Entry = 10,
+labels! {
+    /// Types of objects; the numbers are stored.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    #[repr(u8)]
+    pub enum Kind {
+        Realm(1) = "realm",
+        /// The retained events of a topic.
+        Retained(2) = "retained",
+        /// The security settings of a realm; it has the realm's name. The keys of those below are
+        /// `"{realm} {name}"`.
+        Security(3) = "security",
+        User(4) = "user",
+        Group(5) = "group",
+        Source(6) = "source",
+        Grant(7) = "grant",
+        /// A key that signs tickets.
+        SigningKey(8) = "signing key",
+        /// An API specification; the key is its id.
+        Api(9) = "api",
+        /// A key of the `crdt` store: `"{realm} {namespace} {key}"`.
+        Entry(10) = "entry",
+    }
 }
 
 /// Ordered by stamp.
@@ -56,34 +58,6 @@ labels! {
 }
 
 impl Kind {
-    pub const ALL: [Self; 10] = [
-        Self::Realm,
-        Self::Retained,
-        Self::Security,
-        Self::User,
-        Self::Group,
-        Self::Source,
-        Self::Grant,
-        Self::SigningKey,
-        Self::Api,
-        Self::Entry,
-    ];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Realm => "realm",
-            Self::Retained => "retained",
-            Self::Security => "security",
-            Self::User => "user",
-            Self::Group => "group",
-            Self::Source => "source",
-            Self::Grant => "grant",
-            Self::SigningKey => "signing key",
-            Self::Api => "api",
-            Self::Entry => "entry",
-        }
-    }
-
     /// The protocol version that brought this kind. It selects the partial sums of a digest.
     pub const fn since(self) -> u16 {
         match self {

@@ -45,42 +45,18 @@ impl IdKey {
     }
 }
 
-impl Message<'_> {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out;
-        match self {
-            Self::Gossip { round, id, payload } => {
-                out = Vec::with_capacity(GOSSIP_HEAD_BYTES + payload.len());
-                out.extend_from_slice(&[1, *round]);
-                out.extend_from_slice(&id.0);
-                out.extend_from_slice(payload);
-            }
-            Self::Ihave(ids) => {
-                out = vec![2];
-                count(&mut out, ids.len());
-                for (id, round) in ids {
-                    out.extend_from_slice(&id.0);
-                    out.push(*round);
-                }
-            }
-            Self::Ack(ids) => {
-                out = vec![3];
-                list(&mut out, ids);
-            }
-            Self::Graft(ids) => {
-                out = vec![4];
-                list(&mut out, ids);
-            }
-            Self::Prune(id) => {
-                out = vec![5];
-                out.extend_from_slice(&id.0);
-            }
-        }
-        out
-    }
-}
-
 impl<'a> Message<'a> {
+    pub fn encode(&self) -> Vec<u8> {
+        let id = |id: &Id| id.0;
+        match self {
+            Self::Gossip { round, id, payload } => [&[1, *round][..], &id.0, payload].concat(),
+            Self::Ihave(ids) => list(2, ids, |&(id, round)| id.0.into_iter().chain([round])),
+            Self::Ack(ids) => list(3, ids, id),
+            Self::Graft(ids) => list(4, ids, id),
+            Self::Prune(id) => [&[5][..], &id.0].concat(),
+        }
+    }
+
     pub fn decode(bytes: &'a [u8]) -> Result<Self, RecordError> {
         let mut reader = Reader(bytes);
         let message = match reader.byte()? {
@@ -101,14 +77,10 @@ impl<'a> Message<'a> {
     }
 }
 
-fn count(out: &mut Vec<u8>, count: usize) {
-    debug_assert!(count <= BATCH_MAX);
-    out.extend_from_slice(&(count as u16).to_le_bytes());
-}
-
-fn list(out: &mut Vec<u8>, ids: &[Id]) {
-    count(out, ids.len());
-    ids.iter().for_each(|id| out.extend_from_slice(&id.0));
+/// A message of this type with a list.
+fn list<T, B: IntoIterator<Item = u8>>(kind: u8, items: &[T], bytes: impl Fn(&T) -> B) -> Vec<u8> {
+    debug_assert!(items.len() <= BATCH_MAX);
+    [kind].into_iter().chain((items.len() as u16).to_le_bytes()).chain(items.iter().flat_map(bytes)).collect()
 }
 
 impl fmt::Debug for Id {

@@ -4,7 +4,7 @@ use crate::broadcast::message::{BATCH_MAX, Id};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Peer {
     /// Payloads are pushed to it, not only announced.
     pub eager: bool,
@@ -20,18 +20,6 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn new(eager: bool) -> Self {
-        Self {
-            eager,
-            rtt: Duration::ZERO,
-            outstanding: BTreeMap::new(),
-            announcements: Vec::new(),
-            acks: Vec::new(),
-            flush_at: None,
-            owed: false,
-        }
-    }
-
     /// Marks an id as outstanding. False: too many are.
     pub fn remember(&mut self, now: Instant, id: Id, round: u8) -> bool {
         if self.outstanding.len() >= OUTSTANDING_MAX && !self.outstanding.contains_key(&id) {

@@ -93,7 +93,7 @@ impl Broadcast {
     /// follows.
     pub fn up(&mut self, peer: NodeId) {
         self.missing.forget(peer);
-        self.peers.insert(peer, Peer::new(false));
+        self.peers.insert(peer, Peer::default());
         self.ensure_edge();
     }
 
@@ -212,8 +212,7 @@ impl Broadcast {
         if self.settings.key.id(payload) != id {
             return Err(RecordError::Form("id of a payload"));
         }
-        let peer = self.peer(from);
-        peer.has(&id);
+        self.peer(from).has(&id);
         if self.cache.contains(&id) {
             self.counts.duplicates += 1;
             self.prune(from, id);
@@ -222,8 +221,7 @@ impl Broadcast {
         self.counts.delivered += 1;
         let peer = self.peer(from);
         peer.eager = true;
-        let full = peer.ack(now, id);
-        if full {
+        if peer.ack(now, id) {
             self.flush(from);
         }
         let announcers = self.missing.arrived(&id);
@@ -250,8 +248,7 @@ impl Broadcast {
         let first_at = now + (slowest * FIRST_GRAFT_TRIPS).max(FIRST_GRAFT_MIN);
         let (mut full, mut room) = (false, true);
         for (id, round) in ids {
-            let peer = self.peer(from);
-            peer.has(&id);
+            self.peer(from).has(&id);
             if self.cache.contains(&id) {
                 full |= self.peer(from).ack(now, id);
             } else {

@@ -2,7 +2,7 @@
 //! priorities and weights do not count, because every node is asked.
 
 use crate::discovery::error::DiscoveryError;
-use crate::discovery::lookup::{LOOKUP_MAX, merge, within};
+use crate::discovery::lookup::{Found, LOOKUP_MAX, merge, within};
 use crate::discovery::names::Names;
 use crate::swim::SEEDS_MAX;
 use hickory_resolver::TokioResolver;
@@ -11,7 +11,6 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use std::net::SocketAddr;
-use tokio::sync::mpsc;
 
 pub struct Dns {
     target: Target,
@@ -43,7 +42,7 @@ impl Dns {
     /// `found` as they arrive.
     pub async fn look(
         &mut self,
-        found: &mpsc::Sender<Vec<SocketAddr>>,
+        found: &Found,
     ) -> Result<(Vec<SocketAddr>, Option<DiscoveryError>), DiscoveryError> {
         // A new resolver has no stale cache and the current system configuration.
         let resolver = self.resolver()?;
@@ -120,6 +119,7 @@ mod tests {
     use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ProtocolConfig};
     use std::net::{IpAddr, Ipv4Addr};
     use tokio::net::UdpSocket;
+    use tokio::sync::mpsc;
 
     const A: u16 = 1;
     const AAAA: u16 = 28;

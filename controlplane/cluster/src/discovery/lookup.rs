@@ -4,6 +4,10 @@ use crate::discovery::error::DiscoveryError;
 use crate::swim::SEEDS_MAX;
 use std::net::SocketAddr;
 use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Takes all known addresses whenever they change.
+pub type Found = mpsc::Sender<Vec<SocketAddr>>;
 
 pub async fn within<T, E: Into<DiscoveryError>>(
     time: Duration,

@@ -22,14 +22,13 @@ pub use report::DiscoveryCounts;
 use crate::discovery::dns::Dns;
 use crate::discovery::error::DiscoveryError;
 use crate::discovery::kubernetes::Api;
-use crate::discovery::lookup::{LOOKUP_MAX, merge, within};
+use crate::discovery::lookup::{Found, LOOKUP_MAX, merge, within};
 use crate::discovery::multicast::Group;
 use crate::discovery::names::Names;
 use crate::discovery::report::{Pause, Report};
 use crate::swim::SEEDS_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::sync::mpsc;
 
 /// Where to look.
 pub enum Source {
@@ -41,15 +40,11 @@ pub enum Source {
 }
 
 /// Repeats look-ups until the receiver is gone.
-pub async fn run(source: Source, found: mpsc::Sender<Vec<SocketAddr>>, counts: Arc<DiscoveryCounts>) {
+pub async fn run(mut source: Source, found: Found, counts: Arc<DiscoveryCounts>) {
     let mut report = Report::new(counts);
-    let mut source = match source {
-        Source::Multicast(group) => return multicast::run(group, found, report).await,
-        source => source,
-    };
     let mut pause = Pause::default();
     loop {
-        let (addresses, error) = source.look(&found).await;
+        let (addresses, error) = source.look(&found, &report).await;
         let failed = error.is_some();
         match error {
             Some(error) => report.failed(&error),
@@ -72,11 +67,8 @@ impl Source {
     }
 
     /// Returns the addresses found, and the error of a partial failure. With several names early results are
-    /// also sent to `found`.
-    async fn look(
-        &mut self,
-        found: &mpsc::Sender<Vec<SocketAddr>>,
-    ) -> (Vec<SocketAddr>, Option<DiscoveryError>) {
+    /// also sent to `found`. A multicast group sends all there, and is listened to until it fails.
+    async fn look(&mut self, found: &Found, report: &Report) -> (Vec<SocketAddr>, Option<DiscoveryError>) {
         match self {
             Self::Static(hosts, names) => {
                 let error = names.look(hosts.clone(), found, resolve).await;
@@ -87,7 +79,7 @@ impl Source {
                 Ok(addresses) => (merge(addresses), None),
                 Err(error) => (vec![], Some(error)),
             },
-            Self::Multicast(_) => unreachable!("a group is listened to and not looked up"),
+            Self::Multicast(group) => (vec![], group.listen(found, report).await.err()),
         }
     }
 }
@@ -106,6 +98,7 @@ async fn resolve(target: String) -> Result<Vec<SocketAddr>, DiscoveryError> {
 mod tests {
     use super::*;
     use std::sync::atomic::Ordering::Relaxed;
+    use tokio::sync::mpsc;
 
     fn address(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))
@@ -121,7 +114,8 @@ mod tests {
     async fn an_address_needs_no_resolver_and_a_bad_name_does_not_hide_the_others() {
         let hosts = ["127.0.0.1:5", "no such name:5", "127.0.0.1:4"];
         let (sender, _seeds) = mpsc::channel(8);
-        let (found, error) = Source::hosts(hosts.map(str::to_owned).into()).look(&sender).await;
+        let (found, error) =
+            Source::hosts(hosts.map(str::to_owned).into()).look(&sender, &Report::new(Arc::default())).await;
         assert_eq!(found, [4, 5].map(address));
         assert!(matches!(error, Some(DiscoveryError::Host { .. })), "{error:?}");
     }

@@ -4,7 +4,8 @@
 //! every [`ANNOUNCE_PERIOD`]. An announcement only adds a seed address, so a replayed one does no harm.
 
 use crate::discovery::error::DiscoveryError;
-use crate::discovery::report::{Pause, Report};
+use crate::discovery::lookup::Found;
+use crate::discovery::report::Report;
 use crate::swim::SEEDS_MAX;
 use crate::swim::identity::is_reachable;
 use crate::swim::seal::{Keyring, Sealer};
@@ -14,23 +15,22 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
-use tokio::sync::mpsc;
 use uuid::Uuid;
 
 /// The multicast group and this node's announcement.
 pub struct Group {
-    pub group: SocketAddrV4,
+    group: SocketAddrV4,
     /// Of which network; unspecified: the system's choice.
-    pub interface: Ipv4Addr,
-    pub node: Uuid,
-    pub address: SocketAddr,
-    pub sealer: Sealer,
-    pub heard: Heard,
+    interface: Ipv4Addr,
+    node: Uuid,
+    address: SocketAddr,
+    sealer: Sealer,
+    heard: Heard,
 }
 
 /// Addresses that were announced lately.
 #[derive(Default)]
-pub struct Heard(BTreeMap<SocketAddr, Instant>);
+struct Heard(BTreeMap<SocketAddr, Instant>);
 
 struct Sockets {
     /// Bound to the group, which several nodes of one host may be.
@@ -56,6 +56,12 @@ impl Group {
         // announcement.
         let sealer = Sealer::new(keys, &format!("{env}\u{0}multicast"), nonce);
         Self { group, interface, node, address, sealer, heard: Heard::default() }
+    }
+
+    /// Announces this node and listens for others until the receiver is gone.
+    pub(super) async fn listen(&mut self, found: &Found, report: &Report) -> Result<(), DiscoveryError> {
+        let group = self.group.into();
+        converse(self, found, report).await.map_err(|source| DiscoveryError::Multicast { group, source })
     }
 
     fn announcement(&mut self) -> Vec<u8> {
@@ -88,7 +94,7 @@ impl Group {
 }
 
 impl Heard {
-    /// True when it is news.
+    /// True when the address is new.
     fn add(&mut self, now: Instant, address: SocketAddr) -> bool {
         if self.0.len() >= SEEDS_MAX && !self.0.contains_key(&address) {
             return false;
@@ -101,24 +107,7 @@ impl Heard {
     }
 }
 
-/// Announces this node and listens for others until the receiver is gone.
-pub async fn run(mut group: Group, found: mpsc::Sender<Vec<SocketAddr>>, mut report: Report) {
-    let mut pause = Pause::default();
-    loop {
-        let Err(source) = converse(&mut group, &found, &report).await else { return };
-        report.failed(&DiscoveryError::Multicast { group: group.group.into(), source });
-        tokio::select! {
-            () = tokio::time::sleep(pause.next(true)) => {}
-            () = found.closed() => return,
-        }
-    }
-}
-
-async fn converse(
-    group: &mut Group,
-    found: &mpsc::Sender<Vec<SocketAddr>>,
-    report: &Report,
-) -> io::Result<()> {
+async fn converse(group: &mut Group, found: &Found, report: &Report) -> io::Result<()> {
     let sockets = group.sockets()?;
     let mut announce = tokio::time::interval(ANNOUNCE_PERIOD);
     let mut buffer = [0; PACKET_BYTES_MAX];
@@ -156,6 +145,7 @@ mod tests {
     use super::*;
     use crate::discovery::{DiscoveryCounts, Source};
     use std::sync::Arc;
+    use tokio::sync::mpsc;
 
     const KEY: &str = "0101010101010101010101010101010101010101010101010101010101010101";
 

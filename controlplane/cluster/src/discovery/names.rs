@@ -2,11 +2,10 @@
 //! for the others.
 
 use crate::discovery::error::DiscoveryError;
-use crate::discovery::lookup::merge;
+use crate::discovery::lookup::{Found, merge};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// The last addresses of each name, kept when a look-up fails.
@@ -21,7 +20,7 @@ impl Names {
     pub async fn look<F>(
         &mut self,
         names: Vec<String>,
-        found: &mpsc::Sender<Vec<SocketAddr>>,
+        found: &Found,
         resolve: impl Fn(String) -> F,
     ) -> Option<DiscoveryError>
     where
@@ -33,7 +32,7 @@ impl Names {
             let lookup = tokio::time::timeout(RESOLVE_MAX, resolve(name.clone()));
             lookups.spawn(async move { (name, lookup.await) });
         }
-        let (mut told, mut error) = (self.all(), None);
+        let (mut sent, mut error) = (self.all(), None);
         while let Some(done) = lookups.join_next().await {
             let Ok((name, answer)) = done else { continue };
             match answer {
@@ -42,8 +41,8 @@ impl Names {
                 Err(_) => error = Some(DiscoveryError::Silent { name, time: RESOLVE_MAX }),
             }
             let all = self.all();
-            if all != told {
-                told.clone_from(&all);
+            if all != sent {
+                sent.clone_from(&all);
                 if found.send(all).await.is_err() {
                     break;
                 }
@@ -64,6 +63,7 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::sync::mpsc;
 
     fn address(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))

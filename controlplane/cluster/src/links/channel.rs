@@ -1,36 +1,30 @@
 //! The channels that share a link between control planes.
 
-/// The purpose of a frame. Frames of one channel arrive in order; [`Channel::Swim`] overtakes the others.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(u8)]
-pub enum Channel {
-    /// Broadcast of stored objects.
-    Broadcast = 1,
-    /// Routes of nodes.
-    Claims = 2,
-    /// Anti-entropy of stored objects.
-    Exchange = 3,
-    /// Membership packets that UDP may lose.
-    Swim = 4,
-    /// Announcements of the horizon before which tombstones are collected.
-    Horizon = 5,
-    /// The Raft group, names, locks and stores.
-    Coordination = 6,
-    /// Persistent MQTT sessions and their messages.
-    Inbox = 7,
+use base::labels;
+
+labels! {
+    /// The purpose of a frame. Frames of one channel arrive in order; [`Channel::Swim`] overtakes the others.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    #[repr(u8)]
+    pub enum Channel {
+        /// Broadcast of stored objects.
+        Broadcast(1) = "broadcast",
+        /// Routes of nodes.
+        Claims(2) = "claims",
+        /// Anti-entropy of stored objects.
+        Exchange(3) = "exchange",
+        /// Membership packets that UDP may lose.
+        Swim(4) = "swim",
+        /// Announcements of the horizon before which tombstones are collected.
+        Horizon(5) = "floor",
+        /// The Raft group, names, locks and stores.
+        Coordination(6) = "coordination",
+        /// Persistent MQTT sessions and their messages.
+        Inbox(7) = "mqtt",
+    }
 }
 
 impl Channel {
-    pub const ALL: [Self; 7] = [
-        Self::Broadcast,
-        Self::Claims,
-        Self::Exchange,
-        Self::Swim,
-        Self::Horizon,
-        Self::Coordination,
-        Self::Inbox,
-    ];
-
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|channel| *channel as u8 == number)
     }
@@ -38,19 +32,6 @@ impl Channel {
     /// Index into tables of counters.
     pub const fn index(self) -> usize {
         self as usize - 1
-    }
-
-    /// The label of the metrics.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Broadcast => "broadcast",
-            Self::Claims => "claims",
-            Self::Exchange => "exchange",
-            Self::Swim => "swim",
-            Self::Horizon => "floor",
-            Self::Coordination => "coordination",
-            Self::Inbox => "mqtt",
-        }
     }
 
     /// Its frames are small and overtake others.

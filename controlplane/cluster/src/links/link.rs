@@ -56,7 +56,7 @@ pub struct Link {
     expected: Option<NodeId>,
     peer: Option<Hello>,
     /// The peer's hello is to be reported.
-    news: bool,
+    is_hello_due: bool,
     /// Handshake bytes to be sent.
     raw: Vec<u8>,
     assembly: Assembly,
@@ -124,7 +124,7 @@ impl Link {
             own,
             expected: None,
             peer: None,
-            news: false,
+            is_hello_due: false,
             raw: vec![],
             assembly: Assembly::default(),
             queue: Queue::default(),
@@ -220,7 +220,7 @@ impl Link {
 
     fn open(&mut self, now: Instant, transport: Transport) {
         self.stage = Stage::Open(transport);
-        self.news = true;
+        self.is_hello_due = true;
         self.pings.heard_at = now;
         self.pings.next_at = now;
     }
@@ -259,7 +259,7 @@ impl Link {
     /// # Errors
     /// The connection has ended.
     pub fn poll(&mut self, now: Instant) -> Result<Option<Event>, End> {
-        if std::mem::take(&mut self.news) {
+        if std::mem::take(&mut self.is_hello_due) {
             return Ok(self.peer.clone().map(Event::Hello));
         }
         loop {

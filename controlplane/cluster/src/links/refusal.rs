@@ -65,15 +65,15 @@ impl Refusal {
 
 impl From<NoiseError> for Refusal {
     fn from(error: NoiseError) -> Self {
-        use model::noise::Refusal as Told;
+        use model::noise::Refusal as Sent;
         match error {
             NoiseError::Foreign => Self::Foreign,
-            NoiseError::Format(_) | NoiseError::Refused(Told::Format) => Self::Format,
-            NoiseError::Env | NoiseError::Refused(Told::Env) => Self::Env,
-            NoiseError::UnknownKey | NoiseError::Refused(Told::Key) => Self::Key,
-            NoiseError::Refused(Told::Version) => Self::Incompatible,
-            NoiseError::Refused(Told::Identity) => Self::Stranger,
-            NoiseError::Refused(Told::Other) => Self::Unknown,
+            NoiseError::Format(_) | NoiseError::Refused(Sent::Format) => Self::Format,
+            NoiseError::Env | NoiseError::Refused(Sent::Env) => Self::Env,
+            NoiseError::UnknownKey | NoiseError::Refused(Sent::Key) => Self::Key,
+            NoiseError::Refused(Sent::Version) => Self::Incompatible,
+            NoiseError::Refused(Sent::Identity) => Self::Stranger,
+            NoiseError::Refused(Sent::Other) => Self::Unknown,
             NoiseError::Authentic | NoiseError::Length | NoiseError::Turn => Self::Malformed,
         }
     }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Bounds of publication.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Policy {
     /// `snapshot.min_interval`
     pub min_interval: Duration,
@@ -54,7 +54,7 @@ pub struct Counts {
     pub refused: u64,
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Publisher {
     pub policy: Policy,
     last: SnapshotVersion,
@@ -102,22 +102,7 @@ struct Flight {
 impl Publisher {
     /// No version up to and including `last` is used.
     pub fn new(policy: Policy, last: SnapshotVersion) -> Self {
-        Self {
-            policy,
-            last,
-            realm_seq: 0,
-            pending: BTreeMap::new(),
-            changes: 0,
-            changed_at: None,
-            unsettled_since: None,
-            urgent: false,
-            behind: false,
-            held: false,
-            last_full: None,
-            build_time: Duration::ZERO,
-            receiver: None,
-            counts: Counts::default(),
-        }
+        Self { policy, last, ..Self::default() }
     }
 
     /// A new data plane is linked; it gets a full snapshot first.

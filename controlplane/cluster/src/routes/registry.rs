@@ -174,7 +174,7 @@ impl Registry {
                 row.value.shards = row.value.shards.without(shard);
                 let wanted = !row.value.shards.is_empty();
                 if !wanted {
-                    local.push(LocalChange::Route(told(row).0, false.into()));
+                    local.push(LocalChange::Route(advertised(row).0, false.into()));
                 }
                 wanted
             },
@@ -203,7 +203,7 @@ impl Registry {
 
     /// All current routes, for other nodes.
     pub fn told(&self) -> impl Iterator<Item = (RouteKey, Wanted)> {
-        self.routes.rows().map(told)
+        self.routes.rows().map(advertised)
     }
 
     /// The changes for other nodes since the last call, in order. Must be called after each event, because
@@ -306,10 +306,10 @@ impl Registry {
         }
         let holders = self.routes.get_or_insert(key, Holders::default);
         let (first, changed) = (holders.shards.is_empty(), !holders.shards.contains(shard));
-        let news = first || holders.share.as_deref() != share.as_ref();
+        let is_new = first || holders.share.as_deref() != share.as_ref();
         holders.shards = holders.shards.with(shard);
         holders.named = holders.named.with(shard);
-        if news {
+        if is_new {
             holders.share = share.map(Arc::new);
             let Key { realm, kind, policy, uri } = key;
             let key = RouteKey { realm, kind, policy, uri: uri.into() };
@@ -328,7 +328,7 @@ impl Registry {
 }
 
 /// A route as other nodes learn of it.
-fn told(row: &Row<Holders>) -> (RouteKey, Wanted) {
+fn advertised(row: &Row<Holders>) -> (RouteKey, Wanted) {
     let Row { realm, kind, policy, uri, value } = row;
     let key = RouteKey { realm: *realm, kind: *kind, policy: *policy, uri: Arc::clone(uri) };
     (key, Wanted { wanted: true, share: value.share.as_deref().copied() })

@@ -12,27 +12,24 @@
 //! Invariants: a row has a node; equal sets of nodes are one allocation.
 
 use crate::routes::table::{Key, Table};
-use base::ids::{NODES_MAX, NodeId, RouteKind};
+use base::ids::{NodeId, RouteKind};
 use model::share::Share;
 use model::uplink::{Down, RouteChange, count_in_one_frame};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-/// Nodes that want a route, by slot, ascending.
-pub type Slots = Arc<[u16]>;
+/// The nodes that want a route, ascending.
+pub type Nodes = Arc<[NodeId]>;
 
-/// How the callees of each node, by slot, share a procedure.
-pub type Shares = Arc<[(u16, Share)]>;
+/// How the callees of each node share a procedure.
+pub type Shares = Arc<[(NodeId, Share)]>;
 
 #[derive(Debug, Default)]
 pub struct Remote {
-    table: Table<Slots>,
+    table: Table<Nodes>,
     /// How callees share a procedure, for routes of the table.
     shares: Table<Shares>,
-    sets: HashSet<Slots>,
-    /// The node of each slot; a slot without one is free.
-    slots: Vec<Option<NodeId>>,
-    index: HashMap<NodeId, u16>,
+    sets: HashSet<Nodes>,
     /// Number of the last change.
     seq: u64,
     stream: Stream,
@@ -57,10 +54,8 @@ enum Stream {
 /// The input of a snapshot: the routes of other nodes at one moment.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Shared {
-    pub routes: Table<Slots>,
+    pub routes: Table<Nodes>,
     pub shares: Table<Shares>,
-    /// The node of each slot; none: it wants nothing any more.
-    pub nodes: Vec<Option<NodeId>>,
     /// The last change that is in it.
     pub folded: u64,
 }
@@ -68,37 +63,15 @@ pub struct Shared {
 impl Remote {
     /// Takes a changed route of another node. False: it was known.
     pub fn change(&mut self, change: RouteChange) -> bool {
-        let Some(slot) = self.slot(change.node, change.wanted) else { return false };
-        let key = Key { realm: change.realm, kind: change.kind, policy: change.policy, uri: &change.uri };
-        let before = self.table.get(key);
-        let same = before.is_some_and(|slots| slots.contains(&slot)) == change.wanted;
-        let share = change.share.filter(|_| change.wanted);
-        let news = change.kind == RouteKind::Procedure && put_share(&mut self.shares, key, slot, share);
-        if same {
-            if news {
-                self.number(change);
-            }
-            return news;
+        let RouteChange { node, realm, kind, policy, ref uri, wanted, share } = change;
+        let key = Key { realm, kind, policy, uri };
+        let share = share.filter(|_| wanted);
+        let has_new_share = kind == RouteKind::Procedure && put_share(&mut self.shares, key, node, share);
+        let is_changed = self.put_node(key, node, wanted) || has_new_share;
+        if is_changed {
+            self.number(change);
         }
-        let mut slots: Vec<u16> = before.map_or_else(Vec::new, |slots| slots.to_vec());
-        slots.retain(|other| *other != slot);
-        if change.wanted {
-            let at = slots.partition_point(|other| *other < slot);
-            slots.insert(at, slot);
-        }
-        let old = before.cloned();
-        if slots.is_empty() {
-            self.table.update(key, |_| false);
-        } else {
-            let slots = intern(&mut self.sets, slots);
-            let row = self.table.get_or_insert(key, || Arc::clone(&slots));
-            *row = slots;
-        }
-        if let Some(old) = old {
-            release(&mut self.sets, old);
-        }
-        self.number(change);
-        true
+        is_changed
     }
 
     /// Stops sending changes until the next snapshot, for a new data plane.
@@ -116,12 +89,7 @@ impl Remote {
         }
         // Those that only an earlier snapshot named.
         self.sets.retain(|set| Arc::strong_count(set) > 1);
-        Shared {
-            routes: self.table.clone(),
-            shares: self.shares.clone(),
-            nodes: self.slots.clone(),
-            folded: self.seq,
-        }
+        Shared { routes: self.table.clone(), shares: self.shares.clone(), folded: self.seq }
     }
 
     /// True when too many changes are queued, so that only a snapshot can deliver them.
@@ -155,76 +123,45 @@ impl Remote {
         }
     }
 
-    /// The slot of a node; with `make` it gets one if it has none. None: too many nodes, which membership
-    /// does not allow.
-    fn slot(&mut self, node: NodeId, make: bool) -> Option<u16> {
-        if let Some(slot) = self.index.get(&node) {
-            return Some(*slot);
+    /// Records whether a node wants a route. False: it was known.
+    fn put_node(&mut self, key: Key<'_>, node: NodeId, wanted: bool) -> bool {
+        let old = self.table.get(key).cloned();
+        let mut nodes = old.as_deref().unwrap_or_default().to_vec();
+        match (nodes.binary_search(&node), wanted) {
+            (Err(at), true) => nodes.insert(at, node),
+            (Ok(at), false) => _ = nodes.remove(at),
+            _ => return false,
         }
-        if !make {
-            return None;
+        self.table.set(key, (!nodes.is_empty()).then(|| intern(&mut self.sets, nodes)));
+        // Forgets a set that no row names any more: one count is ours, one that of `sets`.
+        if let Some(old) = old.filter(|old| Arc::strong_count(old) <= 2) {
+            self.sets.remove(&old);
         }
-        if self.index.len() >= NODES_MAX {
-            self.free_slots();
-        }
-        let free = self.slots.iter().position(Option::is_none);
-        let slot = free.unwrap_or(self.slots.len());
-        if slot >= NODES_MAX {
-            return None;
-        }
-        if slot == self.slots.len() {
-            self.slots.push(None);
-        }
-        self.slots[slot] = Some(node);
-        self.index.insert(node, slot as u16);
-        Some(slot as u16)
-    }
-
-    /// Takes the slots back from nodes that no row names.
-    fn free_slots(&mut self) {
-        self.sets.retain(|set| Arc::strong_count(set) > 1);
-        let named: HashSet<u16> = self.sets.iter().flat_map(|set| set.iter().copied()).collect();
-        self.index.retain(|_, slot| named.contains(slot));
-        for (slot, node) in (0..).zip(&mut self.slots) {
-            node.take_if(|_| !named.contains(&slot));
-        }
+        true
     }
 }
 
 /// Records how a node's callees share a procedure. False: it was known.
-fn put_share(table: &mut Table<Shares>, key: Key<'_>, slot: u16, share: Option<Share>) -> bool {
+fn put_share(table: &mut Table<Shares>, key: Key<'_>, node: NodeId, share: Option<Share>) -> bool {
     let before = table.get(key);
-    let known = before.and_then(|shares| shares.iter().find(|(other, _)| *other == slot));
+    let known = before.and_then(|shares| shares.iter().find(|(other, _)| *other == node));
     if known.map(|(_, share)| *share) == share {
         return false;
     }
-    let others = before.into_iter().flat_map(|shares| shares.iter()).filter(|(other, _)| *other != slot);
-    let shares: Shares = others.copied().chain(share.map(|share| (slot, share))).collect();
-    if shares.is_empty() {
-        table.update(key, |_| false);
-    } else {
-        let row = table.get_or_insert(key, || Arc::clone(&shares));
-        *row = shares;
-    }
+    let others = before.into_iter().flat_map(|shares| shares.iter()).filter(|(other, _)| *other != node);
+    let shares: Shares = others.copied().chain(share.map(|share| (node, share))).collect();
+    table.set(key, (!shares.is_empty()).then_some(shares));
     true
 }
 
 /// The one allocation of a set.
-fn intern(sets: &mut HashSet<Slots>, slots: Vec<u16>) -> Slots {
-    if let Some(set) = sets.get(&slots[..]) {
+fn intern(sets: &mut HashSet<Nodes>, nodes: Vec<NodeId>) -> Nodes {
+    if let Some(set) = sets.get(&nodes[..]) {
         return Arc::clone(set);
     }
-    let set: Slots = slots.into();
+    let set: Nodes = nodes.into();
     sets.insert(Arc::clone(&set));
     set
-}
-
-/// Forgets a set that no row names any more.
-fn release(sets: &mut HashSet<Slots>, set: Slots) {
-    // One count is ours, one that of `sets`.
-    if Arc::strong_count(&set) <= 2 {
-        sets.remove(&set);
-    }
 }
 
 /// Changes that may come after a snapshot was built before they are withheld until the next one. Each shard
@@ -233,13 +170,11 @@ pub const UNFOLDED_MAX: u64 = 16_384;
 /// Places an empty queue keeps.
 const QUEUE_KEPT: usize = 1_024;
 
-const _: () = assert!(NODES_MAX <= u16::MAX as usize);
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::routes::snapshot::SnapshotInput;
-    use base::ids::{Match, RealmId, RouteKind};
+    use base::ids::{Match, NODES_MAX, RealmId, RouteKind};
     use model::snapshot::Source;
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
@@ -311,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_nodes_that_want_nothing_are_used_again() {
+    fn nodes_that_want_nothing_are_forgotten() {
         let mut remote = Remote::default();
         let change = |n: usize, wanted| {
             let mut id = [7; 16];
@@ -323,7 +258,7 @@ mod tests {
             assert!(remote.change(change(n, true)) && remote.change(change(n, false)), "node {n}");
         }
         assert_eq!(table(&remote.share()), BTreeMap::from([("a".into(), vec![change(0, true).node])]));
-        assert_eq!((remote.slots.len(), remote.sets.len()), (NODES_MAX, 1));
+        assert_eq!(remote.sets.len(), 1);
     }
 
     type Wanted = BTreeMap<String, BTreeSet<NodeId>>;

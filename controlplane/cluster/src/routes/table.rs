@@ -75,14 +75,8 @@ impl<V: Clone> Table<V> {
         let (group, chunk, at) = match self.find(key) {
             Ok(place) => place,
             Err(place) => {
-                let row = Row {
-                    realm: key.realm,
-                    kind: key.kind,
-                    policy: key.policy,
-                    uri: key.uri.into(),
-                    value: value(),
-                };
-                self.insert(place, row)
+                let Key { realm, kind, policy, uri } = key;
+                self.insert(place, Row { realm, kind, policy, uri: uri.into(), value: value() })
             }
         };
         &mut self.chunk(group, chunk)[at].value
@@ -96,6 +90,14 @@ impl<V: Clone> Table<V> {
             rows.remove(at);
             self.len -= 1;
             self.merge(group, chunk);
+        }
+    }
+
+    /// Replaces the value of a key. `None` removes its row.
+    pub fn set(&mut self, key: Key<'_>, value: Option<V>) {
+        match value {
+            Some(value) => self.get_or_insert(key, || value.clone()).clone_from(&value),
+            None => self.update(key, |_| false),
         }
     }
 
@@ -117,25 +119,6 @@ impl<V: Clone> Table<V> {
                 chunk += 1;
             }
         }
-    }
-
-    /// As [`Table::sweep_all`], of the chunk from the row after `from` on. Returns the last row that was
-    /// looked at, or none when it was the last chunk.
-    pub fn sweep(
-        &mut self,
-        from: Option<&Row<V>>,
-        wanted: impl Fn(&V) -> bool,
-        mut change: impl FnMut(&mut Row<V>) -> bool,
-    ) -> Option<Row<V>> {
-        let (mut group, mut chunk) = (0, 0);
-        if let Some(from) = from {
-            let is_over = |chunk: &Chunk<V>| chunk.last().is_none_or(|last| last.key() <= from.key());
-            group = self.groups.partition_point(|chunks| chunks.last().is_none_or(is_over));
-            chunk = self.groups.get(group)?.partition_point(is_over);
-        }
-        let last = self.groups.get(group)?.get(chunk)?.last().cloned();
-        self.sweep_chunk(group, chunk, &wanted, &mut change);
-        last
     }
 
     /// False when nothing is left of the chunk.
@@ -398,28 +381,18 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_in_slices_sees_every_row() {
+    fn a_sweep_sees_every_row() {
         for gone in [2, 3] {
             let mut table = Table::default();
             for n in 0..3_000u32 {
                 table.get_or_insert(key(&format!("{n:05}")), || n);
             }
-            let (mut from, mut seen, mut slices) = (None, 0, 0);
-            loop {
-                slices += 1;
-                assert!(slices < 100, "a sweep comes to an end");
-                from = table.sweep(
-                    from.as_ref(),
-                    |value| value % gone == 0,
-                    |_| {
-                        seen += 1;
-                        false
-                    },
-                );
-                if from.is_none() {
-                    break;
-                }
-            }
+            let mut seen = 0;
+            let remove = |_: &mut Row<u32>| {
+                seen += 1;
+                false
+            };
+            table.sweep_all(|value| value % gone == 0, remove);
             assert_eq!((seen, table.len()), (3_000 / gone, (3_000 - 3_000 / gone) as usize));
         }
         let mut table = Table::default();

@@ -284,7 +284,7 @@ impl Swim {
     pub fn forget(&mut self, now: Instant, node: Uuid) -> Result<(), ForgetError> {
         self.effects.now = now;
         let member = self.known.get(&node).ok_or(ForgetError::Unknown)?;
-        if !matches!(member.state, State::Down | State::Left) {
+        if member.state.is_alive() {
             return Err(ForgetError::Lives);
         }
         let gone = foca::Timer::RemoveDown(member.identity.clone());
@@ -349,23 +349,22 @@ impl Swim {
             return if other_life { Err(bare(DropReason::Own)) } else { Ok(None) };
         }
         source.check_protocol().map_err(|detail| (DropReason::Incompatible, detail))?;
-        self.take_number(&source, number)?;
+        self.take_number(&source, number).map_err(bare)?;
         if header.dst.node == own.node && header.dst.epoch > own.epoch {
             self.outlive(header.dst.epoch);
         }
         self.probe.heard(source.node, &header.message);
-        let updates = self.updates(&header, rest, &own)?;
+        let updates = self.updates(&header, rest, &own).ok_or_else(|| bare(DropReason::Malformed))?;
         if header.dst.is_unknown() && header.message == Message::Announce {
             header.dst = own.clone();
         }
         if self.effects.probing != Some(source.node) {
             self.heard_at = self.effects.now;
         }
-        let told =
+        let suspicions =
             updates.iter().filter(|update| *update.id() == own && update.state() == foca::State::Suspect);
         let hint = hint.filter(|_| header.dst == own);
-        let news = told.map(foca::Member::incarnation).chain(hint).max();
-        self.note_suspicion(news);
+        self.note_suspicion(suspicions.map(foca::Member::incarnation).chain(hint).max());
         Ok(Some((encode(&header, &updates).map_err(malformed)?, hint)))
     }
 
@@ -381,42 +380,40 @@ impl Swim {
     }
 
     /// Rejects replayed packets, and nodes beyond the bound.
-    fn take_number(&mut self, source: &Identity, number: u64) -> Result<(), (DropReason, String)> {
-        let bare = |reason| (reason, String::new());
+    fn take_number(&mut self, source: &Identity, number: u64) -> Result<(), DropReason> {
         if !self.windows.contains_key(&source.node) && self.windows.len() >= MEMBERS_MAX {
-            return Err(bare(DropReason::Full));
+            return Err(DropReason::Full);
         }
         let now = self.effects.now;
         let new = || Heard { window: Window::new(source.epoch), heard_at: now };
         let heard = self.windows.entry(source.node).or_insert_with(new);
         if !heard.window.take(source.epoch, number) {
-            return Err(bare(DropReason::Replayed));
+            return Err(DropReason::Replayed);
         }
         heard.heard_at = now;
         Ok(())
     }
 
     /// Reads the member updates of a packet, without incompatible members, members beyond the bound and
-    /// earlier epochs of this node.
+    /// earlier epochs of this node. `None`: the packet is malformed.
     fn updates(
         &self,
         header: &Header<Identity>,
         mut rest: &[u8],
         own: &Identity,
-    ) -> Result<Vec<foca::Member<Identity>>, (DropReason, String)> {
-        let malformed = || (DropReason::Malformed, String::new());
+    ) -> Option<Vec<foca::Member<Identity>>> {
         if rest.is_empty() {
-            return Ok(vec![]);
+            return Some(vec![]);
         }
         if matches!(header.message, Message::Announce | Message::Broadcast) {
-            return Err(malformed());
+            return None;
         }
-        let count = rest.try_get_u16().map_err(|_| malformed())?;
+        let count = rest.try_get_u16().ok()?;
         let mut room = MEMBERS_MAX.saturating_sub(self.known.len());
         let mut updates = vec![];
         for _ in 0..count {
             // Bounded by the packet's length.
-            let update = Wire.decode_member(&mut rest).map_err(|_| malformed())?;
+            let update = Wire.decode_member(&mut rest).ok()?;
             let id = update.id();
             let known = self.known.contains_key(&id.node);
             if (id.node == own.node && id != own) || id.check_protocol().is_err() || (!known && room == 0) {
@@ -425,7 +422,7 @@ impl Swim {
             room = room.saturating_sub(usize::from(!known));
             updates.push(update);
         }
-        if rest.is_empty() { Ok(updates) } else { Err(malformed()) }
+        rest.is_empty().then_some(updates)
     }
 
     fn note_suspicion(&mut self, incarnation: Option<u16>) {
@@ -507,15 +504,19 @@ impl Swim {
     fn join(&mut self) {
         let own = self.foca.identity().address;
         let mut targets: Vec<SocketAddr> = self.seeds.iter().chain(&self.named).copied().collect();
-        let lives = |member: &&Member| matches!(member.state, State::Alive | State::Suspect);
         if self.alone {
             let down = self.known.values().filter(|member| member.state == State::Down);
             targets.extend(down.map(|member| member.identity.address));
         }
         targets.sort_unstable();
         targets.dedup();
-        let living: Vec<_> =
-            self.known.values().filter(lives).map(|member| member.identity.address).chain([own]).collect();
+        let living: Vec<_> = self
+            .known
+            .values()
+            .filter(|it| it.state.is_alive())
+            .map(|member| member.identity.address)
+            .chain([own])
+            .collect();
         for target in targets.into_iter().filter(|target| !living.contains(target)) {
             let _ = self.foca.announce(Identity::unknown_at(target), &mut self.effects);
         }
@@ -527,8 +528,7 @@ impl Swim {
     fn sweep(&mut self) {
         let now = self.effects.now;
         let old = |member: &&Member| {
-            let gone = matches!(member.state, State::Down | State::Left);
-            gone && now.saturating_duration_since(member.since) >= self.forget_after
+            !member.state.is_alive() && now.saturating_duration_since(member.since) >= self.forget_after
         };
         let old: Vec<_> = self.known.values().filter(old).map(|member| member.identity.node).collect();
         for node in old {
@@ -616,8 +616,7 @@ impl Swim {
             if before == Some(state) && !renewed {
                 continue;
             }
-            let is_gone = matches!(state, State::Down | State::Left);
-            if before.is_none() && is_gone && self.forgotten.contains(identity) {
+            if before.is_none() && !state.is_alive() && self.forgotten.contains(identity) {
                 continue;
             }
             if state == State::Suspect {

@@ -18,6 +18,13 @@ labels! {
     }
 }
 
+impl State {
+    /// Suspects still count as alive.
+    pub fn is_alive(self) -> bool {
+        matches!(self, Self::Alive | Self::Suspect)
+    }
+}
+
 /// Another node.
 #[derive(Clone, Debug)]
 pub struct Member {
@@ -54,8 +61,7 @@ pub struct View {
 impl View {
     /// Members to connect to: none once this node has left.
     pub fn living(&self) -> impl Iterator<Item = &Member> {
-        let lives = |member: &&Member| matches!(member.state, State::Alive | State::Suspect);
-        self.members.iter().filter(lives).filter(|_| !self.left)
+        self.members.iter().filter(|member| member.state.is_alive() && !self.left)
     }
 
     /// Whether a member is down and a later node has its address, as after the loss of a disk.

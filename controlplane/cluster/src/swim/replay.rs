@@ -3,19 +3,19 @@
 //! A node numbers its packets from 1 in each epoch. Repeated packets, those older than the window and those
 //! of earlier epochs are rejected.
 
+use std::collections::BTreeSet;
+
 /// The packets of one node.
 #[derive(Clone, Debug)]
 pub struct Window {
     epoch: u64,
-    /// The greatest number seen.
-    top: u64,
-    /// Bit `n % WINDOW` is set when number `n`, of the last [`WINDOW`] up to `top`, was seen.
-    seen: [u64; WORDS],
+    /// The numbers seen, of the last [`WINDOW`] up to the greatest.
+    seen: BTreeSet<u64>,
 }
 
 impl Window {
     pub fn new(epoch: u64) -> Self {
-        Self { epoch, top: 0, seen: [0; WORDS] }
+        Self { epoch, seen: BTreeSet::new() }
     }
 
     /// True when the packet is new.
@@ -23,47 +23,19 @@ impl Window {
         if epoch > self.epoch {
             *self = Self::new(epoch);
         }
-        if epoch < self.epoch || number == 0 || self.top.saturating_sub(number) >= WINDOW {
+        let too_old = self.seen.last().map_or(number, |top| number.max(*top)).saturating_sub(WINDOW);
+        if epoch < self.epoch || number <= too_old {
             return false;
         }
-        if number > self.top {
-            // The places of numbers that were skipped belong to packets of one window ago.
-            if number - self.top >= WINDOW {
-                self.seen = [0; WORDS];
-            } else {
-                (self.top + 1..=number).for_each(|passed| self.set(passed, false));
-            }
-            self.top = number;
-        } else if self.is_set(number) {
-            return false;
+        while self.seen.first().is_some_and(|first| *first <= too_old) {
+            self.seen.pop_first();
         }
-        self.set(number, true);
-        true
-    }
-
-    fn place(number: u64) -> (usize, u64) {
-        let bit = number % WINDOW;
-        ((bit / 64) as usize, 1 << (bit % 64))
-    }
-
-    fn is_set(&self, number: u64) -> bool {
-        let (word, bit) = Self::place(number);
-        self.seen[word] & bit != 0
-    }
-
-    fn set(&mut self, number: u64, to: bool) {
-        let (word, bit) = Self::place(number);
-        if to {
-            self.seen[word] |= bit;
-        } else {
-            self.seen[word] &= !bit;
-        }
+        self.seen.insert(number)
     }
 }
 
 /// How far a packet may be behind. Numbers count the packets to all nodes, so a short delay skips many.
 const WINDOW: u64 = 1_024;
-const WORDS: usize = (WINDOW / 64) as usize;
 
 #[cfg(test)]
 mod tests {

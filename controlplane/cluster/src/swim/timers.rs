@@ -9,53 +9,39 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
+/// By kind, and by node for suspicions.
 #[derive(Default)]
-pub struct Timers {
-    kinds: [Option<(Instant, Timer<Identity>)>; KINDS],
-    suspects: BTreeMap<Uuid, (Instant, Timer<Identity>)>,
-}
+pub struct Timers(BTreeMap<(u8, Uuid), (Instant, Timer<Identity>)>);
 
 impl Timers {
     pub fn set(&mut self, at: Instant, timer: Timer<Identity>) {
-        let kind = match &timer {
-            Timer::ProbeRandomMember(_) => 0,
-            Timer::SendIndirectProbe { .. } => 1,
-            Timer::PeriodicAnnounce(_) => 2,
-            Timer::PeriodicAnnounceDown(_) => 3,
-            Timer::PeriodicGossip(_) => 4,
-            Timer::ChangeSuspectToDown { member_id, .. } => {
-                let node = member_id.node;
-                if self.suspects.get(&node).is_none_or(|(_, known)| *known != timer) {
-                    self.suspects.insert(node, (at, timer));
-                }
-                return;
-            }
+        let key = match &timer {
+            Timer::ProbeRandomMember(_) => (0, Uuid::nil()),
+            Timer::SendIndirectProbe { .. } => (1, Uuid::nil()),
+            Timer::PeriodicAnnounce(_) => (2, Uuid::nil()),
+            Timer::PeriodicAnnounceDown(_) => (3, Uuid::nil()),
+            Timer::PeriodicGossip(_) => (4, Uuid::nil()),
+            Timer::ChangeSuspectToDown { member_id, .. } => (5, member_id.node),
             // Members that are down are forgotten by the sweep.
             Timer::RemoveDown(_) => return,
         };
-        self.kinds[kind] = Some((at, timer));
+        if key.1.is_nil() || self.0.get(&key).is_none_or(|(_, known)| *known != timer) {
+            self.0.insert(key, (at, timer));
+        }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let kinds = self.kinds.iter().flatten().map(|(at, _)| *at);
-        kinds.chain(self.suspects.values().map(|(at, _)| *at)).min()
+        self.0.values().map(|(at, _)| *at).min()
     }
 
     /// Takes the earliest timer that is due.
     pub fn pop(&mut self, now: Instant) -> Option<Timer<Identity>> {
-        let at = self.deadline().filter(|at| *at <= now)?;
-        if let Some(row) = self.kinds.iter_mut().find(|row| row.as_ref().is_some_and(|row| row.0 == at)) {
-            return row.take().map(|(_, timer)| timer);
-        }
-        let node = self.suspects.iter().find(|(_, row)| row.0 == at).map(|(node, _)| *node)?;
-        self.suspects.remove(&node).map(|(_, timer)| timer)
+        let (_, key) = self.0.iter().map(|(key, (at, _))| (*at, *key)).min().filter(|(at, _)| *at <= now)?;
+        self.0.remove(&key).map(|(_, timer)| timer)
     }
 
     /// Moves all timers into the future.
     pub fn delay(&mut self, by: Duration) {
-        self.kinds.iter_mut().flatten().for_each(|row| row.0 += by);
-        self.suspects.values_mut().for_each(|row| row.0 += by);
+        self.0.values_mut().for_each(|(at, _)| *at += by);
     }
 }
-
-const KINDS: usize = 5;

@@ -64,13 +64,8 @@ pub fn export_entries(entries: &[eraftpb::Entry]) -> Vec<Entry> {
 }
 
 pub fn import_roster(roster: &Roster) -> ConfState {
-    let ids = |votes| {
-        roster
-            .raft_members
-            .iter()
-            .filter(move |raft_member| raft_member.is_voter == votes)
-            .map(|raft_member| raft_member.id)
-    };
+    let ids =
+        |votes| roster.members.iter().filter(move |member| member.is_voter == votes).map(|member| member.id);
     ConfState::from((ids(true), ids(false)))
 }
 

@@ -1,28 +1,14 @@
-//! Elections and log replication, behind a trait. Only this folder names the crate that does them.
+//! Elections and log replication. Only this folder names the crate that does them.
 
 mod log;
 mod message;
 mod tikv;
 
-pub use tikv::start;
+pub use tikv::Engine;
 
 use crate::roster::{MemberId, Roster};
-use crate::wire::{Blob, Entry, Message};
+use crate::wire::{Entry, Message};
 use serde::{Deserialize, Serialize};
-
-/// Raft without clock, chance or disk. Inputs that do not fit its state are ignored.
-pub trait Engine: Send {
-    fn handle(&mut self, input: Input<'_>);
-    /// Appends to a leader's log. False when it takes nothing now.
-    fn append(&mut self, data: Vec<Blob>, is_roster: bool) -> bool;
-    /// Puts a committed roster in force. False when it changes more than one member.
-    fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool;
-    fn poll(&mut self) -> Option<Work>;
-    fn position(&self) -> Position;
-    /// The last index that a member has confirmed to this leader.
-    fn matched(&self, raft_member: MemberId) -> u64;
-    fn entries_after(&self, index: u64) -> Vec<Entry>;
-}
 
 pub enum Input<'a> {
     Message(MemberId, Message),
@@ -84,7 +70,7 @@ pub struct Position {
 }
 
 pub struct Start<'a> {
-    pub raft_member: MemberId,
+    pub member: MemberId,
     pub hard: HardState,
     pub roster: &'a Roster,
     pub snapshot_index: u64,

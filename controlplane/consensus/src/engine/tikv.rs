@@ -4,45 +4,49 @@
 
 use crate::engine::log::Log;
 use crate::engine::message::{export, export_entries, import, import_entry, import_roster};
-use crate::engine::{Engine, HardState, Input, Position, Start, Work};
+use crate::engine::{HardState, Input, Position, Start, Work};
 use crate::roster::{MemberId, Roster};
 use crate::values::{NUMBER_MAX, PIECE_BYTES};
 use crate::wire::{Blob, Entry};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Message, MessageType};
 use raft::{Config, INVALID_ID, RaftState, RawNode, ReadState, SnapshotStatus, StateRole};
 
-pub fn start(start: Start<'_>) -> Box<dyn Engine> {
-    let base = start.snapshot_index;
-    let mut initial = RaftState { conf_state: import_roster(start.roster), ..RaftState::default() };
-    initial.hard_state.term = start.hard.term.max(start.snapshot_term).max(1);
-    initial.hard_state.vote = start.hard.vote;
-    initial.hard_state.commit = start.hard.commit.clamp(base, base + start.entries.len() as u64);
-    let config = Config {
-        id: start.raft_member,
-        applied: base,
-        heartbeat_tick: 1,
-        election_tick: start.quorum_ticks.max(2),
-        check_quorum: true,
-        pre_vote: true,
-        max_size_per_msg: PIECE_BYTES as u64,
-        max_inflight_msgs: BATCHES_IN_FLIGHT_MAX,
-        max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
-        ..Config::default()
-    };
-    let log =
-        Log::new(initial, (base, start.snapshot_term), start.entries.into_iter().map(import_entry).collect());
-    let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let node = RawNode::new(&config, log, &logger).expect("seat and roster are valid");
-    Box::new(Tikv { node, unflushed: None })
-}
-
-struct Tikv {
+/// Raft without clock, chance or disk. Inputs that do not fit its state are ignored.
+pub struct Engine {
     node: RawNode<Log>,
     /// The last work that changed the log, until it is durable.
     unflushed: Option<u64>,
 }
 
-impl Tikv {
+impl Engine {
+    pub fn start(start: Start<'_>) -> Self {
+        let base = start.snapshot_index;
+        let mut initial = RaftState { conf_state: import_roster(start.roster), ..RaftState::default() };
+        initial.hard_state.term = start.hard.term.max(start.snapshot_term).max(1);
+        initial.hard_state.vote = start.hard.vote;
+        initial.hard_state.commit = start.hard.commit.clamp(base, base + start.entries.len() as u64);
+        let config = Config {
+            id: start.member,
+            applied: base,
+            heartbeat_tick: 1,
+            election_tick: start.quorum_ticks.max(2),
+            check_quorum: true,
+            pre_vote: true,
+            max_size_per_msg: PIECE_BYTES as u64,
+            max_inflight_msgs: BATCHES_IN_FLIGHT_MAX,
+            max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
+            ..Config::default()
+        };
+        let log = Log::new(
+            initial,
+            (base, start.snapshot_term),
+            start.entries.into_iter().map(import_entry).collect(),
+        );
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let node = RawNode::new(&config, log, &logger).expect("member id and roster are valid");
+        Self { node, unflushed: None }
+    }
+
     fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
@@ -72,10 +76,8 @@ impl Tikv {
             let _ = self.node.step(message);
         }
     }
-}
 
-impl Engine for Tikv {
-    fn handle(&mut self, input: Input<'_>) {
+    pub fn handle(&mut self, input: Input<'_>) {
         match input {
             Input::Message(from, message) => {
                 import(from, message).into_iter().for_each(|valid| self.step(valid))
@@ -89,12 +91,10 @@ impl Engine for Tikv {
                 self.step(message);
             }
             // After a success the member's reply has already ended the wait, and this changes nothing.
-            Input::SnapshotEnded(raft_member) => {
-                self.node.report_snapshot(raft_member, SnapshotStatus::Failure)
-            }
+            Input::SnapshotEnded(member) => self.node.report_snapshot(member, SnapshotStatus::Failure),
             Input::Tick if self.leads() => _ = self.node.tick(),
             Input::Campaign if self.may_win() => _ = self.node.campaign(),
-            Input::Transfer(raft_member) if self.leads() => self.node.transfer_leader(raft_member),
+            Input::Transfer(member) if self.leads() => self.node.transfer_leader(member),
             Input::Confirm(number) if self.leads() => self.node.read_index(number.to_le_bytes().to_vec()),
             Input::Tick | Input::Campaign | Input::Transfer(_) | Input::Confirm(_) => {}
             Input::ForgetLeader => {
@@ -115,7 +115,8 @@ impl Engine for Tikv {
         }
     }
 
-    fn append(&mut self, data: Vec<Blob>, is_roster: bool) -> bool {
+    /// Appends to a leader's log. False when it takes nothing now.
+    pub fn append(&mut self, data: Vec<Blob>, is_roster: bool) -> bool {
         let is_open = self.leads() && self.node.raft.lead_transferee.is_none();
         let raft = &mut self.node.raft;
         let entry = |data| import_entry(Entry { index: 0, term: 0, is_roster, data });
@@ -130,17 +131,14 @@ impl Engine for Tikv {
         true
     }
 
-    fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool {
+    /// Puts a committed roster in force. False when it changes more than one member.
+    pub fn reconfigure(&mut self, old: &Roster, new: &Roster) -> bool {
         let change = |node_id, change_type| ConfChangeSingle { node_id, change_type, ..Default::default() };
-        let gone = old.raft_members.iter().filter(|raft_member| new.raft_member(raft_member.id).is_none());
-        let mut changes: Vec<_> =
-            gone.map(|raft_member| change(raft_member.id, ConfChangeType::RemoveNode)).collect();
-        for raft_member in
-            new.raft_members.iter().filter(|raft_member| !old.raft_members.contains(raft_member))
-        {
-            let kind =
-                if raft_member.is_voter { ConfChangeType::AddNode } else { ConfChangeType::AddLearnerNode };
-            changes.push(change(raft_member.id, kind));
+        let gone = old.members.iter().filter(|member| new.member(member.id).is_none());
+        let mut changes: Vec<_> = gone.map(|member| change(member.id, ConfChangeType::RemoveNode)).collect();
+        for member in new.members.iter().filter(|member| !old.members.contains(member)) {
+            let kind = if member.is_voter { ConfChangeType::AddNode } else { ConfChangeType::AddLearnerNode };
+            changes.push(change(member.id, kind));
         }
         if changes.len() != 1 {
             return changes.is_empty();
@@ -153,7 +151,7 @@ impl Engine for Tikv {
         is_applied
     }
 
-    fn poll(&mut self) -> Option<Work> {
+    pub fn poll(&mut self) -> Option<Work> {
         let ready = self.node.has_ready().then(|| self.node.ready())?;
         let confirmed =
             |read: &ReadState| Some((u64::from_le_bytes(*read.request_ctx.first_chunk()?), read.index));
@@ -180,7 +178,7 @@ impl Engine for Tikv {
         Some(work)
     }
 
-    fn position(&self) -> Position {
+    pub fn position(&self) -> Position {
         let raft = &self.node.raft;
         Position {
             hard: HardState { term: raft.term, vote: raft.vote, commit: raft.raft_log.committed },
@@ -192,11 +190,12 @@ impl Engine for Tikv {
         }
     }
 
-    fn matched(&self, raft_member: MemberId) -> u64 {
-        self.node.raft.prs().get(raft_member).map_or(0, |progress| progress.matched)
+    /// The last index that a member has confirmed to this leader.
+    pub fn matched(&self, member: MemberId) -> u64 {
+        self.node.raft.prs().get(member).map_or(0, |progress| progress.matched)
     }
 
-    fn entries_after(&self, index: u64) -> Vec<Entry> {
+    pub fn entries_after(&self, index: u64) -> Vec<Entry> {
         export_entries(self.node.store().after(index))
     }
 }

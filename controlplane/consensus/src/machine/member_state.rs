@@ -51,21 +51,18 @@ impl<M: StateMachine> Consensus<M> {
         if self.context.raft_group() != Some(raft_group) || !roster.is_valid() {
             return;
         }
-        let (raft_member, life) = (self.context.raft_member(), self.context.life);
+        let (member, life) = (self.context.member_id(), self.context.life);
         let is_lost = |seen: Mark| {
-            seen.raft_member == raft_member
-                && seen.life != life
-                && seen.writes > self.member_state.writes_at_start
+            seen.member == member && seen.life != life && seen.writes > self.member_state.writes_at_start
         };
         if greeting.witnessed.is_some_and(is_lost) {
             self.discard(Defect::Outdated);
-        } else if roster.raft_member(raft_member).is_none() {
+        } else if roster.member(member).is_none() {
             if self.has_replica() && roster.index > self.roster().index {
                 self.leave();
             }
         } else if let Some(replica) = &mut self.replica {
-            if standing.term >= replica.position().hard.term && standing.leader != Some(standing.raft_member)
-            {
+            if standing.term >= replica.position().hard.term && standing.leader != Some(standing.member) {
                 replica.doubt(&mut self.context, from);
             }
             self.compare_checksums();
@@ -74,16 +71,16 @@ impl<M: StateMachine> Consensus<M> {
         }
     }
 
-    /// The replica, if it may take a message for `raft_member`. A newcomer gets an empty one.
+    /// The replica, if it may take a message for `member`. A newcomer gets an empty one.
     pub(super) fn addressed(
         &mut self,
         from: NodeId,
-        raft_member: MemberId,
+        member: MemberId,
     ) -> Option<(&mut Replica, &mut Context)> {
         let context = &mut self.context;
         // The last frames of a broken link must not bring a dead leader back.
         let is_known = context.peers.is_linked(from) && context.peers.has_answered(from);
-        if raft_member != context.raft_member() || context.disk.is_failing() || !is_known {
+        if member != context.member_id() || context.disk.is_failing() || !is_known {
             return None;
         }
         Some((
@@ -99,7 +96,7 @@ impl<M: StateMachine> Consensus<M> {
         }
         if let Some(roster) = self.bootstrap.advance(&mut self.context).filter(Roster::is_valid) {
             let lineage = self.context.draw_id();
-            self.adopt(RaftGroupId { lineage, base: FIRST_INDEX, founder: self.context.raft_member() });
+            self.adopt(RaftGroupId { lineage, base: FIRST_INDEX, founder: self.context.member_id() });
             self.start_from(self.first_snapshot(roster));
         }
         self.member_state.barrier = self.context.disk.barrier();
@@ -156,8 +153,8 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     fn give_up_membership(&mut self) {
-        let raft_member = self.context.draw_id();
-        self.context.disk.reset_member(raft_member);
+        let member = self.context.draw_id();
+        self.context.disk.reset_member(member);
         self.member_state.barrier = self.context.disk.barrier();
         self.replica = None;
         self.machine.restore(&self.empty_state.0).expect("a machine reads its own snapshot");
@@ -172,9 +169,10 @@ impl<M: StateMachine> Consensus<M> {
             tracing::error!(%node, index = own.index, "replicas of the consensus core differ");
             self.context.counters.checksum_mismatches += 1;
         }
-        if others.iter().any(|(_, sum)| {
-            self.roster().has_majority(|raft_member| others.contains(&(raft_member.node, *sum)))
-        }) {
+        if others
+            .iter()
+            .any(|(_, sum)| self.roster().has_majority(|member| others.contains(&(member.node, *sum))))
+        {
             self.discard(Defect::Diverged);
         }
     }
@@ -211,17 +209,17 @@ impl<M: StateMachine> Consensus<M> {
         if self
             .member_state
             .reported
-            .is_none_or(|(at, told)| told != progress && at + settings.heartbeat <= *now)
+            .is_none_or(|(at, reported)| reported != progress && at + settings.heartbeat <= *now)
         {
             self.member_state.reported = Some((*now, progress));
-            replica.applied().roster.raft_members.iter().for_each(|raft_member| peers.tell(raft_member.node));
+            replica.applied().roster.members.iter().for_each(|member| peers.tell(member.node));
         }
     }
 
     fn standing(&self) -> Standing {
         let (header, position) = (self.context.disk.header(), self.position());
         Standing {
-            raft_member: header.raft_member,
+            member: header.member,
             raft_group: header.raft_group,
             pledge: header.pledge,
             // A candidate's term is not announced: it could be mistaken for that of a leader that stepped

@@ -46,8 +46,8 @@ impl<M: StateMachine> Consensus<M> {
         let mut random = SmallRng::seed_from_u64(
             node.0.iter().fold(seed, |sum, byte| sum.wrapping_mul(257) ^ u64::from(*byte)),
         );
-        let [life, raft_member] = [(); 2].map(|()| random.random_range(1..=u64::MAX));
-        let (disk, found) = Disk::load(&stored, raft_member);
+        let [life, member] = [(); 2].map(|()| random.random_range(1..=u64::MAX));
+        let (disk, found) = Disk::load(&stored, member);
         let (peers, counters, outputs) = (Peers::default(), Counters::default(), VecDeque::new());
         let mut this = Self {
             empty_state: machine.snapshot().into(),
@@ -123,19 +123,19 @@ impl<M: StateMachine> Consensus<M> {
             Body::Raft(message) => {
                 self.context.peers.witness(from, mark);
                 if let Some((replica, context)) = self.addressed(from, message.to)
-                    && let Err(defect) = replica.message(context, mark.raft_member, message)
+                    && let Err(defect) = replica.message(context, mark.member, message)
                 {
                     self.discard(defect);
                 }
             }
             Body::Piece(piece) => {
                 if let Some((replica, context)) = self.addressed(from, piece.to) {
-                    replica.piece(context, from, mark.raft_member, &piece);
+                    replica.piece(context, from, mark.member, &piece);
                 }
             }
             Body::PieceTaken { index, bytes } => {
                 if let Some(leadership) = self.replica.as_mut().and_then(Replica::leadership) {
-                    leadership.piece_taken(&mut self.context, mark.raft_member, index, bytes);
+                    leadership.piece_taken(&mut self.context, mark.member, index, bytes);
                 }
             }
             request => self.serve(from, request),
@@ -237,7 +237,7 @@ impl<M: StateMachine> Consensus<M> {
         let Some(replica) = &mut self.replica else { return };
         if let Err(defect) = replica.advance(&mut self.context, &mut self.machine, &mut self.requests) {
             self.discard(defect);
-        } else if self.has_replica() && self.roster().raft_member(self.context.raft_member()).is_none() {
+        } else if self.has_replica() && self.roster().member(self.context.member_id()).is_none() {
             self.leave();
         }
     }

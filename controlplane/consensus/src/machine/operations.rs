@@ -32,17 +32,17 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     fn order_for(&mut self, operation: Operation) -> Result<Order, String> {
-        let raft_member =
+        let member =
             |node| self.roster().member_of(node).ok_or(format!("node {node} is not a member of the core"));
         let heir = match operation {
-            Operation::Remove(node) => return Ok(Order::Remove(raft_member(node)?.id)),
+            Operation::Remove(node) => return Ok(Order::Remove(member(node)?.id)),
             Operation::Transfer(None) => None,
-            Operation::Transfer(Some(node)) if raft_member(node)?.is_voter => Some(raft_member(node)?.id),
+            Operation::Transfer(Some(node)) if member(node)?.is_voter => Some(member(node)?.id),
             Operation::Transfer(Some(node)) => return Err(format!("node {node} is a standby, not a voter")),
             Operation::Recover { wall_ms } => {
                 self.check_recovery()?;
                 self.recover(wall_ms);
-                Some(self.context.raft_member())
+                Some(self.context.member_id())
             }
         };
         Ok(Order::Succeed { term: self.term(), heir })
@@ -52,7 +52,7 @@ impl<M: StateMachine> Consensus<M> {
         let Some(leader) = self.leader().and_then(|node| self.roster().member_of(node)) else { return };
         let done = self.requests.orders().filter(|(_, order)| match *order {
             Order::Succeed { term, heir } => heir.map_or(self.term() > term, |heir| heir == leader.id),
-            Order::Remove(raft_member) => self.roster().raft_member(raft_member).is_none(),
+            Order::Remove(member) => self.roster().member(member).is_none(),
         });
         for (key, _) in done.collect::<Vec<_>>() {
             self.requests.finish(&mut self.context, key, Ok(Blob::default()));
@@ -61,9 +61,9 @@ impl<M: StateMachine> Consensus<M> {
 
     fn check_recovery(&self) -> Result<(), String> {
         let context = &self.context;
-        let is_there = |raft_member: &RaftMember| {
-            raft_member.id == context.raft_member()
-                || context.replicas().any(|(_, report)| report.standing.raft_member == raft_member.id)
+        let is_there = |member: &RaftMember| {
+            member.id == context.member_id()
+                || context.replicas().any(|(_, report)| report.standing.member == member.id)
         };
         let longest = context.replicas().max_by_key(|(_, report)| report.log_end);
         if context.raft_group().is_none()
@@ -98,16 +98,16 @@ impl<M: StateMachine> Consensus<M> {
         };
         let known = snapshot.index.max(old.map_or(0, |raft_group| raft_group.base));
         let base = wall_ms.saturating_mul(INDEXES_PER_MS).min(NUMBER_MAX / 2).max(known + INDEX_LEAP);
-        let raft_member = RaftMember { id: self.context.draw_id(), node: self.context.node, is_voter: true };
+        let member = RaftMember { id: self.context.draw_id(), node: self.context.node, is_voter: true };
         (snapshot.index, snapshot.term) = (base, term + TERM_LEAP);
         self.machine.recovered(snapshot.index, snapshot.term);
         snapshot.state = self.machine.snapshot().into();
-        snapshot.roster = Roster { index: base, raft_members: vec![raft_member], ..snapshot.roster };
-        self.context.disk.reset_member(raft_member.id);
+        snapshot.roster = Roster { index: base, members: vec![member], ..snapshot.roster };
+        self.context.disk.reset_member(member.id);
         self.set_raft_group(RaftGroupId {
-            lineage: old.map_or(raft_member.id, |raft_group| raft_group.lineage),
+            lineage: old.map_or(member.id, |raft_group| raft_group.lineage),
             base,
-            founder: raft_member.id,
+            founder: member.id,
         });
         self.start_from(snapshot);
     }

@@ -39,14 +39,13 @@ impl Routing {
             return;
         }
         let rank = |Report { standing, .. }: &Report| {
-            let leads = standing.leader == Some(standing.raft_member);
+            let leads = standing.leader == Some(standing.member);
             (!standing.is_disk_failing, standing.leader.is_some(), standing.term, !leads)
         };
         let best = context.replicas().map(|(_, report)| rank(report)).max();
         let newest = context.replicas().map(|(_, report)| &report.roster).max_by_key(|roster| roster.index);
-        let is_in_roster = |report: &Report| {
-            newest.is_some_and(|roster| roster.raft_member(report.standing.raft_member).is_some())
-        };
+        let is_in_roster =
+            |report: &Report| newest.is_some_and(|roster| roster.member(report.standing.member).is_some());
         let fit = context.replicas().filter(|(_, report)| Some(rank(report)) == best && is_in_roster(report));
         let fit: Vec<_> = fit.map(|(node, _)| node).collect();
         let present = fit.iter().position(|node| Some(*node) == self.contact);

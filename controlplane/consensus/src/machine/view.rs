@@ -19,15 +19,15 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub fn leader(&self) -> Option<NodeId> {
-        let raft_member = match self.contact_report() {
+        let member = match self.contact_report() {
             // The contact may not know yet that this node has stepped down.
             Some(report) => report
                 .roster
-                .raft_member(report.standing.leader?)
-                .filter(|raft_member| raft_member.node != self.context.node),
-            None => self.roster().raft_member(self.position().leader?),
+                .member(report.standing.leader?)
+                .filter(|member| member.node != self.context.node),
+            None => self.roster().member(self.position().leader?),
         };
-        raft_member.map(|raft_member| raft_member.node)
+        member.map(|member| member.node)
     }
 
     pub fn term(&self) -> u64 {
@@ -35,9 +35,9 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub fn role(&self) -> Role {
-        match self.state().and_then(|state| state.roster.raft_member(self.context.raft_member())) {
-            Some(raft_member) if self.position().leader == Some(raft_member.id) => Role::Leader,
-            Some(raft_member) if raft_member.is_voter => Role::Voter,
+        match self.state().and_then(|state| state.roster.member(self.context.member_id())) {
+            Some(member) if self.position().leader == Some(member.id) => Role::Leader,
+            Some(member) if member.is_voter => Role::Voter,
             Some(_) => Role::Standby,
             None => Role::Client,
         }
@@ -59,11 +59,11 @@ impl<M: StateMachine> Consensus<M> {
 
     pub fn status(&self, now: Instant) -> Status {
         let (context, replica, position) = (&self.context, self.replica.as_ref(), self.position());
-        let member = |raft_member: &RaftMember| MemberStatus {
-            node: raft_member.node,
-            is_voter: raft_member.is_voter,
-            is_linked: raft_member.node == context.node || context.peers.is_linked(raft_member.node),
-            lag: replica.and_then(|replica| replica.lag_of(raft_member.id)),
+        let member = |member: &RaftMember| MemberStatus {
+            node: member.node,
+            is_voter: member.is_voter,
+            is_linked: member.node == context.node || context.peers.is_linked(member.node),
+            lag: replica.and_then(|replica| replica.lag_of(member.id)),
         };
         let heard_at = match self.role() {
             Role::Leader => Some(now),
@@ -87,7 +87,7 @@ impl<M: StateMachine> Consensus<M> {
             last_contact: heard_at.map(|at| now.saturating_duration_since(at)),
             is_disk_failing: context.disk.is_failing(),
             problem: self.problem(),
-            members: self.roster().raft_members.iter().map(member).collect(),
+            members: self.roster().members.iter().map(member).collect(),
             last_election: self.routing.last_election,
             counters: context.counters,
         }
@@ -142,7 +142,7 @@ impl<M: StateMachine> Consensus<M> {
     }
 
     pub(super) fn roster(&self) -> &Roster {
-        static NOBODY: Roster = Roster { index: 0, raft_members: vec![], barred: vec![] };
+        static NOBODY: Roster = Roster { index: 0, members: vec![], barred: vec![] };
         let own = self.state().map(|state| &state.roster);
         own.or_else(|| Some(&self.contact_report()?.roster)).unwrap_or(&NOBODY)
     }

@@ -3,22 +3,9 @@
 //! Stamps are microseconds, where those of the store have a counter, because clients see them as versions
 //! and need them below 2^53.
 
+use crate::values::WallTime;
 use std::time::{Duration, Instant};
 use store::hlc::DRIFT_MS_MAX;
-
-/// A reading of the cluster's clock.
-#[derive(Clone, Copy, Debug)]
-pub struct WallTime {
-    pub at: Instant,
-    /// Microseconds since 1970.
-    pub wall_us: u64,
-}
-
-impl WallTime {
-    pub fn us(self, now: Instant) -> u64 {
-        self.wall_us + now.saturating_duration_since(self.at).as_micros() as u64
-    }
-}
 
 #[derive(Default)]
 pub struct Clock {

@@ -12,7 +12,7 @@ mod outbox;
 mod removals;
 mod table;
 
-pub use clock::WallTime;
+pub use crate::values::WallTime;
 
 use crate::backlog::RETRY;
 use crate::context::{Context, Service};

@@ -38,7 +38,7 @@ pub struct Supervisor {
     uplink: watch::Receiver<UplinkState>,
     stop: watch::Receiver<Stop>,
     handle: Handle,
-    supervisor: RestartPolicy,
+    policy: RestartPolicy,
 }
 
 /// Whether and how to stop.
@@ -66,14 +66,14 @@ impl Supervisor {
         stop: watch::Receiver<Stop>,
         handle: Handle,
     ) -> Self {
-        Self { command, uplink, stop, handle, supervisor: RestartPolicy::default() }
+        Self { command, uplink, stop, handle, policy: RestartPolicy::default() }
     }
 
     /// Keeps a data plane running until it is told to stop, then drains it.
     pub async fn run(mut self) -> SupervisorEnd {
         if self.is_running() {
             info!("a data plane is running; it is adopted");
-            if self.watch_adopted().await.is_none() {
+            if !self.watch_adopted().await {
                 self.drain_adopted().await;
                 return SupervisorEnd::Stopped;
             }
@@ -98,7 +98,7 @@ impl Supervisor {
                     End { ran: Duration::ZERO, status: None }
                 }
             };
-            match self.supervisor.ended(Instant::now(), end) {
+            match self.policy.ended(Instant::now(), end) {
                 Verdict::StartAt(at) => start_at = at,
                 Verdict::GiveUp => return SupervisorEnd::GaveUp(end.status),
             }
@@ -115,24 +115,23 @@ impl Supervisor {
         }
     }
 
-    /// Waits for the end of a data plane that is not our child: its uplink goes, then its lock. None: it is
+    /// Waits for the end of a data plane that is not our child: its uplink goes, then its lock. False: it is
     /// to be stopped.
-    async fn watch_adopted(&mut self) -> Option<End> {
-        let since = Instant::now();
+    async fn watch_adopted(&mut self) -> bool {
         loop {
             tokio::select! {
-                () = stopped(&mut self.stop) => return None,
+                () = stopped(&mut self.stop) => return false,
                 () = sleep(LOCK_POLL) => {}
             }
             if self.uplink.borrow_and_update().pid.is_some() {
-                self.supervisor.linked();
+                self.policy.linked();
             } else if !self.is_running() {
-                return Some(End { ran: since.elapsed(), status: None });
+                return true;
             }
         }
     }
 
-    /// As [`Supervisor::watch_adopted`], for our child.
+    /// Waits for the end of our child. None: it is to be stopped.
     async fn watch_child(&mut self, child: &mut Child) -> Option<End> {
         let started = Instant::now();
         loop {
@@ -150,7 +149,7 @@ impl Supervisor {
                 }
                 changed = self.uplink.changed() => {
                     if changed.is_ok() && self.uplink.borrow_and_update().pid.is_some() {
-                        self.supervisor.linked();
+                        self.policy.linked();
                     } else if changed.is_err() {
                         return None;
                     }
@@ -246,12 +245,14 @@ pub fn signal(pid: Pid, signal: Signal) {
     }
 }
 
-async fn stopped(stop: &mut watch::Receiver<Stop>) {
+/// Waits for the first order to stop.
+pub async fn stopped(stop: &mut watch::Receiver<Stop>) {
     // A closed channel is an order to stop as well.
     let _ = stop.wait_for(|stop| *stop >= Stop::Drain).await;
 }
 
-async fn hurried(stop: &mut watch::Receiver<Stop>) {
+/// Waits for the order to stop at once.
+pub async fn hurried(stop: &mut watch::Receiver<Stop>) {
     let _ = stop.wait_for(|stop| *stop >= Stop::Now).await;
 }
 

@@ -8,6 +8,7 @@ use crate::io::front::CallIntake;
 use crate::io::inbox::InboxFeed;
 use crate::io::links::LinkEvent;
 use crate::io::store_tasks::{self, Work};
+pub(super) use crate::io::timer::sleep_until;
 use crate::io::uplink::{Connection, Packet};
 use crate::io::{builder, log};
 use crate::node::{self, LocalNode, UplinkId};
@@ -263,7 +264,7 @@ impl Driver {
         let driver = Self {
             control_plane,
             events,
-            work: store_tasks::start(store.clone(), sender.clone()),
+            work: store_tasks::start(store.clone(), sender.clone(), Event::Stored),
             store,
             sender,
             cluster,
@@ -629,13 +630,6 @@ pub(super) fn spawn_vital(name: &'static str, task: impl Future<Output = ()> + S
 pub(super) async fn next_event(cluster: &mut Option<ClusterEvents>) -> ClusterEvent {
     match cluster {
         Some(cluster) => cluster.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-pub(super) async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
         None => std::future::pending().await,
     }
 }

@@ -11,9 +11,9 @@
 
 mod connection;
 
-use crate::io::driver::sleep_until;
 use crate::io::links::connection::{Cell, Connection, Order};
 use crate::io::ports;
+use crate::io::timer::sleep_until;
 use base::ids::NodeId;
 use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
@@ -85,6 +85,9 @@ struct Shared {
     up: Mutex<BTreeMap<NodeId, (ConnectionId, Arc<Cell>)>>,
     counts: LinkCounts,
     close: mpsc::Sender<NodeId>,
+    report: mpsc::Sender<Report>,
+    events: mpsc::Sender<LinkEvent>,
+    swim: mpsc::Sender<SwimPacket>,
 }
 
 /// Counters since the start.
@@ -180,9 +183,10 @@ pub fn start(
 ) -> (Links, mpsc::Receiver<LinkEvent>) {
     let (events, receiver) = mpsc::channel(EVENTS_MAX);
     let (close, closes) = mpsc::channel(CLOSES_MAX);
-    let (incoming_sender, incoming) = mpsc::channel(INCOMING_MAX);
     let (report, reports) = mpsc::channel(REPORTS_MAX);
-    let shared = Arc::new(Shared { up: Mutex::default(), counts: LinkCounts::default(), close });
+    tokio::spawn(accept(listener, report.clone()));
+    let (up, counts) = Default::default();
+    let shared = Arc::new(Shared { up, counts, close, report, events, swim });
     let manager = Manager {
         table: Table::new(config.hello.node, Uuid::new_v4().as_u64_pair().0),
         config,
@@ -190,23 +194,18 @@ pub fn start(
         shared: Arc::clone(&shared),
         members,
         closes,
-        incoming,
         reports,
-        report,
-        events,
-        swim,
         log_limiter: LogLimiter::new(1, LOG_INTERVAL),
     };
-    tokio::spawn(accept(listener, incoming_sender));
     tokio::spawn(manager.run());
     (Links(shared), receiver)
 }
 
-async fn accept(listener: TcpListener, incoming: mpsc::Sender<(TcpStream, SocketAddr)>) {
+async fn accept(listener: TcpListener, report: mpsc::Sender<Report>) {
     loop {
         match ports::accept(&listener).await {
-            Ok(accepted) => {
-                if incoming.send(accepted).await.is_err() {
+            Ok((stream, from)) => {
+                if report.send(Report::Accepted { stream, from }).await.is_err() {
                     return;
                 }
             }
@@ -219,8 +218,12 @@ async fn accept(listener: TcpListener, incoming: mpsc::Sender<(TcpStream, Socket
     }
 }
 
-/// Reports of connections to the manager.
+/// The receiver of events is gone.
+type Stopping = mpsc::error::SendError<LinkEvent>;
+
+/// Reports of the listener and the connections to the manager.
 enum Report {
+    Accepted { stream: TcpStream, from: SocketAddr },
     Hello { connection: ConnectionId, hello: Hello },
     Closed { connection: ConnectionId, end: End },
     Unreachable { connection: ConnectionId, error: io::Error },
@@ -233,11 +236,7 @@ struct Manager {
     shared: Arc<Shared>,
     members: watch::Receiver<Members>,
     closes: mpsc::Receiver<NodeId>,
-    incoming: mpsc::Receiver<(TcpStream, SocketAddr)>,
     reports: mpsc::Receiver<Report>,
-    report: mpsc::Sender<Report>,
-    events: mpsc::Sender<LinkEvent>,
-    swim: mpsc::Sender<SwimPacket>,
     /// Our refusals, then those of peers.
     log_limiter: LogLimiter<{ 2 * Refusal::ALL.len() }>,
 }
@@ -273,16 +272,13 @@ impl Manager {
                     Err(_) => return,
                 },
                 Some(report) = self.reports.recv() => self.reported(report),
-                Some((stream, from)) = self.incoming.recv() => self.accepted(stream, from),
                 Some(node) = self.closes.recv() => self.table.close(Instant::now(), node),
                 () = sleep_until(deadline) => {}
             }
         }
     }
 
-    /// # Errors
-    /// The receiver of events is gone.
-    async fn drain(&mut self) -> Result<(), mpsc::error::SendError<LinkEvent>> {
+    async fn drain(&mut self) -> Result<(), Stopping> {
         while let Some(output) = self.table.poll() {
             match output {
                 Output::Dial { connection, node, address, attempt } => {
@@ -293,7 +289,7 @@ impl Manager {
                     lock(&self.shared.up).remove(&node);
                     self.shared.counts.downs.fetch_add(1, Relaxed);
                     info!(%node, %reason, "the link to a node is down");
-                    self.events.send(LinkEvent::Down { node, reason }).await?;
+                    self.shared.events.send(LinkEvent::Down { node, reason }).await?;
                 }
                 Output::Refuse { connection, reason, detail } => {
                     self.order(connection, Order::Refuse(reason, detail));
@@ -304,18 +300,14 @@ impl Manager {
         Ok(())
     }
 
-    async fn up(
-        &mut self,
-        connection: ConnectionId,
-        hello: Hello,
-    ) -> Result<(), mpsc::error::SendError<LinkEvent>> {
+    async fn up(&mut self, connection: ConnectionId, hello: Hello) -> Result<(), Stopping> {
         // If it has ended meanwhile, its report follows and takes the link down.
         if let Some(held) = self.connections.get(&connection) {
             lock(&self.shared.up).insert(hello.node, (connection, Arc::clone(&held.cell)));
             info!(node = %hello.node, address = %held.address, version = hello.version, "linked to a node");
         }
         self.shared.counts.ups.fetch_add(1, Relaxed);
-        self.events.send(LinkEvent::Up { node: hello.node, hello, link: connection }).await?;
+        self.shared.events.send(LinkEvent::Up { node: hello.node, hello, link: connection }).await?;
         self.order(connection, Order::Go);
         Ok(())
     }
@@ -331,7 +323,6 @@ impl Manager {
         self.shared.counts.dialed.fetch_add(1, Relaxed);
         let link = Link::dial(Instant::now(), &self.config, entropy(), node, attempt);
         let task = self.hold(connection, link, address, false);
-        let report = self.report.clone();
         tokio::spawn(async move {
             let mut order = task.order.clone();
             let connected = tokio::select! {
@@ -342,9 +333,7 @@ impl Manager {
             };
             match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(stream) => task.run(stream).await,
-                Err(error) => {
-                    let _ = report.send(Report::Unreachable { connection, error }).await;
-                }
+                Err(error) => _ = task.shared.report.send(Report::Unreachable { connection, error }).await,
             }
         });
     }
@@ -369,21 +358,13 @@ impl Manager {
         let cell = Arc::new(Cell::new(link));
         let (order, ordered) = watch::channel(Order::Wait);
         self.connections.insert(id, Held { cell: Arc::clone(&cell), order, address, early });
-        Connection {
-            id,
-            cell,
-            address,
-            order: ordered,
-            report: self.report.clone(),
-            events: self.events.clone(),
-            swim: self.swim.clone(),
-            shared: Arc::clone(&self.shared),
-        }
+        Connection { id, cell, address, order: ordered, shared: Arc::clone(&self.shared) }
     }
 
     fn reported(&mut self, report: Report) {
         let now = Instant::now();
         match report {
+            Report::Accepted { stream, from } => self.accepted(stream, from),
             Report::Hello { connection, hello } => {
                 if let Some(held) = self.connections.get_mut(&connection) {
                     held.early = false;
@@ -460,7 +441,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Queued events, each with a frame of at most [`cluster::links::FRAME_BYTES_MAX`].
 const EVENTS_MAX: usize = 64;
 const CLOSES_MAX: usize = 64;
-const INCOMING_MAX: usize = 16;
 const REPORTS_MAX: usize = 64;
 /// Most connections in the handshake ...
 pub const HANDSHAKES_MAX: usize = 128;

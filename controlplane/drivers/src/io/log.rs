@@ -2,7 +2,6 @@
 
 use crate::node::Notice;
 use cluster::Notice as Cluster;
-use store::replica::exchange::Tally;
 use tracing::{debug, error, info, warn};
 
 /// Logs an event of the node and its data plane.
@@ -44,23 +43,7 @@ pub fn cluster(notice: &Cluster) {
             let without: Vec<_> = without.iter().map(ToString::to_string).collect();
             warn!(?after, members, without = without.join(" "), "joined, without the state of some nodes");
         }
-        Cluster::Exchanged { peer, tally } if *tally == Tally::default() => {
-            debug!(%peer, "objects are equal");
-        }
-        Cluster::Exchanged { peer, tally } => {
-            let Tally { shards, merged, sent, refused } = tally;
-            info!(%peer, shards, merged, sent, refused, "objects were compared and differed");
-        }
-        Cluster::Aborted { peer, why } => debug!(%peer, %why, "an exchange broke off"),
-        Cluster::Violation { peer, channel, reason } => {
-            error!(%peer, channel = channel.name(), reason, "closed the link to a node");
-        }
         Cluster::ClaimsEnded => warn!("the data plane did not come back; its routes are withdrawn"),
-        Cluster::Reunited { node, apart } => {
-            warn!(%node, ?apart, "a node is back that was cut off: events published meanwhile did not cross");
-        }
-        Cluster::Clocks(clocks) if clocks.differ() => warn!("{clocks}; is NTP running everywhere?"),
-        Cluster::Clocks(clocks) => info!("{clocks}"),
         Cluster::Refused { reason } => warn!(reason, "a record of another node is not used"),
     }
 }

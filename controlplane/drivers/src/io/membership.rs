@@ -32,30 +32,17 @@ use uuid::Uuid;
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
     #[error("cluster.key_file: cannot read {}", path.display())]
-    KeyFile {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    KeyFile { path: PathBuf, source: io::Error },
     #[error("cluster.key_file: every user can read {}; chmod 600", path.display())]
     KeyFileOpen { path: PathBuf },
     #[error("cluster.key_file: {}", path.display())]
-    Key {
-        path: PathBuf,
-        #[source]
-        source: KeyError,
-    },
+    Key { path: PathBuf, source: KeyError },
     #[error("{key}: there is nothing to look up")]
     Discovery { key: &'static str },
     #[error("cluster.kubernetes")]
     Kubernetes(#[from] ApiError),
     #[error("cluster.address: cannot listen on {protocol} {address}")]
-    Listen {
-        protocol: &'static str,
-        address: SocketAddr,
-        #[source]
-        source: io::Error,
-    },
+    Listen { protocol: &'static str, address: SocketAddr, source: io::Error },
 }
 
 /// Opens the cluster port, UDP and TCP, unless `cluster.discovery` is none. `epoch` is greater than at any

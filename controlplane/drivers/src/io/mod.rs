@@ -23,4 +23,5 @@ pub mod ports;
 pub mod proc;
 mod store_tasks;
 pub mod swim;
+mod timer;
 pub mod uplink;

@@ -3,7 +3,6 @@
 //! Tasks are submitted without waiting for earlier ones, so changes share a commit. Results keep their order
 //! because the catalog applies them one after the other.
 
-use crate::io::driver::Event;
 use cluster::STORE_TASKS_MAX;
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn, ready};
@@ -17,17 +16,24 @@ use tokio::sync::mpsc;
 /// A task and its token.
 pub type Work = (Token, StoreTask);
 
+/// Wraps a batch of results.
+type MakeEvent<E> = fn(Vec<(Token, StoreDone)>) -> E;
+
 /// A task that was submitted, and its answer.
 type Doing = (Token, Pin<Box<dyn Future<Output = StoreDone> + Send>>);
 
-/// Starts the task. It ends with the senders of work, or with the driver.
-pub fn start(store: Store, events: mpsc::Sender<Event>) -> mpsc::Sender<Work> {
+/// Starts the task. It ends with the senders of work, or with the receiver of `events`.
+pub fn start<E: Send + 'static>(
+    store: Store,
+    events: mpsc::Sender<E>,
+    event: MakeEvent<E>,
+) -> mpsc::Sender<Work> {
     let (sender, work) = mpsc::channel(WORK_MAX);
-    tokio::spawn(run(store, work, events));
+    tokio::spawn(run(store, work, events, event));
     sender
 }
 
-async fn run(store: Store, mut work: mpsc::Receiver<Work>, events: mpsc::Sender<Event>) {
+async fn run<E>(store: Store, mut work: mpsc::Receiver<Work>, events: mpsc::Sender<E>, event: MakeEvent<E>) {
     let mut line: VecDeque<Doing> = VecDeque::new();
     loop {
         tokio::select! {
@@ -51,7 +57,7 @@ async fn run(store: Store, mut work: mpsc::Receiver<Work>, events: mpsc::Sender<
                     line.pop_front();
                     all.push(next);
                 }
-                if events.send(Event::Stored(all)).await.is_err() {
+                if events.send(event(all)).await.is_err() {
                     return;
                 }
             }

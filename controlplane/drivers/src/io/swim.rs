@@ -1,8 +1,8 @@
 //! The task that owns the [`Swim`] machine and its UDP socket. Other tasks use a [`MembershipHandle`].
 
-use crate::io::driver::sleep_until;
 use crate::io::links::{Links, Members, SwimPacket};
 use crate::io::ports;
+use crate::io::timer::sleep_until;
 use base::ids::NodeId;
 use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
@@ -29,11 +29,7 @@ pub struct MembershipHandle {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     #[error("found no address of {target:?}")]
-    Resolve {
-        target: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Resolve { target: String, source: std::io::Error },
     #[error("{target:?} has no address that a node can be reached at; write HOST:PORT")]
     Useless { target: String },
     #[error("this node has left the cluster; start it again")]
@@ -57,12 +53,7 @@ pub struct MembershipView {
     pub discovered: Arc<DiscoveryCounts>,
 }
 
-enum Command {
-    View(oneshot::Sender<MembershipView>),
-    Leave(oneshot::Sender<()>),
-    Forget(Uuid, oneshot::Sender<Result<(), ForgetError>>),
-    Join(Vec<SocketAddr>, oneshot::Sender<Result<(), JoinError>>),
-}
+type Command = Box<dyn FnOnce(&mut Task) + Send>;
 
 /// The channels and sockets of the membership task.
 pub struct Ports {
@@ -86,27 +77,44 @@ struct Task {
     env: String,
     commands: mpsc::Receiver<Command>,
     /// The members have changed since they were published.
-    news: bool,
+    has_changes: bool,
     log_limiter: LogLimiter<{ DropReason::ALL.len() }>,
 }
 
 impl MembershipHandle {
     pub async fn view(&self) -> Option<MembershipView> {
-        self.ask(Command::View).await
+        self.run(|Task { swim, ports, env, .. }| MembershipView {
+            env: env.clone(),
+            local: swim.identity().clone(),
+            members: swim.members().cloned().collect(),
+            counts: swim.counts(),
+            health_score: swim.health_score(),
+            left: swim.has_left(),
+            links: ports.links.clone(),
+            discovered: Arc::clone(&ports.discovered),
+        })
+        .await
     }
 
     /// Leaves the cluster; returns when the announcement was sent [`GOODBYES`] times.
     pub async fn leave(&self) -> Option<()> {
-        self.ask(Command::Leave).await
+        if !self.run(|task| task.swim.has_left()).await? {
+            info!("leaving the cluster");
+            for _ in 0..GOODBYES {
+                self.run(|task| task.swim.leave(Instant::now())).await?;
+                tokio::time::sleep(GOODBYE_PAUSE).await;
+            }
+        }
+        Some(())
     }
 
     pub async fn forget(&self, node: Uuid) -> Option<Result<(), ForgetError>> {
-        self.ask(|reply| Command::Forget(node, reply)).await
+        self.run(move |task| task.swim.forget(Instant::now(), node)).await
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce(&mut Task) -> T + Send + 'static) -> Option<T> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(command(reply)).await.ok()?;
+        self.commands.send(Box::new(|task| _ = reply.send(work(task)))).await.ok()?;
         answer.await.ok()
     }
 
@@ -120,8 +128,11 @@ impl MembershipHandle {
         if found.is_empty() {
             return Err(JoinError::Useless { target: target.to_owned() });
         }
-        self.ask(|reply| Command::Join(found.clone(), reply)).await.ok_or(JoinError::Stopping)??;
-        Ok(found)
+        let ask = |Task { swim, .. }: &mut Task| match swim.has_left() {
+            true => Err(JoinError::Left),
+            false => swim.ask(Instant::now(), &found).then_some(found).ok_or(JoinError::Many),
+        };
+        self.run(ask).await.ok_or(JoinError::Stopping)?
     }
 
     /// All members, now and whenever they change.
@@ -136,7 +147,7 @@ pub fn start(swim: Swim, env: String, ports: Ports) -> MembershipHandle {
     let members = ports.members.subscribe();
     let own = ports.socket.local_addr().expect("a bound socket has an address");
     let log_limiter = LogLimiter::new(1, LOG_INTERVAL);
-    tokio::spawn(Task { swim, ports, own, env, commands, news: false, log_limiter }.run());
+    tokio::spawn(Task { swim, ports, own, env, commands, has_changes: false, log_limiter }.run());
     MembershipHandle { commands: sender, members }
 }
 
@@ -153,7 +164,7 @@ impl Task {
             let deadline = self.swim.deadline();
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(command) => self.command(command).await,
+                    Some(command) => command(&mut self),
                     None => return,
                 },
                 Some(seeds) = self.ports.seeds.recv() => self.swim.found(Instant::now(), seeds),
@@ -168,51 +179,6 @@ impl Task {
                     }
                 },
                 () = sleep_until(deadline) => {}
-            }
-        }
-    }
-
-    async fn command(&mut self, command: Command) {
-        match command {
-            Command::View(reply) => {
-                let view = MembershipView {
-                    env: self.env.clone(),
-                    local: self.swim.identity().clone(),
-                    members: self.swim.members().cloned().collect(),
-                    counts: self.swim.counts(),
-                    health_score: self.swim.health_score(),
-                    left: self.swim.has_left(),
-                    links: self.ports.links.clone(),
-                    discovered: Arc::clone(&self.ports.discovered),
-                };
-                let _ = reply.send(view);
-            }
-            Command::Leave(reply) => {
-                if !self.swim.has_left() {
-                    info!("leaving the cluster");
-                    for _ in 0..GOODBYES {
-                        self.swim.leave(Instant::now());
-                        self.news = true;
-                        self.drain();
-                        tokio::time::sleep(GOODBYE_PAUSE).await;
-                    }
-                }
-                let _ = reply.send(());
-            }
-            Command::Forget(node, reply) => {
-                let result = self.swim.forget(Instant::now(), node);
-                self.news |= result.is_ok();
-                let _ = reply.send(result);
-            }
-            Command::Join(seeds, reply) => {
-                let result = if self.swim.has_left() {
-                    Err(JoinError::Left)
-                } else if self.swim.ask(Instant::now(), &seeds) {
-                    Ok(())
-                } else {
-                    Err(JoinError::Many)
-                };
-                let _ = reply.send(result);
             }
         }
     }
@@ -248,7 +214,7 @@ impl Task {
                     self.ports.links.send(NodeId(node.into_bytes()), Channel::Swim, Bytes::from(packet));
                 }
                 Output::Change(change) => {
-                    self.news = true;
+                    self.has_changes = true;
                     log(&change);
                 }
                 Output::Dropped { from, reason, detail } => {
@@ -258,7 +224,7 @@ impl Task {
                     }
                 }
                 Output::Rejoined => {
-                    self.news = true;
+                    self.has_changes = true;
                     warn!("the cluster took this node for dead; it joins again");
                 }
             }
@@ -267,9 +233,11 @@ impl Task {
     }
 
     fn publish(&mut self) {
-        // Members removed because of their age cause no output.
-        let count = self.ports.members.borrow().members.len();
-        if std::mem::take(&mut self.news) || count != self.swim.members().count() {
+        // Leaving, and members that are forgotten, cause no output.
+        let view = Arc::clone(&self.ports.members.borrow());
+        let is_outdated =
+            (view.members.len(), view.left) != (self.swim.members().count(), self.swim.has_left());
+        if std::mem::take(&mut self.has_changes) || is_outdated {
             let members = self.swim.members().cloned().collect();
             let (left, epoch) = (self.swim.has_left(), self.swim.identity().epoch);
             let address = Some(self.swim.identity().address);

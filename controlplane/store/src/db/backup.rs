@@ -33,17 +33,9 @@ pub struct Summary {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("cannot use {}", path.display())]
-    File {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     #[error("{} is no sound backup", path.display())]
-    Unsound {
-        path: PathBuf,
-        #[source]
-        source: EngineError,
-    },
+    Unsound { path: PathBuf, source: EngineError },
     #[error("{} is damaged: {damaged} of its {objects} objects cannot be read", path.display())]
     Damaged { path: PathBuf, damaged: usize, objects: usize },
     #[error("{} is no backup of a node", .0.display())]

@@ -219,7 +219,7 @@ mod tests {
 
     /// A store with records of all lengths, some of which were removed again.
     fn store(folder: &Path) -> Vec<u8> {
-        let (mut engine, _) = LmdbEngine::open(folder, MAP).unwrap();
+        let mut engine = LmdbEngine::open(folder, MAP).unwrap();
         let object = |number: u32| {
             let mut place = [0; 32];
             place[..4].copy_from_slice(&number.wrapping_mul(0x9E37_79B1).to_be_bytes());
@@ -266,7 +266,7 @@ mod tests {
             std::fs::write(&file, &bad).unwrap();
             if check(&file).is_err() {
                 found += 1;
-            } else if let Ok((engine, _)) = LmdbEngine::open(dir.path(), MAP) {
+            } else if let Ok(engine) = LmdbEngine::open(dir.path(), MAP) {
                 let _ = engine.walk(&[], &mut |_, _| ControlFlow::Continue(()));
             }
         }

@@ -1,6 +1,7 @@
 //! The collection of deletions on the store: see `replica::horizon`.
 
-use crate::db::engine::{EngineError, Place, Write};
+use crate::db::engine::{Place, Write};
+use crate::db::error::StoreError;
 use crate::db::tombstones::Tombstones;
 use crate::db::worker::{Changes, Worker};
 use crate::db::{quarantine, sums};
@@ -13,6 +14,7 @@ use base::ids::NodeId;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 use tracing::{error, info, warn};
 
 impl Worker {
@@ -116,10 +118,9 @@ impl Worker {
         let Some((kind, deletions)) = self.tombstones.fullest().filter(|(_, count)| *count > max / 4) else {
             return;
         };
-        if wall_ms.abs_diff(self.warned_ms) < WARNING_INTERVAL_MS {
+        if self.log_limiter.admit(Instant::now(), 0).is_none() {
             return;
         }
-        self.warned_ms = wall_ms;
         let remedy = match self.horizon.lagging(wall_ms) {
             Some(node) => {
                 format!("node {node} has not confirmed them: bring it back, upgrade it or forget it")
@@ -247,12 +248,6 @@ impl Worker {
         self.measure();
     }
 
-    /// Advances the clock past the horizons and the promise.
-    fn follow_horizons(&mut self) {
-        let last = self.clock.max(self.horizon.promise());
-        self.clock = self.horizon.horizons().iter().fold(last, |last, horizon| last.max(*horizon));
-    }
-
     /// The current stamp, without issuing it.
     pub(super) fn stamp_now(&self) -> Hlc {
         self.clock.max(Hlc::at(self.wall_ms()))
@@ -268,23 +263,13 @@ impl Worker {
     }
 
     fn try_commit(&mut self, writes: Vec<Write>, digests: BTreeMap<u16, Digest>) -> bool {
-        if self.poisoned {
-            return false;
+        let result = self.commit_all(writes, digests);
+        if let Err(StoreError::Full { .. }) = result {
+            warn!("no room to move the collection horizon on");
         }
-        match self.commit_all(writes, digests) {
-            Ok(()) => true,
-            Err(EngineError::Full { .. }) => {
-                warn!("no room to move the collection horizon on");
-                false
-            }
-            Err(EngineError::Broken(cause)) => {
-                self.poison(&*cause);
-                false
-            }
-        }
+        result.is_ok()
     }
 }
 
 /// Most tombstones deleted at a time.
 const PURGE_MAX: usize = 2_048;
-const WARNING_INTERVAL_MS: u64 = 60_000;

@@ -1,10 +1,8 @@
 //! The interface between the store thread and its key-value engine.
 
-use crate::record::PLACE_BYTES;
+pub use crate::record::Place;
 use std::fs::File;
 use std::ops::ControlFlow;
-
-pub type Place = [u8; PLACE_BYTES];
 
 /// Takes a key and a record of a walk, and says whether to go on.
 pub type Found<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;

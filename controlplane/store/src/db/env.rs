@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn the_map_grows_up_to_its_bound_and_then_refuses() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut engine, _) = LmdbEngine::open(dir.path(), SMALL).unwrap();
+        let mut engine = LmdbEngine::open(dir.path(), SMALL).unwrap();
         let mut number = 0;
         let error = loop {
             match engine.commit(&[object(number, 100_000)]) {
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(found, number as usize);
         drop(engine);
         // A store larger than the first size of the map opens all the same.
-        let (engine, _) = LmdbEngine::open(dir.path(), SMALL).unwrap();
+        let engine = LmdbEngine::open(dir.path(), SMALL).unwrap();
         let Write::Object { place, .. } = object(0, 0) else { unreachable!() };
         assert_eq!(engine.get(&place).unwrap().unwrap().len(), 100_000);
     }
@@ -272,7 +272,7 @@ mod tests {
     fn a_failed_transaction_leaves_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let map = MapBytes { start: 64 << 10, max: 64 << 10 };
-        let (mut engine, _) = LmdbEngine::open(dir.path(), map).unwrap();
+        let mut engine = LmdbEngine::open(dir.path(), map).unwrap();
         let writes = [object(1, 100), object(2, 100_000), Write::Meta { row: Row::Identity, bytes: vec![1] }];
         assert!(matches!(engine.commit(&writes), Err(EngineError::Full { .. })));
         engine.walk(&[], &mut |_, _| panic!("an object")).unwrap();
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn a_walk_begins_where_it_is_told_and_ends_where_it_likes() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut engine, _) = LmdbEngine::open(dir.path(), SMALL).unwrap();
+        let mut engine = LmdbEngine::open(dir.path(), SMALL).unwrap();
         engine.commit(&[object(1, 1), object(2, 2), object(3, 3), object(4, 4)]).unwrap();
         let Write::Object { place, .. } = object(3, 0) else { unreachable!() };
         engine.commit(&[Write::Gone { place }, Write::Gone { place: [9; 32] }]).unwrap();
@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn what_is_set_aside_is_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut engine, _) = LmdbEngine::open(dir.path(), SMALL).unwrap();
+        let mut engine = LmdbEngine::open(dir.path(), SMALL).unwrap();
         engine.set_aside("aside", b"one").unwrap();
         assert!(engine.set_aside("aside", b"other").is_err());
         assert_eq!(std::fs::read(dir.path().join("aside")).unwrap(), b"one");

@@ -46,18 +46,10 @@ pub enum StoreError {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("cannot make the folder {}", path.display())]
-    Folder {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Folder { path: PathBuf, source: std::io::Error },
     /// `path`: of the data file.
     #[error("cannot use the store in {}", path.display())]
-    Engine {
-        path: PathBuf,
-        #[source]
-        source: EngineError,
-    },
+    Engine { path: PathBuf, source: EngineError },
     #[error("cannot start the store thread")]
     Thread(#[source] std::io::Error),
 }

@@ -39,7 +39,7 @@ pub mod worker;
 
 pub use env::MapBytes;
 pub use error::{OpenError, StoreError, advice};
-pub use open::{Corrupt, Loaded, Sources};
+pub use open::{Loaded, Sources};
 pub use reset::FOLDER;
 pub use settings::Settings;
 pub use stats::{COMMIT_MS, Stats};
@@ -127,8 +127,8 @@ impl Store {
             StoreTask::Put { kind, key, bytes } => StoreDone::Put(self.put(kind, &key, bytes).await),
             StoreTask::Merge(object) => StoreDone::Merge(self.change(Change::Merge(object)).await),
             task => {
-                let done = self.step(move |worker| task.perform(worker, now)).await;
-                done.unwrap_or_else(StoreDone::Failed)
+                let not_run = task.not_run();
+                self.step(move |worker| task.perform(worker, now)).await.unwrap_or(not_run)
             }
         }
     }

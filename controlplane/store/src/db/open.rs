@@ -12,7 +12,6 @@ use crate::record::{Object, place};
 use crate::replica::hashtree::{HashTree, TreeKey, bucket_of};
 use crate::replica::horizon::{Horizon, Pace};
 use base::binary::RecordError;
-
 use base::ids::NodeId;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -23,18 +22,10 @@ use tracing::error;
 #[derive(Default, Debug)]
 pub struct Loaded {
     pub objects: Vec<Object>,
-    /// Records that are not served, and why.
-    pub corrupt: Vec<Corrupt>,
+    /// Why each damaged record is not served.
+    pub corrupt: Vec<String>,
     /// Snapshot versions up to this one may have been used.
     pub versions_reserved: u64,
-}
-
-/// A damaged record.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Corrupt {
-    /// Its key in the store, as hexadecimal digits.
-    pub place: String,
-    pub reason: String,
 }
 
 /// Clock and random numbers of a worker.
@@ -47,7 +38,7 @@ pub struct Sources {
 
 pub struct Scan {
     pub objects: Vec<Object>,
-    pub corrupt: Vec<Corrupt>,
+    pub corrupt: Vec<String>,
     /// The greatest stamp.
     pub hlc: Hlc,
     pub tree: HashTree,
@@ -147,7 +138,7 @@ pub fn scan(
                     other.err().map_or("it is another object's".to_owned(), |error| error.to_string());
                 error!(place, reason, "a damaged record is not served");
                 stats.corrupt.fetch_add(1, Relaxed);
-                scan.corrupt.push(Corrupt { place, reason });
+                scan.corrupt.push(reason);
             }
         }
         ControlFlow::Continue(())

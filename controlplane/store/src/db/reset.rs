@@ -1,6 +1,7 @@
 //! Sets a store aside that cannot be used, so that the next start makes a new one. Nothing is deleted.
 
 use crate::lock::{CONTROL_LOCK, Lock};
+use base::time::iso_8601;
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -15,11 +16,7 @@ pub enum ResetError {
     #[error("there is no store in {}", .0.display())]
     Nothing(PathBuf),
     #[error("cannot set the store in {} aside", path.display())]
-    Move {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Move { path: PathBuf, source: io::Error },
 }
 
 /// Renames the store of a data folder; returns its new name, which says when that was.
@@ -55,16 +52,8 @@ pub fn make_data_dir(data_dir: &Path) -> io::Result<()> {
 
 /// Such as `20261218T064500Z`.
 pub fn show(time: SystemTime) -> String {
-    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    // SAFETY: a zeroed `tm` is a valid one, and both pointers are of this function.
-    let tm = unsafe {
-        let mut tm: libc::tm = std::mem::zeroed();
-        libc::gmtime_r(&(seconds as libc::time_t), &mut tm);
-        tm
-    };
-    let (year, month) = (tm.tm_year + 1_900, tm.tm_mon + 1);
-    let (day, hour, minute, second) = (tm.tm_mday, tm.tm_hour, tm.tm_min, tm.tm_sec);
-    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+    let ms = time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    iso_8601(ms - ms % 1_000).replace(['-', ':'], "").replace(".000", "")
 }
 
 /// Of the store, in the data folder.

@@ -1,6 +1,5 @@
 //! Scrubbing: compares the records with the hash tree, a slice at a time.
 
-use crate::db::engine::EngineError;
 use crate::db::settings::Settings;
 use crate::db::sums;
 use crate::db::worker::Worker;
@@ -69,11 +68,9 @@ impl Worker {
         }
         error!(first, buckets = buckets.len(), "the hash tree disagrees with the records: some are damaged");
         self.stats.sum_differences.fetch_add(buckets.len() as u64, Relaxed);
-        let rows: Vec<_> = buckets.iter().map(|bucket| sums::row(*bucket, fresh(*bucket))).collect();
-        match self.engine.commit(&rows) {
-            Ok(()) => buckets.iter().for_each(|bucket| self.tree.set(*bucket, fresh(*bucket))),
-            Err(EngineError::Full { .. }) => warn!(first, "no room for the sums of a scrubbed part"),
-            Err(EngineError::Broken(cause)) => self.poison(&*cause),
+        let digests = buckets.into_iter().map(|bucket| (bucket, fresh(bucket))).collect();
+        if let Err(error) = self.commit_all(vec![], digests) {
+            warn!(first, %error, "cannot store the sums of a scrubbed part");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Values that compete for a while are settled: one node writes the value in use over all of them.
 
-use crate::db::engine::{EngineError, Place};
+use crate::db::engine::Place;
 use crate::db::stage::Overlay;
 use crate::db::sums;
 use crate::db::worker::Worker;
@@ -55,8 +55,7 @@ impl Worker {
         }
         match self.commit(overlay) {
             Ok(()) => self.changed.append(&mut written),
-            Err(EngineError::Full { .. }) => warn!("no room to write values anew"),
-            Err(EngineError::Broken(cause)) => self.poison(&*cause),
+            Err(error) => warn!(%error, "cannot write values anew"),
         }
     }
 

@@ -14,7 +14,6 @@ use crate::record::{Merged, Object, ObjectError, place};
 use crate::replica::hashtree::{Digest, Hashed, bucket_of};
 use crate::value::{Kind, Value};
 use crate::{conflict, document, entry, retained_object};
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -185,7 +184,7 @@ impl Worker {
             }
             merged => merged?,
         };
-        if merged == Merged::Cut {
+        if merged == Merged::Truncated {
             warn!(kind = ?object.kind, key = object.key, "values that competed were given up");
         }
         self.clock.observe(theirs.last(), wall_ms)?;
@@ -211,12 +210,9 @@ impl Worker {
         change: impl FnOnce(&mut Self, &mut Object) -> Result<bool, StoreError>,
     ) -> Result<Option<Object>, StoreError> {
         let place = place(kind, key);
-        let slot = overlay.entry(place);
-        let current = match &slot {
-            Entry::Occupied(staged) => Some(staged.get().record.clone()),
-            Entry::Vacant(_) => {
-                self.engine.get(&place).map_err(|error| StoreError::Read(error.to_string()))?
-            }
+        let current = match overlay.get(&place) {
+            Some(staged) => Some(staged.record.clone()),
+            None => self.engine.get(&place).map_err(|error| StoreError::Read(error.to_string()))?,
         };
         let (mut object, is_damaged) = self.current(kind, key, current.as_deref());
         let (tombstone_before, counted) = (Tombstones::stamp(&object), self.counts(&place, &object));
@@ -226,21 +222,15 @@ impl Worker {
         let record = object.encode();
         let sum = self.counts(&place, &object).then(|| self.key.hash(&place, &record));
         let (tombstone, competes) = (Tombstones::stamp(&object), conflict::competes(&object));
-        match slot {
-            Entry::Occupied(mut staged) => {
-                let staged = staged.get_mut();
-                (staged.record, staged.tombstone, staged.sum, staged.competes) =
-                    (record, tombstone, sum, competes);
-            }
-            Entry::Vacant(slot) => {
-                let before = match current {
-                    _ if is_damaged => Before::Unknown,
-                    Some(current) if counted => Before::Hash(self.key.hash(&place, &current)),
-                    _ => Before::Nothing,
-                };
-                slot.insert(Staged { kind, record, before, tombstone_before, tombstone, sum, competes });
-            }
-        }
+        let before = match current {
+            _ if is_damaged => Before::Unknown,
+            Some(current) if counted => Before::Hash(self.key.hash(&place, &current)),
+            _ => Before::Nothing,
+        };
+        // The commit replaces the record on disk, not one that was staged earlier.
+        let (before, tombstone_before) =
+            overlay.get(&place).map_or((before, tombstone_before), |it| (it.before, it.tombstone_before));
+        overlay.insert(place, Staged { kind, record, before, tombstone_before, tombstone, sum, competes });
         Ok(Some(object))
     }
 
@@ -274,8 +264,8 @@ impl Worker {
         self.identity_dirty = true;
     }
 
-    pub(super) fn commit(&mut self, overlay: Overlay) -> Result<(), EngineError> {
-        let digests = self.digests(&overlay)?;
+    pub(super) fn commit(&mut self, overlay: Overlay) -> Result<(), StoreError> {
+        let digests = self.digests(&overlay).map_err(|error| self.commit_failed(error))?;
         let mut writes = Vec::with_capacity(overlay.len() + digests.len() + 2);
         let mut after = Vec::with_capacity(overlay.len());
         for (place, staged) in overlay {
@@ -303,7 +293,10 @@ impl Worker {
         &mut self,
         mut writes: Vec<Write>,
         digests: BTreeMap<u16, Digest>,
-    ) -> Result<(), EngineError> {
+    ) -> Result<(), StoreError> {
+        if self.poisoned {
+            return Err(StoreError::Poisoned);
+        }
         writes.extend(digests.iter().map(|(bucket, digest)| sums::row(*bucket, *digest)));
         if self.identity_dirty {
             writes.push(Write::Meta { row: Row::Identity, bytes: self.identity.encode() });
@@ -313,7 +306,7 @@ impl Worker {
             return Ok(());
         }
         let started = Instant::now();
-        self.engine.commit(&writes)?;
+        self.engine.commit(&writes).map_err(|error| self.commit_failed(error))?;
         self.stats.committed(started.elapsed());
         self.identity_dirty = false;
         self.horizon.stored();

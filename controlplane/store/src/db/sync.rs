@@ -8,9 +8,9 @@ use crate::db::worker::{Changes, Worker};
 use crate::hlc::{DRIFT_MS_MAX, Hlc};
 use crate::record::{Object, place};
 use crate::replica::exchange::{self, Exchange, ExchangeError, Next, SCAN_MAX};
-use crate::replica::hashtree::{FINGERPRINT_BYTES, HashTree, bucket_of, shard_of};
+use crate::replica::hashtree::{HashTree, bucket_of, shard_of};
 use crate::replica::horizon::{Stale, Stamps};
-use crate::replica::message::Message;
+use crate::replica::message::{Message, State};
 use crate::replica::objects::{Found, MergeTally, Objects, Unreadable};
 use base::ids::NodeId;
 use std::ops::ControlFlow;
@@ -42,12 +42,8 @@ impl Worker {
         now: Instant,
         timeout: Duration,
     ) -> (Exchange, Message) {
-        self.note_contact();
-        self.horizon.met(peer, self.stamp_now());
-        self.peer = Some(peer);
-        let started = Exchange::start(round, self, now, timeout);
-        self.peer = None;
-        started
+        self.meet(peer);
+        Exchange::start(round, self, now, timeout)
     }
 
     /// Takes an answer of `peer` in an exchange that this node began: see [`Exchange::handle`].
@@ -66,8 +62,7 @@ impl Worker {
 
     /// Answers a message in an exchange that `peer` began: see [`exchange::answer`].
     pub fn exchange_answer(&mut self, peer: NodeId, message: Message) -> Answered {
-        self.note_contact();
-        self.horizon.met(peer, self.stamp_now());
+        self.meet(peer);
         self.peer = Some(peer);
         let reply = exchange::answer(self, message).unwrap_or_else(|error| {
             error!(%error, "an exchange is not answered");
@@ -75,6 +70,11 @@ impl Worker {
         });
         self.peer = None;
         Answered { reply, changes: self.take_changes() }
+    }
+
+    fn meet(&mut self, peer: NodeId) {
+        self.note_contact();
+        self.horizon.met(peer, self.stamp_now());
     }
 
     /// A page of objects from a place on, and the place of the next page.
@@ -98,32 +98,22 @@ impl Objects for Worker {
         &self.tree
     }
 
-    fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES] {
-        self.key.fingerprint()
+    fn state(&self) -> State {
+        State {
+            fingerprint: self.key.fingerprint(),
+            promise: self.horizon.promise(),
+            horizons: Box::new(*self.horizon.horizons()),
+            marks: Box::new(*self.horizon.marks()),
+            bounds: Box::new(self.horizon.bounds(self.stamp_now())),
+        }
     }
 
-    fn life(&self) -> u64 {
+    fn epoch(&self) -> u64 {
         self.identity.actor.epoch
-    }
-
-    fn promise(&self) -> Hlc {
-        self.horizon.promise()
-    }
-
-    fn horizons(&self) -> Stamps {
-        *self.horizon.horizons()
     }
 
     fn adopt(&mut self, horizons: &Stamps) -> Result<(), Stale> {
         self.adopt_horizons(horizons)
-    }
-
-    fn marks(&self) -> Stamps {
-        *self.horizon.marks()
-    }
-
-    fn bounds(&self) -> Stamps {
-        self.horizon.bounds(self.stamp_now())
     }
 
     fn begins(&mut self, bounds: &Stamps) {
@@ -178,17 +168,14 @@ impl Objects for Worker {
             }
         }
         self.stats.refused.fetch_add(tally.refused.into(), Relaxed);
-        match self.commit(overlay) {
-            Ok(()) => {
-                self.stats.operations.fetch_add(changed.len() as u64, Relaxed);
-                tally.changed = changed.len() as u32;
-                self.changed.append(&mut changed);
-                return tally;
-            }
-            Err(EngineError::Full { .. }) => self.clock = clock,
-            Err(EngineError::Broken(cause)) => self.poison(&*cause),
+        if self.commit(overlay).is_err() {
+            self.clock = clock;
+            return all_refused;
         }
-        all_refused
+        self.stats.operations.fetch_add(changed.len() as u64, Relaxed);
+        tally.changed = changed.len() as u32;
+        self.changed.append(&mut changed);
+        tally
     }
 }
 

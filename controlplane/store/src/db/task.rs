@@ -5,7 +5,7 @@ use crate::db::sync::{Answered, Stepped};
 use crate::db::upkeep::Upkeep;
 use crate::db::worker::{Changes, Worker};
 use crate::record::Object;
-use crate::replica::exchange::Exchange;
+use crate::replica::exchange::{Exchange, Next};
 use crate::replica::message::Message;
 use crate::value::Kind;
 use base::binary::RecordError;
@@ -29,7 +29,7 @@ pub enum StoreTask {
     /// Answer a question of another's.
     Answer { peer: NodeId, message: Message },
     /// Get the announcement for a node that has just connected.
-    Announce,
+    Announce { peer: NodeId },
     /// Take another node's announcement.
     Hear { peer: NodeId, announcement: Vec<u8> },
     /// Periodic maintenance. `cluster_ms` is how far the cluster's clock is ahead of this node's, if known.
@@ -44,18 +44,28 @@ pub enum StoreDone {
     Put(Result<Vec<u8>, StoreError>),
     /// The object as it is now, if it was changed.
     Merge(Result<Option<Object>, StoreError>),
-    Start(Box<Exchange>, Message),
-    Step(Box<Exchange>, Stepped),
-    Answer(Answered),
-    Announce(Vec<u8>),
-    Hear(Result<Changes, RecordError>),
+    /// The first or a later step of our exchange of this round; none: the task was not run.
+    Step(u64, Option<(Box<Exchange>, Stepped)>),
+    Answer(NodeId, Answered),
+    Announce(NodeId, Vec<u8>),
+    Hear(NodeId, Result<Changes, RecordError>),
     Upkeep(Upkeep),
-    Members,
-    /// The task was not run.
-    Failed(StoreError),
+    Nothing,
 }
 
 impl StoreTask {
+    /// The result if the store is too busy to run a step. A request that is not answered times out at the
+    /// peer, and announcements and members are repeated.
+    pub(super) fn not_run(&self) -> StoreDone {
+        match self {
+            Self::Start { round, .. } | Self::Step { message: Message { round, .. }, .. } => {
+                StoreDone::Step(*round, None)
+            }
+            Self::Upkeep { .. } => StoreDone::Upkeep(Upkeep::default()),
+            _ => StoreDone::Nothing,
+        }
+    }
+
     /// Runs the task on a worker.
     pub fn perform(self, worker: &mut Worker, now: Instant) -> StoreDone {
         match self {
@@ -65,19 +75,21 @@ impl StoreTask {
             Self::Merge(object) => StoreDone::Merge(worker.merge_one(object)),
             Self::Start { peer, round, timeout } => {
                 let (exchange, message) = worker.exchange_start(peer, round, now, timeout);
-                StoreDone::Start(Box::new(exchange), message)
+                let first = Stepped { next: Ok(Some(Next::Send(message))), changes: Changes::default() };
+                StoreDone::Step(round, Some((Box::new(exchange), first)))
             }
             Self::Step { peer, mut exchange, message } => {
+                let round = message.round;
                 let stepped = worker.exchange_step(peer, &mut exchange, message, now);
-                StoreDone::Step(exchange, stepped)
+                StoreDone::Step(round, Some((exchange, stepped)))
             }
-            Self::Answer { peer, message } => StoreDone::Answer(worker.exchange_answer(peer, message)),
-            Self::Announce => StoreDone::Announce(worker.announcement()),
-            Self::Hear { peer, announcement } => StoreDone::Hear(worker.heard(peer, &announcement)),
+            Self::Answer { peer, message } => StoreDone::Answer(peer, worker.exchange_answer(peer, message)),
+            Self::Announce { peer } => StoreDone::Announce(peer, worker.announcement()),
+            Self::Hear { peer, announcement } => StoreDone::Hear(peer, worker.heard(peer, &announcement)),
             Self::Upkeep { cluster_ms } => StoreDone::Upkeep(worker.upkeep(cluster_ms)),
             Self::Members(nodes) => {
                 worker.members(&nodes);
-                StoreDone::Members
+                StoreDone::Nothing
             }
         }
     }

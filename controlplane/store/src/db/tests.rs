@@ -104,7 +104,7 @@ fn a_flipped_bit_on_disk_is_reported_and_not_served() {
     let opened = open(dir.path(), MAP);
     assert_eq!(values(&opened), [("good".into(), Some(b"1".to_vec()))]);
     assert_eq!(opened.loaded.corrupt.len(), 1);
-    assert_eq!(opened.loaded.corrupt[0].reason, "the checksum does not match");
+    assert_eq!(opened.loaded.corrupt[0], "the checksum does not match");
     assert_eq!(opened.store.stats().corrupt.load(Relaxed), 1);
     // An operator may write it anew.
     put(&opened, "unlucky", b"2").unwrap();
@@ -117,7 +117,7 @@ fn a_flipped_bit_on_disk_is_reported_and_not_served() {
 
 /// Changes a row behind the store's back, as a flipped bit would.
 fn damage_sums(folder: &Path) {
-    let (mut engine, _) = LmdbEngine::open(folder, MAP).unwrap();
+    let mut engine = LmdbEngine::open(folder, MAP).unwrap();
     let mut rows = vec![];
     engine.sums(&mut |row, bytes| rows.push((row.to_vec(), bytes.to_vec()))).unwrap();
     let (row, mut bytes) = rows.into_iter().find(|(row, _)| row.len() == 2).unwrap();
@@ -220,7 +220,7 @@ fn a_store_that_cannot_be_used_is_named_with_the_reason_and_a_remedy() {
         assert_eq!(std::fs::read(&file).unwrap(), bytes, "nothing was changed");
     }
     std::fs::write(&file, sound).unwrap();
-    let (mut engine, _) = LmdbEngine::open(dir.path(), MAP).unwrap();
+    let mut engine = LmdbEngine::open(dir.path(), MAP).unwrap();
     let mut later = b"SBM\x02 and what only that version knows".to_vec();
     later.extend_from_slice(&checksum(&later));
     engine.commit(&[Write::Meta { row: Row::Identity, bytes: later }]).unwrap();

@@ -9,7 +9,6 @@
 //! before the commit that holds it has returned; after the first commit that failed nothing is acknowledged
 //! any more.
 
-use crate::db::engine::EngineError;
 use crate::db::error::StoreError;
 use crate::db::scrub::Scrub;
 use crate::db::settings::Settings;
@@ -108,21 +107,15 @@ impl Worker {
                 }
             }
             // Retries the changes one by one: some may still fit.
-            Err(EngineError::Full { .. }) if accepted.len() > 1 => {
+            Err(StoreError::Full { .. }) if accepted.len() > 1 => {
                 self.clock = clock;
                 for (request, _) in accepted {
                     self.work(vec![request]);
                 }
             }
-            Err(EngineError::Full { map_bytes }) => {
-                self.stats.refused.fetch_add(1, Relaxed);
-                accepted
-                    .into_iter()
-                    .for_each(|(request, _)| request.answer(Err(StoreError::Full { map_bytes })));
-            }
-            Err(EngineError::Broken(cause)) => {
-                self.poison(&*cause);
-                accepted.into_iter().for_each(|(request, _)| request.answer(Err(StoreError::Poisoned)));
+            Err(error) => {
+                self.stats.refused.fetch_add(matches!(error, StoreError::Full { .. }).into(), Relaxed);
+                accepted.into_iter().for_each(|(request, _)| request.answer(Err(error.clone())));
             }
         }
     }

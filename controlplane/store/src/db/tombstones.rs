@@ -52,8 +52,8 @@ impl Tombstones {
             None => Hlc::default(),
         };
         let early = after(self.excess(shard).min(most));
-        let is_cut = stamps().take_while(|stamp| *stamp < expired).nth(most).is_some();
-        if is_cut { after(most) } else { expired.max(early) }
+        let has_more = stamps().take_while(|stamp| *stamp < expired).nth(most).is_some();
+        if has_more { after(most) } else { expired.max(early) }
     }
 
     /// Some shard has more than it keeps for the whole grace period.

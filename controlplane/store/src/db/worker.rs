@@ -10,6 +10,7 @@
 
 use crate::conflict::{Conflict, Conflicts};
 use crate::db::engine::{Engine, EngineError, Place};
+use crate::db::error::StoreError;
 use crate::db::identity::Identity;
 use crate::db::open::{self, Loaded, Sources};
 use crate::db::settings::Settings;
@@ -22,9 +23,11 @@ use crate::record::Object;
 use crate::replica::hashtree::{HashTree, TreeKey};
 use crate::replica::horizon::{Horizon, Pace};
 use base::ids::NodeId;
+use base::log_limiter::LogLimiter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tracing::error;
 
 /// The store's thread drives it; a simulation can do so as well.
@@ -37,8 +40,8 @@ pub struct Worker {
     pub(super) sources: Sources,
     pub(super) horizon: Horizon,
     pub(super) tombstones: Tombstones,
-    /// When the log last warned of too many tombstones, milliseconds since 1970.
-    pub(super) warned_ms: u64,
+    /// Limits the warnings of too many tombstones.
+    pub(super) log_limiter: LogLimiter<1>,
     /// Objects with values that compete, and when that was noticed, milliseconds since 1970.
     pub(super) siblings: BTreeMap<Place, u64>,
     pub(super) conflicts: Conflicts,
@@ -88,20 +91,16 @@ impl Worker {
         }
         stats.epoch.store(identity.actor.epoch, Relaxed);
         stats.tombstones_max.store(settings.tombstones_max as u64, Relaxed);
-        let last = horizon
-            .horizons()
-            .iter()
-            .fold(scan.hlc.max(horizon.promise()), |last, horizon| last.max(*horizon));
-        let worker = Self {
+        let mut worker = Self {
             engine,
             identity,
-            clock: last,
+            clock: scan.hlc,
             key,
             tree: scan.tree,
             sources,
             horizon,
             tombstones: scan.tombstones,
-            warned_ms: 0,
+            log_limiter: LogLimiter::new(1, Duration::from_secs(60)),
             siblings: scan.siblings,
             conflicts: Conflicts::default(),
             peer: None,
@@ -115,6 +114,7 @@ impl Worker {
             poisoned: false,
             stats,
         };
+        worker.follow_horizons();
         worker.measure();
         let versions_reserved = identity.versions_reserved;
         Ok((worker, Loaded { objects: scan.objects, corrupt: scan.corrupt, versions_reserved }))
@@ -141,15 +141,26 @@ impl Worker {
         self.horizon.horizons().iter().map(|horizon| horizon.wall_ms()).fold(clock_ms, u64::max)
     }
 
-    /// After a failed flush, later ones may succeed without having written anything, so no further commit is
-    /// tried.
-    pub(super) fn poison(&mut self, cause: &(dyn std::error::Error + Send + Sync)) {
+    /// Advances the clock past the horizons and the promise.
+    pub(super) fn follow_horizons(&mut self) {
+        let last = self.clock.max(self.horizon.promise());
+        self.clock = self.horizon.horizons().iter().copied().fold(last, Hlc::max);
+    }
+
+    /// Handles a failed commit. After a failed flush, later ones may succeed without having written anything,
+    /// so no further commit is tried.
+    pub(super) fn commit_failed(&mut self, error: EngineError) -> StoreError {
+        let cause = match error {
+            EngineError::Full { map_bytes } => return StoreError::Full { map_bytes },
+            EngineError::Broken(cause) => cause,
+        };
         error!(
             %cause,
             "a commit failed: the store takes no more writes until the control plane is restarted"
         );
         self.poisoned = true;
         self.stats.poisoned.store(true, Relaxed);
+        StoreError::Poisoned
     }
 
     pub(super) fn measure(&self) {

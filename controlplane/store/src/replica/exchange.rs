@@ -12,12 +12,13 @@
 //! the next request begins where the last answer stopped.
 
 use crate::hlc::Hlc;
+use crate::record::Place;
 use crate::replica::hashtree::{SHARD_BUCKETS, SHARDS, bucket_of, shard_of};
 use crate::replica::horizon::{Stale, Stamps};
 use crate::replica::message::{
     Body, Message, RECORDS_BYTES_MAX, RECORDS_MAX, ROWS_MAX, Refusal, Row, Short, State, short,
 };
-use crate::replica::objects::{Objects, Place, Unreadable};
+use crate::replica::objects::{Objects, Unreadable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ use std::time::{Duration, Instant};
 pub struct Exchange {
     round: u64,
     /// The epoch of the local objects when it began.
-    life: u64,
+    epoch: u64,
     step: Step,
     /// The other side's promise and marks from before the comparison.
     promise: Hlc,
@@ -95,7 +96,7 @@ impl Exchange {
     pub fn start(round: u64, objects: &mut dyn Objects, now: Instant, timeout: Duration) -> (Self, Message) {
         let exchange = Self {
             round,
-            life: objects.life(),
+            epoch: objects.epoch(),
             step: Step::Roots,
             promise: Hlc::default(),
             marks: Box::new([Hlc::default(); SHARDS]),
@@ -108,7 +109,7 @@ impl Exchange {
             deadline: now + timeout,
         };
         let sums = objects.tree().roots().iter().map(|root| short(root.sum)).collect();
-        (exchange, Message { round, body: Body::Roots { state: state(objects), sums } })
+        (exchange, Message { round, body: Body::Roots { state: objects.state(), sums } })
     }
 
     pub fn deadline(&self) -> Instant {
@@ -135,7 +136,7 @@ impl Exchange {
         if message.round != self.round {
             return Ok(None);
         }
-        if objects.life() != self.life {
+        if objects.epoch() != self.epoch {
             return Err(ExchangeError::NewEpoch);
         }
         let step = std::mem::replace(&mut self.step, Step::Roots);
@@ -289,7 +290,7 @@ pub fn answer(objects: &mut dyn Objects, message: Message) -> Result<Option<Mess
 }
 
 fn compare(objects: &mut dyn Objects, theirs: &State, sums: &[Short]) -> Body {
-    if theirs.fingerprint != objects.fingerprint() {
+    if theirs.fingerprint != objects.state().fingerprint {
         return Body::Refused(Refusal::Key);
     }
     if objects.adopt(&theirs.horizons).is_err() {
@@ -304,13 +305,7 @@ fn compare(objects: &mut dyn Objects, theirs: &State, sums: &[Short]) -> Body {
             bits |= 1 << shard;
         }
     }
-    Body::Shards { state: state(objects), bits }
-}
-
-fn state(objects: &dyn Objects) -> State {
-    let (fingerprint, promise) = (objects.fingerprint(), objects.promise());
-    let (horizons, marks) = (Box::new(objects.horizons()), Box::new(objects.marks()));
-    State { fingerprint, promise, horizons, marks, bounds: Box::new(objects.bounds()) }
+    Body::Shards { state: objects.state(), bits }
 }
 
 /// Compares rows: offers records that the asker lacks and requests those that we lack.
@@ -626,7 +621,7 @@ mod tests {
             let step = |body| one.exchange_step(PEER, &mut exchange, Message { round: 7, body }, now).next;
             let last = answers.map(step).into_iter().last();
             assert!(matches!(last, Some(Ok(Some(Next::Done(_))))), "{last:?}");
-            assert_eq!((one.marks()[0] == MARK, one.marks()[1] == MARK), (is_whole, true));
+            assert_eq!((one.state().marks[0] == MARK, one.state().marks[1] == MARK), (is_whole, true));
         }
     }
 
@@ -640,7 +635,7 @@ mod tests {
         assert_eq!(reply.body, Body::Refused(Refusal::Key));
         assert_eq!(exchange.handle(&mut one, reply, now), Err(ExchangeError::Refused(Refusal::Key)));
         let (mut exchange, _) = Exchange::start(8, &mut one, now, TIMEOUT);
-        assert_ne!(one.life(), other.life());
+        assert_ne!(one.epoch(), other.epoch());
         let reply = Message { round: 8, body: shards(0) };
         assert_eq!(exchange.handle(&mut other, reply, now), Err(ExchangeError::NewEpoch));
     }

@@ -72,7 +72,7 @@ pub struct Pace {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Kept {
     promise: Hlc,
-    told: Announcement,
+    shared: Announcement,
     /// Horizons do not advance until all marks are later than this.
     held_until: Hlc,
     fresh: bool,
@@ -133,7 +133,7 @@ impl Horizon {
         Self {
             own,
             pace,
-            stored: kept.told.clone(),
+            stored: kept.shared.clone(),
             kept,
             synced: BTreeMap::new(),
             heard: BTreeMap::new(),
@@ -146,16 +146,16 @@ impl Horizon {
     }
 
     pub fn horizons(&self) -> &Stamps {
-        &self.kept.told.horizons
+        &self.kept.shared.horizons
     }
 
     pub fn marks(&self) -> &Stamps {
-        &self.kept.told.marks
+        &self.kept.shared.marks
     }
 
     /// Stamps before which nothing held here was deleted elsewhere. `now`: the current stamp.
     pub fn bounds(&self, now: Hlc) -> Stamps {
-        std::array::from_fn(|shard| self.kept.told.marks[shard].max(self.kept.unseen[shard].min(now)))
+        std::array::from_fn(|shard| self.kept.shared.marks[shard].max(self.kept.unseen[shard].min(now)))
     }
 
     /// All later stamps of this node are greater, after restarts too.
@@ -177,7 +177,7 @@ impl Horizon {
     }
 
     pub fn is_member(&self, node: NodeId) -> bool {
-        self.kept.told.members.contains_key(&node)
+        self.kept.shared.members.contains_key(&node)
     }
 
     pub fn grace_ms(&self) -> u64 {
@@ -186,7 +186,7 @@ impl Horizon {
 
     /// Other nodes whose marks count.
     pub fn members(&self) -> usize {
-        self.kept.told.members.len()
+        self.kept.shared.members.len()
     }
 
     /// The counter that the first dot of this node follows: see
@@ -206,10 +206,10 @@ impl Horizon {
     /// Adds a member. `now`: the current stamp.
     pub fn met(&mut self, node: NodeId, now: Hlc) {
         let is_new = node != self.own && !self.is_member(node);
-        if is_new && self.kept.told.members.len() < NODES_MAX {
+        if is_new && self.kept.shared.members.len() < NODES_MAX {
             // Later than when it was forgotten, even if the clock was set back.
-            let after = self.kept.told.forgotten.get(&node).map_or(Hlc::default(), |since| since.next(0));
-            self.kept.told.members.insert(node, now.max(after));
+            let after = self.kept.shared.forgotten.get(&node).map_or(Hlc::default(), |since| since.next(0));
+            self.kept.shared.members.insert(node, now.max(after));
             self.dirty = true;
         }
     }
@@ -217,30 +217,30 @@ impl Horizon {
     /// Forgets a member that will not come back. `now`: the current stamp. False: it was not a member.
     pub fn forget(&mut self, node: NodeId, now: Hlc) -> bool {
         // Later than when it became a member, even if the clock was set back.
-        let since = self.kept.told.members.get(&node).map_or(now, |met| now.max(met.next(0)));
+        let since = self.kept.shared.members.get(&node).map_or(now, |met| now.max(met.next(0)));
         self.forget_since(node, since, now)
     }
 
     /// Forgets a node that another node forgot at `since`.
     fn forget_since(&mut self, node: NodeId, since: Hlc, now: Hlc) -> bool {
-        let is_known = self.kept.told.forgotten.get(&node).is_some_and(|known| *known >= since);
-        let met_again = self.kept.told.members.get(&node).is_some_and(|met| *met > since);
+        let is_known = self.kept.shared.forgotten.get(&node).is_some_and(|known| *known >= since);
+        let met_again = self.kept.shared.members.get(&node).is_some_and(|met| *met > since);
         if node == self.own || is_known || met_again {
             return false;
         }
         self.synced.remove(&node);
         self.heard.remove(&node);
         self.bounds.remove(&node);
-        self.kept.told.forgotten.insert(node, since);
-        if self.kept.told.forgotten.len() > NODES_MAX {
+        self.kept.shared.forgotten.insert(node, since);
+        if self.kept.shared.forgotten.len() > NODES_MAX {
             let oldest =
-                self.kept.told.forgotten.iter().min_by_key(|(_, since)| **since).map(|(node, _)| *node);
-            oldest.map(|oldest| self.kept.told.forgotten.remove(&oldest));
+                self.kept.shared.forgotten.iter().min_by_key(|(_, since)| **since).map(|(node, _)| *node);
+            oldest.map(|oldest| self.kept.shared.forgotten.remove(&oldest));
         }
         let until = Hlc::at(now.wall_ms().saturating_add(self.pace.allowance_ms));
         self.kept.held_until = self.kept.held_until.max(until);
         (self.dirty, self.announce) = (true, true);
-        self.kept.told.members.remove(&node).is_some()
+        self.kept.shared.members.remove(&node).is_some()
     }
 
     /// An exchange with `peer` begins: from now on other nodes have seen the objects held here.
@@ -260,7 +260,7 @@ impl Horizon {
     fn was_seen(&mut self, shard: usize, since: Hlc) {
         let unseen = &mut self.kept.unseen[shard];
         // Below the mark it has no effect.
-        if since < *unseen && *unseen > self.kept.told.marks[shard] {
+        if since < *unseen && *unseen > self.kept.shared.marks[shard] {
             *unseen = since;
             self.dirty = true;
         }
@@ -269,8 +269,8 @@ impl Horizon {
     /// This node holds everything that `peer` held in a shard when it had this promise and mark. Once all
     /// shards are synced with one peer the node is no longer fresh.
     pub fn synced(&mut self, peer: NodeId, shard: usize, promise: Hlc, mark: Hlc) {
-        if mark > self.kept.told.marks[shard] {
-            self.kept.told.marks[shard] = mark;
+        if mark > self.kept.shared.marks[shard] {
+            self.kept.shared.marks[shard] = mark;
             (self.dirty, self.announce) = (true, true);
         }
         if self.kept.fresh {
@@ -302,7 +302,7 @@ impl Horizon {
             self.forget_since(*node, *since, now);
         }
         for (node, met) in &announcement.members {
-            if self.kept.told.forgotten.get(node).is_none_or(|since| since < met) {
+            if self.kept.shared.forgotten.get(node).is_none_or(|since| since < met) {
                 self.met(*node, *met);
             }
         }
@@ -322,12 +322,12 @@ impl Horizon {
             return;
         }
         for shard in 0..SHARDS {
-            let peers = self.kept.told.members.keys();
+            let peers = self.kept.shared.members.keys();
             let synced =
                 peers.map(|peer| self.synced.get(peer).map_or(Hlc::default(), |stamps| stamps[shard]));
             let mark = self.quantized(synced.min().unwrap_or(self.kept.promise));
-            if mark > self.kept.told.marks[shard] {
-                self.kept.told.marks[shard] = mark;
+            if mark > self.kept.shared.marks[shard] {
+                self.kept.shared.marks[shard] = mark;
                 (self.dirty, self.announce) = (true, true);
             }
         }
@@ -336,14 +336,14 @@ impl Horizon {
     /// The highest horizon of each shard that the marks of all members allow.
     pub fn safe(&self) -> Stamps {
         std::array::from_fn(|shard| {
-            let members = self.kept.told.members.keys();
+            let members = self.kept.shared.members.keys();
             let heard = members.map(|peer| self.heard.get(peer).map_or(Hlc::default(), |marks| marks[shard]));
-            let mark = heard.fold(self.kept.told.marks[shard], Hlc::min);
+            let mark = heard.fold(self.kept.shared.marks[shard], Hlc::min);
             if mark < self.kept.held_until || !self.has_marks() {
-                return self.kept.told.horizons[shard];
+                return self.kept.shared.horizons[shard];
             }
             let safe = Hlc::at(mark.wall_ms().saturating_sub(self.pace.allowance_ms));
-            self.quantized(safe).max(self.kept.told.horizons[shard])
+            self.quantized(safe).max(self.kept.shared.horizons[shard])
         })
     }
 
@@ -360,7 +360,7 @@ impl Horizon {
     /// The member that this node has not synced with for the longest time, if that exceeds the allowance.
     pub fn lagging(&self, wall_ms: u64) -> Option<NodeId> {
         let synced = |peer| self.synced.get(peer).and_then(|stamps| stamps.iter().min().copied());
-        let members = self.kept.told.members.keys();
+        let members = self.kept.shared.members.keys();
         let (since, node) = members.map(|peer| (synced(peer).unwrap_or_default(), *peer)).min()?;
         (since.wall_ms().saturating_add(ALLOWANCE_MS_MAX) < wall_ms).then_some(node)
     }
@@ -368,7 +368,7 @@ impl Horizon {
     /// Without members there are no marks: a restored disk may simply not know them. The last node of a
     /// cluster takes that risk only when its store would otherwise fill up.
     fn has_marks(&self) -> bool {
-        !self.kept.told.members.is_empty() || (self.is_hurried && !self.kept.told.forgotten.is_empty())
+        !self.kept.shared.members.is_empty() || (self.is_hurried && !self.kept.shared.forgotten.is_empty())
     }
 
     /// The shards whose horizon advances to `horizons`. `is_empty`: the store holds nothing.
@@ -376,10 +376,10 @@ impl Horizon {
         let mut rising = Vec::new();
         for (shard, horizon) in horizons.iter().enumerate() {
             // A horizon in the future comes from a wrong clock.
-            if *horizon <= self.kept.told.horizons[shard] || horizon.check(wall_ms).is_err() {
+            if *horizon <= self.kept.shared.horizons[shard] || horizon.check(wall_ms).is_err() {
                 continue;
             }
-            let mark = self.kept.told.marks[shard];
+            let mark = self.kept.shared.marks[shard];
             if *horizon > mark.max(self.kept.unseen[shard]) && !is_empty {
                 return Err(Stale { shard, mark_ms: mark.wall_ms(), horizon_ms: horizon.wall_ms() });
             }
@@ -390,10 +390,10 @@ impl Horizon {
 
     /// Adopts the horizon of a shard: see [`Horizon::rises`].
     pub fn adopt(&mut self, shard: usize, horizon: Hlc) {
-        self.kept.told.horizons[shard] = self.kept.told.horizons[shard].max(horizon);
+        self.kept.shared.horizons[shard] = self.kept.shared.horizons[shard].max(horizon);
         // Holds for a node without objects or with none that others may have deleted; other nodes have passed
         // it already.
-        self.kept.told.marks[shard] = self.kept.told.marks[shard].max(horizon);
+        self.kept.shared.marks[shard] = self.kept.shared.marks[shard].max(horizon);
         (self.dirty, self.announce) = (true, true);
     }
 
@@ -402,9 +402,9 @@ impl Horizon {
         self.synced.clear();
         self.kept.fresh = false;
         self.kept.unseen = [Hlc::default(); SHARDS];
-        self.kept.told.horizons =
-            std::array::from_fn(|shard| self.kept.told.horizons[shard].max(horizons[shard]));
-        self.kept.told.marks = self.kept.told.horizons;
+        self.kept.shared.horizons =
+            std::array::from_fn(|shard| self.kept.shared.horizons[shard].max(horizons[shard]));
+        self.kept.shared.marks = self.kept.shared.horizons;
         (self.dirty, self.announce) = (true, true);
     }
 
@@ -416,7 +416,7 @@ impl Horizon {
 
     pub fn stored(&mut self) {
         self.dirty = false;
-        self.stored = self.kept.told.clone();
+        self.stored = self.kept.shared.clone();
     }
 
     /// The announcement for all members; none: nothing new is stored.
@@ -447,7 +447,7 @@ impl Default for Kept {
     fn default() -> Self {
         Self {
             promise: Hlc::default(),
-            told: Announcement {
+            shared: Announcement {
                 marks: [Hlc::default(); SHARDS],
                 horizons: [Hlc::default(); SHARDS],
                 members: BTreeMap::new(),
@@ -471,11 +471,11 @@ impl Kept {
         for number in [self.promise.0, self.held_until.0, self.counter] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        put_stamps(&mut out, &self.told.marks);
-        put_stamps(&mut out, &self.told.horizons);
+        put_stamps(&mut out, &self.shared.marks);
+        put_stamps(&mut out, &self.shared.horizons);
         put_stamps(&mut out, &self.unseen);
-        put_nodes(&mut out, &self.told.members);
-        put_nodes(&mut out, &self.told.forgotten);
+        put_nodes(&mut out, &self.shared.members);
+        put_nodes(&mut out, &self.shared.forgotten);
         sealed(out)
     }
 
@@ -487,8 +487,8 @@ impl Kept {
         let unseen = read_stamps(&mut reader)?;
         let (members, forgotten) = (read_nodes(&mut reader)?, read_nodes(&mut reader)?);
         require(reader.0.is_empty(), "bytes after the end")?;
-        let told = Announcement { marks, horizons, members, forgotten };
-        Ok(Self { promise, told, held_until, fresh, unseen, counter })
+        let shared = Announcement { marks, horizons, members, forgotten };
+        Ok(Self { promise, shared, held_until, fresh, unseen, counter })
     }
 }
 

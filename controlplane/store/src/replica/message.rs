@@ -4,10 +4,9 @@
 //! their bounds before allocating; trailing bytes are an error.
 
 use crate::hlc::Hlc;
-use crate::record::RECORD_BYTES_MAX;
+use crate::record::{Place, RECORD_BYTES_MAX};
 use crate::replica::hashtree::{FINGERPRINT_BYTES, SHARD_BUCKETS, SHARDS, Sum};
 use crate::replica::horizon::{Stamps, put_stamps, read_stamps};
-use crate::replica::objects::Place;
 use base::binary::{Reader, RecordError, require};
 
 /// The first half of a sum: enough to compare by.
@@ -51,7 +50,9 @@ pub struct State {
     /// Its later stamps are all greater.
     pub promise: Hlc,
     pub horizons: Box<Stamps>,
+    /// Up to these stamps it holds every write: see [`horizon`](super::horizon).
     pub marks: Box<Stamps>,
+    /// Before these, nothing that it holds was deleted elsewhere.
     pub bounds: Box<Stamps>,
 }
 

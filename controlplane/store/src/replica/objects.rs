@@ -1,12 +1,11 @@
 //! The interface between an exchange and a node's objects.
 
 use crate::hlc::Hlc;
-use crate::replica::hashtree::{FINGERPRINT_BYTES, HashTree, Sum};
+use crate::record::Place;
+use crate::replica::hashtree::{HashTree, Sum};
 use crate::replica::horizon::{Stale, Stamps};
+use crate::replica::message::State;
 use std::ops::ControlFlow;
-
-/// Where an object is kept: see [`place`](crate::record::place).
-pub type Place = [u8; 32];
 
 /// Takes a place, its part of the tree and its record, and says whether to go on.
 pub type Found<'a> = &'a mut dyn FnMut(&Place, Sum, &[u8]) -> ControlFlow<()>;
@@ -18,26 +17,15 @@ pub type Found<'a> = &'a mut dyn FnMut(&Place, Sum, &[u8]) -> ControlFlow<()>;
 pub trait Objects {
     fn tree(&self) -> &HashTree;
 
-    /// Of the key the tree's sums are made with.
-    fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES];
+    /// The state that this node sends at the start of an exchange.
+    fn state(&self) -> State;
 
     /// Changes when objects may have been lost.
-    fn life(&self) -> u64;
-
-    /// Every later stamp of this node is greater.
-    fn promise(&self) -> Hlc;
-
-    fn horizons(&self) -> Stamps;
+    fn epoch(&self) -> u64;
 
     /// Adopts another node's horizons where they are higher. On error this node has discarded its objects:
     /// see [`horizon`](super::horizon).
     fn adopt(&mut self, horizons: &Stamps) -> Result<(), Stale>;
-
-    /// Up to these stamps this node holds every write: see [`horizon`](super::horizon).
-    fn marks(&self) -> Stamps;
-
-    /// Before these, nothing that this node holds was deleted elsewhere: see [`horizon`](super::horizon).
-    fn bounds(&self) -> Stamps;
 
     /// An exchange begins with another node, which has these bounds.
     fn begins(&mut self, bounds: &Stamps);

@@ -169,7 +169,7 @@ impl Cluster {
     fn node(&mut self, disk: Memory, seen: Vec<Seen>) -> Node {
         self.lives += 1;
         let worker = open_bounded(&disk, &self.wall_ms, self.lives, self.keeping.grace, self.keeping.max);
-        let (horizons, backup) = (worker.horizons(), (disk.copy(), seen.clone()));
+        let (horizons, backup) = (*worker.state().horizons, (disk.copy(), seen.clone()));
         let (life, news) = (self.lives, BTreeSet::new());
         Node {
             disk,
@@ -255,7 +255,7 @@ impl Cluster {
             }
         }
         for node in &mut self.nodes {
-            let horizons = node.worker.horizons();
+            let horizons = *node.worker.state().horizons;
             prop_assert!(
                 horizons.iter().zip(&node.horizons).all(|(now, before)| now >= before),
                 "a horizon fell"

@@ -5,7 +5,6 @@
 
 use crate::routes::claims::contest::Claimant;
 use crate::routes::claims::maps::{Claims, OWN, Output, ROUTES_PER_OUTPUT};
-use crate::routes::claims::owner::Owner;
 use crate::routes::claims::table::{Held, SlotId};
 use base::ids::{NodeId, RouteKind};
 use model::names::is_name_procedure;
@@ -49,8 +48,7 @@ impl Claims {
 
     /// Continues a walk over an owner's entries; false: there is none.
     fn sweep(&mut self, changes: &mut Vec<RouteChange>) -> bool {
-        let walking = |owner: &Option<Owner>| owner.as_ref().is_some_and(|owner| owner.sweep.is_some());
-        let Some(id) = self.owners.iter().position(walking) else { return false };
+        let Some((id, _)) = self.owners.iter().find(|(_, owner)| owner.sweep.is_some()) else { return false };
         let id = id as u16;
         while self.dirty.is_empty() && changes.len() < ROUTES_PER_OUTPUT {
             let owner = self.owner_mut(id);
@@ -64,7 +62,7 @@ impl Claims {
             if owner.gone && owner.table.is_empty() {
                 let node = owner.head.owner;
                 self.by_node.remove(&node);
-                self.owners[usize::from(id)] = None;
+                self.owners.remove(id.into());
                 break;
             }
         }
@@ -74,7 +72,7 @@ impl Claims {
     /// Compares the wanted state of an entry with the reported one. `spread`: its owner came or went, so
     /// other claimants must be evaluated too.
     fn evaluate(&mut self, id: u16, slot: SlotId, spread: bool, changes: &mut Vec<RouteChange>) {
-        let Some(owner) = self.owners.get(usize::from(id)).and_then(Option::as_ref) else { return };
+        let Some(owner) = self.owners.get(usize::from(id)) else { return };
         let Some(held) = owner.table.get(slot) else { return };
         let there = owner.table.is_held(held);
         let (shown, node) = (held.shown, owner.head.owner);
@@ -121,8 +119,8 @@ impl Claims {
             }
             return;
         }
-        if wanted != shown || wanted && held.news {
-            (held.shown, held.news) = (wanted, false);
+        if wanted != shown || wanted && held.share_changed {
+            (held.shown, held.share_changed) = (wanted, false);
             changes.push(change(node, held, wanted));
         }
         owner.table.reap(slot, collected);
@@ -152,7 +150,7 @@ impl Claims {
     }
 
     fn usable(&self, (id, slot): Claimant) -> Option<&Held> {
-        let owner = self.owners.get(usize::from(id))?.as_ref().filter(|owner| owner.is_routed())?;
+        let owner = self.owners.get(usize::from(id)).filter(|owner| owner.is_routed())?;
         owner.table.get(slot).filter(|held| owner.table.is_held(held))
     }
 

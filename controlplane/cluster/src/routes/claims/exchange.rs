@@ -4,10 +4,11 @@
 //! Invariants: at most one pull for each owner and [`PULLS_MAX`] in all are under way, and the next part is
 //! requested only after the last, so slow nodes set their own pace. Heads are hints: only parts change maps.
 
-use crate::routes::claims::maps::{Claims, OWN, Output, ProtocolError, ROUTES_MAX};
+use crate::routes::claims::maps::{Claims, OWN, Output, ROUTES_MAX};
 use crate::routes::claims::message::{Head, MESSAGE_BYTES_MAX, Message, Part, Pull};
 use crate::routes::claims::owner::{Applied, Owner};
 use crate::routes::claims::pulls::{PULL_TIME_MAX, PULLS_MAX, Peer};
+use base::binary::RecordError;
 use base::ids::NodeId;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -50,8 +51,8 @@ impl Claims {
     /// Takes a message of a connected peer.
     ///
     /// # Errors
-    /// When it is none. Nothing was changed.
-    pub fn receive(&mut self, now: Instant, from: NodeId, bytes: &[u8]) -> Result<(), ProtocolError> {
+    /// The message is malformed. Nothing was changed, and the link should be closed.
+    pub fn receive(&mut self, now: Instant, from: NodeId, bytes: &[u8]) -> Result<(), RecordError> {
         let message = Message::decode(bytes)?;
         if !self.exchange.peers.contains_key(&from) {
             self.counts.strangers += 1;
@@ -68,12 +69,12 @@ impl Claims {
     /// Broadcasts changes of this node's map since the last broadcast.
     pub(super) fn broadcast(&mut self) {
         let head = self.own().head;
-        if !self.own().is_begun() || self.told == (head.life, head.version) {
+        if !self.own().is_begun() || self.announced == (head.life, head.version) {
             return;
         }
-        let (life, version) = self.told;
+        let (life, version) = self.announced;
         let mut from = if life == head.life { version } else { 0 };
-        self.told = (head.life, head.version);
+        self.announced = (head.life, head.version);
         if self.exchange.peers.is_empty() {
             return;
         }
@@ -96,7 +97,7 @@ impl Claims {
         }
         self.exchange.tick_at = Some(now + self.settings.tick);
         if let Some(node) = self.next_peer() {
-            self.exchange.told = Some(node);
+            self.exchange.last_ticked = Some(node);
             self.send_heads(node, true);
         }
     }
@@ -119,7 +120,8 @@ impl Claims {
 
     fn next_peer(&self) -> Option<NodeId> {
         let peers = &self.exchange.peers;
-        let after = self.exchange.told.and_then(|told| peers.range(told..).find(|(node, _)| **node > told));
+        let after =
+            self.exchange.last_ticked.and_then(|last| peers.range(last..).find(|(node, _)| **node > last));
         after.or_else(|| peers.first_key_value()).map(|(node, _)| *node)
     }
 
@@ -148,8 +150,8 @@ impl Claims {
                     owner.is_complete() && (owner.head.life, owner.head.version) > (head.life, head.version);
             }
         }
-        let tellable = |id: &u16| !self.owner(*id).gone && self.owner(*id).is_complete();
-        newer_here |= self.by_node.values().any(|id| !named.contains(id) && tellable(id));
+        let is_shareable = |id: &u16| !self.owner(*id).gone && self.owner(*id).is_complete();
+        newer_here |= self.by_node.values().any(|id| !named.contains(id) && is_shareable(id));
         if let Some(peer) = self.exchange.peers.get_mut(&from)
             && !peer.heads_seen
         {
@@ -273,7 +275,7 @@ impl Claims {
 
     fn send_heads(&mut self, to: NodeId, ask: bool) {
         let owners = self.by_node.values().map(|id| self.owner(*id));
-        let heads = owners.filter(|owner| !owner.gone && owner.is_begun()).map(Owner::told).collect();
+        let heads = owners.filter(|owner| !owner.gone && owner.is_begun()).map(Owner::public_head).collect();
         self.send(to, Message::Heads { ask, heads }.encode().into());
     }
 

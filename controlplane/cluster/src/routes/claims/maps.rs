@@ -5,10 +5,10 @@ use crate::routes::claims::message::{About, Head, Life, RouteKey};
 use crate::routes::claims::owner::Owner;
 use crate::routes::claims::pulls::Pulls;
 use crate::routes::claims::table::SlotId;
-use base::binary::RecordError;
 use base::ids::{BootEpoch, Match, NODES_MAX, NodeId, RealmId};
 use bytes::Bytes;
 use model::uplink::RouteChange;
+use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -25,12 +25,12 @@ pub struct Settings {
 pub struct Claims {
     pub(super) settings: Settings,
     /// The first one is this node.
-    pub(super) owners: Vec<Option<Owner>>,
+    pub(super) owners: Slab<Owner>,
     pub(super) by_node: BTreeMap<NodeId, u16>,
     /// A new incarnation must be greater than this one, which we used or another node has seen.
     pub(super) life: Life,
     /// The version of this node's map that was last broadcast.
-    pub(super) told: (Life, u64),
+    pub(super) announced: (Life, u64),
     /// The version of the own map when marks were last collected, and when that was.
     pub(super) collect: (u64, Option<Instant>),
     pub(super) contest: Contest,
@@ -81,11 +81,6 @@ pub struct Counts {
     pub revoked: u64,
 }
 
-/// Bytes that are no message. Nothing was changed; the connection should be closed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not a message of claims: {0}")]
-pub struct ProtocolError(#[from] RecordError);
-
 /// One map, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnerView<'a> {
@@ -103,10 +98,10 @@ impl Claims {
         own.live = true;
         Self {
             settings,
-            owners: vec![Some(own)],
+            owners: Slab::from_iter([(OWN.into(), own)]),
             by_node: BTreeMap::from([(settings.node, OWN)]),
             life: Life { control: settings.epoch, count: 0 },
-            told: (Life::default(), 0),
+            announced: (Life::default(), 0),
             collect: (0, None),
             contest: Contest::default(),
             dirty: VecDeque::new(),
@@ -119,7 +114,7 @@ impl Claims {
 
     /// The usable routes of other nodes, as reported by [`Output::Routes`], unordered.
     pub fn routes(&self) -> impl Iterator<Item = (NodeId, &RouteKey)> {
-        self.others().flat_map(|owner| {
+        self.owners.iter().skip(1).flat_map(|(_, owner)| {
             owner.table.iter().filter(|held| held.shown).map(|held| (owner.head.owner, &held.key))
         })
     }
@@ -196,15 +191,11 @@ impl Claims {
     }
 
     pub(super) fn owner(&self, id: u16) -> &Owner {
-        self.owners[usize::from(id)].as_ref().expect("numbers of owners are taken from by_node")
+        &self.owners[id.into()]
     }
 
     pub(super) fn owner_mut(&mut self, id: u16) -> &mut Owner {
-        self.owners[usize::from(id)].as_mut().expect("numbers of owners are taken from by_node")
-    }
-
-    pub(super) fn others(&self) -> impl Iterator<Item = &Owner> {
-        self.owners[1..].iter().flatten()
+        &mut self.owners[id.into()]
     }
 
     /// The number of a node that is of the cluster.
@@ -222,16 +213,9 @@ impl Claims {
             self.counts.refused += 1;
             return None;
         }
-        let id = match self.owners.iter().position(Option::is_none) {
-            Some(id) => id,
-            None => {
-                self.owners.push(None);
-                self.owners.len() - 1
-            }
-        };
-        self.owners[id] = Some(Owner::new(node));
-        self.by_node.insert(node, id as u16);
-        Some(id as u16)
+        let id = self.owners.insert(Owner::new(node)) as u16;
+        self.by_node.insert(node, id);
+        Some(id)
     }
 
     pub(super) fn set_live(&mut self, id: u16, live: bool) {

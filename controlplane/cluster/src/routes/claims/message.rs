@@ -42,7 +42,7 @@ pub struct About {
 }
 
 /// How far a map has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Head {
     pub owner: NodeId,
     pub life: Life,
@@ -50,7 +50,7 @@ pub struct Head {
     pub epoch: Option<BootEpoch>,
     /// The last change.
     pub version: u64,
-    /// Marks of routes that went up to this version are no longer kept.
+    /// Tombstones up to this version were collected.
     pub collected: u64,
     /// With this version the map first held everything the data plane claims; 0: it does not yet.
     pub whole_at: u64,
@@ -161,13 +161,7 @@ impl Message {
         require(bytes.len() <= MESSAGE_BYTES_MAX, "too long a message")?;
         let mut reader = Reader(bytes);
         let message = match reader.byte()? {
-            1 => {
-                let ask = reader.flag()?;
-                let count = usize::from(reader.u16()?);
-                require(count <= NODES_MAX, "more owners than nodes")?;
-                let heads = (0..count).map(|_| read_head(&mut reader)).collect::<Result<_, _>>()?;
-                Self::Heads { ask, heads }
-            }
+            1 => Self::Heads { ask: reader.flag()?, heads: reader.list(NODES_MAX, read_head)? },
             2 => Self::Pull(Pull {
                 owner: NodeId(reader.array()?),
                 life: read_life(&mut reader)?,

@@ -32,7 +32,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use maps::{Claims, Counts, Output, OwnerView, ProtocolError, ROUTES_MAX, Settings};
+pub use maps::{Claims, Counts, Output, OwnerView, ROUTES_MAX, Settings};
 pub use message::{About, RouteKey, Wanted};
 
 use crate::routes::claims::maps::OWN;

@@ -14,7 +14,7 @@ use crate::routes::claims::message::{
 use crate::routes::claims::table::{SlotId, Table};
 use base::ids::{BootEpoch, NodeId};
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Owner {
     pub head: Head,
     pub about_at: u64,
@@ -45,23 +45,7 @@ pub(super) enum Applied {
 
 impl Owner {
     pub fn new(node: NodeId) -> Self {
-        Self {
-            head: Head {
-                owner: node,
-                life: Life::default(),
-                epoch: None,
-                version: 0,
-                collected: 0,
-                whole_at: 0,
-            },
-            about_at: 0,
-            about: About::default(),
-            live: false,
-            gone: false,
-            table: Table::default(),
-            sweep: None,
-            kept_until: 0,
-        }
+        Self { head: Head { owner: node, ..Head::default() }, ..Self::default() }
     }
 
     /// Something is known of it.
@@ -76,7 +60,7 @@ impl Owner {
 
     /// The head to send to peers; for a fragment it has the incarnation only. A copy may know of versions
     /// that it has not reached, which no message may name.
-    pub fn told(&self) -> Head {
+    pub fn public_head(&self) -> Head {
         if self.is_complete() {
             return Head { whole_at: if self.is_whole() { self.head.whole_at } else { 0 }, ..self.head };
         }
@@ -131,10 +115,10 @@ impl Owner {
     pub fn apply(&mut self, part: Part, routes_max: usize) -> Applied {
         let Part { head, about_at, about, from, to, entries } = part;
         self.head.whole_at = self.head.whole_at.max(head.whole_at);
-        let mut news = false;
+        let mut is_changed = false;
         if about_at > self.about_at {
             (self.about_at, self.about) = (about_at, about);
-            news = true;
+            is_changed = true;
         }
         let mut reset = false;
         if head.collected > self.head.version.max(self.head.collected) {
@@ -165,14 +149,14 @@ impl Owner {
                 .map(|entry| self.table.put(entry))
                 .collect();
             self.head.version = to;
-            news = true;
+            is_changed = true;
         }
         if head.collected > self.head.collected {
             self.head.collected = head.collected;
             self.table.collect(head.collected);
         }
         self.settle();
-        if news || reset { Applied::Changed { slots, reset } } else { Applied::Known }
+        if is_changed || reset { Applied::Changed { slots, reset } } else { Applied::Known }
     }
 
     /// Answers a pull; none: this map has nothing newer.
@@ -213,7 +197,7 @@ impl Owner {
         }
         // An address from a later version is passed on too: the earlier one is no longer valid.
         let about_at = self.about_at.min(self.head.version);
-        Part { head: self.told(), about_at, about: self.about.clone(), from, to, entries }
+        Part { head: self.public_head(), about_at, about: self.about.clone(), from, to, entries }
     }
 
     /// Drops old entries once the new map is complete.

@@ -14,7 +14,7 @@ pub(super) struct Pulls {
     pub wanted: BTreeMap<u16, NodeId>,
     pub tick_at: Option<Instant>,
     /// The peer that was last sent heads.
-    pub told: Option<NodeId>,
+    pub last_ticked: Option<NodeId>,
 }
 
 #[derive(Debug, Default)]

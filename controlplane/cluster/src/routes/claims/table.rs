@@ -10,16 +10,16 @@
 
 use crate::routes::claims::message::{Entry, RouteKey};
 use model::share::Share;
+use slab::Slab;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use store::hlc::Hlc;
 
 /// Where an entry is; may be used again for another once the entry is gone.
 pub(super) type SlotId = u32;
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Table {
-    slots: Vec<Option<Held>>,
-    free: Vec<SlotId>,
+    slots: Slab<Held>,
     index: HashMap<RouteKey, SlotId>,
     log: BTreeMap<u64, SlotId>,
     /// Versions of entries that went, ascending; some may have come back since.
@@ -41,34 +41,18 @@ pub(super) struct Held {
     /// For routes of others: it was reported as usable. For own ones: it was revoked.
     pub shown: bool,
     /// For routes of others: its share has changed since it was reported.
-    pub news: bool,
+    pub share_changed: bool,
     /// It is queued for evaluation.
     pub queued: bool,
 }
 
-impl Default for Table {
-    fn default() -> Self {
-        Self {
-            slots: Vec::new(),
-            free: Vec::new(),
-            index: HashMap::new(),
-            log: BTreeMap::new(),
-            absent: VecDeque::new(),
-            tag: 1,
-            kept_from: 1,
-            present: 0,
-            sum: 0,
-        }
-    }
-}
-
 impl Table {
     pub fn get(&self, slot: SlotId) -> Option<&Held> {
-        self.slots.get(slot as usize)?.as_ref()
+        self.slots.get(slot as usize)
     }
 
     pub fn get_mut(&mut self, slot: SlotId) -> Option<&mut Held> {
-        self.slots.get_mut(slot as usize)?.as_mut()
+        self.slots.get_mut(slot as usize)
     }
 
     pub fn find(&self, key: &RouteKey) -> Option<SlotId> {
@@ -88,18 +72,14 @@ impl Table {
     /// Takes a change. Its version is greater than all before in this tag.
     pub fn put(&mut self, entry: Entry) -> SlotId {
         let Entry { key, version, stamp, present, share } = entry;
-        let slot = match self.index.get(&key) {
-            Some(slot) => *slot,
-            None => self.insert(key),
-        };
-        self.unlog(slot);
+        let slot = self.find(&key).inspect(|slot| self.unlog(*slot)).unwrap_or_else(|| self.insert(key));
         let tag = self.tag;
-        let held = self.slots[slot as usize].as_mut().expect("the index names slots in use");
+        let held = &mut self.slots[slot as usize];
         (held.version, held.stamp, held.tag) = (version, stamp, tag);
         held.present = present;
         if held.share.as_deref() != share.as_ref() {
             held.share = share.map(Box::new);
-            held.news |= held.shown;
+            held.share_changed |= held.shown;
         }
         if present {
             self.present += 1;
@@ -141,12 +121,11 @@ impl Table {
             return;
         }
         self.unlog(slot);
-        let held = self.slots[slot as usize].take().expect("looked at above");
+        let held = self.slots.remove(slot as usize);
         self.index.remove(&held.key);
-        self.free.push(slot);
         if self.index.is_empty() {
             // A map that has gone gives its memory back.
-            (self.slots, self.free, self.index) = <(Vec<_>, Vec<_>, HashMap<_, _>)>::default();
+            (self.slots, self.index) = Default::default();
         }
     }
 
@@ -173,11 +152,11 @@ impl Table {
 
     /// Slots in use or not are those below this.
     pub fn slots_len(&self) -> SlotId {
-        self.slots.len() as SlotId
+        self.slots.capacity() as SlotId
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Held> {
-        self.slots.iter().flatten()
+        self.slots.iter().map(|(_, held)| held)
     }
 
     /// Entries of any kind.
@@ -199,24 +178,14 @@ impl Table {
             key: key.clone(),
             version: 0,
             stamp: Hlc::default(),
-            // Below all tags: `put` gives it one.
-            tag: 0,
+            tag: self.tag,
             share: None,
             present: false,
             shown: false,
-            news: false,
+            share_changed: false,
             queued: false,
         };
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                self.slots[slot as usize] = Some(held);
-                slot
-            }
-            None => {
-                self.slots.push(Some(held));
-                (self.slots.len() - 1) as SlotId
-            }
-        };
+        let slot = self.slots.insert(held) as SlotId;
         self.index.insert(key, slot);
         slot
     }

@@ -1,7 +1,7 @@
 //! One connection: moves bytes between its socket and its [`Link`].
 
-use crate::io::driver::sleep_until;
-use crate::io::links::{LinkEvent, Report, Shared, SwimPacket, lock};
+use crate::io::links::{LinkEvent, Report, Shared, Stopping, SwimPacket, lock};
+use crate::io::timer::sleep_until;
 use base::ids::NodeId;
 use bytes::Bytes;
 use cluster::links::link::{End, Event};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -39,9 +39,6 @@ pub struct Connection {
     pub cell: Arc<Cell>,
     pub address: SocketAddr,
     pub order: watch::Receiver<Order>,
-    pub report: mpsc::Sender<Report>,
-    pub events: mpsc::Sender<LinkEvent>,
-    pub swim: mpsc::Sender<SwimPacket>,
     pub shared: Arc<Shared>,
 }
 
@@ -60,7 +57,7 @@ impl Connection {
         debug!(address = %self.address, ?end, "a connection of a node ended");
         self.send_closing_notice(&mut stream).await;
         drop(stream);
-        let _ = self.report.send(Report::Closed { connection: self.id, end }).await;
+        let _ = self.shared.report.send(Report::Closed { connection: self.id, end }).await;
     }
 
     async fn converse(&self, stream: &mut TcpStream) -> End {
@@ -99,65 +96,51 @@ impl Connection {
                     return End::Down(DownReason::Failed);
                 }
             };
-            let received = lock(&self.cell.link).receive(Instant::now(), &buffer[..bytes]);
-            if let Err(end) = received {
+            if let Err(end) = self.receive(&buffer[..bytes], &mut peer).await {
                 return end;
             }
-            loop {
-                let event = lock(&self.cell.link).poll(Instant::now());
-                // Input may have produced output.
-                self.cell.wake.notify_one();
-                match event {
-                    Ok(None) => break,
-                    Ok(Some(event)) => {
-                        if let Err(end) = self.tell(event, &mut peer).await {
-                            return end;
-                        }
-                    }
-                    Err(end) => return end,
+        }
+    }
+
+    /// Passes bytes to the link, and its events on.
+    async fn receive(&self, bytes: &[u8], peer: &mut Option<NodeId>) -> Result<(), End> {
+        let gone = || End::Down(DownReason::Asked);
+        lock(&self.cell.link).receive(Instant::now(), bytes)?;
+        loop {
+            let event = lock(&self.cell.link).poll(Instant::now());
+            // Input may have produced output.
+            self.cell.wake.notify_one();
+            match event? {
+                None => return Ok(()),
+                Some(Event::Hello(hello)) => {
+                    *peer = Some(hello.node);
+                    let report = Report::Hello { connection: self.id, hello };
+                    self.shared.report.send(report).await.map_err(|_| gone())?;
+                    let mut order = self.order.clone();
+                    self.without_reading(order.wait_for(|order| *order == Order::Go))
+                        .await
+                        .map_err(|_| gone())?;
+                }
+                Some(Event::Frame(channel, body)) => {
+                    let node = peer.expect("the hello comes before any frame");
+                    self.frame(node, channel, body).await.map_err(|_| gone())?;
                 }
             }
         }
     }
 
-    async fn tell(&self, event: Event, peer: &mut Option<NodeId>) -> Result<(), End> {
-        let gone = || End::Down(DownReason::Asked);
-        match event {
-            Event::Hello(hello) => {
-                *peer = Some(hello.node);
-                let report = Report::Hello { connection: self.id, hello };
-                self.report.send(report).await.map_err(|_| gone())?;
-                let mut order = self.order.clone();
-                let go = self.without_reading(order.wait_for(|order| *order == Order::Go)).await.is_ok();
-                if go { Ok(()) } else { Err(gone()) }
-            }
-            Event::Frame(channel, body) => {
-                let node = peer.expect("the hello comes before any frame");
-                self.frame(node, channel, body).await.map_err(|_| gone())
-            }
-        }
-    }
-
-    async fn frame(
-        &self,
-        node: NodeId,
-        channel: Channel,
-        body: Bytes,
-    ) -> Result<(), mpsc::error::SendError<LinkEvent>> {
+    async fn frame(&self, node: NodeId, channel: Channel, body: Bytes) -> Result<(), Stopping> {
         let counts = &self.shared.counts.channels[channel.index()];
         counts.frames_in.fetch_add(1, Relaxed);
         counts.bytes_in.fetch_add(body.len() as u64, Relaxed);
         if channel != Channel::Swim {
-            return match self.events.try_send(LinkEvent::Frame { node, channel, body }) {
-                Ok(()) => Ok(()),
-                Err(mpsc::error::TrySendError::Full(event)) => {
-                    self.without_reading(self.events.send(event)).await
-                }
-                Err(mpsc::error::TrySendError::Closed(event)) => Err(mpsc::error::SendError(event)),
+            let Err(refused) = self.shared.events.try_send(LinkEvent::Frame { node, channel, body }) else {
+                return Ok(());
             };
+            return self.without_reading(self.shared.events.send(refused.into_inner())).await;
         }
         // As in a socket whose buffer is full.
-        if self.swim.try_send(SwimPacket { node, from: self.address, packet: body }).is_err() {
+        if self.shared.swim.try_send(SwimPacket { node, from: self.address, packet: body }).is_err() {
             counts.full_in.fetch_add(1, Relaxed);
         }
         Ok(())

@@ -180,7 +180,7 @@ fn so_many_nodes_that_were_forgotten_are_remembered_the_last_ones() {
         horizon.met(node(n), Hlc::at(n as u64));
         assert!(horizon.forget(node(n), Hlc::at(n as u64 + 1)));
     }
-    let forgotten = &horizon.kept.told.forgotten;
+    let forgotten = &horizon.kept.shared.forgotten;
     assert_eq!(forgotten.len(), NODES_MAX);
     assert!((3..NODES_MAX + 3).all(|n| forgotten.contains_key(&node(n))));
     assert!(Horizon::new(A, pace(), Some(&horizon.row().unwrap())).is_ok(), "its row reads back");

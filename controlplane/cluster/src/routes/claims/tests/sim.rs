@@ -324,8 +324,10 @@ impl World {
         self.tally.checks += 1;
         for (at, site) in self.sites.iter().enumerate() {
             // Also messages that no peer happens to ask for must pass the decoder.
-            for owner in site.claims.others().filter(|owner| owner.is_complete()) {
-                let heads = Message::Heads { ask: false, heads: vec![owner.told()] };
+            for owner in
+                site.claims.owners.iter().skip(1).map(|(_, owner)| owner).filter(|owner| owner.is_complete())
+            {
+                let heads = Message::Heads { ask: false, heads: vec![owner.public_head()] };
                 for message in [heads, Message::Part(owner.part(0))] {
                     Message::decode(&message.encode()).map_err(|error| format!("{at}: {error}"))?;
                 }
