@@ -4,9 +4,11 @@
 //! text and payloads they refer to. Batches from one shard to another arrive whole and in order; none are
 //! dropped.
 
+mod broker;
 mod kinds;
 
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
+pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
 use identity::Slot;
@@ -170,6 +172,19 @@ pub struct PayloadSpan {
     kwargs: Option<Span>,
 }
 
+/// A publication in the arena.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PublishedSpan {
+    pub topic: Span,
+    pub publication: u64,
+    /// The event's allowed receivers and details, packed.
+    pub extra: Span,
+    pub payload: PayloadSpan,
+    /// The event as another node encoded it, for subscribers of exactly this topic.
+    pub event: Option<Span>,
+    pub is_acknowledged: bool,
+}
+
 /// A route: realm, kind, policy and URI.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RouteSpan {
@@ -249,65 +264,11 @@ pub enum Item {
     /// From a session to its connection.
     ToPort { port: u64, op: ToPort, bytes: Span },
     /// An event for subscribers of the receiver.
-    Publish {
-        realm: RealmId,
-        topic: Span,
-        publication: u64,
-        /// The event's allowed receivers and details, packed.
-        extra: Span,
-        payload: PayloadSpan,
-        /// The event as another node encoded it, for subscribers of exactly this topic.
-        event: Option<Span>,
-        is_acknowledged: bool,
-    },
-    /// Asks the home shard of the topic to retain an event for `ttl_ms`; 0 means without expiry. `except` is
-    /// a session that must not receive it, or 0. `is_awaited`: the answer is `Stored`.
-    Retain {
-        realm: RealmId,
-        topic: Span,
-        publication: u64,
-        except: u64,
-        published_ms: u64,
-        backdated_ticks: u16,
-        ttl_ms: u64,
-        is_awaited: bool,
-        extra: Span,
-        payload: PayloadSpan,
-    },
-    /// The event is stored durably, unless `refusal` gives a reason.
-    Stored { publication: u64, refusal: Option<Span> },
-    /// Asks for the retained events of a new subscription. The answer is `Retained` for each, then
-    /// `RetainedEnd`. With `page`, it asks for one page after that topic, which `PageEnd` ends.
-    RetainedAsk {
-        owner: Owner,
-        token: u64,
-        subscription: u64,
-        realm: RealmId,
-        policy: Match,
-        uri: Span,
-        authid: Span,
-        is_stored: bool,
-        authrole: Span,
-        page: Option<Span>,
-    },
-    /// `after` is the last topic checked, or empty if no page follows.
-    PageEnd { owner: Owner, token: u64, subscription: u64, after: Span },
-    /// A value that another node has retained, for subscribers that may have missed it.
-    RetainedLate { realm: RealmId, topic: Span, extra: Span, payload: PayloadSpan },
-    /// A retained event for a new subscription.
-    Retained {
-        owner: Owner,
-        token: u64,
-        subscription: u64,
-        topic: Span,
-        publication: u64,
-        extra: Span,
-        payload: PayloadSpan,
-    },
-    /// The answer is `RetainedEnd`.
-    RetainedSync { owner: Owner, token: u64, subscription: u64 },
-    /// There are no more retained events for the subscription.
-    RetainedEnd { owner: Owner, token: u64, subscription: u64 },
+    Publish { realm: RealmId, published: PublishedSpan },
+    /// A group's copy of a publication, for a member on the receiver.
+    Shared { realm: RealmId, address: Address, published: PublishedSpan },
+    /// Stores or replays retained events.
+    Retained(RetainedItem),
     /// `who`: packed details that may be disclosed about the caller. `ppt`: packed payload passthru
     /// attributes, preceded by the routing key if there is one.
     Call {
@@ -507,15 +468,15 @@ mod tests {
         let topic = batch.put(b"a.b");
         let span = batch.put_payload(Serializer::MsgPack, payload);
         let (realm, extra) = (RealmId(1), batch.put(&[]));
-        batch.push(Item::Publish {
-            realm,
+        let published = PublishedSpan {
             topic,
             publication: 9,
             extra,
             payload: span,
             event: None,
             is_acknowledged: false,
-        });
+        };
+        batch.push(Item::Publish { realm, published });
         assert_eq!(batch.text(topic), "a.b");
         assert_eq!(batch.payload(span), payload);
         let event = b"..\x91\x01..";

@@ -578,8 +578,8 @@ const JOBS: [Job<Shard>; 26] = [
         go_on: |shard| shard.sessions.router.broker.take_arrivals(&mut shard.sessions.router.cx),
     },
     Job {
-        waits: |shard| !shard.sessions.router.broker.retained.scans.is_empty(),
-        go_on: |shard| shard.sessions.router.broker.scan_retained(&mut shard.sessions.router.cx),
+        waits: |shard| shard.sessions.router.broker.has_searches(),
+        go_on: |shard| shard.sessions.router.broker.continue_searches(&mut shard.sessions.router.cx),
     },
     Job {
         waits: |shard| shard.sessions.router.broker.histories.has_discarded(),

@@ -9,7 +9,7 @@ use crate::context::RouterError;
 use crate::context::{Clients, Context, Request, Tell};
 use crate::env::IdMap;
 use crate::env::nodes::NodeSet;
-use crate::mesh::{Item, Owner};
+use crate::mesh::{Item, Owner, RetainedItem};
 use foldhash::fast::RandomState;
 use identity::Slot;
 use model::metrics::Counter;
@@ -166,7 +166,7 @@ impl Broker {
         if shard != cx.env.me {
             let batch = cx.env.mesh(shard);
             let refusal = refusal.map(|refusal| batch.put(refusal.as_bytes()));
-            return batch.push(Item::Stored { publication, refusal });
+            return batch.push(Item::Retained(RetainedItem::Stored { publication, refusal }));
         }
         self.acks.store_answered_at = Some(cx.env.now);
         self.acks.is_store_failing = refusal.is_some_and(|refusal| reached_limit(refusal).is_none());

@@ -36,56 +36,49 @@ pub(super) enum Deposited {
 }
 
 impl Broker {
-    /// Stores a publication on the cached route `at` as far as persistent sessions need it: the message for
+    /// Stores a publication as far as persistent sessions need it: the message for
     /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the
     /// live copy, where they differ from the publisher's.
     #[inline]
     pub(super) fn deposit(
         &mut self,
         cx: &mut Context<impl Clients>,
-        publisher: (Slot, u64),
-        (at, publication): (usize, u64),
         publish: &Publish<'_>,
+        published: Published<'_>,
         marked: &mut Vec<u8>,
     ) -> Deposited {
-        if !cx.routes.cache.at(at).has_persistent
+        if !cx.routes.cache.at(publish.route).has_persistent
             && cx.env.lines.clients() == 0
             && self.shared.deposits.is_empty()
         {
             return Deposited::No;
         }
-        self.send_deposit(cx, publisher, (at, publication), publish, marked)
+        self.send_deposit(cx, publish, published, marked)
     }
 
     #[inline(never)]
     fn send_deposit(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, request): (Slot, u64),
-        (at, publication): (usize, u64),
         publish: &Publish<'_>,
+        published: Published<'_>,
         marked: &mut Vec<u8>,
     ) -> Deposited {
-        let Publish { realm, topic, extra, from, payload, acknowledge: is_awaited, .. } = *publish;
-        let published = Published {
-            is_acknowledged: is_awaited,
-            ..Published::new(topic, publication, extra, from, payload)
-        };
+        let Publish { publisher: slot, realm, route: at, request, .. } = *publish;
+        let Published { topic, publication, extra, is_acknowledged: is_awaited, .. } = published;
         let delivery = published.delivery();
         let (has_persistent, shares) =
             (cx.routes.cache.at(at).has_persistent, std::mem::take(&mut self.shared.deposits));
         let is_wanted = has_persistent && delivery.qos != Qos::Zero || !shares.is_empty();
-        let own = cx.env.lines.of_slot(slot).filter(|_| is_awaited);
-        let packet = own.filter(|_| delivery.qos == Qos::Two).map(|_| request as u16);
+        let is_held = delivery.qos == Qos::Two && cx.env.lines.of_slot(slot).is_some();
+        let packet = request.filter(|_| is_held).map(|request| request as u16);
         if !is_wanted && packet.is_none() {
             return Deposited::No;
         }
         if cx.env.lines.is_full() {
             cx.env.metrics.count(Counter::LimitReached);
             // A will cannot be retried, so at least the connected clients get it.
-            if !is_awaited {
-                return Deposited::No;
-            }
+            let Some(request) = request else { return Deposited::No };
             let text = "too many messages wait to be stored for lasting MQTT sessions";
             cx.refuse(slot, context::Request::Publish, request, RouterError::Unavailable, text);
             return Deposited::Refused;

@@ -3,12 +3,9 @@
 //! A client gets a message once, however many of its filters match. So the receivers of all matching topics
 //! are gathered first. Where all of them have options, a run of messages is sent to them as it is.
 
-use crate::broker::Broker;
-use crate::broker::publish::Remote;
+use crate::broker::{Broker, Topic};
 use crate::context::{Clients, Context};
-use crate::values::delivery::Qos;
 use crate::values::delivery::{Delivery, Receiver, Run, Wanted};
-use crate::values::extra::with_delivery;
 use crate::values::{Event, Published, RealmIndex};
 use identity::Slot;
 use model::metrics::Counter;
@@ -53,6 +50,14 @@ impl Filtered {
     }
 }
 
+impl Topic {
+    /// Whether all subscribers have options.
+    #[inline]
+    pub(super) fn takes_messages(&self) -> bool {
+        self.filtered.as_ref().is_some_and(|it| it.count == it.wanted.len())
+    }
+}
+
 impl Gathered {
     #[inline]
     fn add(&mut self, slot: Slot, wanted: Option<Wanted>, publisher: Slot) {
@@ -66,65 +71,51 @@ impl Gathered {
     }
 
     #[inline]
-    fn add_all(&mut self, slots: &[Slot], filtered: &Filtered, publisher: Slot) {
+    pub fn add_all(&mut self, topic: &Topic, publisher: Slot) {
+        let Some(filtered) = &topic.filtered else { return };
         self.may_overlap = !self.receivers.is_empty();
-        slots.iter().zip(&filtered.wanted).for_each(|(slot, wanted)| self.add(*slot, *wanted, publisher));
+        let subscribers = topic.subscribers.iter().zip(&filtered.wanted);
+        subscribers.for_each(|(slot, wanted)| self.add(*slot, *wanted, publisher));
     }
 
-    fn send(&mut self, cx: &mut Context<impl Clients>, run: &Run<'_>, retained: bool) {
+    /// Sends messages to the gathered receivers. `retained`: they have just subscribed.
+    #[inline]
+    pub fn send(&mut self, cx: &mut Context<impl Clients>, run: &Run<'_>, retained: bool) {
+        if self.receivers.is_empty() {
+            return;
+        }
         if self.may_overlap {
             self.receivers.sort_unstable_by_key(|receiver| receiver.slot);
         }
         cx.clients.messages(&mut cx.env, run, &self.receivers, retained);
         self.receivers.clear();
     }
+
+    /// As [`Gathered::send`], for an event.
+    #[inline(never)]
+    pub fn send_event(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: RealmIndex,
+        published: &Published<'_>,
+        delivery: &Delivery<'_>,
+        retained: bool,
+    ) {
+        let space = cx.routes.realms[realm].rules.space();
+        let (mut name, mut bytes) = (std::mem::take(&mut self.topic), cx.env.pool.buffer());
+        if let Some(topic) = space.topic(published.topic, &mut name) {
+            match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
+                Some(payload) => self.send(cx, &Run { topic, delivery, payloads: &[payload] }, retained),
+                None => cx.env.metrics.add(Counter::DroppedTranscode, self.receivers.len() as u64),
+            }
+        }
+        self.receivers.clear();
+        self.topic = name;
+        cx.env.pool.put_back(bytes);
+    }
 }
 
 impl Broker {
-    /// Whether messages on the cached route `at` need nothing but [`Broker::publish_run`].
-    #[inline]
-    pub fn takes_runs(&self, cx: &mut Context<impl Clients>, at: usize, qos: Qos) -> bool {
-        let resolved = cx.routes.cache.at(at);
-        let is_simple = |index: &u32| {
-            self.topics.get(*index as usize).is_some_and(|topic| {
-                let has_options = topic.filtered.as_ref().is_some_and(|it| it.count == it.wanted.len());
-                has_options && topic.holding == 0 && topic.is_free(&cx.routes)
-            })
-        };
-        let is_kept = resolved.needs_stamp || resolved.has_history;
-        let is_awaited = qos != Qos::Zero && (resolved.has_persistent || !resolved.nodes.is_empty());
-        !is_kept
-            && !is_awaited
-            && resolved.nodes_down == 0
-            && resolved.groups.is_empty()
-            && resolved.topics.iter().all(is_simple)
-    }
-
-    /// Publishes messages of the client in `slot` on a route that [takes runs](Broker::takes_runs).
-    pub fn publish_run(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (realm, uri, at): (RealmIndex, &str, usize),
-        run: &Run<'_>,
-    ) {
-        cx.env.metrics.add(Counter::Publishes, run.payloads.len() as u64);
-        cx.env.metrics.add(Counter::RouteCacheHits, run.payloads.len() as u64 - 1);
-        let resolved = cx.routes.cache.at(at);
-        for topic in resolved.topics.iter().map(|index| &self.topics[*index as usize]) {
-            topic
-                .filtered
-                .iter()
-                .for_each(|filtered| self.gathered.add_all(&topic.subscribers, filtered, slot));
-        }
-        if !resolved.shards.is_empty() || !resolved.nodes.is_empty() {
-            pass_run_on(cx, slot, (realm, uri, at), run);
-        }
-        if !self.gathered.receivers.is_empty() {
-            self.gathered.send(cx, run, false);
-        }
-    }
-
     /// Sends an event to the plain subscribers of a topic and gathers the others. `is_for_all`: none of them
     /// needs a check.
     #[inline(never)]
@@ -136,14 +127,13 @@ impl Broker {
         is_for_all: bool,
         publisher: Slot,
     ) {
-        if !self.pages.is_empty()
+        if !self.replays.is_empty()
             && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
         {
             self.note_renewed(cx.env.now, index, published.topic);
         }
-        let topic = &self.topics[index as usize];
-        if let Some(filtered) = topic.filtered.as_ref().filter(|_| is_for_all) {
-            self.gathered.add_all(&topic.subscribers, filtered, publisher);
+        if is_for_all {
+            self.gathered.add_all(&self.topics[index as usize], publisher);
         } else {
             let wants_own = self.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
             let except = if wants_own { Slot::NONE } else { publisher };
@@ -156,31 +146,6 @@ impl Broker {
             cx.clients.event(&mut cx.env, event, &self.gathered.others, Slot::NONE);
             self.gathered.others.clear();
         }
-    }
-
-    /// Sends a publication to the gathered receivers. `retained`: they have just subscribed to it.
-    #[inline(never)]
-    pub(super) fn send_gathered(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        published: &Published<'_>,
-        delivery: &Delivery<'_>,
-        retained: bool,
-    ) {
-        let Some(&Receiver { slot, .. }) = self.gathered.receivers.first() else { return };
-        let space = cx.routes.realms[self.subscriber(slot).realm].rules.space();
-        let (mut name, mut bytes) = (std::mem::take(&mut self.gathered.topic), cx.env.pool.buffer());
-        if let Some(topic) = space.topic(published.topic, &mut name) {
-            match space.format(published.topic).bytes(published.from, published.payload, &mut bytes) {
-                Some(payload) => {
-                    self.gathered.send(cx, &Run { topic, delivery, payloads: &[payload] }, retained)
-                }
-                None => cx.env.metrics.add(Counter::DroppedTranscode, self.gathered.receivers.len() as u64),
-            }
-        }
-        self.gathered.receivers.clear();
-        self.gathered.topic = name;
-        cx.env.pool.put_back(bytes);
     }
 
     /// The filters through which the client in `slot` may get a message on `uri`.
@@ -203,25 +168,4 @@ impl Broker {
         let held = self.subscribers.get(slot)?.subscriptions.get(&topic.id)?;
         (held.topic == index).then(|| filtered.wanted[held.place as usize])?
     }
-}
-
-/// Sends a run to the other shards and nodes of its route.
-#[inline(never)]
-fn pass_run_on(
-    cx: &mut Context<impl Clients>,
-    slot: Slot,
-    (realm, topic, at): (RealmIndex, &str, usize),
-    run: &Run<'_>,
-) {
-    let remote = Remote::of(realm, cx.routes.cache.at(at));
-    let format = cx.routes.realms[realm].rules.space().format(topic);
-    let (mut extra, mut args) = (cx.env.pool.buffer(), cx.env.pool.buffer());
-    with_delivery(&[], run.delivery, &mut extra);
-    for bytes in run.payloads {
-        let ((from, payload), publication) = (format.payload(bytes, &mut args), cx.env.global_id());
-        let published = Published::new(topic, publication, &extra, from, payload);
-        remote.forward(cx, slot, &published, false);
-    }
-    cx.env.pool.put_back(args);
-    cx.env.pool.put_back(extra);
 }

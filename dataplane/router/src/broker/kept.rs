@@ -31,6 +31,10 @@ impl Kept {
         Payload { args: self.args.as_deref(), kwargs: self.kwargs.as_deref() }
     }
 
+    pub fn published<'a>(&'a self, topic: &'a str) -> Published<'a> {
+        Published::new(topic, self.publication, &self.extra, self.serializer, self.payload())
+    }
+
     pub fn bytes(&self) -> usize {
         HEAD_BYTES + self.extra.len() + self.payload().bytes_len()
     }

@@ -2,23 +2,16 @@
 //! key, only those of one key get an event with a resource key, always the same ones while they are there.
 //!
 //! Each shard chooses that node key itself, so it must know all keys of a subscription in the cluster. They
-//! spread as routes: a shard with a subscriber of a key holds a route whose pattern encodes the subscription
-//! and the key. Clients can neither hold such a route nor publish to it, since no URI contains a `#`.
-//! ```text
-//! #nkey.SUBSCRIPTION.1..1.1.. ...     a component for each bit of the key: `1`, or empty for 0
-//! #nkey.SUBSCRIPTION.1.1.1.1.1...     the URI that all keys of the subscription match
-//! ```
+//! spread as [routes](crate::routes::released), which the shards of their subscribers hold.
+//!
 //! Each node key gets a score, a hash of it and the resource key, and the greatest wins (rendezvous hashing,
 //! Thaler and Ravishankar 1998). All shards agree, and a key that comes or goes moves only its own events.
 
-use crate::broker::Broker;
+use crate::broker::{Broker, routing};
 use crate::context::{Clients, Context};
 use crate::routes::Routes;
-use crate::routes::spread::{announce, withdraw};
-use crate::values::options::KEY_BITS;
-use base::ids::{Match, RealmId, RouteKind};
+use crate::routes::released::TopicRoute;
 use identity::Slot;
-use model::uplink::Claim;
 use std::collections::BTreeMap;
 
 /// Limit on the node keys of one subscription on one shard: each is a route, and scored for each event.
@@ -76,13 +69,8 @@ impl Keys {
             *count += 1;
             *count == 1
         });
-        let ended = old.filter(|old| {
-            let count = self.counts.get_mut(old).map_or(0, |count| {
-                *count -= 1;
-                *count
-            });
-            count == 0
-        });
+        let ended =
+            old.filter(|old| *self.counts.entry(*old).and_modify(|count| *count -= 1).or_default() == 0);
         ended.iter().for_each(|key| _ = self.counts.remove(key));
         [ended, begun]
     }
@@ -98,29 +86,6 @@ pub(super) fn score(resource_key: u64, node_key: u64) -> u64 {
     mix(mix(resource_key).wrapping_add(node_key))
 }
 
-fn head(subscription: u64) -> String {
-    format!("#nkey.{subscription}")
-}
-
-/// The pattern that encodes a key. With all bits set, it is the URI that every key matches.
-fn pattern(subscription: u64, key: u64) -> String {
-    let mut pattern = head(subscription);
-    for bit in 0..KEY_BITS {
-        pattern.push_str(if key >> bit & 1 == 1 { ".1" } else { "." });
-    }
-    pattern
-}
-
-/// Decodes the key from a pattern, if the pattern belongs to this subscription.
-fn key_of(subscription: u64, pattern: &str) -> Option<u64> {
-    let bits = pattern.strip_prefix(&head(subscription))?.strip_prefix('.')?;
-    bits.split('.').enumerate().try_fold(0, |key, (bit, component)| match component {
-        "1" if bit < KEY_BITS as usize => Some(key | 1 << bit),
-        "" if bit < KEY_BITS as usize => Some(key),
-        _ => None,
-    })
-}
-
 impl Broker {
     /// Sets or removes the node key of a subscriber and updates the routes of the keys.
     pub(super) fn set_node_key(
@@ -133,21 +98,13 @@ impl Broker {
         let state = &mut self.topics[topic as usize];
         let (realm, subscription) = (state.realm, state.id);
         let [ended, begun] = state.keys.set(slot, key);
-        let realm_id = cx.routes.realms[realm].id;
-        let (kind, policy) = (RouteKind::Topic, Match::Wildcard);
         // No need to wait for acknowledgements: the session's later messages follow on the same path.
         if let Some(key) = begun {
-            let (token, uri) = (cx.env.token(), pattern(subscription, key));
-            announce(
-                &mut cx.env,
-                &mut cx.relay,
-                claim(realm_id, subscription, key),
-                (realm_id, kind, policy, &uri),
-                token,
-            );
+            let token = cx.env.token();
+            routing::announce(cx, realm, TopicRoute::NodeKey(subscription, key), token);
         }
         if let Some(key) = ended {
-            withdraw(&mut cx.env, &mut cx.relay, realm_id, kind, policy, &pattern(subscription, key));
+            routing::withdraw(cx, realm, TopicRoute::NodeKey(subscription, key));
         }
         if begun.is_some() || ended.is_some() {
             cx.routes.changing(realm);
@@ -162,42 +119,19 @@ impl Broker {
         if topic.keys.is_empty() || topic.keys.all.0 == version {
             return;
         }
-        let mut all: Vec<u64> = topic.keys.announced().collect();
-        routes.for_each_elsewhere(topic.realm, &pattern(topic.id, u64::MAX), |pattern| {
-            all.extend(key_of(topic.id, pattern));
-        });
+        let mut all = routes.node_keys(topic.realm, topic.id);
+        all.extend(topic.keys.announced());
         all.sort_unstable();
         all.dedup();
         topic.keys.all = (version, all);
     }
 }
 
-/// The claim that announces a key of a local subscriber to the control plane.
-pub(super) fn claim(realm: RealmId, subscription: u64, key: u64) -> Claim {
-    let (kind, policy, uri) = (RouteKind::Topic, Match::Wildcard, pattern(subscription, key));
-    Claim::Routed { realm, kind, policy, uri }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::values::options::key_number;
-    use base::uri::{UriRule, is_valid_pattern, matches};
     use model::share::routing_key;
-
-    #[test]
-    fn key_patterns_match_one_uri_and_are_invalid_for_clients() {
-        for key in [0, 1, 5, key_number(b"node23"), (1 << KEY_BITS) - 1] {
-            let pattern = pattern(77, key);
-            assert_eq!(key_of(77, &pattern), Some(key));
-            assert_eq!(key_of(7, &pattern), None);
-            assert!(matches(&pattern, Match::Wildcard, &super::pattern(77, u64::MAX)));
-            assert!(!is_valid_pattern(&pattern, Match::Wildcard, UriRule::Loose));
-        }
-        for other in ["#nkey.77", "#nkey.77.2", "a.b", &format!("{}.", pattern(77, 3))] {
-            assert_eq!(key_of(77, other), None, "{other}");
-        }
-    }
 
     #[test]
     fn a_key_begins_with_its_first_subscriber_and_ends_with_its_last() {

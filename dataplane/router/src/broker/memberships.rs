@@ -1,14 +1,16 @@
 //! Groups of sessions: joins, and broadcasts to the members.
 //!
 //! Each join is a [mark](model::mark), from which control planes list the members. A broadcast is an event
-//! of `wamp.group.NAME` that only members get. A shard with members also claims the route `#group NAME`, so
+//! of `wamp.group.NAME` that only members get. A shard with members also claims a route for the group, so
 //! that broadcasts go to no node without members, and never to one of a release without groups.
 
 use crate::broker::Broker;
 use crate::broker::marks::{claim, release};
+use crate::broker::publish::Remote;
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
+use crate::routes::released::TopicRoute;
 use crate::values::Published;
 use crate::values::extra::FOR_MEMBERS;
 use base::ids::RealmId;
@@ -111,10 +113,12 @@ impl Broker {
         let (realm, topic, publication) = (self.subscriber(slot).realm, &topic(group), cx.env.global_id());
         cx.env.metrics.count(Counter::Publishes);
         if let Some(at) = cx.routes.subscribed_router_topic(realm, topic) {
-            let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_with(realm, &route(group)) };
-            let nodes = nodes.intersection(cx.routes.cache.get(at).nodes);
+            let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_of_group(realm, group) };
+            let mut remote = Remote::of(realm, cx.routes.cache.at(at));
+            remote.nodes = remote.nodes.intersection(nodes);
             let published = Published::new(topic, publication, &FOR_MEMBERS, from, payload);
-            self.spread(cx, slot, (realm, at), nodes, &published);
+            self.deliver(cx, at, &published, Slot::NONE);
+            remote.forward(cx, slot, &published, false);
         }
         publication
     }
@@ -126,7 +130,7 @@ pub fn topic(group: &str) -> String {
 }
 
 fn route(group: &str) -> String {
-    ["#group ", group].concat()
+    TopicRoute::Group(group).encode().1
 }
 
 const TOPICS: &str = "wamp.group.";

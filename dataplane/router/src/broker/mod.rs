@@ -9,13 +9,12 @@ pub(crate) mod keys;
 mod levels;
 pub(crate) mod marks;
 pub mod memberships;
-mod pages;
 mod pieces;
 pub mod publish;
 pub mod rechecks;
-pub mod replay;
+mod replay;
 pub mod retained;
-pub(crate) mod scans;
+mod routing;
 pub mod shared;
 pub(crate) mod storing;
 pub mod subscribe;
@@ -24,12 +23,13 @@ use crate::context::About;
 use crate::env::slots::Slots;
 use crate::env::{IdMap, ShardEnv};
 use crate::mesh::Owner;
+use crate::routes::Routes;
 use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
 use crate::values::RealmIndex;
 use crate::values::delivery::Wanted;
 use acks::Acks;
-use base::ids::{Match, RealmId, RouteKind};
+use base::ids::{Match, RouteKind};
 use foldhash::fast::RandomState;
 use gather::{Filtered, Gathered};
 use hashbrown::HashMap;
@@ -38,13 +38,10 @@ use identity::{Identity, Slot};
 use keys::Keys;
 use marks::Marks;
 use memberships::Memberships;
-use model::uplink::Claim;
-use pages::Pages;
 use rechecks::TopicChecks;
-use replay::Held;
+use replay::Replays;
 use retained::Retained;
 use shared::Shared;
-use shared::members::Membership;
 use slab::Slab;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -52,7 +49,7 @@ use std::rc::Rc;
 #[derive(Debug)]
 pub struct Broker {
     subscribers: Slots<Subscriber>,
-    pub topics: Slab<Topic>,
+    topics: Slab<Topic>,
     pub ids: RouteIds,
     /// Number of subscriptions that this shard's sessions hold.
     pub subscriptions: u64,
@@ -62,7 +59,7 @@ pub struct Broker {
     confirming: BTreeSet<(u64, Slot, u64)>,
     acks: Acks,
     pub retained: Retained,
-    pages: Pages,
+    replays: Replays,
     pub histories: Histories,
     stamps: Stamps,
     marks: Marks,
@@ -89,8 +86,8 @@ struct Subscriber {
     unconfirmed: u64,
     /// Pending SUBSCRIBEs with options of their own.
     asked: Vec<Asked>,
-    /// Events held back until the retained ones are delivered.
-    held: Held,
+    /// Memory of the events that are held back until the retained ones are delivered.
+    held_bytes: usize,
     /// The session has ended but still holds subscriptions.
     has_ended: bool,
     /// No meta events are published for its unsubscriptions.
@@ -130,14 +127,12 @@ pub struct Topic {
     /// Slots of the subscribed sessions.
     pub(crate) subscribers: Vec<Slot>,
     filtered: Option<Box<Filtered>>,
-    /// Set if the topic stands for one member of a shared subscription.
-    membership: Option<Box<Membership>>,
     /// Number of subscribers with events held back.
     holding: u32,
     /// Version of the permissions that all subscribers were checked with.
     checked_at: u32,
     /// Slots of subscribers that may not get all events, because a denial overlaps the pattern.
-    cut: BTreeSet<Slot>,
+    partly_denied: BTreeSet<Slot>,
     route_acks: RouteAcks,
     /// Number of SUBSCRIBEs that wait only for the answers to earlier requests of their sessions.
     deferred: u32,
@@ -155,7 +150,7 @@ impl Broker {
             confirming: BTreeSet::new(),
             acks: Acks::new(&hasher),
             retained: Retained::default(),
-            pages: Pages::default(),
+            replays: Replays::default(),
             histories: Histories::default(),
             stamps: Stamps::default(),
             marks: Marks::new(),
@@ -185,7 +180,7 @@ impl Broker {
             pending: 0,
             unconfirmed: 0,
             asked: Vec::new(),
-            held: Held::new(&self.hasher),
+            held_bytes: 0,
             has_ended: false,
             silent: false,
         };
@@ -205,10 +200,11 @@ impl Broker {
     }
 
     /// Sizes of all tables that must be empty once all sessions have ended.
-    pub fn remains(&self) -> [(&'static str, usize); 7] {
+    pub fn remains(&self) -> [(&'static str, usize); 8] {
         [
             ("subscribers", self.subscribers.len()),
             ("members of groups and their messages", self.shared.entries()),
+            ("replays of retained events", self.replays.len()),
             ("sessions with marks", self.marks.len()),
             ("subscriptions", self.subscriptions as usize),
             ("topics", self.topics.len() - self.histories.len()),
@@ -261,13 +257,9 @@ impl Topic {
         About { kind: RouteKind::Topic, realm, id, policy, uri }
     }
 
-    /// The claims to send to the control plane.
-    pub fn claims(&self, realm: RealmId) -> impl Iterator<Item = Claim> {
-        let (policy, uri) = match self.entry() {
-            Some(entry) => (Match::Exact, entry.route()),
-            None => (self.policy, self.uri.to_string()),
-        };
-        let keys = self.keys.announced().map(move |key| keys::claim(realm, self.id, key));
-        std::iter::once(Claim::Routed { realm, kind: RouteKind::Topic, policy, uri }).chain(keys)
+    /// Whether every subscriber gets every event at once.
+    #[inline]
+    fn takes_all(&self, routes: &Routes) -> bool {
+        self.holding == 0 && self.is_unrestricted(routes)
     }
 }

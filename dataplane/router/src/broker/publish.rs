@@ -1,148 +1,290 @@
-//! Publishing: each shard and node with a subscriber gets the event once.
+//! The publish path. Each shard and node with a subscriber gets a publication once.
+//!
+//! ```text
+//! a session's batch ─▶ count ─▶ stamp ─▶ shared groups ─▶ inbox ─▶ deliver ─▶ forward ─▶ acks ─▶ retain
+//!                     events of other shards, of other nodes and of the router ─┘
+//! ```
+//! Invariant: clients get from a batch what they would get if its messages were published one by one.
 
 use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
-use crate::context::RouterError;
-use crate::context::{Clients, Context, Request};
+use crate::broker::retained::Retention;
+use crate::context::{Clients, Context, Request, RouterError};
 use crate::env::nodes::NodeSet;
 use crate::env::text::shorten;
 use crate::mesh::Item;
 use crate::routes::resolve::Resolved;
-use crate::values::address::Address;
-use crate::values::extra::Extra;
+use crate::values::delivery::{Qos, Run};
+use crate::values::extra::{Extra, with_delivery};
 use crate::values::{Event, Publication, Published, RealmIndex};
-use base::ids::{Match, RouteKind, ShardSet};
+use base::ids::{Match, ShardSet};
 use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
-use model::relay::Frame;
-use std::time::Duration;
 
+/// The topic and the options that all messages of a batch have in common.
 #[derive(Clone, Copy)]
 pub struct Publish<'a> {
+    /// [`Slot::NONE`] if the session has ended.
+    pub publisher: Slot,
     pub realm: RealmIndex,
     pub topic: &'a str,
+    /// The topic's place in the route cache, from [`Routes::topic_near`](crate::routes::Routes::topic_near).
+    pub route: usize,
     /// Packed [`Extra`]: the receivers and details of the event; empty for most publications.
     pub extra: &'a [u8],
-    pub from: Serializer,
-    pub payload: Payload<'a>,
-    pub acknowledge: bool,
+    /// The request to answer, if the publisher wants an acknowledgement. The batch then has one message.
+    pub request: Option<u64>,
     pub exclude_me: bool,
-    /// Whether the topic retains the event, and for how long if the publisher sets a time.
-    pub retain: Option<Option<Duration>>,
+    pub retain: Option<Retention>,
+}
+
+/// One message or more, in the form in which they were received.
+pub enum Batch<'a, 'b> {
+    /// The broker replaces their ids with publication ids.
+    Events(Serializer, &'b mut [Plain<'a>]),
+    Messages(&'b Run<'a>),
+}
+
+/// Where a publication of a session on another shard comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// It has sent the publication to all other shards and nodes too.
+    Shard,
+    /// It has sent the publication to this shard only, which passes it on within the node.
+    Node,
+}
+
+impl<'a> Publish<'a> {
+    /// A publication without options.
+    #[inline]
+    pub fn new(publisher: Slot, realm: RealmIndex, topic: &'a str, route: usize) -> Self {
+        Self { publisher, realm, topic, route, extra: &[], request: None, exclude_me: true, retain: None }
+    }
+
+    /// Answers a publication whose topic has no route, if it wants an answer.
+    #[cold]
+    pub fn refuse_topic(cx: &mut Context<impl Clients>, slot: Slot, request: Option<u64>, topic: &str) {
+        if let Some(request) = request {
+            let text = format!("topic {:?} cannot be published to", shorten(topic));
+            cx.refuse(slot, Request::Publish, request, RouterError::InvalidUri, &text);
+        }
+    }
+
+    /// Whether the only stages with work to do are delivering and forwarding.
+    #[inline(always)]
+    fn is_plain(&self, route: &Resolved) -> bool {
+        let has_options = !self.extra.is_empty() || self.request.is_some() || self.retain.is_some();
+        !has_options && !route.needs_stamp && !route.has_history && route.groups.is_empty()
+    }
+
+    #[inline(always)]
+    fn except(&self) -> Slot {
+        if self.exclude_me { self.publisher } else { Slot::NONE }
+    }
 }
 
 impl Broker {
-    /// Handles a PUBLISH. `guess` is the likely place of the topic in the route cache.
+    /// Publishes the messages of a session. Local subscribers get the batch as a whole if they all take it in
+    /// the form that it has. Otherwise each message takes all stages before the next.
     #[inline(always)]
-    pub fn publish(
+    pub fn publish(&mut self, cx: &mut Context<impl Clients>, publish: &Publish<'_>, batch: Batch<'_, '_>) {
+        let count = match &batch {
+            Batch::Events(_, events) => events.len(),
+            Batch::Messages(run) => run.payloads.len(),
+        } as u64;
+        let route = cx.routes.cache.at(publish.route);
+        cx.env.metrics.add(Counter::Publishes, count);
+        cx.env.metrics.add(Counter::RouteCacheHits, count - 1);
+        if route.nodes_down > 0 {
+            cx.env.metrics.add(Counter::DroppedNodeDown, count * u64::from(route.nodes_down));
+        }
+        let is_local = route.shards.is_empty() && route.nodes.is_empty();
+        match batch {
+            Batch::Events(from, events) => {
+                events.iter_mut().for_each(|event| event.id = cx.env.global_id());
+                let is_delivered = count > 1 && self.deliver_events(cx, publish, from, events);
+                if is_delivered && is_local {
+                    return;
+                }
+                for &Plain { id, payload } in &*events {
+                    let published = Published::new(publish.topic, id, publish.extra, from, payload);
+                    self.publish_one(cx, publish, published, is_delivered);
+                }
+            }
+            Batch::Messages(run) => {
+                let is_delivered = self.deliver_messages(cx, publish, run);
+                if !is_delivered || !is_local {
+                    self.publish_as_events(cx, publish, run, is_delivered);
+                }
+            }
+        }
+    }
+
+    /// Delivers plain events together if they match one exact subscription whose subscribers need no check.
+    /// With two subscriptions, a session must get each event for both before the next.
+    fn deliver_events(
         &mut self,
         cx: &mut Context<impl Clients>,
-        slot: Slot,
-        request: u64,
         publish: &Publish<'_>,
-        guess: &mut u32,
-    ) {
-        let Publish { realm, topic, extra, from, payload, acknowledge, exclude_me, retain } = *publish;
-        let Some(at) = cx.routes.topic_near(&mut cx.env, realm, topic, guess) else {
-            if acknowledge {
-                let text = format!("topic {:?} cannot be published to", shorten(topic));
-                cx.refuse(slot, Request::Publish, request, RouterError::InvalidUri, &text);
-            }
-            return;
-        };
-        cx.env.metrics.count(Counter::Publishes);
-        let publication = cx.env.global_id();
-        let resolved = cx.routes.cache.get(at);
-        let remote = Remote::of(realm, resolved);
-        if resolved.nodes_down > 0 {
-            cx.env.metrics.add(Counter::DroppedNodeDown, resolved.nodes_down.into());
+        from: Serializer,
+        events: &[Plain<'_>],
+    ) -> bool {
+        let route = cx.routes.cache.at(publish.route);
+        if let [index] = route.topics[..]
+            && let Some(topic) = self.topics.get(index as usize).filter(|_| publish.is_plain(route))
+            && topic.policy == Match::Exact
+            && topic.filtered.is_none()
+            && topic.takes_all(&cx.routes)
+        {
+            cx.clients.events(&mut cx.env, (topic.id, from), events, &topic.subscribers, publish.except());
+            return true;
         }
-        let mut stamped = if resolved.needs_stamp { self.stamp(&cx.env, extra) } else { Vec::new() };
-        let has_groups = !resolved.groups.is_empty();
+        route.topics.is_empty() && publish.is_plain(route)
+    }
+
+    /// Delivers plain messages together if all local subscribers take messages and need no check.
+    #[inline(always)]
+    fn deliver_messages(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publish: &Publish<'_>,
+        run: &Run<'_>,
+    ) -> bool {
+        let route = cx.routes.cache.at(publish.route);
+        let is_deposited = route.has_persistent && run.delivery.qos != Qos::Zero;
+        let takes_run = |index: &u32| {
+            self.topics.get(*index as usize).is_some_and(|it| it.takes_messages() && it.takes_all(&cx.routes))
+        };
+        if is_deposited || !publish.is_plain(route) || !route.topics.iter().all(takes_run) {
+            return false;
+        }
+        for index in &route.topics {
+            self.gathered.add_all(&self.topics[*index as usize], publish.except());
+        }
+        self.gathered.send(cx, run, false);
+        true
+    }
+
+    /// Turns messages into events, the form in which they are stored, forwarded and sent to WAMP clients.
+    #[inline(never)]
+    fn publish_as_events(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publish: &Publish<'_>,
+        run: &Run<'_>,
+        is_delivered: bool,
+    ) {
+        let format = cx.routes.realms[publish.realm].rules.space().format(publish.topic);
+        let (mut extra, mut args) = (cx.env.pool.buffer(), cx.env.pool.buffer());
+        with_delivery(publish.extra, run.delivery, &mut extra);
+        for bytes in run.payloads {
+            let ((from, payload), id) = (format.payload(bytes, &mut args), cx.env.global_id());
+            self.publish_one(
+                cx,
+                publish,
+                Published::new(publish.topic, id, &extra, from, payload),
+                is_delivered,
+            );
+        }
+        cx.env.pool.put_back(args);
+        cx.env.pool.put_back(extra);
+    }
+
+    /// Takes one message through the stages. `is_delivered`: it is plain, and local subscribers have it.
+    #[inline(always)]
+    fn publish_one(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publish: &Publish<'_>,
+        mut published: Published<'_>,
+        is_delivered: bool,
+    ) {
+        let Publish { publisher, realm, route: at, request, .. } = *publish;
+        let route = cx.routes.cache.at(at);
+        let (remote, has_groups) = (Remote::of(realm, route), !route.groups.is_empty());
+        if is_delivered {
+            remote.forward(cx, publisher, &published, false);
+            return;
+        }
+        published.is_acknowledged = request.is_some();
+        let mut marked = if route.needs_stamp { self.stamp(&cx.env, published.extra) } else { Vec::new() };
         if has_groups {
-            self.share(cx, slot, (at, publication), publish);
+            self.share(cx, publish, published);
         }
         let mut deposited = Deposited::No;
-        if acknowledge || !extra.is_empty() {
-            deposited = self.deposit(cx, (slot, request), (at, publication), publish, &mut stamped);
+        if request.is_some() || !published.extra.is_empty() {
+            deposited = self.deposit(cx, publish, published, &mut marked);
             if deposited == Deposited::Refused {
                 return;
             }
         }
-        let stamped = if stamped.is_empty() { extra } else { &stamped };
-        let published = Published {
-            topic,
-            publication,
-            extra: stamped,
-            from,
-            payload,
-            encoded: None,
-            is_acknowledged: acknowledge,
-        };
-        self.deliver(cx, at, &published, if exclude_me { slot } else { Slot::NONE });
-        let wants_ack = acknowledge && deposited != Deposited::Untimed;
-        let mut sent = remote.forward(cx, slot, &published, wants_ack);
-        if acknowledge && has_groups && deposited != Deposited::Untimed {
-            sent = self.await_members(cx, slot, (realm, publication), sent);
+        let live =
+            Published { extra: if marked.is_empty() { published.extra } else { &marked }, ..published };
+        self.deliver(cx, at, &live, publish.except());
+        let wants_ack = request.is_some() && deposited != Deposited::Untimed;
+        let mut sent = remote.forward(cx, publisher, &live, wants_ack);
+        if wants_ack && has_groups {
+            sent = self.shared.await_members(cx, publish, live.publication, sent);
         }
-        let is_awaited = acknowledge
-            && self.await_acks(cx, slot, (request, publication), sent, retain.is_some(), deposited);
-        if let Some(ttl) = retain {
+        let is_awaited = request.is_some_and(|request| {
+            let ids = (request, live.publication);
+            self.await_acks(cx, publisher, ids, sent, publish.retain.is_some(), deposited)
+        });
+        if let Some(retention) = publish.retain {
             // Only a retained event excludes its publisher.
-            let is_excluded = exclude_me && !published.delivery().is_retained_message();
-            let except = if is_excluded { self.subscriber(slot).session } else { 0 };
-            self.retain(cx, (slot, realm), &Published { extra, ..published }, except, ttl, is_awaited);
+            let is_excluded = publish.exclude_me && !published.delivery().is_retained_message();
+            let except =
+                if is_excluded { self.subscribers.get(publisher).map_or(0, |it| it.session) } else { 0 };
+            self.retain(cx, realm, &published, retention, except, is_awaited);
         }
     }
 
-    /// Handles publications without options to one topic; their ids become those of the events. Returns
-    /// false, with nothing done, if they must be published one by one.
-    pub fn publish_burst(
+    /// Takes a publication of another shard or node. `guess` is the topic's likely place in the route cache.
+    #[inline(always)]
+    pub(crate) fn receive(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, from): (Slot, Serializer),
-        (realm, topic): (RealmIndex, &str),
-        burst: &mut [Plain<'_>],
+        sender: Sender,
+        realm: RealmIndex,
+        published: &Published<'_>,
         guess: &mut u32,
-    ) -> bool {
-        let Some(at) = cx.routes.topic_near(&mut cx.env, realm, topic, guess) else { return false };
-        let resolved = cx.routes.cache.get(at);
-        if resolved.needs_stamp
-            || resolved.has_history
-            || resolved.nodes_down > 0
-            || !resolved.groups.is_empty()
-        {
-            return false;
-        }
-        let remote = Remote::of(realm, resolved);
-        // A session with two matching subscriptions gets each event for both before the next.
-        let only = if let [index] = resolved.topics[..] { self.topics.get(index as usize) } else { None };
-        let only = only.filter(|it| it.policy == Match::Exact && it.holding == 0 && it.is_free(&cx.routes));
-        let only = only.filter(|it| it.filtered.is_none());
-        cx.env.metrics.add(Counter::Publishes, burst.len() as u64);
-        cx.env.metrics.add(Counter::RouteCacheHits, burst.len() as u64 - 1);
-        burst.iter_mut().for_each(|plain| plain.id = cx.env.global_id());
-        let is_delivered = only.is_some();
-        if let Some(only) = only {
-            cx.clients.events(&mut cx.env, (only.id, from), burst, &only.subscribers, slot);
-        }
-        if is_delivered && remote.shards.is_empty() && remote.nodes.is_empty() {
-            return true;
-        }
-        for &Plain { id: publication, payload } in &*burst {
-            let published = Published::new(topic, publication, &[], from, payload);
-            if !is_delivered {
-                self.deliver(cx, at, &published, slot);
-            }
-            remote.forward(cx, slot, &published, false);
-        }
-        true
+    ) {
+        let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic, guess) else { return };
+        let shards = if sender == Sender::Node { cx.routes.cache.at(at).shards } else { ShardSet::EMPTY };
+        self.deliver(cx, at, published, Slot::NONE);
+        Remote { realm, shards, nodes: NodeSet::EMPTY, subscription: 0 }.forward(
+            cx,
+            Slot::NONE,
+            published,
+            false,
+        );
+    }
+
+    /// Publishes an event of the router over the lanes of the session in `slot`. `extra` names the receivers.
+    pub fn announce(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: Slot,
+        (realm, topic): (RealmIndex, &str),
+        extra: &[u8],
+        args: Vec<OwnedValue>,
+        named: Option<(&str, &str)>,
+    ) {
+        let Some(at) = cx.routes.subscribed_router_topic(realm, topic) else { return };
+        let from = Serializer::MsgPack;
+        let args = OwnedValue::List(args).to_bytes(from);
+        let kwargs = named.map(|entry| OwnedValue::dict([entry]).to_bytes(from));
+        let payload = Payload { args: Some(&args), kwargs: kwargs.as_deref() };
+        cx.env.metrics.count(Counter::MetaEvents);
+        let published = Published::new(topic, cx.env.global_id(), extra, from, payload);
+        self.deliver(cx, at, &published, Slot::NONE);
+        Remote::of(realm, cx.routes.cache.at(at)).forward(cx, slot, &published, false);
     }
 
     /// Delivers to the local subscribers of the cached route `at`, except the session in slot `except`.
     #[inline]
-    fn deliver(
+    pub(super) fn deliver(
         &mut self,
         cx: &mut Context<impl Clients>,
         at: usize,
@@ -162,7 +304,8 @@ impl Broker {
             self.deliver_to(cx, *topic, published, extra.as_ref(), except);
         }
         if !self.gathered.receivers.is_empty() {
-            self.send_gathered(cx, published, &published.delivery(), false);
+            let realm = self.subscriber(self.gathered.receivers[0].slot).realm;
+            self.gathered.send_event(cx, realm, published, &published.delivery(), false);
         }
         if has_history {
             self.keep(&mut cx.env, &topics, published);
@@ -192,7 +335,7 @@ impl Broker {
             encoded: published.encoded.filter(|_| is_exact),
         };
         let is_for_some = extra.is_some_and(|extra| extra.is_restricted() || extra.resource_key.is_some());
-        let is_for_all = !is_for_some && topic.holding == 0 && topic.is_free(&cx.routes);
+        let is_for_all = !is_for_some && topic.takes_all(&cx.routes);
         if topic.filtered.is_some() {
             return self.gather(cx, index, (published, &event), is_for_all, except);
         }
@@ -230,57 +373,13 @@ impl Broker {
                 && chosen.is_none_or(|key| topic.keys.admits(*slot, key))
         };
         let mut slots: Vec<Slot> = topic.subscribers.iter().copied().filter(admits).collect();
-        if !topic.is_free(&cx.routes) {
+        if !topic.is_unrestricted(&cx.routes) {
             slots.retain(|slot| self.may_get(cx, *slot, index, published.topic));
         }
         if self.topics[index as usize].holding > 0 {
-            slots.retain(|slot| !self.hold_back(cx, *slot, index, published));
+            slots.retain(|slot| !self.hold_back(cx, (index, *slot), published));
         }
         slots
-    }
-
-    pub(crate) fn publish_from_shard(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        realm: RealmIndex,
-        published: &Published<'_>,
-    ) {
-        if let Some((address, published)) = Address::split(published) {
-            self.receive_shared(cx, realm, address, &published);
-        } else if let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic) {
-            self.deliver(cx, at, published, Slot::NONE);
-        }
-    }
-
-    /// Delivers a publication of another node here. `guess` is the likely place in the route cache.
-    #[inline]
-    pub(crate) fn publish_from_node(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        realm: RealmIndex,
-        frame: &Frame<'_>,
-        guess: &mut u32,
-    ) {
-        let version = cx.routes.version(realm);
-        if cx.routes.cache.is_at(*guess, realm, RouteKind::Topic, frame.uri, version) {
-            cx.env.metrics.count(Counter::RouteCacheHits);
-        } else {
-            let Some(at) = cx.routes.any_topic(&mut cx.env, realm, frame.uri) else { return };
-            *guess = at as u32;
-        }
-        let at = *guess as usize;
-        let shards = cx.routes.cache.get(at).shards;
-        let published = Published {
-            topic: frame.uri,
-            publication: frame.id,
-            extra: frame.extra,
-            from: frame.serializer,
-            payload: frame.payload,
-            encoded: frame.event,
-            is_acknowledged: frame.wants_ack,
-        };
-        self.deliver(cx, at, &published, Slot::NONE);
-        pass_to_shards(cx, realm, shards, &published);
     }
 
     /// Sends an event of the router to the matching subscriptions of one session. `args` is a list in JSON.
@@ -305,49 +404,13 @@ impl Broker {
             }
         }
     }
-
-    /// Publishes an event of the router over the lanes of the session in `slot`. `extra` names the receivers.
-    pub fn announce(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (realm, topic): (RealmIndex, &str),
-        extra: &[u8],
-        args: Vec<OwnedValue>,
-        named: Option<(&str, &str)>,
-    ) {
-        let Some(at) = cx.routes.subscribed_router_topic(realm, topic) else { return };
-        let from = Serializer::MsgPack;
-        let args = OwnedValue::List(args).to_bytes(from);
-        let kwargs = named.map(|entry| OwnedValue::dict([entry]).to_bytes(from));
-        let payload = Payload { args: Some(&args), kwargs: kwargs.as_deref() };
-        cx.env.metrics.count(Counter::MetaEvents);
-        let publication = cx.env.global_id();
-        let nodes = cx.routes.cache.get(at).nodes;
-        let published = Published::new(topic, publication, extra, from, payload);
-        self.spread(cx, slot, (realm, at), nodes, &published);
-    }
-
-    /// Delivers an event of the cached route `at` on this node and on `nodes`.
-    pub(super) fn spread(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (realm, at): (RealmIndex, usize),
-        nodes: NodeSet,
-        published: &Published<'_>,
-    ) {
-        let remote = Remote { nodes, ..Remote::of(realm, cx.routes.cache.at(at)) };
-        self.deliver(cx, at, published, Slot::NONE);
-        remote.forward(cx, slot, published, false);
-    }
 }
 
 /// The other shards and nodes with subscribers of a topic.
 pub(super) struct Remote {
     realm: RealmIndex,
     shards: ShardSet,
-    nodes: NodeSet,
+    pub nodes: NodeSet,
     subscription: u64,
 }
 
@@ -366,36 +429,16 @@ impl Remote {
         published: &Published<'_>,
         wants_ack: bool,
     ) -> (NodeSet, Option<u16>) {
-        pass_to_shards(cx, self.realm, self.shards, published);
+        for shard in self.shards.iter() {
+            let (realm, batch) = (cx.routes.realms[self.realm].id, cx.env.mesh(shard));
+            let published = published.put(batch);
+            batch.push(Item::Publish { realm, published });
+        }
         if self.nodes.is_empty() {
             return (self.nodes, None);
         }
         let realm = cx.routes.realms[self.realm].id;
         let event = Publication { realm, subscription: self.subscription, published, wants_ack };
         cx.relay.publish(&mut cx.env, slot, self.nodes, &event)
-    }
-}
-
-#[inline]
-pub(super) fn pass_to_shards(
-    cx: &mut Context<impl Clients>,
-    realm: RealmIndex,
-    shards: ShardSet,
-    published: &Published<'_>,
-) {
-    let realm = cx.routes.realms[realm].id;
-    let Published { publication, from, payload, is_acknowledged, .. } = *published;
-    for shard in shards.iter() {
-        let batch = cx.env.mesh(shard);
-        let topic = batch.put(published.topic.as_bytes());
-        let extra = batch.put(published.extra);
-        let (event, payload) = match published.encoded {
-            Some(event) => {
-                let (event, payload) = batch.put_event(from, event, payload);
-                (Some(event), payload)
-            }
-            None => (None, batch.put_payload(from, payload)),
-        };
-        batch.push(Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged });
     }
 }

@@ -38,8 +38,8 @@ struct TopicCheck {
 impl Topic {
     /// Whether every subscriber may get every event.
     #[inline]
-    pub(super) fn is_free(&self, routes: &Routes) -> bool {
-        self.cut.is_empty() && self.checked_at == routes.realms[self.realm].rights.version
+    pub(super) fn is_unrestricted(&self, routes: &Routes) -> bool {
+        self.partly_denied.is_empty() && self.checked_at == routes.realms[self.realm].rights.version
     }
 }
 
@@ -48,7 +48,7 @@ impl Broker {
     pub(super) fn may_get(&self, cx: &mut Context<impl Clients>, slot: Slot, index: u32, uri: &str) -> bool {
         let topic = &self.topics[index as usize];
         if topic.checked_at == cx.routes.realms[topic.realm].rights.version {
-            if !topic.cut.contains(&slot) {
+            if !topic.partly_denied.contains(&slot) {
                 return true;
             }
         } else {
@@ -154,8 +154,8 @@ impl Broker {
             let slot = topic.subscribers[check.left];
             let (subscription, pattern) = (topic.id, (topic.policy, &*topic.uri));
             match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {
-                Coverage::Whole => _ = topic.cut.remove(&slot),
-                Coverage::Part => _ = topic.cut.insert(slot),
+                Coverage::Whole => _ = topic.partly_denied.remove(&slot),
+                Coverage::Part => _ = topic.partly_denied.insert(slot),
                 Coverage::None if self.is_leaving(slot) => {}
                 Coverage::None => _ = self.revoke(cx, slot, subscription, wamp::NOT_AUTHORIZED),
             }

@@ -14,7 +14,6 @@ mod updates;
 use crate::broker::kept::{Kept, PACK_BYTES, Recipient, digest, pack, ttl_ms};
 use crate::broker::levels::{Levels, skip_to};
 use crate::broker::pieces::{PACKED_BYTES_MAX, Pieces};
-use crate::broker::scans::{ReplayId, Scan};
 use crate::broker::storing::{Key, Storing, TopicUpdate, Waiting};
 use crate::env::ShardEnv;
 use crate::env::timers::TICK;
@@ -24,13 +23,12 @@ use base::ids::{Match, ShardId};
 use base::limits::RETAINED_BYTES_MAX;
 use base::pattern::literal_head;
 use base::uri::matches;
-use identity::Slot;
 use model::uplink::Class;
 use model::uplink::RetainedTopic;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Limit on the updates of a topic whose echoes are recognised.
 const ECHOES_MAX: usize = 1_024;
@@ -52,6 +50,23 @@ const NO_MEMORY: &str = "limits.retained_memory_max is reached";
 /// The limit that a refusal ends with, if any. Publishing the event again would meet the same limit.
 pub(super) fn reached_limit(refusal: &str) -> Option<&'static str> {
     [TOO_LONG, TOO_MANY, NO_MEMORY].into_iter().find(|limit| refusal.ends_with(limit))
+}
+
+/// How a topic retains a publication.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention {
+    /// `None`: the configured time applies.
+    pub ttl: Option<Duration>,
+    pub backdating: Option<Backdating>,
+}
+
+/// Makes a publication of an ending connection count as older than those of the client's next connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Backdating {
+    /// It counts as published at this time at the latest, in milliseconds since 1970.
+    pub latest_ms: u64,
+    /// How much earlier still it counts against the values of other nodes.
+    pub ticks: u16,
 }
 
 /// The shard that has received a publication, and when, in milliseconds since 1970.
@@ -103,10 +118,6 @@ pub struct Retained {
     bytes: usize,
     /// Updates for the control plane.
     pub(crate) storing: Storing,
-    /// By slot: the latest time at which the events of an ending connection count as published.
-    pub cutoffs: BTreeMap<Slot, u64>,
-    /// The slot whose will is being published, and its [`Origin::backdated_ticks`].
-    pub backdated: Option<(Slot, u16)>,
     pub(super) pieces: Pieces,
     levels: Levels,
     /// When a refusal was last logged.
@@ -115,8 +126,6 @@ pub struct Retained {
     echoes: BTreeMap<Key, VecDeque<u64>>,
     /// Where the sweep for expired events continues.
     swept: Option<Key>,
-    /// Searches for subscribers that continue in later turns.
-    pub scans: VecDeque<(ReplayId, Scan)>,
     /// Updates from the control plane, each with the number of its topics applied so far.
     arrivals: VecDeque<(Arc<[RetainedTopic]>, usize)>,
     /// Position of the search for unconfirmed topics, which are sent to the control plane again.
@@ -406,7 +415,6 @@ mod tests {
     use codec::wamp::Serializer;
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use std::time::Duration;
 
     const BOUNDS: Bounds = Bounds { topics: 100, bytes: 1 << 20, event_bytes: 1 << 16 };
     const ANYBODY: Recipient<'static> = Recipient {

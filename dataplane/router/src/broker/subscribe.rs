@@ -5,13 +5,14 @@
 use crate::broker::gather::Filtered;
 use crate::broker::keys::{Keys, NODE_KEYS_MAX};
 use crate::broker::shared::members::Joining;
-use crate::broker::{Asked, Broker, Subscribed, Subscriber, Topic};
+use crate::broker::{Asked, Broker, Subscribed, Subscriber, Topic, routing};
 use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::env::text::shorten;
 use crate::mesh::Owner;
 use crate::rights::forbidden;
-use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw};
+use crate::routes::released::TopicRoute;
+use crate::routes::spread::{RouteAcks, Waiting};
 use crate::routes::{creation_topics, endings};
 use crate::values::RealmIndex;
 use crate::values::delivery::Wanted;
@@ -20,7 +21,6 @@ use base::uri::{is_valid_filter, is_valid_pattern};
 use identity::Slot;
 use model::metrics::Counter;
 use model::security::{Coverage, Permission};
-use model::uplink::Claim;
 use std::collections::BTreeSet;
 
 /// Cost of removing a subscription.
@@ -126,14 +126,7 @@ impl Broker {
         let topic = &mut self.topics[index as usize];
         topic.is_first = !cx.routes.is_elsewhere(realm, (RouteKind::Topic, policy, uri));
         cx.routes.changing(realm).topics.insert(policy, uri, index);
-        let claim = Claim::Routed { realm: realm_id, kind: RouteKind::Topic, policy, uri: uri.to_owned() };
-        announce(
-            &mut cx.env,
-            &mut cx.relay,
-            claim,
-            (realm_id, RouteKind::Topic, policy, uri),
-            topic.route_acks.token,
-        );
+        routing::announce(cx, realm, TopicRoute::Subscription(policy, uri), topic.route_acks.token);
         index
     }
 
@@ -157,10 +150,9 @@ impl Broker {
             keys: Keys::default(),
             subscribers: Vec::new(),
             filtered: None,
-            membership: None,
             holding: 0,
             checked_at: cx.routes.realms[realm].rights.version,
-            cut: BTreeSet::new(),
+            partly_denied: BTreeSet::new(),
             route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
             deferred: 0,
         };
@@ -272,7 +264,7 @@ impl Broker {
             // The permissions may have changed since the request.
             match cx.coverage(slot, state.realm, Permission::Subscribe, (state.policy, &state.uri)) {
                 Coverage::Whole => {}
-                Coverage::Part => _ = state.cut.insert(slot),
+                Coverage::Part => _ = state.partly_denied.insert(slot),
                 Coverage::None => {
                     let text = forbidden("subscribe to", &state.uri);
                     return cx.refuse(slot, Request::Subscribe, request, RouterError::NotAuthorized, &text);
@@ -300,17 +292,15 @@ impl Broker {
         if key.is_some() || !state.keys.is_empty() {
             self.set_node_key(cx, topic, slot, key);
         }
-        if is_paged {
-            self.begin_pages(cx, slot, topic, Some(request));
-        } else if asked.is_some_and(|asked| asked.get_retained) {
-            self.replay_retained(cx, slot, topic);
+        if asked.is_some_and(|asked| asked.get_retained) {
+            self.begin_replay(cx, slot, topic, is_paged.then_some(request));
         }
     }
 
     /// Delivers the retained messages of a subscription that was made without them.
     pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: Slot, subscription: u64) {
         if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
-            self.begin_pages(cx, slot, held.topic, None);
+            self.begin_replay(cx, slot, held.topic, None);
         }
     }
 
@@ -365,8 +355,8 @@ impl Broker {
         let id = state.id;
         let slot = state.subscribers.swap_remove(place as usize);
         Filtered::remove(&mut state.filtered, place);
-        if !state.cut.is_empty() {
-            state.cut.remove(&slot);
+        if !state.partly_denied.is_empty() {
+            state.partly_denied.remove(&slot);
         }
         let has_keys = !state.keys.is_empty();
         let last = state.subscribers.is_empty() && !state.kept;
@@ -376,9 +366,8 @@ impl Broker {
         {
             subscribed.place = place;
         }
-        self.forget_held(slot, topic);
-        if !self.pages.is_empty() {
-            self.end_pages(cx, slot, topic);
+        if !self.replays.is_empty() {
+            self.end_replay(cx, slot, topic);
         }
         if has_keys {
             self.set_node_key(cx, topic, slot, None);
@@ -404,12 +393,10 @@ impl Broker {
         let state = self.topics.remove(topic as usize);
         self.ids.remove(state.id, topic);
         self.awaited.remove(&state.route_acks.token);
-        if state.membership.is_some() {
-            return self.remove_member(cx, topic, &state);
+        if !self.shared.remove_member(cx, topic, &state) {
+            cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
+            routing::withdraw(cx, state.realm, TopicRoute::Subscription(state.policy, &state.uri));
         }
-        cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
-        let realm = cx.routes.realms[state.realm].id;
-        withdraw(&mut cx.env, &mut cx.relay, realm, RouteKind::Topic, state.policy, &state.uri);
     }
 
     /// Ends a session and removes subscriptions within the turn's budget. `silent`: no meta events.
@@ -417,7 +404,7 @@ impl Broker {
         let Some(subscriber) = self.subscribers.get_mut(slot) else { return };
         (subscriber.has_ended, subscriber.silent) = (true, silent);
         let mut subscriptions: Vec<u64> = subscriber.subscriptions.keys().copied().collect();
-        self.drop_line(slot);
+        self.cancel_pages(slot);
         self.unmark_all(cx, slot);
         self.give_up(cx, slot, &mut subscriptions, false);
         if subscriptions.is_empty() {

@@ -68,10 +68,8 @@ impl<C: SessionTable> Router<C> {
                     next.map_or(Resync::Topics(0), Resync::Sessions)
                 }
                 Resync::Topics(from) => {
-                    let topics = &self.broker.topics;
-                    let claim =
-                        |at| topics.get(at).into_iter().flat_map(|topic| topic.claims(realm(topic.realm)));
-                    let next = list(&mut claims, from..topics.capacity(), claim);
+                    let claim = |at| self.broker.topic_claims(&self.cx.routes, at);
+                    let next = list(&mut claims, from..self.broker.topics_len(), claim);
                     next.map_or(Resync::Procedures(0), Resync::Topics)
                 }
                 Resync::Procedures(from) => {

@@ -1,5 +1,6 @@
 //! Frames from other nodes: requests of guests, and answers on lanes.
 
+use crate::broker::publish::Sender;
 use crate::context::Clients;
 use crate::dealer::calls::Via;
 use crate::dealer::cancel::Cancel;
@@ -9,7 +10,7 @@ use crate::mesh::{Caller, CancelMode, Feeder, Owner};
 use crate::relay::calls::read_call;
 use crate::relay::circuit::Role;
 use crate::relay::frames::{BadFrame, Frames};
-use crate::values::address::Address;
+use crate::routes::released::read_copy;
 use crate::values::extra::Extra;
 use crate::values::{Answer, Answering, Published, Route};
 use base::uri::wamp;
@@ -66,7 +67,12 @@ impl<C: Clients> Router<C> {
         }
         // An unknown realm has no subscribers here.
         if let Some(realm) = circuit.guess.realm(frame.realm, || self.cx.routes.find(frame.realm)) {
-            self.broker.publish_from_node(&mut self.cx, realm, frame, &mut circuit.guess.topic);
+            let published = Published {
+                encoded: frame.event,
+                is_acknowledged: frame.wants_ack,
+                ..Published::new(frame.uri, frame.id, frame.extra, frame.serializer, frame.payload)
+            };
+            self.broker.receive(&mut self.cx, Sender::Node, realm, &published, &mut circuit.guess.topic);
         }
         if frame.wants_ack {
             self.cx.relay.acknowledge(&mut self.cx.env, circuit.slot, frame.id);
@@ -77,9 +83,7 @@ impl<C: Clients> Router<C> {
     /// Handles a publication for one member of a shared subscription.
     #[inline(never)]
     fn guest_shares(&mut self, frame: &Frame<'_>) -> Result<(), BadFrame> {
-        let copy = Published::new(frame.uri, frame.id, frame.extra, frame.serializer, frame.payload);
-        let (address, published) = Address::split(&copy).ok_or(BadFrame::Extra)?;
-        Extra::parse(published.extra).ok_or(BadFrame::Extra)?;
+        let (address, published) = read_copy(frame).ok_or(BadFrame::Extra)?;
         if let Some(realm) = self.cx.routes.find(frame.realm) {
             self.broker.receive_shared(&mut self.cx, realm, address, &published);
         }

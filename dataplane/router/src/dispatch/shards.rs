@@ -1,9 +1,6 @@
 //! Messages from other shards of the node.
 
-use crate::broker::kept::Recipient;
-use crate::broker::retained::Origin;
-use crate::broker::scans::Scan;
-use crate::broker::storing::Waiting;
+use crate::broker::publish::Sender;
 use crate::context::Clients;
 use crate::dealer::Asker;
 use crate::dealer::calls::Via;
@@ -13,7 +10,6 @@ use crate::mesh::{Batch, Caller, Feeder, Item, Owner, PayloadSpan, RouteSpan, Sp
 use crate::routes::overlay::Source;
 use crate::values::{Answer, Answering, Calling, Published};
 use base::ids::ShardId;
-use identity::UserName;
 
 impl<C: Clients> Router<C> {
     /// Handles a message for broker, dealer, relay or routes.
@@ -21,29 +17,15 @@ impl<C: Clients> Router<C> {
     pub fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
         let cx = &mut self.cx;
         match *item {
-            Item::Publish { realm, topic, publication, extra, payload, event, is_acknowledged } => {
-                let realm = cx.routes.realm_of(realm);
-                let (from, encoded) = (payload.serializer, event.map(|event| batch.bytes(event)));
-                let (extra, payload) = (batch.bytes(extra), batch.payload(payload));
-                let published = Published {
-                    topic: batch.text(topic),
-                    publication,
-                    extra,
-                    from,
-                    payload,
-                    encoded,
-                    is_acknowledged,
-                };
-                self.broker.publish_from_shard(cx, realm, &published);
+            Item::Publish { realm, ref published } => {
+                let (realm, published) = (cx.routes.realm_of(realm), Published::read(batch, published));
+                self.broker.receive(cx, Sender::Shard, realm, &published, &mut { u32::MAX });
             }
-            Item::Retain { .. }
-            | Item::Stored { .. }
-            | Item::RetainedAsk { .. }
-            | Item::Retained { .. }
-            | Item::PageEnd { .. }
-            | Item::RetainedLate { .. }
-            | Item::RetainedSync { .. }
-            | Item::RetainedEnd { .. } => self.mesh_retained(from, batch, item),
+            Item::Shared { realm, address, ref published } => {
+                let realm = cx.routes.realm_of(realm);
+                self.broker.receive_shared(cx, realm, address, &Published::read(batch, published));
+            }
+            Item::Retained(ref item) => self.broker.retained_item(cx, from, batch, item),
             Item::Call { realm, procedure, caller, terms, who, ppt, payload, forwarded } => {
                 let realm = cx.routes.realm_of(realm);
                 let (from, payload) = (payload.serializer, &batch.payload(payload));
@@ -135,84 +117,6 @@ impl<C: Clients> Router<C> {
                 let shards = &mut cx.env.neighbours.short;
                 *shards = if short { shards.with(from) } else { shards.without(from) };
             }
-        }
-    }
-
-    fn mesh_retained(&mut self, from: ShardId, batch: &Batch, item: &Item) {
-        let cx = &mut self.cx;
-        let published = |topic, publication, extra, payload: PayloadSpan| Published {
-            topic: batch.text(topic),
-            publication,
-            extra: batch.bytes(extra),
-            from: payload.serializer,
-            payload: batch.payload(payload),
-            encoded: None,
-            is_acknowledged: false,
-        };
-        match *item {
-            Item::Retain {
-                realm,
-                topic,
-                publication,
-                except,
-                published_ms,
-                backdated_ticks,
-                ttl_ms,
-                is_awaited,
-                extra,
-                payload,
-            } => {
-                let (realm, origin) =
-                    (cx.routes.realm_of(realm), Origin { shard: from, published_ms, backdated_ticks });
-                let published = published(topic, publication, extra, payload);
-                self.broker.retain_here(cx, realm, &published, except, ttl_ms, (origin, is_awaited));
-            }
-            Item::Stored { publication, refusal } => {
-                let waiting = Waiting { shard: cx.env.me, publication };
-                self.broker.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
-            }
-            Item::RetainedAsk {
-                owner,
-                token,
-                subscription,
-                realm,
-                policy,
-                uri,
-                authid,
-                is_stored,
-                authrole,
-                page,
-            } => {
-                let what = (cx.routes.realm_of(realm), policy, batch.text(uri));
-                let (authid, authrole) = (batch.text(authid), batch.text(authrole));
-                let who =
-                    Recipient { session: owner.session, user: UserName { authid, is_stored }, authrole };
-                let (replay, scan) = ((owner, token, subscription), Scan::new(what, &who));
-                match page {
-                    Some(after) => {
-                        self.broker.retained.scans.push_back((replay, scan.page(batch.text(after))))
-                    }
-                    None => self.broker.send_retained(cx, replay, scan),
-                }
-            }
-            Item::PageEnd { owner, token, subscription, after } => {
-                self.broker.page_ended(cx, (owner, token, subscription), from, batch.text(after));
-            }
-            Item::RetainedLate { realm, topic, extra, payload } => {
-                let realm = cx.routes.realm_of(realm);
-                self.broker.take_late(cx, (realm, from), &published(topic, 0, extra, payload));
-            }
-            Item::Retained { owner, token, subscription, topic, publication, extra, payload } => {
-                let published = published(topic, publication, extra, payload);
-                self.broker.receive_retained(cx, (owner, token, subscription), &published);
-            }
-            Item::RetainedSync { owner, token, subscription } => {
-                cx.env.mesh(from).push(Item::RetainedEnd { owner, token, subscription });
-            }
-            Item::RetainedEnd { owner, token, subscription } => {
-                self.broker.retained_answered(cx, (owner, token, subscription), from);
-            }
-            _ => {}
         }
     }
 

@@ -1,7 +1,7 @@
 //! Broker and dealer work with any protocol: these tests use a front end without WAMP.
 
 use crate::broker::Broker;
-use crate::broker::publish::Publish;
+use crate::broker::publish::{Batch, Publish};
 use crate::broker::subscribe::Subscribe;
 use crate::context::{Clients, Context, Invocation, Sent, Tell};
 use crate::dealer::Dealer;
@@ -14,7 +14,7 @@ use crate::rights::RealmRights;
 use crate::values::options::RegisterOptions;
 use crate::values::{Abilities, Answer, Answering, Calling, Event, RealmIndex};
 use base::ids::{BootEpoch, Match, RealmId, ShardId};
-use codec::wamp::{Payload, Serializer};
+use codec::wamp::{Payload, Plain, Serializer};
 use identity::{Identity, Slot};
 use model::config::Config;
 use model::security::{Coverage, Permission};
@@ -121,17 +121,9 @@ fn events_reach_subscribers_of_another_front_end() {
     for slot in 0..2 {
         broker.subscribe(&mut cx, Slot(slot), 1, &wanted);
     }
-    let publish = Publish {
-        realm,
-        topic: "a.b",
-        extra: &[],
-        from: Serializer::Json,
-        payload: payload("hello"),
-        acknowledge: false,
-        exclude_me: true,
-        retain: None,
-    };
-    broker.publish(&mut cx, Slot(0), 2, &publish, &mut 0);
+    let route = cx.routes.topic(&mut cx.env, realm, "a.b").expect("a valid topic");
+    let batch = Batch::Events(Serializer::Json, &mut [Plain { id: 2, payload: payload("hello") }]);
+    broker.publish(&mut cx, &Publish::new(Slot(0), realm, "a.b", route), batch);
     assert_eq!(cx.clients.0, ["Slot(0): done 1", "Slot(1): done 1", "Slot(1): event hello"]);
 }
 

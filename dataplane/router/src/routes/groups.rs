@@ -1,28 +1,20 @@
 //! The directory of shared subscriptions: every shard knows each group of a realm and where its members are.
 //!
-//! A member's shard holds the route of an exact topic for it, so members spread, are repaired and end as
-//! routes do. No client can hold such a route or publish to it, since no URI contains a `#`.
-//! ```text
-//! #share GROUP MEMBER CLIENT BUSY POLICY PATTERN
-//! ```
+//! A member's shard holds [a route](super::released) for it, from which the others learn of it.
+//!
 //! Invariant: a group exists while it has a member or a queue.
 
 use crate::env::nodes::NodeSet;
 use crate::routes::Routes;
 use crate::routes::overlay::Source;
+use crate::routes::released::{MEMBER_HEAD, TopicRoute};
 use crate::routes::resolve::holders;
 use crate::values::RealmIndex;
 use base::ids::{Match, RealmId, RouteKind, route_id};
-use base::limits::URI_BYTES_MAX;
 use base::pattern::PatternMap;
 use codec::mqtt::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-
-/// The start of every member's route.
-pub(crate) const HEAD: &str = "#share ";
-/// Leaves room for the other parts of a route.
-pub(crate) const PATTERN_BYTES_MAX: usize = URI_BYTES_MAX - 74;
 
 #[derive(Debug, Default)]
 pub struct Groups {
@@ -80,28 +72,6 @@ impl GroupId {
 /// The filter in a group's full name.
 pub(crate) fn filter_of(name: &str) -> Option<&str> {
     Filter::parse(name).ok().map(|it| it.filter)
-}
-
-impl<'a> Entry<'a> {
-    pub fn route(&self) -> String {
-        let Self {
-            group: GroupId(group),
-            member: Member { id, client, is_busy },
-            pattern: (policy, pattern),
-        } = *self;
-        let client = client.map_or("-".into(), |client| format!("{client:x}"));
-        format!("{HEAD}{group:x} {id:x} {client} {} {} {pattern}", u8::from(is_busy), policy.name())
-    }
-
-    fn of_route(route: &'a str) -> Option<Self> {
-        let mut parts = route.strip_prefix(HEAD)?.splitn(6, ' ');
-        let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
-        let (group, member) =
-            (GroupId(number()?), Member { id: number()?, client: number(), is_busy: number()? != 0 });
-        let name = parts.next()?;
-        let policy = [Match::Exact, Match::Wildcard].into_iter().find(|policy| policy.name() == name)?;
-        Some(Self { group, member, pattern: (policy, parts.next()?) })
-    }
 }
 
 impl Group {
@@ -200,7 +170,7 @@ impl Routes {
 
     /// Brings the directory up to date with a route of another shard or node, if it is a member's.
     pub(super) fn follow_member(&mut self, index: RealmIndex, route: &str) {
-        let Some(entry) = Entry::of_route(route) else { return };
+        let Some(TopicRoute::Member(entry)) = TopicRoute::decode(route) else { return };
         let realm = &mut self.realms[index];
         let found = holders(realm, &self.folded, (RouteKind::Topic, Match::Exact, route));
         let shard = found.shards.without(self.me).iter().next().map(Source::Shard);
@@ -216,9 +186,9 @@ impl Routes {
     /// Follows the first route after `last` in directory or snapshot, which may differ without any route
     /// change. Returns false if there is none.
     pub fn sweep_member(&mut self, index: RealmIndex, last: &mut String) -> bool {
-        let (realm, after) = (&self.realms[index], HEAD.max(last));
+        let (realm, after) = (&self.realms[index], MEMBER_HEAD.max(last));
         let known = realm.groups.remote.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).next();
-        let listed = self.folded.topic_after(realm.id, after).filter(|route| route.starts_with(HEAD));
+        let listed = self.folded.topic_after(realm.id, after).filter(|route| route.starts_with(MEMBER_HEAD));
         let Some(next) = known.map(|route| &**route).into_iter().chain(listed).min() else { return false };
         next.clone_into(last);
         self.follow_member(index, last);

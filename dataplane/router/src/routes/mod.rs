@@ -13,6 +13,7 @@ pub mod persistent;
 pub(crate) mod precedence;
 pub(crate) mod provisional;
 pub mod realm;
+pub(crate) mod released;
 pub mod resolve;
 pub mod spread;
 
@@ -30,6 +31,7 @@ use model::metrics::Counter;
 use persistent::Interests;
 use provisional::Sweeper;
 use realm::Realm;
+use released::TopicRoute;
 use resolve::{
     Callee, Folded, Resolved, Sharer, elsewhere, for_each_remote, resolve_procedure, resolve_topic,
 };
@@ -169,10 +171,17 @@ impl Routes {
         Some(*guess as usize)
     }
 
-    /// Like [`Routes::topic`], but includes the router's own topics.
-    #[inline]
-    pub(crate) fn any_topic(&mut self, env: &mut ShardEnv, realm: RealmIndex, topic: &str) -> Option<usize> {
-        self.topic(env, realm, topic).or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
+    /// Like [`Routes::topic_near`], but includes the router's own topics.
+    #[inline(always)]
+    pub(crate) fn any_topic(
+        &mut self,
+        env: &mut ShardEnv,
+        realm: RealmIndex,
+        topic: &str,
+        guess: &mut u32,
+    ) -> Option<usize> {
+        let found = self.topic_near(env, realm, topic, guess);
+        found.or_else(|| is_reserved(topic).then(|| self.router_topic(realm, topic)))
     }
 
     /// The cached route of one of the router's own topics.
@@ -188,10 +197,8 @@ impl Routes {
     /// The cached route of one of the router's own topics, if it has subscribers.
     pub(crate) fn subscribed_router_topic(&mut self, realm: RealmIndex, topic: &str) -> Option<usize> {
         let at = self.router_topic(realm, topic);
-        let resolved = self.cache.get(at);
-        let subscribed_router_topic =
-            !resolved.topics.is_empty() || !resolved.shards.is_empty() || !resolved.nodes.is_empty();
-        subscribed_router_topic.then_some(at)
+        let Resolved { topics, shards, nodes, .. } = self.cache.at(at);
+        (!topics.is_empty() || !shards.is_empty() || !nodes.is_empty()).then_some(at)
     }
 
     /// Whether one of these [`creation_topics`] or [`endings`] has subscribers.
@@ -199,9 +206,10 @@ impl Routes {
         topics.into_iter().any(|topic| self.subscribed_router_topic(realm, topic).is_some())
     }
 
-    /// The other live nodes with the route of exactly this topic.
-    pub(crate) fn nodes_with(&self, realm: RealmIndex, topic: &str) -> NodeSet {
-        elsewhere(&self.realms[realm], &self.folded, (RouteKind::Topic, Match::Exact, topic)).nodes
+    /// The other live nodes with members of a group of sessions.
+    pub(crate) fn nodes_of_group(&self, realm: RealmIndex, group: &str) -> NodeSet {
+        let (policy, uri) = TopicRoute::Group(group).encode();
+        elsewhere(&self.realms[realm], &self.folded, (RouteKind::Topic, policy, &uri)).nodes
     }
 
     /// The other live nodes with exactly this registration.
@@ -214,15 +222,18 @@ impl Routes {
         resolve::sharers(&self.realms[realm], &self.folded, policy, uri)
     }
 
-    /// Calls `found` for each matching topic pattern of other shards and live nodes, for some of them twice.
-    pub(crate) fn for_each_elsewhere(&self, realm: RealmIndex, uri: &str, mut found: impl FnMut(&str)) {
-        let realm = &self.realms[realm];
-        for_each_remote(realm, &self.folded, RouteKind::Topic, uri, |_, pattern, from| {
+    /// The node keys of a subscription on other shards and live nodes, some of them twice.
+    pub(crate) fn node_keys(&self, realm: RealmIndex, subscription: u64) -> Vec<u64> {
+        let (mut keys, (_, any)) = (Vec::new(), TopicRoute::NodeKey(subscription, u64::MAX).encode());
+        for_each_remote(&self.realms[realm], &self.folded, RouteKind::Topic, &any, |_, pattern, from| {
             let nodes = from.nodes.intersection(self.folded.live);
-            if !from.shards.without(self.me).is_empty() || !nodes.is_empty() {
-                found(pattern);
+            if let Some(TopicRoute::NodeKey(_, key)) = TopicRoute::decode(pattern)
+                && (!from.shards.without(self.me).is_empty() || !nodes.is_empty())
+            {
+                keys.push(key);
             }
         });
+        keys
     }
 
     /// A realm whose local topics or procedures are about to change, which invalidates its cached routes.

@@ -226,6 +226,12 @@ pub struct Resolved {
 }
 
 impl Resolved {
+    /// Whether an acknowledgement may have to wait for the inbox or for other nodes.
+    #[inline]
+    pub fn delays_acks(&self) -> bool {
+        self.has_persistent || !self.nodes.is_empty() || !self.groups.is_empty()
+    }
+
     pub fn has_receivers(&self) -> bool {
         !self.topics.is_empty()
             || !self.shards.is_empty()

@@ -43,18 +43,7 @@ pub(crate) fn announce(
     }
 }
 
-pub(crate) fn withdraw(
-    env: &mut ShardEnv,
-    relay: &mut Relay,
-    realm: RealmId,
-    kind: RouteKind,
-    policy: Match,
-    uri: &str,
-) {
-    withdraw_confirmed(env, relay, (realm, kind, policy, uri), None);
-}
-
-/// As [`withdraw`]. Nodes acknowledge it if there is a `token`.
+/// Withdraws a route. Nodes acknowledge it if there is a `token`.
 pub(crate) fn withdraw_confirmed(
     env: &mut ShardEnv,
     relay: &mut Relay,

@@ -9,7 +9,6 @@
 //! ```
 //! MQTT's part follows the attributes inside `passthru`, where nodes that know no MQTT ignore it.
 
-use crate::values::address::Address;
 use crate::values::delivery::{Delivery, PROPERTIES_BYTES_MAX};
 use crate::values::options::{
     BadOption, NO_KEYS, PASSTHRU_BYTES_MAX, key_hash, passthru, split_attributes, unpacked,
@@ -104,9 +103,11 @@ const FLAGS: u16 = (1 << 11) - 1;
 /// The packed options of a broadcast to a group.
 pub(crate) const FOR_MEMBERS: [u8; 2] = MEMBERS.to_le_bytes();
 const NUMBERS_BYTES: usize = 2 * 8;
+/// In a relay frame, the address of a member of a shared subscription may precede the options.
+const ADDRESS_BYTES: usize = 2 + 3 * 8 + 2;
 
 const _: () = assert!(
-    Address::BYTES
+    ADDRESS_BYTES
         + 2
         + NUMBERS_BYTES
         + 2

@@ -1,7 +1,6 @@
 //! Publications, calls and answers as passed between sessions, broker, dealer and relay. Payloads are
 //! borrowed from the buffers in which they were received.
 
-pub(crate) mod address;
 mod body;
 pub mod delivery;
 pub mod details;
@@ -9,7 +8,7 @@ pub mod extra;
 pub mod options;
 pub mod properties;
 
-use crate::mesh::{Caller, Terms};
+use crate::mesh::{Batch, Caller, PublishedSpan, Terms};
 use crate::values::delivery::Delivery;
 use crate::values::extra::Extra;
 use base::ids::{RealmId, ShardId};
@@ -51,6 +50,31 @@ impl<'a> Published<'a> {
         payload: Payload<'a>,
     ) -> Self {
         Self { topic, publication, extra, from, payload, encoded: None, is_acknowledged: false }
+    }
+
+    /// Copies it into a batch for another shard.
+    #[inline(always)]
+    pub(crate) fn put(&self, batch: &mut Batch) -> PublishedSpan {
+        let Self { publication, from, payload, is_acknowledged, .. } = *self;
+        let (topic, extra) = (batch.put(self.topic.as_bytes()), batch.put(self.extra));
+        let (event, payload) = match self.encoded.map(|event| batch.put_event(from, event, payload)) {
+            Some((event, payload)) => (Some(event), payload),
+            None => (None, batch.put_payload(from, payload)),
+        };
+        PublishedSpan { topic, publication, extra, payload, event, is_acknowledged }
+    }
+
+    #[inline(always)]
+    pub(crate) fn read(batch: &'a Batch, span: &PublishedSpan) -> Self {
+        Self {
+            topic: batch.text(span.topic),
+            publication: span.publication,
+            extra: batch.bytes(span.extra),
+            from: span.payload.serializer,
+            payload: batch.payload(span.payload),
+            encoded: span.event.map(|event| batch.bytes(event)),
+            is_acknowledged: span.is_acknowledged,
+        }
     }
 
     /// Its delivery level and properties.

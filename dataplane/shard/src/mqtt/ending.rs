@@ -107,9 +107,9 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) 
     clients.wake_input(slot);
     if clients.has_session(slot) {
         takeover::give_up_claim(sessions, slot, round);
-        outranked::begin_cutoff(sessions, slot);
+        outranked::end_barrier(sessions, slot);
         hand_over(sessions, slot);
-        outranked::end_cutoff(&mut sessions.router, slot);
+        sessions.frontends.mqtt().outranked.forget(slot);
         outbox::end_flow(&mut sessions.router.cx.clients, &mut sessions.router.cx.env, slot);
     }
 }

@@ -11,32 +11,42 @@
 //! as published before its successor connected, by the successor's clock. A will that a shard publishes
 //! right after a stall counts against the values of other nodes from before the stall.
 
-use crate::conn::conns::Conns;
 use crate::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::mqtt::client_ids::Name;
 use crate::mqtt::{WithMqtt, takeover};
 use crate::output::Output;
 use crate::service::Sessions;
 use identity::{ConnId, Slot};
-use router::Router;
+use router::broker::retained::Backdating;
 use router::env::timers::ticks;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct Outranked {
-    /// The name of an outranked connection, and when it ends at the latest.
-    by_slot: BTreeMap<Slot, (Name, Instant)>,
+    /// The name of an outranked connection, when it ends at the latest, and when its successor connected.
+    by_slot: BTreeMap<Slot, (Name, Instant, u64)>,
     /// When to examine them again, in order.
     looks: VecDeque<(Instant, ConnId)>,
+}
+
+impl Outranked {
+    /// The backdating of the messages that a connection retains, if it is outranked.
+    pub fn backdating(&self, slot: Slot) -> Option<Backdating> {
+        let (.., successor_ms) = self.by_slot.get(&slot)?;
+        Some(Backdating { latest_ms: successor_ms.saturating_sub(1), ticks: 0 })
+    }
+
+    pub fn forget(&mut self, slot: Slot) {
+        self.by_slot.remove(&slot);
+    }
 }
 
 /// Ends an accepted connection once its input is handled. Its successor connected at `successor_ms`.
 pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, successor_ms: u64) {
     let now = sessions.now();
     sessions.frontends.mqtt().client_ids.remove(name, slot);
-    sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX));
-    sessions.router.broker.retained.cutoffs.insert(slot, successor_ms.saturating_sub(1));
+    sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX, successor_ms));
     sessions.frontends.mqtt().takeovers.barriers.begin(name, now);
     look_for_input(sessions, slot);
 }
@@ -70,42 +80,33 @@ pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
             return sessions.router.cx.relay.schedule(at);
         }
         sessions.frontends.mqtt().outranked.looks.pop_front();
-        match sessions
-            .router
-            .cx
-            .clients
-            .get(id)
-            .and(sessions.frontends.mqtt().outranked.by_slot.get(&id.slot))
-        {
-            Some((_, end)) if *end <= now => takeover::end_taken_over(sessions, id.slot),
+        let outranked = &sessions.frontends.mqtt().outranked;
+        match sessions.router.cx.clients.get(id).and(outranked.by_slot.get(&id.slot)) {
+            Some((_, end, _)) if *end <= now => takeover::end_taken_over(sessions, id.slot),
             Some(_) => look_for_input(sessions, id.slot),
             None => {}
         }
     }
 }
 
-/// Precedes the will of a connection. That will is older than whatever its client publishes next, even
-/// within the same millisecond.
-pub(super) fn begin_cutoff(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
-    let before_ms = sessions.router.cx.env.unix_ms().saturating_sub(1);
-    let cutoff = sessions.router.broker.retained.cutoffs.entry(slot).or_insert(before_ms);
-    *cutoff = before_ms.min(*cutoff);
-    if let Some((name, _)) = sessions.frontends.mqtt().outranked.by_slot.remove(&slot) {
-        // A will that goes through the disk begins the will barrier anew.
+/// Lets the successor of an ending connection go on. A will that goes through the disk delays it again.
+pub(super) fn end_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
+    if let Some(&(name, ..)) = sessions.frontends.mqtt().outranked.by_slot.get(&slot) {
         sessions.frontends.mqtt().takeovers.barriers.end(name, sessions.router.cx.env.now);
         takeover::schedule_barriers(sessions);
-    } else {
-        // The client may have moved during a stall, and the word of its successor is still unread.
-        let cx = &sessions.router.cx;
-        let stalled = cx.relay.stalled_since(cx.env.now).map(|since| ticks(cx.env.now - since));
-        sessions.router.broker.retained.backdated =
-            stalled.map(|ticks| (slot, ticks.try_into().unwrap_or(u16::MAX)));
     }
 }
 
-pub(super) fn end_cutoff(router: &mut Router<Conns>, slot: Slot) {
-    router.broker.retained.cutoffs.remove(&slot);
-    router.broker.retained.backdated = None;
+/// A will is older than whatever its client publishes next, even within the same millisecond.
+pub(super) fn backdating_of_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) -> Backdating {
+    let cx = &sessions.router.cx;
+    let latest_ms = cx.env.unix_ms().saturating_sub(1);
+    if let Some(outranked) = sessions.frontends.mqtt().outranked.backdating(slot) {
+        return Backdating { latest_ms: latest_ms.min(outranked.latest_ms), ..outranked };
+    }
+    // The client may have moved during a stall, and the claim of its successor is still unread.
+    let stalled = cx.relay.stalled_since(cx.env.now).map_or(0, |since| ticks(cx.env.now - since));
+    Backdating { latest_ms, ticks: stalled.try_into().unwrap_or(u16::MAX) }
 }
 
 /// Shorter than a round, so the old connection ends before the new one is accepted.

@@ -18,7 +18,8 @@ use codec::wamp::BURST_MAX;
 use identity::Slot;
 use model::metrics::Counter;
 use router::Router;
-use router::broker::publish::Publish as Publication;
+use router::broker::publish::{Batch, Publish as Publication};
+use router::broker::retained::{Backdating, Retention};
 use router::context::{Context, Request};
 use router::env::text::shorten;
 use router::rights::forbidden;
@@ -32,18 +33,6 @@ use std::time::Duration;
 pub(super) struct Scratch {
     parts: Parts,
     uri: String,
-}
-
-/// Where a message goes, and in whose name.
-#[derive(Clone, Copy)]
-struct Target<'a> {
-    /// [`Slot::NONE`] if no session publishes it.
-    slot: Slot,
-    realm: RealmIndex,
-    uri: &'a str,
-    /// The likely place of the URI in the route cache.
-    near: u32,
-    disclose: bool,
 }
 
 /// Handles a PUBLISH, and takes from `rest` those that form a run with it.
@@ -133,20 +122,36 @@ pub(super) fn route_message(
     if passage == Passage::Waits {
         return Ok(0);
     }
-    let near = find_route(sessions, slot, (realm, uri), passage)?;
-    let target = Target { slot, realm, uri, near, disclose: passage == Passage::Approved { disclose: true } };
-    let cx = &mut sessions.router.cx;
+    let route = find_route(sessions, slot, (realm, uri), passage)? as usize;
+    let (cx, disclose) = (&mut sessions.router.cx, passage == Passage::Approved { disclose: true });
     let is_prompt = match delivery.qos {
         Qos::Zero => true,
-        Qos::One => cx.clients.mqtt(slot).flow.owes_nothing(),
+        Qos::One => cx.clients.mqtt(slot).flow.owes_nothing() && !cx.routes.cache.at(route).delays_acks(),
         Qos::Two => false,
     };
-    let is_plain = is_prompt && !delivery.retain && !target.disclose;
-    if is_plain && sessions.router.broker.takes_runs(cx, near as usize, delivery.qos) {
-        return Ok(publish_run(&mut sessions.router, &target, received, rest));
+    if is_prompt && !delivery.retain && !disclose {
+        return Ok(publish_run(
+            &mut sessions.router,
+            &Publication::new(slot, realm, uri, route),
+            received,
+            rest,
+        ));
     }
+    publish_alone(sessions, Publication::new(slot, realm, uri, route), received, disclose).map(|()| 0)
+}
+
+/// Publishes a message that is retained, discloses its publisher, or is acknowledged by the broker.
+#[inline(never)]
+fn publish_alone(
+    sessions: &mut Sessions<impl WithMqtt>,
+    publish: Publication<'_>,
+    received: &Received<'_>,
+    disclose: bool,
+) -> Result<(), Error> {
+    let (slot, delivery) = (publish.publisher, &received.message.delivery);
+    let backdating = sessions.frontends.mqtt().outranked.backdating(slot);
     if delivery.retain && sessions.router.broker.is_store_failing() {
-        check_repeat(&mut sessions.router, &target, received)?;
+        check_repeat(&mut sessions.router, &publish, received, backdating)?;
     }
     let cx = &mut sessions.router.cx;
     if delivery.qos == Qos::Two {
@@ -154,11 +159,13 @@ pub(super) fn route_message(
     }
     let request = (delivery.qos != Qos::Zero)
         .then(|| answers::owe(&mut cx.clients, slot, first_ack(delivery.qos), received.id));
-    publish_one(&mut sessions.router, &target, &received.message, request);
+    let session = cx.clients.session(slot);
+    let extra = &if disclose { pack_publisher(&session.identity.disclosed(session.id)) } else { Vec::new() };
+    submit(&mut sessions.router, Publication { extra, request, ..publish }, &received.message, backdating);
     if request.is_some() {
         bound_answers(&mut sessions.router.cx, slot);
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Refuses a repeated retained message of MQTT 3 before it is delivered, while the store fails. Such a
@@ -166,10 +173,11 @@ pub(super) fn route_message(
 #[cold]
 fn check_repeat(
     router: &mut Router<Conns>,
-    target: &Target<'_>,
+    publish: &Publication<'_>,
     received: &Received<'_>,
+    backdating: Option<Backdating>,
 ) -> Result<(), Error> {
-    let (Target { slot, realm, uri, .. }, cx) = (*target, &mut router.cx);
+    let (Publication { publisher: slot, realm, topic: uri, .. }, cx) = (*publish, &mut router.cx);
     let (version, Message { delivery, payload, .. }) = (cx.clients.mqtt(slot).version, &received.message);
     if version.is_v5() || delivery.qos == Qos::Zero || !Publish::read(received.frame, version)?.dup {
         return Ok(());
@@ -179,7 +187,7 @@ fn check_repeat(
     let format = cx.routes.realms[realm].rules.space().format(uri);
     let (from, payload) = format.payload(payload, &mut args);
     let published = Published::new(uri, cx.env.global_id(), &extra, from, payload);
-    router.broker.retain(cx, (slot, realm), &published, 0, None, true);
+    router.broker.retain(cx, realm, &published, Retention { ttl: None, backdating }, 0, true);
     cx.env.metrics.count(Counter::RetainedUnstored);
     let words = "retained messages cannot be stored now; check the control plane and its disk";
     Err(Error::new(Reason::QUOTA_EXCEEDED, words))
@@ -225,14 +233,14 @@ fn find_route(
 }
 
 /// Publishes and acknowledges a message with those like it. Returns their bytes in `following`.
-#[inline]
+#[inline(always)]
 fn publish_run<'a>(
     router: &mut Router<Conns>,
-    target: &Target<'_>,
+    publish: &Publication<'_>,
     received: &Received<'a>,
     following: &'a [u8],
 ) -> usize {
-    let (Target { slot, realm, uri, near, .. }, cx) = (*target, &mut router.cx);
+    let (slot, cx) = (publish.publisher, &mut router.cx);
     let Message { topic, ref delivery, payload } = received.message;
     let packet_max = cx.clients.listener(slot).message_max as usize;
     let mut payloads = ArrayVec::new();
@@ -245,7 +253,7 @@ fn publish_run<'a>(
     cx.env.metrics.add(Counter::MessagesReceived, more);
     cx.env.metrics.add(RECEIVED[delivery.qos as usize], more);
     let run = Run { topic, delivery, payloads: &payloads };
-    router.broker.publish_run(cx, slot, (realm, uri, near as usize), &run);
+    router.broker.publish(cx, publish, Batch::Messages(&run));
     if delivery.qos != Qos::Zero {
         cx.clients.push_packet(&mut cx.env, slot, |out| out.extend_from_slice(acks.as_flattened()));
         cx.env.metrics.add(Counter::MessagesSent, more);
@@ -253,45 +261,32 @@ fn publish_run<'a>(
     following.len() - rest.len()
 }
 
-/// Publishes a message as an event. The broker answers `request`.
-#[inline(never)]
-fn publish_one(router: &mut Router<Conns>, target: &Target<'_>, message: &Message<'_>, request: Option<u64>) {
-    let Target { slot, realm, uri, mut near, disclose } = *target;
+/// Publishes one message, and has it retained if it asks for that.
+fn submit(
+    router: &mut Router<Conns>,
+    publish: Publication<'_>,
+    message: &Message<'_>,
+    backdating: Option<Backdating>,
+) {
     let (cx, delivery) = (&mut router.cx, &message.delivery);
-    let (mut extra, mut args, mut publisher) = (cx.env.pool.buffer(), cx.env.pool.buffer(), Vec::new());
-    if disclose {
-        let session = cx.clients.session(slot);
-        publisher = pack_publisher(&session.identity.disclosed(session.id));
-    }
-    with_delivery(&publisher, delivery, &mut extra);
-    let format = cx.routes.realms[realm].rules.space().format(uri);
-    let (from, payload) = format.payload(message.payload, &mut args);
     let lifetime = || Duration::from_millis(delivery.expires_ms.saturating_sub(cx.env.unix_ms()).max(1));
-    let publication = Publication {
-        realm,
-        topic: uri,
-        extra: &extra,
-        from,
-        payload,
-        acknowledge: request.is_some(),
-        exclude_me: slot != Slot::NONE,
-        retain: delivery.retain.then(|| (delivery.expires_ms != 0).then(lifetime)),
-    };
-    router.broker.publish(cx, slot, request.unwrap_or(0), &publication, &mut near);
-    cx.env.pool.put_back(args);
-    cx.env.pool.put_back(extra);
+    let retain =
+        delivery.retain.then(|| Retention { ttl: (delivery.expires_ms != 0).then(lifetime), backdating });
+    router.broker.publish(cx, &Publication { retain, ..publish }, Batch::Messages(&message.as_run()));
 }
 
 /// Publishes a message without checks or an answer. `slot` is [`Slot::NONE`] if its session has ended.
 pub(super) fn publish_unasked(
     router: &mut Router<Conns>,
-    slot: Slot,
-    realm: RealmIndex,
+    (slot, realm): (Slot, RealmIndex),
     message: &Message<'_>,
+    backdating: Option<Backdating>,
 ) {
     match uri_of(&router.cx, realm, message.topic, &mut String::new()) {
         Ok(uri) if message.delivery.properties.len() <= PROPERTIES_BYTES_MAX => {
-            publish_one(router, &Target { slot, realm, uri, near: 0, disclose: false }, message, None);
+            if let Some(route) = router.cx.routes.topic(&mut router.cx.env, realm, uri) {
+                submit(router, Publication::new(slot, realm, uri, route), message, backdating);
+            }
         }
         _ => router.cx.env.metrics.count(Counter::LimitReached),
     }

@@ -182,7 +182,7 @@ pub(super) fn respond(router: &mut Router<Conns>, slot: Slot, response: &mqtt::M
     let delivery = Delivery { qos: response.qos, properties: &properties, ..Delivery::default() };
     let message = Message { topic: &response.topic, delivery, payload: &response.payload };
     if is_granted(&mut router.cx, slot, Permission::Publish, uri) {
-        publish::publish_unasked(router, Slot::NONE, realm, &message);
+        publish::publish_unasked(router, (Slot::NONE, realm), &message, None);
     } else {
         let cx = &mut router.cx;
         let receivers = router.broker.own_receivers(cx, slot, (realm, uri));

@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::will::Will;
 use crate::mqtt::reading::expires_ms;
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, client_of, ending, publish, takeover};
+use crate::mqtt::{WithMqtt, client_of, ending, outranked, publish, takeover};
 use crate::service::Sessions;
 use crate::service::held::Verdict;
 use base::ids::Match;
@@ -13,6 +13,7 @@ use identity::Slot;
 use model::metrics::Counter;
 use model::security::Permission;
 use router::Router;
+use router::broker::retained::Backdating;
 use router::context::Request;
 use router::env::text::shorten;
 use router::rights::forbidden;
@@ -75,18 +76,24 @@ pub(super) fn may_publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slo
 /// Publishes a will in the name of its session, if it may.
 pub(super) fn publish_will(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, will: &Will) {
     if may_publish_will(sessions, slot, will) {
-        let realm = sessions.session(slot).realm;
-        execute(&mut sessions.router, slot, realm, will);
+        let (realm, backdating) =
+            (sessions.session(slot).realm, outranked::backdating_of_will(sessions, slot));
+        execute(&mut sessions.router, (slot, realm), will, Some(backdating));
         takeover::raise_barrier(sessions, slot);
     }
 }
 
 /// Publishes a will whose session has ended.
 pub(super) fn publish_unowned(router: &mut Router<Conns>, realm: RealmIndex, will: &Will) {
-    execute(router, Slot::NONE, realm, will);
+    execute(router, (Slot::NONE, realm), will, None);
 }
 
-fn execute(router: &mut Router<Conns>, slot: Slot, realm: RealmIndex, will: &Will) {
+fn execute(
+    router: &mut Router<Conns>,
+    publisher: (Slot, RealmIndex),
+    will: &Will,
+    backdating: Option<Backdating>,
+) {
     let Ok(read) = PublishProperties::read(&will.properties) else { return };
     let (env, mut properties) = (&mut router.cx.env, Vec::new());
     read.forward(&mut properties);
@@ -98,12 +105,8 @@ fn execute(router: &mut Router<Conns>, slot: Slot, realm: RealmIndex, will: &Wil
         properties: &properties,
         ..Delivery::default()
     };
-    publish::publish_unasked(
-        router,
-        slot,
-        realm,
-        &Message { topic: &will.topic, delivery, payload: &will.payload },
-    );
+    let message = Message { topic: &will.topic, delivery, payload: &will.payload };
+    publish::publish_unasked(router, publisher, &message, backdating);
 }
 
 fn check_content(will: &Will, bytes_max: usize) -> Result<(), Error> {

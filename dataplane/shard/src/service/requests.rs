@@ -11,10 +11,11 @@ use base::ids::RouteKind;
 use base::limits::AUDIENCE_ENTRIES_MAX;
 use base::uri::wamp;
 use codec::wamp::message::{self, code};
-use codec::wamp::{Dict, Payload};
+use codec::wamp::{Dict, Payload, Plain};
 use identity::Slot;
 use model::metrics::Counter;
-use router::broker::publish::Publish;
+use router::broker::publish::{Batch, Publish};
+use router::broker::retained::Retention;
 use router::context::Violation;
 use router::dealer::calls::{CallState, Called};
 use router::mesh::{Caller, Terms};
@@ -109,11 +110,19 @@ impl<F: Frontends> Sessions<F> {
         let session = cx.clients.session(slot);
         let (realm, guess) = (session.realm, session.last_topic);
         let PublishOptions { acknowledge, exclude_me, retain, .. } = asked;
-        let extra = &extra;
+        let (request, mut near) = (acknowledge.then_some(request), guess);
+        let Some(route) = cx.routes.topic_near(&mut cx.env, realm, topic, &mut near) else {
+            Publish::refuse_topic(cx, slot, request, topic);
+            return Ok(());
+        };
+        let retain = retain.map(|ttl| Retention { ttl, backdating: None });
         let publish =
-            Publish { realm, topic, extra, from, payload: *payload, acknowledge, exclude_me, retain };
-        let mut near = guess;
-        self.router.broker.publish(cx, slot, request, &publish, &mut near);
+            Publish { publisher: slot, realm, topic, route, extra: &extra, request, exclude_me, retain };
+        self.router.broker.publish(
+            cx,
+            &publish,
+            Batch::Events(from, &mut [Plain { id: 0, payload: *payload }]),
+        );
         if is_guarded {
             self.note_use(slot, RouteKind::Topic, topic, near);
         } else if near != guess {

@@ -11,6 +11,7 @@ use codec::wamp::message::code;
 use codec::wamp::{Dict, Plain};
 use identity::Slot;
 use model::metrics::Counter;
+use router::broker::publish::{Batch, Publish};
 
 pub(super) fn handle_burst(
     sessions: &mut Sessions<impl Frontends>,
@@ -63,7 +64,13 @@ fn request_burst(
     let mut near = if kind == RouteKind::Topic { session.last_topic } else { session.last_procedure };
     let is_done = match kind {
         RouteKind::Topic => {
-            sessions.router.broker.publish_burst(cx, (slot, from), (realm, uri), burst, &mut near)
+            let Some(route) = cx.routes.topic_near(&mut cx.env, realm, uri, &mut near) else { return 0 };
+            sessions.router.broker.publish(
+                cx,
+                &Publish::new(slot, realm, uri, route),
+                Batch::Events(from, burst),
+            );
+            true
         }
         RouteKind::Procedure => {
             sessions.router.dealer.call_burst(cx, (slot, from), (realm, uri), burst, &mut near)

@@ -24,6 +24,7 @@ mod permissions;
 mod places;
 mod registrations;
 mod relay_sim;
+mod replay;
 mod resumption;
 mod retained;
 mod rules;

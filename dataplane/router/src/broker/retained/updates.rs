@@ -3,15 +3,13 @@
 use crate::broker::Broker;
 use crate::broker::kept::{Kept, NO_BYTES, unpack};
 use crate::broker::pieces::{piece_id, read_piece};
-use crate::broker::replay::published;
-use crate::broker::retained::{Bounds, Origin};
+use crate::broker::retained::{Backdating, Bounds, Origin, Retention};
 use crate::broker::storing::{Key, TopicUpdate, Waiting};
 use crate::context::{Clients, Context};
-use crate::mesh::Item;
+use crate::mesh::{Batch, Item, RetainTerms, RetainedItem};
 use crate::values::{Published, RealmIndex};
-use base::ids::{Match, RealmId, RouteKind};
+use base::ids::{Match, RealmId, RouteKind, ShardId};
 use codec::wamp::Serializer;
-use identity::Slot;
 use model::metrics::Counter;
 use model::uplink::{Request, RetainedTopic};
 use std::sync::Arc;
@@ -23,56 +21,63 @@ const LOOK_NS: usize = 50;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Broker {
-    /// Sends a publication of this node to the home shard of its topic. Without `ttl` the configured time
-    /// applies. `is_awaited`: the publisher waits until the event is stored.
-    pub fn retain(
+    /// Handles a message of another shard about retained events.
+    pub(crate) fn retained_item(
         &mut self,
         cx: &mut Context<impl Clients>,
-        (slot, realm): (Slot, RealmIndex),
-        published: &Published<'_>,
-        except: u64,
-        ttl: Option<Duration>,
-        is_awaited: bool,
+        from: ShardId,
+        batch: &Batch,
+        item: &RetainedItem,
     ) {
-        let ttl = ttl.unwrap_or(cx.env.config.limits.retained_ttl);
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
-        let published_ms =
-            cx.env.unix_ms().min(self.retained.cutoffs.get(&slot).copied().unwrap_or(u64::MAX));
-        let backdated_ticks = self.retained.backdated.filter(|(of, _)| *of == slot).map_or(0, |it| it.1);
-        if home == cx.env.me {
-            let origin = Origin { shard: home, published_ms, backdated_ticks };
-            return self.retain_here(cx, realm, published, except, ttl_ms, (origin, is_awaited));
+        match item {
+            RetainedItem::Retain { realm, published, terms } => {
+                let realm = cx.routes.realm_of(*realm);
+                self.retain_here(cx, from, realm, &Published::read(batch, published), *terms);
+            }
+            &RetainedItem::Stored { publication, refusal } => {
+                let waiting = Waiting { shard: cx.env.me, publication };
+                self.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
+            }
+            _ => self.replay_item(cx, from, batch, item),
         }
-        let realm = cx.routes.realms[realm].id;
-        let batch = cx.env.mesh(home);
-        let topic = batch.put(published.topic.as_bytes());
-        let extra = batch.put(published.extra);
-        let payload = batch.put_payload(published.from, published.payload);
-        batch.push(Item::Retain {
-            realm,
-            topic,
-            publication: published.publication,
-            except,
-            published_ms,
-            backdated_ticks,
-            ttl_ms,
-            is_awaited,
-            extra,
-            payload,
-        });
     }
 
-    /// Retains an event as the home shard. `is_awaited`: its publisher waits for the store.
-    pub(crate) fn retain_here(
+    /// Sends a publication of this node to the home shard of its topic. `except` is a session that must not
+    /// get it, or 0. `is_awaited`: the publisher waits until the event is stored.
+    pub fn retain(
         &mut self,
         cx: &mut Context<impl Clients>,
         realm: RealmIndex,
         published: &Published<'_>,
+        Retention { ttl, backdating }: Retention,
         except: u64,
-        ttl_ms: u64,
-        (origin, is_awaited): (Origin, bool),
+        is_awaited: bool,
     ) {
+        let ttl = ttl.unwrap_or(cx.env.config.limits.retained_ttl);
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let Backdating { latest_ms, ticks } =
+            backdating.unwrap_or(Backdating { latest_ms: u64::MAX, ticks: 0 });
+        let published_ms = cx.env.unix_ms().min(latest_ms);
+        let terms = RetainTerms { except, published_ms, backdated_ticks: ticks, ttl_ms, is_awaited };
+        let home = cx.routes.home(realm, RouteKind::Topic, Match::Exact, published.topic);
+        if home == cx.env.me {
+            return self.retain_here(cx, home, realm, published, terms);
+        }
+        let (realm, batch) = (cx.routes.realms[realm].id, cx.env.mesh(home));
+        let published = published.put(batch);
+        batch.push(Item::Retained(RetainedItem::Retain { realm, published, terms }));
+    }
+
+    /// Retains an event of a publisher on `shard`, as the home shard of its topic.
+    fn retain_here(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        shard: ShardId,
+        realm: RealmIndex,
+        published: &Published<'_>,
+        RetainTerms { except, published_ms, backdated_ticks, ttl_ms, is_awaited }: RetainTerms,
+    ) {
+        let origin = Origin { shard, published_ms, backdated_ticks };
         if !is_awaited && self.retained.has_overtaken((realm, published.topic), origin) {
             return;
         }
@@ -151,7 +156,8 @@ impl Broker {
             return;
         }
         let ((realm, topic), now, bounds) = (key, cx.env.now, Bounds::of(&cx.env));
-        let before = self.expects_late(now).then(|| self.retained.latest(key, now).map(|it| it.publication));
+        let before =
+            self.replays.expects_late(now).then(|| self.retained.latest(key, now).map(|it| it.publication));
         let events = if packed.is_empty() { Some(Vec::new()) } else { unpack(packed, age_ms, now) };
         if !events.is_some_and(|events| self.retained.replace(*realm, topic, events, bounds)) {
             cx.env.metrics.count(Counter::RetainedRefused);
@@ -161,7 +167,7 @@ impl Broker {
         if latest.map(|kept| kept.publication) != before {
             let (latest, cleared) =
                 (latest.cloned(), Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES));
-            self.pass_late(cx, *realm, &latest.as_ref().map_or(cleared, |kept| published(topic, kept)));
+            self.pass_late(cx, *realm, &latest.as_ref().map_or(cleared, |kept| kept.published(topic)));
         }
     }
 

@@ -7,9 +7,9 @@
 use crate::broker::keys::score;
 use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
+use crate::mesh::Address;
 use crate::routes::groups::{Group, GroupId, Member};
 use crate::routes::overlay::Source;
-use crate::values::address::Address;
 
 /// Up to this try a message starts over at the first rank, where a member may have joined meanwhile.
 const RESTART_TRIES_MAX: u8 = 8;

@@ -1,18 +1,17 @@
-//! The members on this shard. Each has a [`Topic`] of its own with the group's pattern, so permissions,
-//! limits and the meta API treat it as any subscription. Its route is its entry in the directory of groups.
+//! The members on this shard. Each has a subscription of its own, so permissions, limits and the meta API
+//! apply as usual. That subscription is in no routing table: publishers find the member in the directory.
 
+use crate::broker::shared::Shared;
 use crate::broker::subscribe::Subscribe;
-use crate::broker::{Broker, Topic};
-use crate::context::RouterError;
-use crate::context::{Clients, Context, Request};
-use crate::routes::groups::{Entry, GroupId, Member, PATTERN_BYTES_MAX};
+use crate::broker::{Broker, Topic, routing};
+use crate::context::{Clients, Context, Request, RouterError};
+use crate::routes::groups::{Entry, GroupId, Member};
 use crate::routes::overlay::Source;
-use crate::routes::spread::{announce, withdraw};
+use crate::routes::released::{PATTERN_BYTES_MAX, TopicRoute};
 use crate::values::RealmIndex;
 use base::ids::{Match, RealmId, RouteKind, route_id};
 use identity::Slot;
 use model::metrics::Counter;
-use model::uplink::Claim;
 
 /// Members of a group in the cluster; `$oshare` ranks all of them for each message.
 const MEMBERS_MAX: usize = 10_000;
@@ -30,7 +29,7 @@ pub struct Joining<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Membership {
+pub(super) struct Membership {
     group: GroupId,
     slot: Slot,
     pub(super) member: Member,
@@ -42,11 +41,39 @@ pub fn member_id(realm: RealmId, session: u64, text: &str) -> u64 {
     route_id(realm, RouteKind::Topic, Match::Exact, &format!("{session} {text}"))
 }
 
-impl Topic {
-    /// Its entry in the directory, if it is a member's.
-    pub fn entry(&self) -> Option<Entry<'_>> {
-        let Membership { group, member, .. } = **self.membership.as_ref()?;
-        Some(Entry { group, member, pattern: (self.policy, &self.uri) })
+impl Shared {
+    /// The entry in the directory of the member whose subscription is at `index`, if it is a member's.
+    pub fn entry<'a>(&self, index: u32, topic: &'a Topic) -> Option<Entry<'a>> {
+        let Membership { group, member, .. } = *self.members.get(&index)?;
+        Some(Entry { group, member, pattern: (topic.policy, &topic.uri) })
+    }
+
+    /// Removes the member of a subscription that has ended. Returns false if it was no member's.
+    pub fn remove_member(&mut self, cx: &mut Context<impl Clients>, index: u32, topic: &Topic) -> bool {
+        let Some((entry, own)) = self.entry(index, topic).zip(self.members.remove(&index)) else {
+            return false;
+        };
+        let pattern = route_id(cx.routes.realms[topic.realm].id, RouteKind::Topic, topic.policy, &topic.uri);
+        self.by_slot.remove(&(own.slot, pattern, index));
+        remove(cx, topic.realm, entry);
+        self.release_group(&mut cx.env, entry.group);
+        true
+    }
+
+    /// Replaces a member's entry. The new one comes first, so the member is never missing.
+    pub(super) fn change_member(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (index, topic): (u32, &Topic),
+        change: impl FnOnce(&mut Member),
+    ) {
+        let Some((old, own)) = self.entry(index, topic).zip(self.members.get_mut(&index)) else { return };
+        change(&mut own.member);
+        if own.member != old.member {
+            let token = cx.env.token();
+            enter(cx, topic.realm, Entry { member: own.member, ..old }, token);
+            remove(cx, topic.realm, old);
+        }
     }
 }
 
@@ -61,7 +88,8 @@ impl Broker {
         known: Option<u32>,
     ) -> Option<u32> {
         if let Some(index) = known {
-            self.change_member(cx, index, |own| own.client = member.client);
+            self.shared
+                .change_member(cx, (index, &self.topics[index as usize]), |own| own.client = member.client);
             return known;
         }
         let state = &mut cx.routes.realms[realm];
@@ -83,12 +111,11 @@ impl Broker {
             return None;
         }
         let index = self.add_topic(cx, realm, member.id, pattern);
-        let (topic, entry) = (&mut self.topics[index as usize], Entry { group, member, pattern });
-        topic.membership = Some(Box::new(Membership { group, slot, member, unacknowledged_bytes: 0 }));
-        let token = topic.route_acks.token;
-        self.shared.members.insert((slot, route_id(realm_id, RouteKind::Topic, policy, uri), index));
-        enter(cx, realm, &entry, token);
-        if self.keep_group(&mut cx.env, realm_id, &entry, text, token) {
+        let (token, entry) = (self.topics[index as usize].route_acks.token, Entry { group, member, pattern });
+        self.shared.members.insert(index, Membership { group, slot, member, unacknowledged_bytes: 0 });
+        self.shared.by_slot.insert((slot, route_id(realm_id, RouteKind::Topic, policy, uri), index));
+        enter(cx, realm, entry, token);
+        if self.shared.keep_group(&mut cx.env, realm_id, &entry, text, token) {
             let route_acks = &mut self.topics[index as usize].route_acks;
             route_acks.missing = route_acks.missing.with(cx.env.me);
             self.awaited.insert(token, index);
@@ -96,68 +123,29 @@ impl Broker {
         Some(index)
     }
 
-    /// Ends the membership of a topic that was removed.
-    pub(crate) fn remove_member(&mut self, cx: &mut Context<impl Clients>, index: u32, topic: &Topic) {
-        let Some((membership, entry)) = topic.membership.as_ref().zip(topic.entry()) else { return };
-        let pattern = route_id(cx.routes.realms[topic.realm].id, RouteKind::Topic, topic.policy, &topic.uri);
-        self.shared.members.remove(&(membership.slot, pattern, index));
-        remove(cx, topic.realm, &entry);
-        self.release_group(&mut cx.env, entry.group);
-    }
-
     /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
     pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, slot: Slot) {
-        for &(.., index) in self.shared.members.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
+        for &(.., index) in self.shared.by_slot.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
             let topic = &self.topics[index as usize];
-            topic.entry().iter().for_each(|entry| cx.routes.place_member(topic.realm, entry, None));
+            self.shared
+                .entry(index, topic)
+                .iter()
+                .for_each(|entry| cx.routes.place_member(topic.realm, entry, None));
         }
     }
 
     /// Whether a session is in a group whose pattern has this route id.
     pub fn is_in_group(&self, slot: Slot, pattern: u64) -> bool {
-        self.shared.members.range((slot, pattern, 0)..=(slot, pattern, u32::MAX)).next().is_some()
-    }
-
-    /// Replaces a member's entry. The new one comes first, so the member is never missing.
-    pub(super) fn change_member(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        index: u32,
-        change: impl FnOnce(&mut Member),
-    ) {
-        let topic = &mut self.topics[index as usize];
-        let Some(membership) = &mut topic.membership else { return };
-        let member = membership.member;
-        change(&mut membership.member);
-        if let Some(entry) = topic.entry().filter(|entry| entry.member != member) {
-            let token = cx.env.token();
-            enter(cx, topic.realm, &entry, token);
-            remove(cx, topic.realm, &Entry { member, ..entry });
-        }
+        self.shared.by_slot.range((slot, pattern, 0)..=(slot, pattern, u32::MAX)).next().is_some()
     }
 }
 
-fn enter(cx: &mut Context<impl Clients>, index: RealmIndex, entry: &Entry<'_>, token: u64) {
-    cx.routes.place_member(index, entry, Some(Source::Shard(cx.env.me)));
-    let (realm, kind, policy, uri) =
-        (cx.routes.realms[index].id, RouteKind::Topic, Match::Exact, entry.route());
-    announce(
-        &mut cx.env,
-        &mut cx.relay,
-        Claim::Routed { realm, kind, policy, uri: uri.clone() },
-        (realm, kind, policy, &uri),
-        token,
-    );
+fn enter(cx: &mut Context<impl Clients>, realm: RealmIndex, entry: Entry<'_>, token: u64) {
+    cx.routes.place_member(realm, &entry, Some(Source::Shard(cx.env.me)));
+    routing::announce(cx, realm, TopicRoute::Member(entry), token);
 }
 
-fn remove(cx: &mut Context<impl Clients>, realm: RealmIndex, entry: &Entry<'_>) {
-    cx.routes.place_member(realm, entry, None);
-    withdraw(
-        &mut cx.env,
-        &mut cx.relay,
-        cx.routes.realms[realm].id,
-        RouteKind::Topic,
-        Match::Exact,
-        &entry.route(),
-    );
+fn remove(cx: &mut Context<impl Clients>, realm: RealmIndex, entry: Entry<'_>) {
+    cx.routes.place_member(realm, &entry, None);
+    routing::withdraw(cx, realm, TopicRoute::Member(entry));
 }

@@ -14,23 +14,23 @@ mod queue;
 mod unacknowledged;
 
 use crate::broker::Broker;
-use crate::broker::publish::{Publish, pass_to_shards};
+use crate::broker::publish::Publish;
 use crate::context::{Clients, Context};
 use crate::env::nodes::NodeSet;
-use crate::routes::groups::{GroupId, HEAD, Member};
+use crate::mesh::{Address, Item};
+use crate::routes::groups::{GroupId, Member};
 use crate::routes::overlay::Source;
-use crate::values::address::Address;
-use crate::values::delivery::Qos;
-use crate::values::delivery::{Message, Receiver};
+use crate::routes::released::{MEMBER_HEAD, write_copy};
+use crate::values::delivery::{Message, Qos, Receiver};
 use crate::values::extra::Extra;
 use crate::values::{Publication, Published, RealmIndex};
-use base::ids::ShardSet;
 use codec::wamp::{Payload, Serializer};
 use identity::Slot;
+use members::Membership;
 use model::inbox::Share;
 use model::metrics::Counter;
 use queue::Keepers;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use unacknowledged::Unacknowledged;
 
@@ -39,8 +39,10 @@ const TRY_NS: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Slot, route id of the pattern, and topic of each local member.
-    members: BTreeSet<(Slot, u64, u32)>,
+    /// The local members, by the index of their subscription.
+    members: BTreeMap<u32, Membership>,
+    /// Slot, route id of the pattern, and index of each.
+    by_slot: BTreeSet<(Slot, u64, u32)>,
     unacknowledged: Unacknowledged,
     keepers: Keepers,
     /// The groups that get the current publication through the inbox.
@@ -70,58 +72,49 @@ enum Outcome {
 impl Shared {
     /// The number of entries in all tables.
     pub fn entries(&self) -> usize {
-        self.members.len() + self.unacknowledged.count() + self.keepers.len()
-    }
-}
-
-impl Broker {
-    /// Sends a publication to the groups of the cached route `at`, or lists them for its deposit.
-    #[inline(never)]
-    pub(super) fn share(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (at, publication): (usize, u64),
-        publish: &Publish<'_>,
-    ) {
-        let Publish { realm, topic, extra, from, payload, acknowledge: is_acknowledged, .. } = *publish;
-        let published =
-            &Published { is_acknowledged, ..Published::new(topic, publication, extra, from, payload) };
-        self.shared.relayed = Default::default();
-        for place in 0..cx.routes.cache.at(at).groups.len() {
-            let group = cx.routes.cache.at(at).groups[place];
-            let address = self.first_address(group, slot, topic);
-            if let Outcome::Deposit(share) = self.offer(cx, Offer { realm, slot, address, published }) {
-                self.shared.deposits.push(share);
-            }
-        }
+        self.members.len() + self.by_slot.len() + self.unacknowledged.count() + self.keepers.len()
     }
 
     /// Adds the nodes of the chosen members to those whose acknowledgement a publisher awaits. A lane keeps
     /// its order, so one acknowledgement, of an event for nobody if need be, covers all copies before it.
     #[inline(never)]
-    pub(super) fn await_members(
+    pub fn await_members(
         &self,
         cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (realm, publication): (RealmIndex, u64),
+        publish: &Publish<'_>,
+        publication: u64,
         (taken, refused): (NodeSet, Option<u16>),
     ) -> (NodeSet, Option<u16>) {
-        let (nodes, refused) = (self.shared.relayed.0.minus(taken), refused.or(self.shared.relayed.1));
+        let (nodes, refused) = (self.relayed.0.minus(taken), refused.or(self.relayed.1));
         if nodes.is_empty() {
             return (taken, refused);
         }
-        let published = &Published::new(
-            HEAD,
-            publication,
-            &[],
-            Serializer::MsgPack,
-            Payload { args: None, kwargs: None },
-        );
-        let event =
-            Publication { realm: cx.routes.realms[realm].id, subscription: 0, published, wants_ack: true };
-        let sent = cx.relay.publish(&mut cx.env, slot, nodes, &event);
+        let published =
+            &Published::new(MEMBER_HEAD, publication, &[], Serializer::MsgPack, Payload::default());
+        let realm = cx.routes.realms[publish.realm].id;
+        let event = Publication { realm, subscription: 0, published, wants_ack: true };
+        let sent = cx.relay.publish(&mut cx.env, publish.publisher, nodes, &event);
         (taken.union(sent.0), refused.or(sent.1))
+    }
+}
+
+impl Broker {
+    /// Sends a publication to the groups of its route, or lists them for its deposit.
+    #[inline(never)]
+    pub(super) fn share(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        publish: &Publish<'_>,
+        published: Published<'_>,
+    ) {
+        let (Publish { publisher: slot, realm, topic, route, .. }, published) = (*publish, &published);
+        self.shared.relayed = Default::default();
+        for place in 0..cx.routes.cache.at(route).groups.len() {
+            let address = self.first_address(cx.routes.cache.at(route).groups[place], slot, topic);
+            if let Outcome::Deposit(share) = self.offer(cx, Offer { realm, slot, address, published }) {
+                self.shared.deposits.push(share);
+            }
+        }
     }
 
     /// Takes a copy from another shard or node.
@@ -184,27 +177,26 @@ impl Broker {
         offer: &mut Offer<'_>,
         place: Source,
     ) -> bool {
-        if place == Source::Shard(cx.env.me) {
-            return self.deliver_to_member(cx, offer).is_some();
-        }
-        let mut extra = cx.env.pool.buffer();
-        let published = &offer.address.wrap(offer.published, &mut extra);
-        let is_sent = match place {
+        let (realm, address) = (cx.routes.realms[offer.realm].id, offer.address);
+        match place {
+            Source::Shard(shard) if shard == cx.env.me => self.deliver_to_member(cx, offer).is_some(),
             Source::Shard(shard) => {
-                pass_to_shards(cx, offer.realm, ShardSet::EMPTY.with(shard), published);
+                let batch = cx.env.mesh(shard);
+                let published = offer.published.put(batch);
+                batch.push(Item::Shared { realm, address, published });
                 true
             }
             Source::Node(node) => {
-                let (realm, mut nodes) = (cx.routes.realms[offer.realm].id, NodeSet::EMPTY);
+                let (mut extra, mut nodes) = (cx.env.pool.buffer(), NodeSet::EMPTY);
                 nodes.insert(node);
+                let published = &write_copy(&address, offer.published, &mut extra);
                 let event = Publication { realm, subscription: 0, published, wants_ack: false };
                 let (taken, _) = cx.relay.publish(&mut cx.env, offer.slot, nodes, &event);
+                cx.env.pool.put_back(extra);
                 self.shared.relayed.0 = self.shared.relayed.0.union(taken);
                 !taken.is_empty()
             }
-        };
-        cx.env.pool.put_back(extra);
-        is_sent
+        }
     }
 
     fn deliver_to_member(&mut self, cx: &mut Context<impl Clients>, offer: &mut Offer<'_>) -> Option<()> {

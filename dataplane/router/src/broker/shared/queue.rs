@@ -6,7 +6,7 @@
 
 use crate::broker::Broker;
 use crate::broker::deposits::deposit_of;
-use crate::broker::shared::{Offer, Outcome, choice};
+use crate::broker::shared::{Offer, Outcome, Shared, choice};
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
 use crate::env::lines::Continuation;
@@ -67,7 +67,9 @@ impl Broker {
         let line = cx.env.lines.common();
         cx.env.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
     }
+}
 
+impl Shared {
     /// Counts a new member. Returns whether it is to wait until the inbox acknowledges `token`.
     pub(super) fn keep_group(
         &mut self,
@@ -77,7 +79,7 @@ impl Broker {
         text: &str,
         token: u64,
     ) -> bool {
-        let keeper = self.shared.keepers.entry(entry.group).or_default();
+        let keeper = self.keepers.entry(entry.group).or_default();
         keeper.members += 1;
         let expiry_s = expiry_s(env);
         if expiry_s == 0 || env.lines.is_full() {
@@ -86,18 +88,8 @@ impl Broker {
         let line = keeper.line.filter(|line| env.lines.exists(*line)).unwrap_or_else(|| {
             // No client id contains NUL.
             let client = format!("\0{:x}/{}/{:x}", env.config.epoch.0, env.me.0, entry.group.0);
-            env.lines.open(
-                None,
-                Open {
-                    realm,
-                    client,
-                    user: String::new(),
-                    clean_start: false,
-                    expiry_s,
-                    window: 0,
-                    will: None,
-                },
-            )
+            let (user, clean_start) = (String::new(), false);
+            env.lines.open(None, Open { realm, client, user, clean_start, expiry_s, window: 0, will: None })
         });
         keeper.line = Some(line);
         let filter = Filter {
@@ -115,10 +107,10 @@ impl Broker {
     }
 
     pub(super) fn release_group(&mut self, env: &mut ShardEnv, group: GroupId) {
-        let Some(keeper) = self.shared.keepers.get_mut(&group) else { return };
+        let Some(keeper) = self.keepers.get_mut(&group) else { return };
         keeper.members -= 1;
         if keeper.members == 0
-            && let Some(Keeper { line: Some(line), .. }) = self.shared.keepers.remove(&group)
+            && let Some(Keeper { line: Some(line), .. }) = self.keepers.remove(&group)
         {
             env.lines.close(line, Some(expiry_s(env)), false);
         }

@@ -6,7 +6,7 @@
 use crate::broker::Broker;
 use crate::broker::shared::Offer;
 use crate::context::{Clients, Context};
-use crate::values::address::Address;
+use crate::mesh::Address;
 use crate::values::delivery::Qos;
 use crate::values::{Published, RealmIndex};
 use identity::Slot;
@@ -55,7 +55,7 @@ impl Broker {
         qos: Qos,
     ) -> u64 {
         // Members that do not acknowledge leave half of the room to the others.
-        let is_busy = self.topics[index as usize].membership.as_ref().is_some_and(|it| it.member.is_busy);
+        let is_busy = self.shared.members.get(&index).is_some_and(|it| it.member.is_busy);
         if qos == Qos::Zero || self.shared.unacknowledged.bytes > cx.env.kept_bytes_max() >> u8::from(is_busy)
         {
             return 0;
@@ -104,12 +104,13 @@ impl Broker {
 
     /// A member is busy from half a queue of unacknowledged bytes on, until it is down to a quarter.
     fn weigh_member(&mut self, cx: &mut Context<impl Clients>, index: u32, change: isize) {
-        let Some(membership) = &mut self.topics[index as usize].membership else { return };
+        let Some(membership) = self.shared.members.get_mut(&index) else { return };
         let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
         *bytes = bytes.saturating_add_signed(change);
         let is_busy = *bytes > cx.env.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
         if is_busy != was_busy {
-            self.change_member(cx, index, |member| member.is_busy = is_busy);
+            self.shared
+                .change_member(cx, (index, &self.topics[index as usize]), |member| member.is_busy = is_busy);
         }
     }
 }
