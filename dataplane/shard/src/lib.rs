@@ -445,7 +445,7 @@ impl Machine for Shard {
         if !self.is_drained() || is_storing || std::mem::replace(&mut self.drain_reported, true) {
             return None;
         }
-        self.sessions.router.broker.forget_acks();
+        self.sessions.router.broker.acks.clear();
         let mut remains = self.remains();
         // Other shards give these back, some after this one is done.
         remains.retain(|(name, _)| !["registrations given", "calls of other shards"].contains(name));
@@ -511,7 +511,7 @@ impl Machine for Shard {
             router.cx.clients.next_postponed(&router.cx.env),
             router.cx.clients.timers.deadline().map(|tick| router.cx.env.instant_of(tick)),
             router.cx.relay.deadline(),
-            router.broker.deadline(),
+            router.broker.acks.deadline(),
             router.dealer.deadline(),
             meta.deadline(),
             router.cx.env.control.deadline(),
@@ -583,14 +583,16 @@ const JOBS: [Job<Shard>; 26] = [
     },
     Job {
         waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
-        go_on: |shard| shard.sessions.router.broker.drop_histories(&mut shard.sessions.router.cx.env),
+        go_on: |shard| {
+            shard.sessions.router.broker.histories.free_discarded(&mut shard.sessions.router.cx.env)
+        },
     },
     Job {
         waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
         go_on: |shard| shard.sessions.router.broker.continue_leaving(&mut shard.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.has_ended_acks(),
+        waits: |shard| shard.sessions.router.broker.acks.has_ended(),
         go_on: |shard| shard.sessions.router.broker.answer_ended_acks(&mut shard.sessions.router.cx),
     },
     Job {

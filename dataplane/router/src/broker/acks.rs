@@ -5,8 +5,7 @@ use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
 use crate::broker::retained::reached_limit;
 use crate::broker::storing::Waiting;
-use crate::context::RouterError;
-use crate::context::{Clients, Context, Request, Tell};
+use crate::context::{Clients, Context, Request, RouterError, Tell};
 use crate::env::IdMap;
 use crate::env::nodes::NodeSet;
 use crate::mesh::{Item, Owner, RetainedItem};
@@ -34,10 +33,10 @@ struct Ack {
 
 /// The pending publications of a shard, by publication id.
 #[derive(Debug)]
-pub(super) struct Acks {
+pub struct Acks {
     open: IdMap<Ack>,
     /// Publishers to answer in later turns: a node that goes down may leave thousands.
-    ended: VecDeque<(Owner, u64, Outcome)>,
+    ended: VecDeque<(Owner, u64, Outcome<'static>)>,
     /// When the control plane last confirmed or refused a retained event.
     store_answered_at: Option<Instant>,
     /// The last retained event was refused by the control plane, or not confirmed in time.
@@ -47,17 +46,15 @@ pub(super) struct Acks {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Outcome {
+enum Outcome<'a> {
     /// All nodes that are still up have received this publication.
     Published(u64),
     /// A node did not acknowledge it, and why.
     Unpublished(u16, &'static str),
-    /// The control plane did not confirm in time that it is stored.
-    Unstored,
-    /// It has reached all nodes, but is not retained because of this limit.
-    Unretained(&'static str),
-    /// The control plane did not confirm in time that its deposit is stored.
-    Undeposited,
+    /// It was published, but is not retained for this reason.
+    Unstored(&'a str),
+    /// It was published, but is not stored for persistent sessions for this reason.
+    Undeposited(&'a str),
 }
 
 /// Time limit for acknowledgements of other nodes, and for a store that makes no progress.
@@ -71,24 +68,48 @@ const ANSWER_NS: usize = 2_000;
 const STORE_IS_LATE: &str = "the control plane did not say in time that it is stored";
 
 impl Acks {
-    pub fn new(hasher: &RandomState) -> Self {
+    pub(super) fn new(hasher: &RandomState) -> Self {
         let open = IdMap::with_hasher(hasher.clone());
         Self { open, ended: VecDeque::new(), store_answered_at: None, is_store_failing: false, next: None }
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.open.len() + self.ended.len()
+    }
+
+    /// When to call [`Broker::end_late_acks`] next.
+    pub const fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+
+    pub const fn is_store_failing(&self) -> bool {
+        self.is_store_failing
+    }
+
+    pub fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    /// Drops all pending publications: no session is left.
+    pub fn clear(&mut self) {
+        self.open.clear();
+    }
+
+    /// Stops waiting for the publications to which `outcome` gives a result.
+    fn give_up(&mut self, mut outcome: impl FnMut(u64, &mut Ack) -> Option<Outcome<'static>>) {
+        self.open.retain(|publication, ack| {
+            let outcome = outcome(*publication, ack);
+            self.ended.extend(outcome.map(|outcome| (ack.owner, ack.request, outcome)));
+            outcome.is_none()
+        });
     }
 }
 
 impl Ack {
-    fn is_complete(&self) -> bool {
-        self.missing.is_empty() && !self.awaits_store && self.deposit == Deposited::No
-    }
-
-    /// The result once it is complete.
-    fn outcome(&self, publication: u64) -> Outcome {
-        self.limit.map_or(Outcome::Published(publication), Outcome::Unretained)
+    /// The result, if it waits for nothing any more.
+    fn outcome(&self, publication: u64) -> Option<Outcome<'static>> {
+        let is_complete = self.missing.is_empty() && !self.awaits_store && self.deposit == Deposited::No;
+        is_complete.then(|| self.limit.map_or(Outcome::Published(publication), Outcome::Unstored))
     }
 
     /// When the publisher gets an error. A store that makes progress gets more time, up to a limit.
@@ -101,20 +122,6 @@ impl Ack {
 }
 
 impl Broker {
-    /// When to call [`Broker::end_late_acks`] next.
-    pub const fn deadline(&self) -> Option<Instant> {
-        self.acks.next
-    }
-
-    pub const fn is_store_failing(&self) -> bool {
-        self.acks.is_store_failing
-    }
-
-    /// Drops all pending publications: no session is left.
-    pub fn forget_acks(&mut self) {
-        self.acks.open.clear();
-    }
-
     /// Answers the PUBLISH at once, or when the nodes in `sent` have acknowledged the publication and, if it
     /// is retained or deposited, the control plane has stored it. `sent` also names a node whose lane did not
     /// accept it. Returns whether the publisher waits for the store of retained events.
@@ -128,7 +135,7 @@ impl Broker {
         deposit: Deposited,
     ) -> bool {
         let (taken, refused) = if deposit == Deposited::Untimed { (NodeSet::EMPTY, None) } else { sent };
-        let owner = Owner { shard: cx.env.me, slot, session: self.subscriber(slot).session };
+        let owner = Owner { shard: cx.env.me, slot, session: self.table.subscriber(slot).session };
         if let Some(node) = refused {
             self.answer(cx, owner, request, Outcome::Unpublished(node, "cannot be handed the event"));
             return false;
@@ -172,13 +179,8 @@ impl Broker {
         self.acks.is_store_failing = refusal.is_some_and(|refusal| reached_limit(refusal).is_none());
         let Some(ack) = self.acks.open.get_mut(&publication) else { return };
         (ack.awaits_store, ack.limit) = (false, refusal.and_then(reached_limit));
-        if let Some(reason) = refusal.filter(|_| ack.limit.is_none()) {
-            let (owner, request) = (ack.owner, ack.request);
-            self.acks.open.remove(&publication);
-            self.unstored(cx, owner, request, reason);
-        } else {
-            self.end_if_complete(cx, publication);
-        }
+        let failure = refusal.filter(|_| ack.limit.is_none()).map(Outcome::Unstored);
+        self.end_ack(cx, publication, failure);
     }
 
     /// The inbox has stored a publication, or has not for this reason.
@@ -190,86 +192,55 @@ impl Broker {
     ) {
         self.acks.store_answered_at = Some(cx.env.now);
         let Some(ack) = self.acks.open.get_mut(&publication) else { return };
-        if let Some(reason) = refusal {
-            let (owner, request) = (ack.owner, ack.request);
-            self.acks.open.remove(&publication);
-            return self.undeposited(cx, owner, request, reason);
-        }
         if std::mem::replace(&mut ack.deposit, Deposited::No) == Deposited::Untimed {
             ack.deadline = cx.env.now + ACK_TIME;
             self.acks.next.get_or_insert(ack.deadline);
         }
-        self.end_if_complete(cx, publication);
-    }
-
-    fn undeposited(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
-        if self.subscriber_of(owner).is_some() {
-            let text = format!("the event was published, but lasting MQTT sessions may not get it: {reason}");
-            cx.refuse(owner.slot, Request::Publish, request, RouterError::Unavailable, &text);
-        }
-    }
-
-    /// Tells the publisher, if its session still exists, that its event was not stored.
-    fn unstored(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, reason: &str) {
-        cx.env.metrics.count(Counter::RetainedUnstored);
-        if self.subscriber_of(owner).is_some() {
-            let text = format!("the event was published, and is not retained for certain: {reason}");
-            let error = reached_limit(reason).map_or(RouterError::Unavailable, |_| RouterError::RetainLimit);
-            cx.refuse(owner.slot, Request::Publish, request, error, &text);
-        }
+        self.end_ack(cx, publication, refusal.map(Outcome::Undeposited));
     }
 
     pub(crate) fn acknowledged_by(&mut self, cx: &mut Context<impl Clients>, node: u16, publication: u64) {
         if let Some(ack) = self.acks.open.get_mut(&publication) {
             ack.missing.remove(node);
-            self.end_if_complete(cx, publication);
+            self.end_ack(cx, publication, None);
         }
     }
 
-    fn end_if_complete(&mut self, cx: &mut Context<impl Clients>, publication: u64) {
-        if self.acks.open.get(&publication).is_some_and(Ack::is_complete)
+    /// Answers the publisher if there is a `failure`, or if its publication waits for nothing any more.
+    fn end_ack(&mut self, cx: &mut Context<impl Clients>, publication: u64, failure: Option<Outcome<'_>>) {
+        if let Some(outcome) = failure.or_else(|| self.acks.open.get(&publication)?.outcome(publication))
             && let Some(ack) = self.acks.open.remove(&publication)
         {
-            self.answer(cx, ack.owner, ack.request, ack.outcome(publication));
+            self.answer(cx, ack.owner, ack.request, outcome);
         }
     }
 
-    /// Sends the result to the publisher if its session still exists.
-    fn answer(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, outcome: Outcome) {
-        match outcome {
-            Outcome::Published(publication) => {
-                if self.subscriber_of(owner).is_some() {
-                    cx.tell(owner.slot, Tell::Published { request, publication });
-                }
+    /// Counts a failure, and sends the result to the publisher if its session still exists.
+    fn answer(&mut self, cx: &mut Context<impl Clients>, owner: Owner, request: u64, outcome: Outcome<'_>) {
+        let (exists, mut error) = (self.table.subscriber_of(owner).is_some(), RouterError::Unavailable);
+        let text = match outcome {
+            Outcome::Published(publication) if exists => {
+                return cx.tell(owner.slot, Tell::Published { request, publication });
             }
+            Outcome::Published(_) => return,
             Outcome::Unpublished(node, what) => {
                 cx.env.metrics.count(Counter::RelayAcksFailed);
-                if self.subscriber_of(owner).is_some() {
-                    let name = cx.env.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
-                    let text = format!("node {name} {what}; other subscribers may have it");
-                    cx.refuse(owner.slot, Request::Publish, request, RouterError::Unavailable, &text);
-                }
+                let name = cx.env.nodes.get(node).map(|node| node.id.to_string()).unwrap_or_default();
+                format!("node {name} {what}; other subscribers may have it")
             }
-            Outcome::Unstored => {
-                self.acks.is_store_failing = true;
-                self.unstored(cx, owner, request, STORE_IS_LATE);
+            Outcome::Unstored(reason) => {
+                cx.env.metrics.count(Counter::RetainedUnstored);
+                error = reached_limit(reason).map_or(error, |_| RouterError::RetainLimit);
+                self.acks.is_store_failing |= reason == STORE_IS_LATE;
+                format!("the event was published, and is not retained for certain: {reason}")
             }
-            Outcome::Unretained(limit) => self.unstored(cx, owner, request, limit),
-            Outcome::Undeposited => self.undeposited(cx, owner, request, STORE_IS_LATE),
+            Outcome::Undeposited(reason) => {
+                format!("the event was published, but lasting MQTT sessions may not get it: {reason}")
+            }
+        };
+        if exists {
+            cx.refuse(owner.slot, Request::Publish, request, error, &text);
         }
-    }
-
-    /// Stops waiting for these publications; `outcome` gives the result for each publisher.
-    fn give_up_acks(&mut self, publications: Vec<u64>, outcome: impl Fn(u64, &Ack) -> Outcome) {
-        for publication in publications {
-            if let Some(ack) = self.acks.open.remove(&publication) {
-                self.acks.ended.push_back((ack.owner, ack.request, outcome(publication, &ack)));
-            }
-        }
-    }
-
-    pub fn has_ended_acks(&self) -> bool {
-        !self.acks.ended.is_empty()
     }
 
     /// Answers publishers that no longer wait, within the turn's budget.
@@ -287,24 +258,18 @@ impl Broker {
         if !cx.env.nodes.live().contains(node) {
             return;
         }
-        let is_lost =
-            |ack: &Ack| ack.missing.contains(node) && cx.relay.lane_of(node, ack.owner.slot.0) == lane;
-        let lost = self.acks.open.iter().filter(|(_, ack)| is_lost(ack)).map(|(id, _)| *id).collect();
-        self.give_up_acks(lost, |_, _| Outcome::Unpublished(node, "was lost before it had the event"));
+        self.acks.give_up(|_, ack| {
+            let is_lost = ack.missing.contains(node) && cx.relay.lane_of(node, ack.owner.slot.0) == lane;
+            is_lost.then_some(Outcome::Unpublished(node, "was lost before it had the event"))
+        });
         self.answer_ended_acks(cx);
     }
 
     pub(crate) fn drop_acks_of_lost_nodes(&mut self, cx: &mut Context<impl Clients>) {
-        let live = cx.env.nodes.live();
-        let mut complete = Vec::new();
-        for (publication, ack) in &mut self.acks.open {
-            let missing = ack.missing;
-            missing.iter().filter(|node| !live.contains(*node)).for_each(|node| ack.missing.remove(node));
-            if ack.is_complete() {
-                complete.push(*publication);
-            }
-        }
-        self.give_up_acks(complete, |publication, ack| ack.outcome(publication));
+        self.acks.give_up(|publication, ack| {
+            ack.missing = ack.missing.intersection(cx.env.nodes.live());
+            ack.outcome(publication)
+        });
         self.answer_ended_acks(cx);
     }
 
@@ -313,13 +278,12 @@ impl Broker {
         if self.acks.next.is_none_or(|next| next > now) {
             return;
         }
-        let late =
-            self.acks.open.iter().filter(|(_, ack)| ack.ends_at(answered_at).is_some_and(|at| at <= now));
-        let late = late.map(|(publication, _)| *publication).collect();
-        self.give_up_acks(late, |_, ack| match ack.missing.iter().next() {
-            Some(node) => Outcome::Unpublished(node, "did not say in time that it has the event"),
-            None if ack.awaits_store => Outcome::Unstored,
-            None => Outcome::Undeposited,
+        self.acks.give_up(|_, ack| {
+            ack.ends_at(answered_at).filter(|at| *at <= now).map(|_| match ack.missing.iter().next() {
+                Some(node) => Outcome::Unpublished(node, "did not say in time that it has the event"),
+                None if ack.awaits_store => Outcome::Unstored(STORE_IS_LATE),
+                None => Outcome::Undeposited(STORE_IS_LATE),
+            })
         });
         self.acks.next = self.acks.open.values().filter_map(|ack| ack.ends_at(answered_at)).min();
         self.answer_ended_acks(cx);

@@ -5,13 +5,11 @@
 
 use crate::broker::Broker;
 use crate::broker::publish::Publish;
-use crate::context::RouterError;
-use crate::context::{self, Clients, Context};
+use crate::context::{self, Clients, Context, RouterError};
 use crate::env::ShardEnv;
 use crate::env::lines::Continuation;
 use crate::values::Published;
-use crate::values::delivery::Qos;
-use crate::values::delivery::{Delivery, Source};
+use crate::values::delivery::{Delivery, Qos, Source};
 use crate::values::extra::with_delivery;
 use base::ids::RealmId;
 use identity::Slot;
@@ -36,28 +34,11 @@ pub(super) enum Deposited {
 }
 
 impl Broker {
-    /// Stores a publication as far as persistent sessions need it: the message for
-    /// those that get it, the packet id for one that sends it with QoS 2. `marked` has the options of the
-    /// live copy, where they differ from the publisher's.
-    #[inline]
-    pub(super) fn deposit(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        publish: &Publish<'_>,
-        published: Published<'_>,
-        marked: &mut Vec<u8>,
-    ) -> Deposited {
-        if !cx.routes.cache.at(publish.route).has_persistent
-            && cx.env.lines.clients() == 0
-            && self.shared.deposits.is_empty()
-        {
-            return Deposited::No;
-        }
-        self.send_deposit(cx, publish, published, marked)
-    }
-
+    /// Stores a publication as far as persistent sessions need it: the message for those that get it, the
+    /// packet id for one that sends it with QoS 2. `marked` has the options of the live copy, where they
+    /// differ from the publisher's.
     #[inline(never)]
-    fn send_deposit(
+    pub(super) fn deposit(
         &mut self,
         cx: &mut Context<impl Clients>,
         publish: &Publish<'_>,
@@ -67,8 +48,7 @@ impl Broker {
         let Publish { publisher: slot, realm, route: at, request, .. } = *publish;
         let Published { topic, publication, extra, is_acknowledged: is_awaited, .. } = published;
         let delivery = published.delivery();
-        let (has_persistent, shares) =
-            (cx.routes.cache.at(at).has_persistent, std::mem::take(&mut self.shared.deposits));
+        let (has_persistent, shares) = (cx.routes.cache.at(at).has_persistent, self.shared.take_deposits());
         let is_wanted = has_persistent && delivery.qos != Qos::Zero || !shares.is_empty();
         let is_held = delivery.qos == Qos::Two && cx.env.lines.of_slot(slot).is_some();
         let packet = request.filter(|_| is_held).map(|request| request as u16);

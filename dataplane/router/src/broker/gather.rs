@@ -3,7 +3,7 @@
 //! A client gets a message once, however many of its filters match. So the receivers of all matching topics
 //! are gathered first. Where all of them have options, a run of messages is sent to them as it is.
 
-use crate::broker::{Broker, Topic};
+use crate::broker::{Broker, Table, Topic};
 use crate::context::{Clients, Context};
 use crate::values::delivery::{Delivery, Receiver, Run, Wanted};
 use crate::values::{Event, Published, RealmIndex};
@@ -55,6 +55,16 @@ impl Topic {
     #[inline]
     pub(super) fn takes_messages(&self) -> bool {
         self.filtered.as_ref().is_some_and(|it| it.count == it.wanted.len())
+    }
+}
+
+impl Table {
+    /// The options with which the session in `slot` holds a topic, if it does and has any.
+    pub(super) fn wanted(&self, slot: Slot, index: u32) -> Option<Wanted> {
+        let topic = &self.topics[index as usize];
+        let filtered = topic.filtered.as_ref()?;
+        let held = self.subscribers.get(slot)?.subscriptions.get(&topic.id)?;
+        (held.topic == index).then(|| filtered.wanted[held.place as usize])?
     }
 }
 
@@ -130,16 +140,16 @@ impl Broker {
         if !self.replays.is_empty()
             && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
         {
-            self.note_renewed(cx.env.now, index, published.topic);
+            self.replays.note_renewed(cx, &mut self.table, index, published.topic);
         }
         if is_for_all {
-            self.gathered.add_all(&self.topics[index as usize], publisher);
+            self.gathered.add_all(&self.table.topics[index as usize], publisher);
         } else {
-            let wants_own = self.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
+            let wants_own = self.table.wanted(publisher, index).is_some_and(|wanted| !wanted.no_local);
             let except = if wants_own { Slot::NONE } else { publisher };
             self.gathered.may_overlap = !self.gathered.receivers.is_empty();
             for slot in self.receivers(cx, index, published, event.extra, except) {
-                self.gathered.add(slot, self.wanted(slot, index), except);
+                self.gathered.add(slot, self.table.wanted(slot, index), except);
             }
         }
         if !self.gathered.others.is_empty() {
@@ -157,15 +167,7 @@ impl Broker {
     ) -> Vec<Receiver> {
         let mut topics = Vec::new();
         cx.routes.realms[realm].topics.for_each_match(uri, |_, _, index| topics.push(*index));
-        let own = |index| self.wanted(slot, index).filter(|_| self.may_get(cx, slot, index, uri));
+        let own = |index| self.table.wanted(slot, index).filter(|_| self.table.may_get(cx, slot, index, uri));
         topics.into_iter().filter_map(own).map(|wanted| Receiver { slot, wanted }).collect()
-    }
-
-    /// The options with which the session in `slot` holds a topic, if it does and has any.
-    pub(super) fn wanted(&self, slot: Slot, index: u32) -> Option<Wanted> {
-        let topic = &self.topics[index as usize];
-        let filtered = topic.filtered.as_ref()?;
-        let held = self.subscribers.get(slot)?.subscriptions.get(&topic.id)?;
-        (held.topic == index).then(|| filtered.wanted[held.place as usize])?
     }
 }

@@ -121,13 +121,9 @@ pub(super) fn unpack(mut from: &[u8], age_ms: u64, now: Instant) -> Option<Vec<K
         let [serializer] = take(from)?;
         let mut length = || take(from).map(u32::from_le_bytes);
         let lengths = [length()?, length()?, length()?];
-        let mut part = |length: u32| {
-            if length == ABSENT {
-                return Some(None);
-            }
-            let (part, rest) = from.split_at_checked(length as usize)?;
-            *from = rest;
-            Some(Some(Box::<[u8]>::from(part)))
+        let mut part = |length: u32| match length {
+            ABSENT => Some(None),
+            _ => Some(Some(Box::<[u8]>::from(from.split_off(..length as usize)?))),
         };
         let (extra, args, kwargs) =
             (part(lengths[0])?.unwrap_or_default(), part(lengths[1])?, part(lengths[2])?);

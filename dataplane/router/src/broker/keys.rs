@@ -95,7 +95,7 @@ impl Broker {
         slot: Slot,
         key: Option<u64>,
     ) {
-        let state = &mut self.topics[topic as usize];
+        let state = &mut self.table.topics[topic as usize];
         let (realm, subscription) = (state.realm, state.id);
         let [ended, begun] = state.keys.set(slot, key);
         // No need to wait for acknowledgements: the session's later messages follow on the same path.
@@ -114,7 +114,7 @@ impl Broker {
     /// Updates the list of all keys in the cluster, before an event with a resource key is delivered.
     #[cold]
     pub(super) fn refresh_keys(&mut self, routes: &Routes, topic: u32) {
-        let topic = &mut self.topics[topic as usize];
+        let topic = &mut self.table.topics[topic as usize];
         let version = routes.version(topic.realm);
         if topic.keys.is_empty() || topic.keys.all.0 == version {
             return;

@@ -15,14 +15,14 @@ pub(super) type Marks = BTreeMap<Slot, BTreeSet<String>>;
 impl Broker {
     /// Gives a session a mark of at most [`mark::TEXT_BYTES_MAX`] bytes, unless it has it.
     pub fn mark(&mut self, cx: &mut Context<impl Clients>, slot: Slot, text: &str) {
-        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
+        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.table.subscriber(slot).session, text));
         if self.marks.entry(slot).or_default().insert(uri.clone()) {
             claim(&mut cx.env, realm, uri);
         }
     }
 
     pub fn unmark(&mut self, cx: &mut Context<impl Clients>, slot: Slot, text: &str) {
-        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.subscriber(slot).session, text));
+        let (realm, uri) = (self.realm_of(cx, slot), mark::route(self.table.subscriber(slot).session, text));
         if self.marks.get_mut(&slot).is_some_and(|marks| marks.remove(&uri)) {
             release(&mut cx.env, realm, uri);
         }
@@ -43,7 +43,7 @@ impl Broker {
     }
 
     pub(super) fn realm_of(&mut self, cx: &Context<impl Clients>, slot: Slot) -> RealmId {
-        cx.routes.realms[self.subscriber(slot).realm].id
+        cx.routes.realms[self.table.subscriber(slot).realm].id
     }
 }
 

@@ -110,7 +110,8 @@ impl Broker {
         is_local: bool,
         (from, payload): (Serializer, Payload<'_>),
     ) -> u64 {
-        let (realm, topic, publication) = (self.subscriber(slot).realm, &topic(group), cx.env.global_id());
+        let (realm, topic, publication) =
+            (self.table.subscriber(slot).realm, &topic(group), cx.env.global_id());
         cx.env.metrics.count(Counter::Publishes);
         if let Some(at) = cx.routes.subscribed_router_topic(realm, topic) {
             let nodes = if is_local { NodeSet::EMPTY } else { cx.routes.nodes_of_group(realm, group) };

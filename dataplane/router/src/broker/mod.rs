@@ -33,7 +33,7 @@ use base::ids::{Match, RouteKind};
 use foldhash::fast::RandomState;
 use gather::{Filtered, Gathered};
 use hashbrown::HashMap;
-use history::{Histories, Stamps};
+use history::Histories;
 use identity::{Identity, Slot};
 use keys::Keys;
 use marks::Marks;
@@ -48,20 +48,17 @@ use std::rc::Rc;
 
 #[derive(Debug)]
 pub struct Broker {
-    subscribers: Slots<Subscriber>,
-    topics: Slab<Topic>,
-    pub ids: RouteIds,
+    table: Table,
     /// Number of subscriptions that this shard's sessions hold.
     pub subscriptions: u64,
     /// Topics whose routes other shards or nodes have yet to acknowledge, by token.
     awaited: IdMap<u32>,
     /// Subscribers with options that wait for other nodes: the token of the route, slot and session.
     confirming: BTreeSet<(u64, Slot, u64)>,
-    acks: Acks,
+    pub acks: Acks,
     pub retained: Retained,
     replays: Replays,
     pub histories: Histories,
-    stamps: Stamps,
     marks: Marks,
     pub memberships: Memberships,
     /// Ended sessions that still hold subscriptions: slot and subscription ids.
@@ -70,6 +67,14 @@ pub struct Broker {
     gathered: Gathered,
     shared: Shared,
     hasher: RandomState,
+}
+
+/// The sessions and subscriptions of a shard. The other parts of the broker borrow it to reach subscribers.
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    subscribers: Slots<Subscriber>,
+    topics: Slab<Topic>,
+    ids: RouteIds,
 }
 
 /// A session in its role as subscriber and publisher.
@@ -142,9 +147,7 @@ impl Broker {
     pub fn new(env: &ShardEnv) -> Self {
         let hasher = env.hasher.clone();
         Self {
-            subscribers: Slots::default(),
-            topics: Slab::new(),
-            ids: RouteIds::default(),
+            table: Table::default(),
             subscriptions: 0,
             awaited: HashMap::with_hasher(hasher.clone()),
             confirming: BTreeSet::new(),
@@ -152,7 +155,6 @@ impl Broker {
             retained: Retained::default(),
             replays: Replays::default(),
             histories: Histories::default(),
-            stamps: Stamps::default(),
             marks: Marks::new(),
             memberships: Memberships::default(),
             leaving: VecDeque::new(),
@@ -184,17 +186,17 @@ impl Broker {
             has_ended: false,
             silent: false,
         };
-        self.subscribers.insert(slot, subscriber);
+        self.table.subscribers.insert(slot, subscriber);
     }
 
     pub fn set_identity(&mut self, slot: Slot, who: Rc<Identity>) {
-        if let Some(subscriber) = self.subscribers.get_mut(slot) {
+        if let Some(subscriber) = self.table.subscribers.get_mut(slot) {
             subscriber.who = who;
         }
     }
 
     pub fn set_subscriptions_max(&mut self, slot: Slot, subscriptions_max: u32) {
-        if let Some(subscriber) = self.subscribers.get_mut(slot) {
+        if let Some(subscriber) = self.table.subscribers.get_mut(slot) {
             subscriber.subscriptions_max = subscriptions_max;
         }
     }
@@ -202,17 +204,43 @@ impl Broker {
     /// Sizes of all tables that must be empty once all sessions have ended.
     pub fn remains(&self) -> [(&'static str, usize); 8] {
         [
-            ("subscribers", self.subscribers.len()),
+            ("subscribers", self.table.subscribers.len()),
             ("members of groups and their messages", self.shared.entries()),
             ("replays of retained events", self.replays.len()),
             ("sessions with marks", self.marks.len()),
             ("subscriptions", self.subscriptions as usize),
-            ("topics", self.topics.len() - self.histories.len()),
+            ("topics", self.table.topics.len() - self.histories.len()),
             ("topics that wait for other shards", self.awaited.len() + self.confirming.len()),
             ("publications that wait to be acknowledged", self.acks.len()),
         ]
     }
 
+    /// The subscription with this id, if it is held here.
+    pub(crate) fn of_id(&self, realm: RealmIndex, id: u64) -> Option<&Topic> {
+        self.table.index_of(realm, id).map(|index| &self.table.topics[index as usize])
+    }
+
+    pub(crate) fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Topic> {
+        self.table.listed(realm, index)
+    }
+
+    pub(crate) fn ids(&self) -> &RouteIds {
+        &self.table.ids
+    }
+
+    pub fn is_subscribed(&self, slot: Slot, subscription: u64) -> bool {
+        self.table
+            .subscribers
+            .get(slot)
+            .is_some_and(|session| session.subscriptions.contains_key(&subscription))
+    }
+
+    pub fn subscriptions_held(&self, slot: Slot) -> usize {
+        self.table.subscribers.get(slot).map_or(0, |session| session.subscriptions.len())
+    }
+}
+
+impl Table {
     /// The subscriber in a slot. Panics if there is none.
     #[inline]
     fn subscriber(&mut self, slot: Slot) -> &mut Subscriber {
@@ -226,28 +254,15 @@ impl Broker {
         (subscriber.session == owner.session && !subscriber.has_ended).then_some(subscriber)
     }
 
-    /// The subscription with this id, if it is held here.
-    pub(crate) fn of_id(&self, realm: RealmIndex, id: u64) -> Option<&Topic> {
-        self.index_of(realm, id).map(|index| &self.topics[index as usize])
-    }
-
     fn index_of(&self, realm: RealmIndex, id: u64) -> Option<u32> {
         self.ids.of(id).find(|index| self.listed(realm, *index).is_some())
     }
 
     /// The subscription at an index, if it belongs to this realm and is held.
-    pub(crate) fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Topic> {
+    fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Topic> {
         let topic = self.topics.get(index as usize)?;
         let is_held = topic.realm == realm && (topic.kept || !topic.subscribers.is_empty());
         is_held.then_some(topic)
-    }
-
-    pub fn is_subscribed(&self, slot: Slot, subscription: u64) -> bool {
-        self.subscribers.get(slot).is_some_and(|session| session.subscriptions.contains_key(&subscription))
-    }
-
-    pub fn subscriptions_held(&self, slot: Slot) -> usize {
-        self.subscribers.get(slot).map_or(0, |session| session.subscriptions.len())
     }
 }
 

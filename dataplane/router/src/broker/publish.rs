@@ -46,7 +46,7 @@ pub enum Batch<'a, 'b> {
     Messages(&'b Run<'a>),
 }
 
-/// Where a publication of a session on another shard comes from.
+/// The source of a forwarded publication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
     /// It has sent the publication to all other shards and nodes too.
@@ -132,7 +132,7 @@ impl Broker {
     ) -> bool {
         let route = cx.routes.cache.at(publish.route);
         if let [index] = route.topics[..]
-            && let Some(topic) = self.topics.get(index as usize).filter(|_| publish.is_plain(route))
+            && let Some(topic) = self.table.topics.get(index as usize).filter(|_| publish.is_plain(route))
             && topic.policy == Match::Exact
             && topic.filtered.is_none()
             && topic.takes_all(&cx.routes)
@@ -154,13 +154,16 @@ impl Broker {
         let route = cx.routes.cache.at(publish.route);
         let is_deposited = route.has_persistent && run.delivery.qos != Qos::Zero;
         let takes_run = |index: &u32| {
-            self.topics.get(*index as usize).is_some_and(|it| it.takes_messages() && it.takes_all(&cx.routes))
+            self.table
+                .topics
+                .get(*index as usize)
+                .is_some_and(|it| it.takes_messages() && it.takes_all(&cx.routes))
         };
         if is_deposited || !publish.is_plain(route) || !route.topics.iter().all(takes_run) {
             return false;
         }
         for index in &route.topics {
-            self.gathered.add_all(&self.topics[*index as usize], publish.except());
+            self.gathered.add_all(&self.table.topics[*index as usize], publish.except());
         }
         self.gathered.send(cx, run, false);
         true
@@ -203,17 +206,20 @@ impl Broker {
         let Publish { publisher, realm, route: at, request, .. } = *publish;
         let route = cx.routes.cache.at(at);
         let (remote, has_groups) = (Remote::of(realm, route), !route.groups.is_empty());
+        let may_be_stored = route.has_persistent || has_groups;
         if is_delivered {
             remote.forward(cx, publisher, &published, false);
             return;
         }
         published.is_acknowledged = request.is_some();
-        let mut marked = if route.needs_stamp { self.stamp(&cx.env, published.extra) } else { Vec::new() };
+        let mut marked =
+            if route.needs_stamp { self.histories.stamp(&cx.env, published.extra) } else { Vec::new() };
         if has_groups {
-            self.share(cx, publish, published);
+            self.shared.share(cx, &self.table, publish, published);
         }
         let mut deposited = Deposited::No;
-        if request.is_some() || !published.extra.is_empty() {
+        if (request.is_some() || !published.extra.is_empty()) && (may_be_stored || cx.env.lines.clients() > 0)
+        {
             deposited = self.deposit(cx, publish, published, &mut marked);
             if deposited == Deposited::Refused {
                 return;
@@ -234,8 +240,11 @@ impl Broker {
         if let Some(retention) = publish.retain {
             // Only a retained event excludes its publisher.
             let is_excluded = publish.exclude_me && !published.delivery().is_retained_message();
-            let except =
-                if is_excluded { self.subscribers.get(publisher).map_or(0, |it| it.session) } else { 0 };
+            let except = if is_excluded {
+                self.table.subscribers.get(publisher).map_or(0, |it| it.session)
+            } else {
+                0
+            };
             self.retain(cx, realm, &published, retention, except, is_awaited);
         }
     }
@@ -298,17 +307,17 @@ impl Broker {
         let (topics, has_history) = (std::mem::take(&mut resolved.topics), resolved.has_history);
         let extra = if published.extra.is_empty() { None } else { Extra::parse(published.extra) };
         if let Some(stamp) = extra.as_ref().and_then(|extra| extra.stamp) {
-            self.stamps.follow(stamp, cx.env.unix_ms());
+            self.histories.follow(&cx.env, stamp);
         }
         for topic in &topics {
             self.deliver_to(cx, *topic, published, extra.as_ref(), except);
         }
         if !self.gathered.receivers.is_empty() {
-            let realm = self.subscriber(self.gathered.receivers[0].slot).realm;
+            let realm = self.table.subscriber(self.gathered.receivers[0].slot).realm;
             self.gathered.send_event(cx, realm, published, &published.delivery(), false);
         }
         if has_history {
-            self.keep(&mut cx.env, &topics, published);
+            self.histories.keep(&mut cx.env, &topics, published);
         }
         cx.routes.cache.get(at).topics = topics;
     }
@@ -322,7 +331,7 @@ impl Broker {
         extra: Option<&Extra<'_>>,
         except: Slot,
     ) {
-        let Some(topic) = self.topics.get(index as usize) else { return };
+        let Some(topic) = self.table.topics.get(index as usize) else { return };
         let is_exact = topic.policy == Match::Exact;
         let event = Event {
             subscription: topic.id,
@@ -360,11 +369,11 @@ impl Broker {
         if resource_key.is_some() {
             self.refresh_keys(&cx.routes, index);
         }
-        let topic = &self.topics[index as usize];
+        let topic = &self.table.topics[index as usize];
         let chosen = resource_key.and_then(|key| topic.keys.chosen(key));
         let restricted = extra.filter(|extra| extra.is_restricted());
         let admits = |slot: &Slot| {
-            let Some(subscriber) = self.subscribers.get(*slot) else { return false };
+            let Some(subscriber) = self.table.subscribers.get(*slot) else { return false };
             *slot != except
                 && restricted.is_none_or(|extra| {
                     extra.admits(subscriber.session, subscriber.who.name(), &subscriber.who.authrole)
@@ -374,10 +383,10 @@ impl Broker {
         };
         let mut slots: Vec<Slot> = topic.subscribers.iter().copied().filter(admits).collect();
         if !topic.is_unrestricted(&cx.routes) {
-            slots.retain(|slot| self.may_get(cx, *slot, index, published.topic));
+            slots.retain(|slot| self.table.may_get(cx, *slot, index, published.topic));
         }
-        if self.topics[index as usize].holding > 0 {
-            slots.retain(|slot| !self.hold_back(cx, (index, *slot), published));
+        if self.table.topics[index as usize].holding > 0 {
+            slots.retain(|slot| !self.replays.hold_back(cx, &mut self.table, (index, *slot), published));
         }
         slots
     }
@@ -394,12 +403,13 @@ impl Broker {
         cx.routes.realms[realm].topics.for_each_match(uri, |_, _, index| topics.push(*index));
         let plain = Plain { id: cx.env.global_id(), payload: Payload { args: Some(args), kwargs: None } };
         for index in topics {
-            let topic = &self.topics[index as usize];
+            let topic = &self.table.topics[index as usize];
             let named = (topic.policy != Match::Exact).then_some(uri);
             let event = Event { topic: named, ..Event::plain((topic.id, Serializer::Json), &plain) };
             let is_own =
-                self.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
-            if is_own && self.wanted(slot, index).is_none() && self.may_get(cx, slot, index, uri) {
+                self.table.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
+            if is_own && self.table.wanted(slot, index).is_none() && self.table.may_get(cx, slot, index, uri)
+            {
                 cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
             }
         }

@@ -3,7 +3,7 @@
 //! When permissions change, all subscriptions are checked again in slices, and those that are no longer
 //! allowed are revoked. Until a topic was checked, each of its events is, for each subscriber.
 
-use crate::broker::{Broker, Topic};
+use crate::broker::{Broker, Table, Topic};
 use crate::context::{Clients, Context};
 use crate::rights::UNCHECKED;
 use crate::rights::rechecks::Rechecks;
@@ -43,7 +43,7 @@ impl Topic {
     }
 }
 
-impl Broker {
+impl Table {
     /// Whether a subscriber of a topic may get an event that was published to `uri`.
     pub(super) fn may_get(&self, cx: &mut Context<impl Clients>, slot: Slot, index: u32, uri: &str) -> bool {
         let topic = &self.topics[index as usize];
@@ -61,7 +61,9 @@ impl Broker {
         }
         cx.coverage(slot, topic.realm, Permission::Subscribe, (Match::Exact, uri)) == Coverage::Whole
     }
+}
 
+impl Broker {
     /// Whether a session may get an event that was kept for it. Events of exact subscriptions have no `uri`.
     pub fn may_get_kept(
         &self,
@@ -70,22 +72,22 @@ impl Broker {
         subscription: u64,
         uri: Option<&str>,
     ) -> bool {
-        let subscriber = self.subscribers.get(slot);
+        let subscriber = self.table.subscribers.get(slot);
         let Some(held) = subscriber.and_then(|it| it.subscriptions.get(&subscription)) else { return false };
-        self.may_get(cx, slot, held.topic, uri.unwrap_or(&self.topics[held.topic as usize].uri))
+        self.table.may_get(cx, slot, held.topic, uri.unwrap_or(&self.table.topics[held.topic as usize].uri))
     }
 
     /// Checks all subscriptions again.
     #[inline]
     pub fn recheck_all(&mut self) {
-        self.rechecks.topics.add_all(self.topics.capacity());
+        self.rechecks.topics.add_all(self.table.topics.capacity());
     }
 
     /// Checks the subscriptions of a session again, whose rights have changed.
     pub fn recheck(&mut self, slot: Slot) {
-        let Some(subscriber) = self.subscribers.get(slot) else { return };
+        let Some(subscriber) = self.table.subscribers.get(slot) else { return };
         for held in subscriber.subscriptions.values() {
-            self.topics[held.topic as usize].checked_at = UNCHECKED;
+            self.table.topics[held.topic as usize].checked_at = UNCHECKED;
             self.rechecks.topics.add(held.topic);
             if let Some(check) = self.rechecks.current.as_mut().filter(|check| check.topic == held.topic) {
                 check.is_outdated = true;
@@ -115,23 +117,18 @@ impl Broker {
     /// The next topic to check, if the next place has one.
     fn next_check(&mut self, cx: &mut Context<impl Clients>) -> Option<TopicCheck> {
         cx.env.budget.spend(TOPIC_NS);
-        let index = self.rechecks.topics.next(self.topics.capacity())?;
-        let topic = self.topics.get_mut(index as usize)?;
+        let index = self.rechecks.topics.next(self.table.topics.capacity())?;
+        let topic = self.table.topics.get_mut(index as usize)?;
         let version = cx.routes.realms[topic.realm].rights.version;
-        let left = topic.subscribers.len();
-        (topic.checked_at != version).then_some(TopicCheck {
-            topic: index,
-            subscription: topic.id,
-            version,
-            left,
-            is_outdated: false,
-        })
+        let (subscription, left) = (topic.id, topic.subscribers.len());
+        let check = TopicCheck { topic: index, subscription, version, left, is_outdated: false };
+        (topic.checked_at != version).then_some(check)
     }
 
     /// Returns true when the topic was checked or does not exist any more.
     fn continue_check(&mut self, cx: &mut Context<impl Clients>, check: &mut TopicCheck) -> bool {
         loop {
-            let Some(topic) = self.topics.get_mut(check.topic as usize) else { return true };
+            let Some(topic) = self.table.topics.get_mut(check.topic as usize) else { return true };
             if topic.id != check.subscription {
                 return true;
             }

@@ -24,12 +24,12 @@ pub(super) fn withdraw(cx: &mut Context<impl Clients>, realm: RealmIndex, route:
 impl Broker {
     /// All indexes of topics are below this number.
     pub(crate) fn topics_len(&self) -> usize {
-        self.topics.capacity()
+        self.table.topics.capacity()
     }
 
     /// The claims for the topic at an index, if there is one.
     pub(crate) fn topic_claims(&self, routes: &Routes, index: usize) -> Vec<Claim> {
-        let Some(topic) = self.topics.get(index) else { return Vec::new() };
+        let Some(topic) = self.table.topics.get(index) else { return Vec::new() };
         let entry = self.shared.entry(index as u32, topic);
         let own = entry.map_or(TopicRoute::Subscription(topic.policy, &topic.uri), TopicRoute::Member);
         let keys = topic.keys.announced().map(|key| TopicRoute::NodeKey(topic.id, key));

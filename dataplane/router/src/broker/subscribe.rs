@@ -6,8 +6,7 @@ use crate::broker::gather::Filtered;
 use crate::broker::keys::{Keys, NODE_KEYS_MAX};
 use crate::broker::shared::members::Joining;
 use crate::broker::{Asked, Broker, Subscribed, Subscriber, Topic, routing};
-use crate::context::RouterError;
-use crate::context::{Change, Clients, Context, Gone, Request, Tell};
+use crate::context::{Change, Clients, Context, Gone, Request, RouterError, Tell};
 use crate::env::text::shorten;
 use crate::mesh::Owner;
 use crate::rights::forbidden;
@@ -59,12 +58,12 @@ impl Broker {
         }
         let known = match shared {
             Some(joining) => {
-                self.subscriber(slot).subscriptions.get(&joining.member.id).map(|held| held.topic)
+                self.table.subscriber(slot).subscriptions.get(&joining.member.id).map(|held| held.topic)
             }
             None => cx.routes.realms[realm].topics.get(policy, uri).copied(),
         };
-        let replaces = known.is_some_and(|topic| self.wanted(slot, topic).is_some());
-        let subscriber = self.subscriber(slot);
+        let replaces = known.is_some_and(|topic| self.table.wanted(slot, topic).is_some());
+        let subscriber = self.table.subscriber(slot);
         let subscriptions_max = subscriber.subscriptions_max;
         if !replaces && subscriber.subscriptions.len() + subscriber.pending >= subscriptions_max as usize {
             cx.env.metrics.count(Counter::LimitReached);
@@ -76,8 +75,8 @@ impl Broker {
             None => known.or_else(|| Some(self.new_topic(cx, realm, policy, uri))),
         };
         let Some(topic) = topic else { return };
-        let id = self.topics[topic as usize].id;
-        let subscriber = self.subscriber(slot);
+        let id = self.table.topics[topic as usize].id;
+        let subscriber = self.table.subscriber(slot);
         if subscriber.subscriptions.get(&id).is_some_and(|held| held.topic != topic) {
             cx.env.metrics.count(Counter::IdCollisions);
             self.drop_topic_if_unused(cx, topic);
@@ -90,14 +89,14 @@ impl Broker {
             subscriber.asked.push(Asked { request, get_retained, node_key, options });
         }
         let asks = known.is_none() && shared.is_none() && cx.must_ask_holders(realm, RouteKind::Topic);
-        let token = self.topics[topic as usize].route_acks.token;
+        let token = self.table.topics[topic as usize].route_acks.token;
         let mut awaits_nodes = !cx.relay.is_confirmed(token);
         if options.is_some() && std::mem::take(&mut awaits_nodes) {
-            let unconfirmed = &mut self.subscriber(slot).unconfirmed;
+            let unconfirmed = &mut self.table.subscriber(slot).unconfirmed;
             *unconfirmed = token.max(*unconfirmed);
         }
-        self.subscriber(slot).pending += 1;
-        let route_acks = &mut self.topics[topic as usize].route_acks;
+        self.table.subscriber(slot).pending += 1;
+        let route_acks = &mut self.table.topics[topic as usize].route_acks;
         if asks {
             route_acks.missing = route_acks.missing.with(cx.env.me);
         }
@@ -108,7 +107,7 @@ impl Broker {
         route_acks.waiting.push(waiting);
         self.awaited.insert(token, topic);
         if asks {
-            let about = self.topics[topic as usize].about();
+            let about = self.table.topics[topic as usize].about();
             cx.changes.push_back(Change::Begun { about, token });
         }
     }
@@ -123,7 +122,7 @@ impl Broker {
         let realm_id = cx.routes.realms[realm].id;
         let index =
             self.add_topic(cx, realm, route_id(realm_id, RouteKind::Topic, policy, uri), (policy, uri));
-        let topic = &mut self.topics[index as usize];
+        let topic = &mut self.table.topics[index as usize];
         topic.is_first = !cx.routes.is_elsewhere(realm, (RouteKind::Topic, policy, uri));
         cx.routes.changing(realm).topics.insert(policy, uri, index);
         routing::announce(cx, realm, TopicRoute::Subscription(policy, uri), topic.route_acks.token);
@@ -156,8 +155,8 @@ impl Broker {
             route_acks: RouteAcks { missing: cx.env.others(), token, waiting: Vec::new() },
             deferred: 0,
         };
-        let index = self.topics.insert(topic) as u32;
-        self.ids.insert(id, index);
+        let index = self.table.topics.insert(topic) as u32;
+        self.table.ids.insert(id, index);
         if !cx.env.others().is_empty() {
             self.awaited.insert(token, index);
         }
@@ -168,7 +167,7 @@ impl Broker {
     /// subscription. Returns false if no topic waits for the token.
     pub fn acknowledged(&mut self, cx: &mut Context<impl Clients>, token: u64, from: ShardId) -> bool {
         let Some(topic) = self.awaited.get(&token).copied() else { return false };
-        let route_acks = &mut self.topics[topic as usize].route_acks;
+        let route_acks = &mut self.table.topics[topic as usize].route_acks;
         route_acks.missing = route_acks.missing.without(from);
         self.answer_waiting(cx, topic);
         true
@@ -181,7 +180,7 @@ impl Broker {
         }
         while let Some(&(_, slot, session)) = self.confirming.first().filter(|(first, ..)| *first == token) {
             self.confirming.pop_first();
-            if self.subscriber_of(Owner { shard: cx.env.me, slot, session }).is_some() {
+            if self.table.subscriber_of(Owner { shard: cx.env.me, slot, session }).is_some() {
                 cx.tell(slot, Tell::Subscribed { request: 0, subscription: 0 });
             }
         }
@@ -189,14 +188,14 @@ impl Broker {
 
     /// Whether a subscriber with options must wait for other nodes. If so, [`Tell::Subscribed`] follows.
     pub fn awaits_nodes(&mut self, cx: &Context<impl Clients>, slot: Slot) -> bool {
-        let subscriber = self.subscriber(slot);
+        let subscriber = self.table.subscriber(slot);
         let (token, session) = (std::mem::take(&mut subscriber.unconfirmed), subscriber.session);
         !cx.relay.is_confirmed(token) && self.confirming.insert((token, slot, session))
     }
 
     /// Answers the SUBSCRIBEs of a topic that have all their acknowledgements.
     fn answer_waiting(&mut self, cx: &mut Context<impl Clients>, topic: u32) {
-        let route_acks = &mut self.topics[topic as usize].route_acks;
+        let route_acks = &mut self.table.topics[topic as usize].route_acks;
         if !route_acks.missing.is_empty() {
             return;
         }
@@ -205,7 +204,7 @@ impl Broker {
             self.awaited.remove(&token);
         } else {
             let has_options = |slot| {
-                let subscriber: Option<&Subscriber> = self.subscribers.get(slot);
+                let subscriber: Option<&Subscriber> = self.table.subscribers.get(slot);
                 subscriber.and_then(|it| it.asked.first()).is_some_and(|asked| asked.options.is_some())
             };
             route_acks.waiting = ready.extract_if(.., |waiting| !has_options(waiting.owner.slot)).collect();
@@ -217,7 +216,7 @@ impl Broker {
     /// Answers a SUBSCRIBE that was deferred with this handle, or forgets it if its session has ended.
     pub fn resume_subscribe(&mut self, cx: &mut Context<impl Clients>, handle: u64, waiting: Waiting) {
         let topic = handle as u32;
-        self.topics[topic as usize].deferred -= 1;
+        self.table.topics[topic as usize].deferred -= 1;
         self.subscribed(cx, topic, waiting);
         self.drop_topic_if_unused(cx, topic);
     }
@@ -225,7 +224,7 @@ impl Broker {
     /// Stores whether the subscription that waits for `token` is the first one in the cluster.
     pub(crate) fn set_first(&mut self, token: u64, is_first: bool) {
         if let Some(topic) = self.awaited.get(&token) {
-            self.topics[*topic as usize].is_first = is_first;
+            self.table.topics[*topic as usize].is_first = is_first;
         }
     }
 
@@ -233,9 +232,9 @@ impl Broker {
     fn subscribed(&mut self, cx: &mut Context<impl Clients>, topic: u32, waiting: Waiting) {
         let Waiting { owner, request } = waiting;
         let slot = owner.slot;
-        let state = &mut self.topics[topic as usize];
+        let state = &mut self.table.topics[topic as usize];
         let subscription = state.id;
-        let subscriber = self.subscribers.get_mut(slot);
+        let subscriber = self.table.subscribers.get_mut(slot);
         let Some(subscriber) =
             subscriber.filter(|subscriber| subscriber.session == owner.session && !subscriber.has_ended)
         else {
@@ -293,14 +292,24 @@ impl Broker {
             self.set_node_key(cx, topic, slot, key);
         }
         if asked.is_some_and(|asked| asked.get_retained) {
-            self.begin_replay(cx, slot, topic, is_paged.then_some(request));
+            self.replays.begin_replay(
+                cx,
+                &mut self.table,
+                &self.retained,
+                slot,
+                topic,
+                is_paged.then_some(request),
+            );
         }
     }
 
     /// Delivers the retained messages of a subscription that was made without them.
     pub fn replay_subscription(&mut self, cx: &mut Context<impl Clients>, slot: Slot, subscription: u64) {
-        if let Some(held) = self.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription)) {
-            self.begin_replay(cx, slot, held.topic, None);
+        if let Some(held) =
+            self.table.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription))
+        {
+            let index = held.topic;
+            self.replays.begin_replay(cx, &mut self.table, &self.retained, slot, index, None);
         }
     }
 
@@ -311,7 +320,7 @@ impl Broker {
         request: u64,
         subscription: u64,
     ) {
-        let subscriber = self.subscriber(slot);
+        let subscriber = self.table.subscriber(slot);
         let owner = Owner { shard: cx.env.me, slot, session: subscriber.session };
         match subscriber.subscriptions.remove(&subscription) {
             Some(held) => {
@@ -333,7 +342,7 @@ impl Broker {
         subscription: u64,
         reason: &str,
     ) -> bool {
-        let subscriber = self.subscriber(slot);
+        let subscriber = self.table.subscriber(slot);
         let Some(held) = subscriber.subscriptions.remove(&subscription) else { return false };
         let notify = cx.routes.is_any_heard(subscriber.realm, endings(RouteKind::Topic));
         self.remove_subscriber(cx, held, None, notify);
@@ -351,7 +360,7 @@ impl Broker {
         waiting: Option<Waiting>,
         notify: bool,
     ) {
-        let state = &mut self.topics[topic as usize];
+        let state = &mut self.table.topics[topic as usize];
         let id = state.id;
         let slot = state.subscribers.swap_remove(place as usize);
         Filtered::remove(&mut state.filtered, place);
@@ -362,18 +371,18 @@ impl Broker {
         let last = state.subscribers.is_empty() && !state.kept;
         self.subscriptions -= 1;
         if let Some(moved) = state.subscribers.get(place as usize).copied()
-            && let Some(subscribed) = self.subscriber(moved).subscriptions.get_mut(&id)
+            && let Some(subscribed) = self.table.subscriber(moved).subscriptions.get_mut(&id)
         {
             subscribed.place = place;
         }
         if !self.replays.is_empty() {
-            self.end_replay(cx, slot, topic);
+            self.replays.end_replay(cx, &mut self.table, slot, topic);
         }
         if has_keys {
             self.set_node_key(cx, topic, slot, None);
         }
-        let subscriber = self.subscribers.get(slot).filter(|subscriber| notify && !subscriber.silent);
-        let about = || self.topics[topic as usize].about();
+        let subscriber = self.table.subscribers.get(slot).filter(|subscriber| notify && !subscriber.silent);
+        let about = || self.table.topics[topic as usize].about();
         let gone = subscriber.map(|subscriber| Gone { about: about(), session: subscriber.session, slot });
         self.drop_topic_if_unused(cx, topic);
         if let Some(gone) = gone {
@@ -385,13 +394,13 @@ impl Broker {
     }
 
     pub(super) fn drop_topic_if_unused(&mut self, cx: &mut Context<impl Clients>, topic: u32) {
-        let state = &self.topics[topic as usize];
+        let state = &self.table.topics[topic as usize];
         let is_awaited = state.deferred > 0 || !state.route_acks.waiting.is_empty();
         if state.kept || !state.subscribers.is_empty() || is_awaited {
             return;
         }
-        let state = self.topics.remove(topic as usize);
-        self.ids.remove(state.id, topic);
+        let state = self.table.topics.remove(topic as usize);
+        self.table.ids.remove(state.id, topic);
         self.awaited.remove(&state.route_acks.token);
         if !self.shared.remove_member(cx, topic, &state) {
             cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
@@ -401,34 +410,25 @@ impl Broker {
 
     /// Ends a session and removes subscriptions within the turn's budget. `silent`: no meta events.
     pub fn leave(&mut self, cx: &mut Context<impl Clients>, slot: Slot, silent: bool) {
-        let Some(subscriber) = self.subscribers.get_mut(slot) else { return };
+        let Some(subscriber) = self.table.subscribers.get_mut(slot) else { return };
         (subscriber.has_ended, subscriber.silent) = (true, silent);
-        let mut subscriptions: Vec<u64> = subscriber.subscriptions.keys().copied().collect();
-        self.cancel_pages(slot);
+        let subscriptions = subscriber.subscriptions.keys().copied().collect();
+        self.replays.cancel_pages(&mut self.table, slot);
         self.unmark_all(cx, slot);
-        self.give_up(cx, slot, &mut subscriptions, false);
-        if subscriptions.is_empty() {
-            self.subscribers.remove(slot);
-        } else {
-            self.leaving.push_back((slot, subscriptions));
-        }
+        self.give_up(cx, slot, subscriptions, false);
     }
 
     /// Whether the session in a slot has ended but still holds subscriptions.
     pub fn is_leaving(&self, slot: Slot) -> bool {
-        self.subscribers.get(slot).is_some_and(|subscriber| subscriber.has_ended)
+        self.table.subscribers.get(slot).is_some_and(|subscriber| subscriber.has_ended)
     }
 
     pub fn continue_leaving(&mut self, cx: &mut Context<impl Clients>) {
         while !cx.env.budget.is_spent()
-            && let Some((slot, mut subscriptions)) = self.leaving.pop_front()
+            && let Some((slot, subscriptions)) = self.leaving.pop_front()
         {
-            self.give_up(cx, slot, &mut subscriptions, false);
-            if subscriptions.is_empty() {
-                self.subscribers.remove(slot);
+            if self.give_up(cx, slot, subscriptions, false) {
                 cx.left.push(slot);
-            } else {
-                self.leaving.push_back((slot, subscriptions));
             }
         }
     }
@@ -436,23 +436,28 @@ impl Broker {
     /// Removes the remaining subscriptions at once, because another session needs the slot.
     pub fn finish_leaving(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
         let Some(place) = self.leaving.iter().position(|(other, _)| *other == slot) else { return };
-        let (_, mut subscriptions) = self.leaving.remove(place).unwrap_or_default();
-        self.give_up(cx, slot, &mut subscriptions, true);
-        self.subscribers.remove(slot);
+        let (_, subscriptions) = self.leaving.remove(place).unwrap_or_default();
+        self.give_up(cx, slot, subscriptions, true);
         cx.left.push(slot);
     }
 
-    /// Removes subscriptions: `all` of those `left`, or as many as the budget allows.
-    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: Slot, left: &mut Vec<u64>, all: bool) {
+    /// Removes subscriptions: `all` of those `left`, or as many as the budget allows. Returns true if the
+    /// session is gone; otherwise the rest is queued.
+    fn give_up(&mut self, cx: &mut Context<impl Clients>, slot: Slot, mut left: Vec<u64>, all: bool) -> bool {
         // Ask once: each removed topic invalidates the cached routes of the realm.
-        let notify = cx.routes.is_any_heard(self.subscriber(slot).realm, endings(RouteKind::Topic));
+        let notify = cx.routes.is_any_heard(self.table.subscriber(slot).realm, endings(RouteKind::Topic));
         while (all || !cx.env.budget.is_spent())
             && let Some(subscription) = left.pop()
         {
-            if let Some(held) = self.subscriber(slot).subscriptions.remove(&subscription) {
+            if let Some(held) = self.table.subscriber(slot).subscriptions.remove(&subscription) {
                 self.remove_subscriber(cx, held, None, notify);
             }
             cx.env.budget.spend(GIVE_UP_NS);
         }
+        if left.is_empty() {
+            return self.table.subscribers.remove(slot).is_some();
+        }
+        self.leaving.push_back((slot, left));
+        false
     }
 }

@@ -65,7 +65,7 @@ impl<C: Clients> Router<C> {
         if self.cx.env.draining
             && !has_clients
             && self.dealer.lost.is_empty()
-            && !self.broker.has_ended_acks()
+            && !self.broker.acks.has_ended()
         {
             self.cx.relay.finish(&mut self.cx.env);
         }

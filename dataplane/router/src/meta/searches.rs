@@ -169,7 +169,7 @@ impl Meta {
         let Search { realm, query, place: Place::Routes(id, index), part, .. } = search else { return true };
         let Router { broker, dealer, .. } = &*router;
         let survey = Survey::of(query);
-        let ids = if query.kind == RouteKind::Topic { &broker.ids } else { &dealer.ids };
+        let ids = if query.kind == RouteKind::Topic { broker.ids() } else { &dealer.ids };
         for (next, at) in ids.after((*id, *index)) {
             if *checks == 0 {
                 return false;

@@ -150,19 +150,12 @@ pub fn pack(dict: &Dict<'_>, publisher: &Disclosed<'_>, strict: bool) -> Result<
             flags |= RESOURCE_KEY;
             out.extend_from_slice(&key.to_le_bytes());
         } else if strict {
-            let text = "PUBLISH.Options.rkey must be a string or an integer";
-            return Err(Refused::BadOption(BadOption(text.to_owned())));
+            return Err(BadOption("PUBLISH.Options.rkey must be a string or an integer".to_owned()).into());
         }
     }
-    match dict.get("disclose_me") {
-        Some(Value::Bool(true)) => {
-            flags |= DISCLOSE;
-            let mut packed = Vec::new();
-            publisher.pack(&mut packed);
-            put_bytes(&mut out, &packed);
-        }
-        Some(Value::Bool(false)) | None => {}
-        Some(value) => _ = flag("disclose_me", &value, false, strict)?,
+    if flag("disclose_me", &dict.get("disclose_me").unwrap_or(Value::Null), false, strict)? {
+        flags |= DISCLOSE;
+        out.extend_from_slice(&pack_publisher(publisher)[2..]);
     }
     let packed = passthru(dict, "PUBLISH", strict)?;
     if !packed.is_empty() {
@@ -360,9 +353,7 @@ impl<'a> Extra<'a> {
                 return None;
             }
             if at < SESSION_LISTS {
-                let (sessions, rest) = from.split_at_checked(count * 8)?;
-                *from = rest;
-                extra.sessions[at] = Some(Sessions(sessions.as_chunks().0));
+                extra.sessions[at] = Some(Sessions(from.split_off(..count * 8)?.as_chunks().0));
             } else {
                 let texts = (0..count).map(|_| std::str::from_utf8(take_bytes(from)?).ok());
                 let texts = extra.texts[at - SESSION_LISTS].insert(texts.collect::<Option<_>>()?);
@@ -425,9 +416,7 @@ pub fn take<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
 
 fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = u16::from_le_bytes(take(from)?);
-    let (taken, rest) = from.split_at_checked(length.into())?;
-    *from = rest;
-    Some(taken)
+    from.split_off(..usize::from(length))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
 
 /// Takes what the kernel knows of a connection with a session.
 pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vitals: Vitals) {
-    if outranked::end_if_heard_out(sessions, id.slot, vitals) {
+    if outranked::end_if_input_is_read(sessions, id.slot, vitals) {
         return;
     }
     let cx = &mut sessions.router.cx;

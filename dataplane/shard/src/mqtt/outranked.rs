@@ -7,7 +7,7 @@
 //! ```
 //! The round of the new connection waits meanwhile, as for a [will barrier](super::will_barriers).
 //!
-//! Invariants: an outranked connection ends within [`HEARING_TIME_MAX`]; what it retains from then on counts
+//! Invariants: an outranked connection ends within [`READING_TIME_MAX`]; what it retains from then on counts
 //! as published before its successor connected, by the successor's clock. A will that a shard publishes
 //! right after a stall counts against the values of other nodes from before the stall.
 
@@ -43,10 +43,15 @@ impl Outranked {
 }
 
 /// Ends an accepted connection once its input is handled. Its successor connected at `successor_ms`.
-pub(super) fn hear_out(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, successor_ms: u64) {
+pub(super) fn end_after_input(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    name: Name,
+    successor_ms: u64,
+) {
     let now = sessions.now();
     sessions.frontends.mqtt().client_ids.remove(name, slot);
-    sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + HEARING_TIME_MAX, successor_ms));
+    sessions.frontends.mqtt().outranked.by_slot.insert(slot, (name, now + READING_TIME_MAX, successor_ms));
     sessions.frontends.mqtt().takeovers.barriers.begin(name, now);
     look_for_input(sessions, slot);
 }
@@ -61,7 +66,11 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
 }
 
 /// Ends an outranked connection that has no input left. Returns whether it has.
-pub(super) fn end_if_heard_out(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, vitals: Vitals) -> bool {
+pub(super) fn end_if_input_is_read(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    vitals: Vitals,
+) -> bool {
     let conn = sessions.conn(slot);
     let is_held = conn.postpone.is_some() || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.holds > 0);
     let ends = sessions.frontends.mqtt().outranked.by_slot.contains_key(&slot) && !vitals.unread && !is_held;
@@ -110,5 +119,5 @@ pub(super) fn backdating_of_will(sessions: &mut Sessions<impl WithMqtt>, slot: S
 }
 
 /// Shorter than a round, so the old connection ends before the new one is accepted.
-const HEARING_TIME_MAX: Duration = Duration::from_millis(300);
+const READING_TIME_MAX: Duration = Duration::from_millis(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);

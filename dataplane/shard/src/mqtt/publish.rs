@@ -150,7 +150,7 @@ fn publish_alone(
 ) -> Result<(), Error> {
     let (slot, delivery) = (publish.publisher, &received.message.delivery);
     let backdating = sessions.frontends.mqtt().outranked.backdating(slot);
-    if delivery.retain && sessions.router.broker.is_store_failing() {
+    if delivery.retain && sessions.router.broker.acks.is_store_failing() {
         check_repeat(&mut sessions.router, &publish, received, backdating)?;
     }
     let cx = &mut sessions.router.cx;

@@ -281,7 +281,7 @@ pub(super) fn end_late_round(sessions: &mut Sessions<impl WithMqtt>, slot: Slot)
 /// Ends the holder of a name, whose successor connected at `successor_ms`.
 fn outrank(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, successor_ms: u64) {
     if client_of(sessions, slot).stage == Stage::Connected {
-        outranked::hear_out(sessions, slot, name, successor_ms);
+        outranked::end_after_input(sessions, slot, name, successor_ms);
     } else {
         end_taken_over(sessions, slot);
     }

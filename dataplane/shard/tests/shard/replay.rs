@@ -81,7 +81,11 @@ fn subscribers_of_both_protocols_read_one_subscription_together() {
             rig.pass(Duration::from_secs(seconds));
             retain(&mut rig, publisher, 0, &format!("after {seconds} s"));
             settle(&mut rig);
-            assert_eq!((received(&mut rig, device).len(), messages(&mut rig, service).len()), (1, 1));
+            let flags: Vec<_> = received(&mut rig, device).iter().map(|message| message.retain).collect();
+            // The stored value of another node may overtake its live copy, but never follows it.
+            let may_overtake = nodes > 1 && seconds == 0;
+            assert!(flags == [false] || may_overtake && flags == [true, false], "{flags:?}");
+            assert_eq!(messages(&mut rig, service).len(), 1);
         }
         rig.check_empty();
     }

@@ -28,7 +28,7 @@ use log::Log;
 pub(crate) use log::{Filter, Selection};
 use model::history::History;
 use model::metrics::Counter;
-pub(crate) use stamp::Stamps;
+use stamp::Stamps;
 use std::collections::BTreeMap;
 
 #[cfg(test)]
@@ -49,6 +49,7 @@ pub struct Histories {
     discarded: Vec<Log>,
     /// Where the sweep for old events continues.
     swept: u32,
+    stamps: Stamps,
 }
 
 impl Histories {
@@ -88,72 +89,22 @@ impl Histories {
     pub fn has_discarded(&self) -> bool {
         !self.discarded.is_empty()
     }
-}
 
-impl Broker {
-    pub fn drop_histories(&mut self, env: &mut ShardEnv) {
+    pub fn free_discarded(&mut self, env: &mut ShardEnv) {
         while !env.budget.is_spent()
-            && let Some(log) = self.histories.discarded.last_mut()
+            && let Some(log) = self.discarded.last_mut()
         {
             if log.free_some(DROP_SLICE) {
-                self.histories.discarded.pop();
+                self.discarded.pop();
             }
             env.budget.spend(DROP_SLICE * DROP_NS);
         }
     }
 
-    /// Creates and discards histories so that this shard has those of the realm's settings whose home it is.
-    pub fn keep_histories(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex) {
-        let settings = cx.routes.realms[realm].settings.as_ref();
-        let wanted: Vec<History> = settings.map_or_else(Vec::new, |settings| settings.histories.clone());
-        let home = |history: &History| cx.routes.home(realm, RouteKind::Topic, history.policy, &history.uri);
-        let mine: Vec<History> = wanted.into_iter().filter(|history| home(history) == cx.env.me).collect();
-        for topic in std::mem::take(&mut cx.routes.realms[realm].kept) {
-            let state = &mut self.topics[topic as usize];
-            if !mine.iter().any(|history| history.policy == state.policy && *history.uri == *state.uri) {
-                state.kept = false;
-                let log = self.histories.logs.remove(&topic);
-                self.histories.bytes -= log.as_ref().map_or(0, Log::bytes);
-                self.histories.discarded.extend(log);
-                self.drop_topic_if_unused(cx, topic);
-            }
-        }
-        let kept = mine.into_iter().map(|history| self.keep_history(cx, realm, history)).collect();
-        cx.routes.changing(realm).kept = kept;
-    }
-
-    /// Creates or updates a history and returns its topic.
-    fn keep_history(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex, bounds: History) -> u32 {
-        let topic = match cx.routes.realms[realm].topics.get(bounds.policy, &bounds.uri) {
-            Some(topic) => *topic,
-            None => self.new_topic(cx, realm, bounds.policy, &bounds.uri),
-        };
-        let state = &mut self.topics[topic as usize];
-        (state.kept, state.is_first) = (true, false);
-        let log = self.histories.logs.entry(topic);
-        log.or_insert_with(|| Log::new(bounds.clone(), &cx.env.hasher)).bounds.clone_from(&bounds);
-        self.histories.change(topic, |log, _| log.trim(cx.env.unix_ms(), usize::MAX));
-        topic
-    }
-
-    /// The log of a subscription, if this shard keeps its history.
-    pub(crate) fn log_of(&self, realm: RealmIndex, id: u64) -> Option<&Log> {
-        self.histories.logs.get(&self.index_of(realm, id)?)
-    }
-
-    /// Starts a search in the history of a subscription. `bounds`: number of events, and their bytes.
-    pub(crate) fn select_events(
-        &mut self,
-        env: &ShardEnv,
-        (realm, id): (RealmIndex, u64),
-        filter: Filter,
-        bounds: (usize, usize),
-    ) -> Option<Selection> {
-        let (topic, now_ms) = (self.index_of(realm, id)?, env.unix_ms());
-        self.histories.change(topic, |log, _| {
-            log.trim(now_ms, usize::MAX);
-            log.begin(filter, bounds, now_ms)
-        })
+    /// Keeps this shard's clock ahead of a stamp that it has seen.
+    #[inline]
+    pub(super) fn follow(&mut self, env: &ShardEnv, stamp: u64) {
+        self.stamps.follow(stamp, env.unix_ms());
     }
 
     /// Adds a stamp to the packed details of a publication that some node stores.
@@ -176,13 +127,69 @@ impl Broker {
         let bytes_max = env.config.limits.history_memory_max as usize / env.config.shards;
         let is_short = published.payload.bytes_len() <= env.config.limits.history_event_max as usize;
         for topic in topics {
-            if !self.topics.get(*topic as usize).is_some_and(|topic| topic.kept) {
+            if !self.logs.contains_key(topic) {
                 continue;
             }
             let event = Event::of(published, stamp);
-            let kept = is_short && self.histories.put(*topic, event, now_ms, bytes_max);
+            let kept = is_short && self.put(*topic, event, now_ms, bytes_max);
             env.metrics.count(if kept { Counter::EventsKept } else { Counter::HistoryRefused });
         }
+    }
+}
+
+impl Broker {
+    /// Creates and discards histories so that this shard has those of the realm's settings whose home it is.
+    pub fn keep_histories(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex) {
+        let settings = cx.routes.realms[realm].settings.as_ref();
+        let wanted: Vec<History> = settings.map_or_else(Vec::new, |settings| settings.histories.clone());
+        let home = |history: &History| cx.routes.home(realm, RouteKind::Topic, history.policy, &history.uri);
+        let mine: Vec<History> = wanted.into_iter().filter(|history| home(history) == cx.env.me).collect();
+        for topic in std::mem::take(&mut cx.routes.realms[realm].kept) {
+            let state = &mut self.table.topics[topic as usize];
+            if !mine.iter().any(|history| history.policy == state.policy && *history.uri == *state.uri) {
+                state.kept = false;
+                let log = self.histories.logs.remove(&topic);
+                self.histories.bytes -= log.as_ref().map_or(0, Log::bytes);
+                self.histories.discarded.extend(log);
+                self.drop_topic_if_unused(cx, topic);
+            }
+        }
+        let kept = mine.into_iter().map(|history| self.keep_history(cx, realm, history)).collect();
+        cx.routes.changing(realm).kept = kept;
+    }
+
+    /// Creates or updates a history and returns its topic.
+    fn keep_history(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex, bounds: History) -> u32 {
+        let topic = match cx.routes.realms[realm].topics.get(bounds.policy, &bounds.uri) {
+            Some(topic) => *topic,
+            None => self.new_topic(cx, realm, bounds.policy, &bounds.uri),
+        };
+        let state = &mut self.table.topics[topic as usize];
+        (state.kept, state.is_first) = (true, false);
+        let log = self.histories.logs.entry(topic);
+        log.or_insert_with(|| Log::new(bounds.clone(), &cx.env.hasher)).bounds.clone_from(&bounds);
+        self.histories.change(topic, |log, _| log.trim(cx.env.unix_ms(), usize::MAX));
+        topic
+    }
+
+    /// The log of a subscription, if this shard keeps its history.
+    pub(crate) fn log_of(&self, realm: RealmIndex, id: u64) -> Option<&Log> {
+        self.histories.logs.get(&self.table.index_of(realm, id)?)
+    }
+
+    /// Starts a search in the history of a subscription. `bounds`: number of events, and their bytes.
+    pub(crate) fn select_events(
+        &mut self,
+        env: &ShardEnv,
+        (realm, id): (RealmIndex, u64),
+        filter: Filter,
+        bounds: (usize, usize),
+    ) -> Option<Selection> {
+        let (topic, now_ms) = (self.table.index_of(realm, id)?, env.unix_ms());
+        self.histories.change(topic, |log, _| {
+            log.trim(now_ms, usize::MAX);
+            log.begin(filter, bounds, now_ms)
+        })
     }
 }
 

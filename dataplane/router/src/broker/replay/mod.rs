@@ -19,8 +19,10 @@
 
 mod search;
 
-use crate::broker::Broker;
+use crate::broker::gather::Gathered;
 use crate::broker::kept::Kept;
+use crate::broker::retained::Retained;
+use crate::broker::{Broker, Table};
 use crate::context::{Clients, Context, Tell};
 use crate::mesh::{Item, Owner, ReplayId, RetainedItem};
 use crate::values::delivery::{Delivery, Receiver, Source};
@@ -30,7 +32,7 @@ use base::deadlines::Deadlines;
 use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use identity::Slot;
 use model::metrics::Counter;
-use search::Search;
+use search::{Search, ask_home};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
@@ -50,6 +52,7 @@ pub(super) struct Replays {
     searches: VecDeque<Search>,
     /// As a home shard: until when subscribers may wait for late values.
     asked_until: Option<Instant>,
+    gathered: Gathered,
 }
 
 /// The progress of one subscription.
@@ -95,101 +98,115 @@ impl Replays {
         self.all.len() + self.queues.len()
     }
 
-    /// Whether this shard must [pass on](Broker::pass_late) the values that other nodes retain.
+    /// Whether this shard must [pass on](Replays::pass_late) the values that other nodes retain.
     pub fn expects_late(&self, now: Instant) -> bool {
         self.asked_until.is_some_and(|until| now < until)
     }
-}
 
-impl Broker {
     /// Starts the replay for a subscriber of the topic at `index`. A paged one confirms `request`.
     pub(super) fn begin_replay(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        retained: &Retained,
         slot: Slot,
         index: u32,
         request: Option<u64>,
     ) {
-        self.expire_replays(cx.env.now);
-        let (key, topic, me) = ((index, slot), &self.topics[index as usize], cx.env.me);
+        self.expire_replays(table, cx.env.now);
+        let (key, topic, me) = ((index, slot), &table.topics[index as usize], cx.env.me);
         let missing = match topic.policy {
             Match::Exact => {
                 ShardSet::one(cx.routes.home(topic.realm, RouteKind::Topic, Match::Exact, &topic.uri))
             }
             Match::Prefix | Match::Wildcard => cx.env.others().with(me),
         };
-        if self.wanted(slot, index).is_some() {
-            self.end_replay(cx, slot, index);
-            self.replays.all.insert(key, Replay { is_paged: true, missing, request, ..Replay::default() });
-            self.replays.queues.entry(slot).or_default().topics.push_back(index);
+        if table.wanted(slot, index).is_some() {
+            self.end_replay(cx, table, slot, index);
+            self.all.insert(key, Replay { is_paged: true, missing, request, ..Replay::default() });
+            self.queues.entry(slot).or_default().topics.push_back(index);
             cx.clients.expect_pages(&mut cx.env, slot, true);
-            self.resume_pages(cx, slot);
-            if self.replays.all.get(&key).is_some_and(|replay| replay.token == 0) {
-                self.confirm(cx, key);
+            self.resume_pages(cx, table, slot);
+            if self.all.get(&key).is_some_and(|replay| replay.token == 0) {
+                self.confirm(cx, table, key);
             }
             return;
         }
         // A repeated SUBSCRIBE keeps the events that are held for the earlier one.
-        self.topics[index as usize].holding += u32::from(!self.replays.all.contains_key(&key));
-        let replay = self.replays.all.entry(key).or_default();
-        self.replays.lingering.reschedule(key, replay.until.take(), None);
+        table.topics[index as usize].holding += u32::from(!self.all.contains_key(&key));
+        let replay = self.all.entry(key).or_default();
+        self.lingering.reschedule(key, replay.until.take(), None);
         (replay.missing, replay.needs_sync) = (missing, missing != ShardSet::one(me));
-        let id = self.next_request(cx, key);
-        missing.iter().for_each(|home| self.ask_home(cx, home, (id, index), None));
+        let id = self.next_request(cx, table, key);
+        for home in missing.iter() {
+            if let Some(search) = ask_home(cx, table, home, (id, index), None) {
+                self.run_slice(cx, table, retained, search, true);
+            }
+        }
     }
 
     /// Names a new request of a replay, so that answers to earlier ones are ignored.
-    fn next_request(&mut self, cx: &mut Context<impl Clients>, key @ (index, slot): Key) -> ReplayId {
+    fn next_request(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        key @ (index, slot): Key,
+    ) -> ReplayId {
         let token = cx.env.token();
-        self.replays.all.entry(key).and_modify(|replay| replay.token = token);
-        let owner = Owner { shard: cx.env.me, slot, session: self.subscriber(slot).session };
-        ReplayId { owner, subscription: self.topics[index as usize].id, token }
+        self.all.entry(key).and_modify(|replay| replay.token = token);
+        let owner = Owner { shard: cx.env.me, slot, session: table.subscriber(slot).session };
+        ReplayId { owner, subscription: table.topics[index as usize].id, token }
     }
 
     /// The replay that waits for the answers to a request.
-    fn asking(&mut self, id: ReplayId) -> Option<(Key, &mut Replay)> {
-        let key = (self.subscriber_of(id.owner)?.subscriptions.get(&id.subscription)?.topic, id.owner.slot);
-        Some((key, self.replays.all.get_mut(&key).filter(|replay| replay.token == id.token)?))
+    fn asking(&mut self, table: &mut Table, id: ReplayId) -> Option<(Key, &mut Replay)> {
+        let key = (table.subscriber_of(id.owner)?.subscriptions.get(&id.subscription)?.topic, id.owner.slot);
+        Some((key, self.all.get_mut(&key).filter(|replay| replay.token == id.token)?))
     }
 
     /// Takes an event that a home shard has found. `is_current`: all earlier events were delivered here.
     fn take_found(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
         id: ReplayId,
         found: &Published<'_>,
         is_current: bool,
     ) {
-        let Some((key, replay)) = self.asking(id) else { return };
+        let Some((key, replay)) = self.asking(table, id) else { return };
         if is_current {
             replay.seen.insert(found.publication);
-            return self.send_held(cx, key, found, true);
+            return send_held(cx, table, key, found, true);
         }
         if !replay.is_paged {
-            return self.hold(cx, key, found, true);
+            return self.hold(cx, table, key, found, true);
         }
         let Published { topic, from, payload, .. } = *found;
-        self.replays
-            .queues
-            .entry(key.1)
-            .and_modify(|it| it.round_bytes += MESSAGE_BYTES + payload.bytes_len());
+        self.queues.entry(key.1).and_modify(|it| it.round_bytes += MESSAGE_BYTES + payload.bytes_len());
         // An event can be retained without payload, but a retained message is never empty.
-        let space = cx.routes.realms[self.topics[key.0 as usize].realm].rules.space();
+        let space = cx.routes.realms[table.topics[key.0 as usize].realm].rules.space();
         if payload.bytes_len() > EMPTY_BYTES_MAX
             || space.format(topic).bytes(from, payload, &mut Vec::new()).is_none_or(|bytes| !bytes.is_empty())
         {
-            self.send_unless_renewed(cx, key, found);
+            self.send_unless_renewed(cx, table, key, found);
         }
     }
 
     /// A shard has answered a request. `after` is the last topic that it checked, if a page follows.
-    fn home_answered(&mut self, cx: &mut Context<impl Clients>, id: ReplayId, home: ShardId, after: &str) {
+    fn home_answered(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        id: ReplayId,
+        home: ShardId,
+        after: &str,
+    ) {
         let slot = id.owner.slot;
-        if self.subscriber_of(id.owner).is_none() {
+        if table.subscriber_of(id.owner).is_none() {
             return;
         }
-        let round_bytes = self.replays.queues.get(&slot).map_or(0, |queue| queue.round_bytes);
-        if let Some((key, replay)) = self.asking(id) {
+        let round_bytes = self.queues.get(&slot).map_or(0, |queue| queue.round_bytes);
+        if let Some((key, replay)) = self.asking(table, id) {
             replay.after = after.into();
             if after.is_empty() {
                 replay.missing = replay.missing.without(home);
@@ -202,113 +219,116 @@ impl Broker {
             }
             let (is_finished, is_paged) = (replay.missing.is_empty(), replay.is_paged);
             if is_paged && !is_finished && after.is_empty() && round_bytes < ROUND_BYTES {
-                return self.ask_page(cx, key);
+                return self.ask_page(cx, table, key);
             }
-            self.confirm(cx, key);
+            self.confirm(cx, table, key);
             if is_finished {
-                self.finish_replay(cx, key);
+                self.finish_replay(cx, table, key);
             }
         }
-        if let Some(queue) = self.replays.queues.get_mut(&slot) {
+        if let Some(queue) = self.queues.get_mut(&slot) {
             queue.is_asking = false;
-            self.resume_pages(cx, slot);
+            self.resume_pages(cx, table, slot);
         }
     }
 
     /// Delivers the held events, retained ones first. In a cluster the replay then lingers.
-    fn finish_replay(&mut self, cx: &mut Context<impl Clients>, key @ (index, slot): Key) {
-        let Some(mut replay) = self.remove_replay(key) else { return };
-        self.replays.queues.entry(slot).and_modify(|queue| _ = queue.topics.pop_front());
+    fn finish_replay(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, key @ (index, slot): Key) {
+        let Some(mut replay) = self.remove_replay(table, key) else { return };
+        self.queues.entry(slot).and_modify(|queue| _ = queue.topics.pop_front());
         let (retained, live): (Vec<_>, Vec<_>) = replay.held.drain(..).partition(|(.., retained)| *retained);
         let live_ids: BTreeSet<u64> = live.iter().map(|(_, kept, _)| kept.publication).collect();
         for (topic, kept, _) in retained.iter().filter(|(_, kept, _)| !live_ids.contains(&kept.publication)) {
-            self.send_held(cx, key, &kept.published(topic), true);
+            send_held(cx, table, key, &kept.published(topic), true);
             replay.seen.insert(kept.publication);
         }
         for (topic, kept, _) in live.iter().filter(|(_, kept, _)| !replay.seen.contains(&kept.publication)) {
-            self.send_held(cx, key, &kept.published(topic), false);
+            send_held(cx, table, key, &kept.published(topic), false);
         }
         let held_bytes = if replay.is_paged { 0 } else { replay.seen.len() * HELD_EVENT_BYTES };
-        let subscriber = self.subscriber(slot);
+        let subscriber = table.subscriber(slot);
         let is_useful =
             replay.is_paged || held_bytes > 0 && subscriber.held_bytes + held_bytes <= HELD_BYTES_MAX;
         if is_useful && !cx.env.nodes.live().is_empty() {
             subscriber.held_bytes += held_bytes;
-            self.topics[index as usize].holding += u32::from(!replay.is_paged);
-            self.replays.renewed += if replay.is_paged { replay.seen.len() } else { 0 };
+            table.topics[index as usize].holding += u32::from(!replay.is_paged);
+            self.renewed += if replay.is_paged { replay.seen.len() } else { 0 };
             let until = cx.env.now + LATE_TIME;
-            self.replays.lingering.insert(until, key);
-            self.replays
-                .all
-                .insert(key, Replay { until: Some(until), held: Vec::new(), held_bytes, ..replay });
+            self.lingering.insert(until, key);
+            self.all.insert(key, Replay { until: Some(until), held: Vec::new(), held_bytes, ..replay });
         }
-        self.expire_replays(cx.env.now);
+        self.expire_replays(table, cx.env.now);
     }
 
     /// Stops the replay of a subscription, and drops the events that are held for it.
-    pub(super) fn end_replay(&mut self, cx: &mut Context<impl Clients>, slot: Slot, index: u32) {
-        self.confirm(cx, (index, slot));
-        if self.remove_replay((index, slot)).is_some()
-            && let Some(queue) = self.replays.queues.get_mut(&slot)
+    pub(super) fn end_replay(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        slot: Slot,
+        index: u32,
+    ) {
+        self.confirm(cx, table, (index, slot));
+        if self.remove_replay(table, (index, slot)).is_some()
+            && let Some(queue) = self.queues.get_mut(&slot)
         {
             queue.topics.retain(|other| *other != index);
             if queue.topics.is_empty() {
-                self.resume_pages(cx, slot);
+                self.resume_pages(cx, table, slot);
             }
         }
     }
 
     /// Forgets the pages that a session which has ended has not read.
-    pub(super) fn cancel_pages(&mut self, slot: Slot) {
-        for index in self.replays.queues.remove(&slot).into_iter().flat_map(|queue| queue.topics) {
-            self.remove_replay((index, slot));
+    pub(super) fn cancel_pages(&mut self, table: &mut Table, slot: Slot) {
+        for index in self.queues.remove(&slot).into_iter().flat_map(|queue| queue.topics) {
+            self.remove_replay(table, (index, slot));
         }
     }
 
-    fn remove_replay(&mut self, key @ (index, slot): Key) -> Option<Replay> {
-        let replay = self.replays.all.remove(&key)?;
-        self.replays.lingering.reschedule(key, replay.until, None);
+    fn remove_replay(&mut self, table: &mut Table, key @ (index, slot): Key) -> Option<Replay> {
+        let replay = self.all.remove(&key)?;
+        self.lingering.reschedule(key, replay.until, None);
         if replay.is_paged {
-            self.replays.renewed -= replay.seen.len();
+            self.renewed -= replay.seen.len();
         } else {
-            self.topics[index as usize].holding -= 1;
-            self.subscriber(slot).held_bytes -= replay.held_bytes;
+            table.topics[index as usize].holding -= 1;
+            table.subscriber(slot).held_bytes -= replay.held_bytes;
         }
         Some(replay)
     }
 
-    fn expire_replays(&mut self, now: Instant) {
+    fn expire_replays(&mut self, table: &mut Table, now: Instant) {
         for _ in 0..EXPIRED_MAX {
-            let Some((key, ())) = self.replays.lingering.pop_due(now) else { break };
-            self.remove_replay(key);
+            let Some((key, ())) = self.lingering.pop_due(now) else { break };
+            self.remove_replay(table, key);
         }
     }
 
     /// Begins the next round of pages if the client has room.
-    pub fn resume_pages(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
-        let Some(queue) = self.replays.queues.get_mut(&slot).filter(|it| !it.is_asking) else { return };
+    pub fn resume_pages(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, slot: Slot) {
+        let Some(queue) = self.queues.get_mut(&slot).filter(|it| !it.is_asking) else { return };
         let Some(&index) = queue.topics.front() else {
-            self.replays.queues.remove(&slot);
+            self.queues.remove(&slot);
             return cx.clients.expect_pages(&mut cx.env, slot, false);
         };
         if cx.clients.has_room(slot) {
             (queue.is_asking, queue.round_bytes) = (true, 0);
-            self.ask_page(cx, (index, slot));
+            self.ask_page(cx, table, (index, slot));
         }
     }
 
-    fn ask_page(&mut self, cx: &mut Context<impl Clients>, key: Key) {
-        let next =
-            self.replays.all.get(&key).and_then(|it| Some((it.missing.iter().next()?, it.after.clone())));
+    fn ask_page(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, key: Key) {
+        let next = self.all.get(&key).and_then(|it| Some((it.missing.iter().next()?, it.after.clone())));
         if let Some((home, after)) = next {
-            let id = self.next_request(cx, key);
-            self.ask_home(cx, home, (id, key.0), Some(&after));
+            let id = self.next_request(cx, table, key);
+            self.searches.extend(ask_home(cx, table, home, (id, key.0), Some(&after)));
         }
     }
 
-    fn confirm(&mut self, cx: &mut Context<impl Clients>, key @ (index, slot): Key) {
-        if let Some(request) = self.replays.all.get_mut(&key).and_then(|replay| replay.request.take()) {
-            cx.tell(slot, Tell::Subscribed { request, subscription: self.topics[index as usize].id });
+    fn confirm(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, key @ (index, slot): Key) {
+        if let Some(request) = self.all.get_mut(&key).and_then(|replay| replay.request.take()) {
+            cx.tell(slot, Tell::Subscribed { request, subscription: table.topics[index as usize].id });
         }
     }
 
@@ -318,21 +338,29 @@ impl Broker {
     pub(super) fn hold_back(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
         key: Key,
         live: &Published<'_>,
     ) -> bool {
-        let Some(replay) = self.replays.all.get(&key).filter(|replay| !replay.is_paged) else { return false };
+        let Some(replay) = self.all.get(&key).filter(|replay| !replay.is_paged) else { return false };
         match replay.until {
-            None => self.hold(cx, key, live, false),
+            None => self.hold(cx, table, key, live, false),
             Some(until) if until > cx.env.now => return replay.seen.contains(&live.publication),
-            Some(_) => _ = self.remove_replay(key),
+            Some(_) => _ = self.remove_replay(table, key),
         }
-        self.replays.all.contains_key(&key)
+        self.all.contains_key(&key)
     }
 
-    fn hold(&mut self, cx: &mut Context<impl Clients>, key: Key, event: &Published<'_>, retained: bool) {
+    fn hold(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        key: Key,
+        event: &Published<'_>,
+        retained: bool,
+    ) {
         let bytes = HELD_EVENT_BYTES + event.topic.len() + event.extra.len() + event.payload.bytes_len();
-        match self.subscribers.get_mut(key.1).zip(self.replays.all.get_mut(&key)) {
+        match table.subscribers.get_mut(key.1).zip(self.all.get_mut(&key)) {
             Some((subscriber, replay)) if subscriber.held_bytes + bytes <= HELD_BYTES_MAX => {
                 replay.held.push((event.topic.into(), Kept::of(event, 0, None), retained));
                 replay.held_bytes += bytes;
@@ -345,31 +373,17 @@ impl Broker {
         }
     }
 
-    fn send_held(
-        &self,
-        cx: &mut Context<impl Clients>,
-        (index, slot): Key,
-        held: &Published<'_>,
-        retained: bool,
-    ) {
-        let Published { topic: uri, publication, extra, from, payload, .. } = *held;
-        if self.may_get(cx, slot, index, uri)
-            && let Some(extra) = &Extra::parse(extra)
-        {
-            let topic = &self.topics[index as usize];
-            let (subscription, topic) = (topic.id, (topic.policy != Match::Exact).then_some(uri));
-            let extra = Some(extra);
-            let event =
-                Event { subscription, publication, topic, extra, retained, from, payload, encoded: None };
-            cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
-        }
-    }
-
     /// Notes that the subscribers of a topic get a live message that is retained too.
     #[cold]
-    pub(super) fn note_renewed(&mut self, now: Instant, index: u32, topic: &str) {
-        self.expire_replays(now);
-        let (Replays { all, renewed, .. }, hash) = (&mut self.replays, self.hasher.hash_one(topic));
+    pub(super) fn note_renewed(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        index: u32,
+        topic: &str,
+    ) {
+        self.expire_replays(table, cx.env.now);
+        let (Replays { all, renewed, .. }, hash) = (self, cx.env.hasher.hash_one(topic));
         for (_, replay) in all.range_mut((index, Slot(0))..=(index, Slot::NONE)) {
             *renewed += usize::from(replay.is_paged && *renewed < RENEWED_MAX && replay.seen.insert(hash));
         }
@@ -379,6 +393,7 @@ impl Broker {
     fn take_late(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
         (realm, home): (RealmIndex, ShardId),
         late: &Published<'_>,
     ) {
@@ -392,27 +407,68 @@ impl Broker {
         };
         let mut lacking = Vec::new();
         cx.routes.realms[realm].topics.for_each_match(late.topic, |_, _, &index| {
-            let replays = self.replays.all.range((index, Slot(0))..=(index, Slot::NONE));
+            let replays = self.all.range((index, Slot(0))..=(index, Slot::NONE));
             lacking.extend(replays.filter(|(_, replay)| lacks(replay)).map(|(key, _)| *key));
         });
-        lacking.into_iter().for_each(|key| self.send_unless_renewed(cx, key, late));
+        lacking.into_iter().for_each(|key| self.send_unless_renewed(cx, table, key, late));
     }
 
     fn send_unless_renewed(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
         key @ (index, slot): Key,
         found: &Published<'_>,
     ) {
-        let hash = self.hasher.hash_one(found.topic);
-        if self.replays.all.get(&key).is_some_and(|replay| !replay.seen.contains(&hash))
-            && self.may_get(cx, slot, index, found.topic)
-            && let Some(wanted) = self.wanted(slot, index)
+        let hash = cx.env.hasher.hash_one(found.topic);
+        if self.all.get(&key).is_some_and(|replay| !replay.seen.contains(&hash))
+            && table.may_get(cx, slot, index, found.topic)
+            && let Some(wanted) = table.wanted(slot, index)
         {
             self.gathered.receivers.push(Receiver { slot, wanted });
             let delivery = Delivery { is_deposited: false, source: Source::default(), ..found.delivery() };
-            self.gathered.send_event(cx, self.topics[index as usize].realm, found, &delivery, true);
+            self.gathered.send_event(cx, table.topics[index as usize].realm, found, &delivery, true);
         }
+    }
+}
+
+impl Broker {
+    /// Goes on with the pages of a client that has room again.
+    pub fn resume_pages(&mut self, cx: &mut Context<impl Clients>, slot: Slot) {
+        self.replays.resume_pages(cx, &mut self.table, slot);
+    }
+
+    #[inline]
+    pub fn has_searches(&self) -> bool {
+        !self.replays.searches.is_empty()
+    }
+
+    /// Continues queued searches within the turn's budget.
+    pub fn continue_searches(&mut self, cx: &mut Context<impl Clients>) {
+        while !cx.env.budget.is_spent()
+            && let Some(search) = self.replays.searches.pop_front()
+        {
+            self.replays.run_slice(cx, &mut self.table, &self.retained, search, false);
+        }
+    }
+}
+
+fn send_held(
+    cx: &mut Context<impl Clients>,
+    table: &Table,
+    (index, slot): Key,
+    held: &Published<'_>,
+    retained: bool,
+) {
+    let Published { topic: uri, publication, extra, from, payload, .. } = *held;
+    if table.may_get(cx, slot, index, uri)
+        && let Some(extra) = &Extra::parse(extra)
+    {
+        let topic = &table.topics[index as usize];
+        let (subscription, topic) = (topic.id, (topic.policy != Match::Exact).then_some(uri));
+        let extra = Some(extra);
+        let event = Event { subscription, publication, topic, extra, retained, from, payload, encoded: None };
+        cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
     }
 }
 

@@ -3,9 +3,9 @@
 //!
 //! Events retained during a search may be missed; the subscriber, already subscribed, gets them as live ones.
 
-use crate::broker::Broker;
+use crate::broker::Table;
 use crate::broker::kept::{Kept, Recipient};
-use crate::broker::replay::LATE_TIME;
+use crate::broker::replay::{LATE_TIME, Replays};
 use crate::broker::retained::Retained;
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
@@ -93,34 +93,13 @@ impl Search {
     }
 }
 
-impl Broker {
-    /// Asks a home shard for the retained events of the subscription at `index`: all, or one `page`.
-    pub(super) fn ask_home(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        home: ShardId,
-        (id, index): (ReplayId, u32),
-        page: Option<&str>,
-    ) {
-        let (who, topic) = (self.subscriber(id.owner.slot).who.clone(), &self.topics[index as usize]);
-        let is_stored = who.name().is_stored;
-        if home == cx.env.me {
-            let pattern = (topic.realm, topic.policy, &*topic.uri);
-            return self
-                .begin_search(cx, Search::new(id, pattern, (&who.authid, is_stored, &who.authrole), page));
-        }
-        let batch = cx.env.mesh(home);
-        let route =
-            batch.put_route(cx.routes.realms[topic.realm].id, RouteKind::Topic, topic.policy, &topic.uri);
-        let (authid, authrole) = (batch.put(who.authid.as_bytes()), batch.put(who.authrole.as_bytes()));
-        let page = page.map(|after| batch.put(after.as_bytes()));
-        batch.push(Item::Retained(RetainedItem::Ask { id, route, authid, is_stored, authrole, page }));
-    }
-
+impl Replays {
     /// Handles a message of another shard about a replay.
-    pub(crate) fn replay_item(
+    pub fn replay_item(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        retained: &Retained,
         from: ShardId,
         batch: &Batch,
         item: &RetainedItem,
@@ -129,50 +108,39 @@ impl Broker {
             RetainedItem::Ask { id, route, authid, is_stored, authrole, page } => {
                 let pattern = (cx.routes.realm_of(route.realm), route.policy, batch.text(route.uri));
                 let who = (batch.text(authid), is_stored, batch.text(authrole));
-                self.begin_search(cx, Search::new(id, pattern, who, page.map(|after| batch.text(after))));
+                let search = Search::new(id, pattern, who, page.map(|after| batch.text(after)));
+                // Each page leads to the next, so pages wait for the turn's budget.
+                match page {
+                    Some(_) => self.searches.push_back(search),
+                    None => self.run_slice(cx, table, retained, search, true),
+                }
             }
             RetainedItem::Found { id, ref published } => {
-                self.take_found(cx, id, &Published::read(batch, published), false)
+                self.take_found(cx, table, id, &Published::read(batch, published), false)
             }
-            RetainedItem::Sync { id } => self.end_search(cx, id, ""),
-            RetainedItem::End { id, after } => self.home_answered(cx, id, from, batch.text(after)),
+            RetainedItem::Sync { id } => self.end_search(cx, table, id, ""),
+            RetainedItem::End { id, after } => self.home_answered(cx, table, id, from, batch.text(after)),
             RetainedItem::Late { realm, ref published } => {
                 let realm = cx.routes.realm_of(realm);
-                self.take_late(cx, (realm, from), &Published::read(batch, published));
+                self.take_late(cx, table, (realm, from), &Published::read(batch, published));
             }
             RetainedItem::Retain { .. } | RetainedItem::Stored { .. } => {}
         }
     }
 
-    /// Pages wait for the turn's budget, since each one leads to the next. Other searches start at once.
-    fn begin_search(&mut self, cx: &mut Context<impl Clients>, search: Search) {
-        if search.is_page {
-            self.replays.searches.push_back(search)
-        } else {
-            self.run_slice(cx, search, true)
-        }
-    }
-
-    #[inline]
-    pub fn has_searches(&self) -> bool {
-        !self.replays.searches.is_empty()
-    }
-
-    /// Continues queued searches within the turn's budget.
-    pub fn continue_searches(&mut self, cx: &mut Context<impl Clients>) {
-        while !cx.env.budget.is_spent()
-            && let Some(search) = self.replays.searches.pop_front()
-        {
-            self.run_slice(cx, search, false);
-        }
-    }
-
     /// Sends the subscriber the events of one slice. Then queues the rest of the search, or reports its end.
-    fn run_slice(&mut self, cx: &mut Context<impl Clients>, mut search: Search, is_immediate: bool) {
-        let (found, id) = (search.slice(&self.retained, &mut cx.env), search.id);
+    pub(super) fn run_slice(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &mut Table,
+        retained: &Retained,
+        mut search: Search,
+        is_immediate: bool,
+    ) {
+        let (found, id) = (search.slice(retained, &mut cx.env), search.id);
         for published in found.iter().map(|(topic, kept)| kept.published(topic)) {
             if id.owner.shard == cx.env.me {
-                self.take_found(cx, id, &published, is_immediate && search.after.is_empty());
+                self.take_found(cx, table, id, &published, is_immediate && search.after.is_empty());
             } else {
                 let batch = cx.env.mesh(id.owner.shard);
                 let published = published.put(batch);
@@ -180,21 +148,21 @@ impl Broker {
             }
         }
         if search.is_page {
-            self.replays.asked_until = Some(cx.env.now + LATE_TIME);
-            return self.end_search(cx, id, &search.after);
+            self.asked_until = Some(cx.env.now + LATE_TIME);
+            return self.end_search(cx, table, id, &search.after);
         }
         if !search.after.is_empty() {
-            if self.replays.searches.len() < SEARCHES_MAX {
-                return self.replays.searches.push_back(search);
+            if self.searches.len() < SEARCHES_MAX {
+                return self.searches.push_back(search);
             }
             cx.env.metrics.count(Counter::LimitReached);
         }
-        self.end_search(cx, id, "");
+        self.end_search(cx, table, id, "");
     }
 
-    fn end_search(&mut self, cx: &mut Context<impl Clients>, id: ReplayId, after: &str) {
+    fn end_search(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, id: ReplayId, after: &str) {
         if id.owner.shard == cx.env.me {
-            return self.home_answered(cx, id, cx.env.me, after);
+            return self.home_answered(cx, table, id, cx.env.me, after);
         }
         let batch = cx.env.mesh(id.owner.shard);
         let after = batch.put(after.as_bytes());
@@ -202,9 +170,10 @@ impl Broker {
     }
 
     /// Passes a value that another node has retained on to the shards with subscribers.
-    pub(crate) fn pass_late(
+    pub fn pass_late(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &mut Table,
         realm: RealmIndex,
         late: &Published<'_>,
     ) {
@@ -214,6 +183,29 @@ impl Broker {
             let published = late.put(batch);
             batch.push(Item::Retained(RetainedItem::Late { realm, published }));
         }
-        self.take_late(cx, (realm, cx.env.me), late);
+        self.take_late(cx, table, (realm, cx.env.me), late);
     }
+}
+
+/// Asks a home shard for the retained events of the subscription at `index`: all, or one `page`. Returns
+/// the search if this shard is the home.
+pub(super) fn ask_home(
+    cx: &mut Context<impl Clients>,
+    table: &mut Table,
+    home: ShardId,
+    (id, index): (ReplayId, u32),
+    page: Option<&str>,
+) -> Option<Search> {
+    let (who, topic) = (table.subscriber(id.owner.slot).who.clone(), &table.topics[index as usize]);
+    let is_stored = who.name().is_stored;
+    if home == cx.env.me {
+        let pattern = (topic.realm, topic.policy, &*topic.uri);
+        return Some(Search::new(id, pattern, (&who.authid, is_stored, &who.authrole), page));
+    }
+    let batch = cx.env.mesh(home);
+    let route = batch.put_route(cx.routes.realms[topic.realm].id, RouteKind::Topic, topic.policy, &topic.uri);
+    let (authid, authrole) = (batch.put(who.authid.as_bytes()), batch.put(who.authrole.as_bytes()));
+    let page = page.map(|after| batch.put(after.as_bytes()));
+    batch.push(Item::Retained(RetainedItem::Ask { id, route, authid, is_stored, authrole, page }));
+    None
 }

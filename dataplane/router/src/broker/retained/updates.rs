@@ -38,7 +38,7 @@ impl Broker {
                 let waiting = Waiting { shard: cx.env.me, publication };
                 self.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
             }
-            _ => self.replay_item(cx, from, batch, item),
+            _ => self.replays.replay_item(cx, &mut self.table, &self.retained, from, batch, item),
         }
     }
 
@@ -167,7 +167,12 @@ impl Broker {
         if latest.map(|kept| kept.publication) != before {
             let (latest, cleared) =
                 (latest.cloned(), Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES));
-            self.pass_late(cx, *realm, &latest.as_ref().map_or(cleared, |kept| kept.published(topic)));
+            self.replays.pass_late(
+                cx,
+                &mut self.table,
+                *realm,
+                &latest.as_ref().map_or(cleared, |kept| kept.published(topic)),
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::broker::shared::Shared;
 use crate::broker::subscribe::Subscribe;
-use crate::broker::{Broker, Topic, routing};
+use crate::broker::{Broker, Table, Topic, routing};
 use crate::context::{Clients, Context, Request, RouterError};
 use crate::routes::groups::{Entry, GroupId, Member};
 use crate::routes::overlay::Source;
@@ -75,6 +75,16 @@ impl Shared {
             remove(cx, topic.realm, old);
         }
     }
+
+    /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
+    pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, table: &Table, slot: Slot) {
+        for &(.., index) in self.by_slot.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
+            let topic = &table.topics[index as usize];
+            self.entry(index, topic)
+                .iter()
+                .for_each(|entry| cx.routes.place_member(topic.realm, entry, None));
+        }
+    }
 }
 
 impl Broker {
@@ -88,8 +98,9 @@ impl Broker {
         known: Option<u32>,
     ) -> Option<u32> {
         if let Some(index) = known {
-            self.shared
-                .change_member(cx, (index, &self.topics[index as usize]), |own| own.client = member.client);
+            self.shared.change_member(cx, (index, &self.table.topics[index as usize]), |own| {
+                own.client = member.client
+            });
             return known;
         }
         let state = &mut cx.routes.realms[realm];
@@ -111,27 +122,17 @@ impl Broker {
             return None;
         }
         let index = self.add_topic(cx, realm, member.id, pattern);
-        let (token, entry) = (self.topics[index as usize].route_acks.token, Entry { group, member, pattern });
+        let (token, entry) =
+            (self.table.topics[index as usize].route_acks.token, Entry { group, member, pattern });
         self.shared.members.insert(index, Membership { group, slot, member, unacknowledged_bytes: 0 });
         self.shared.by_slot.insert((slot, route_id(realm_id, RouteKind::Topic, policy, uri), index));
         enter(cx, realm, entry, token);
         if self.shared.keep_group(&mut cx.env, realm_id, &entry, text, token) {
-            let route_acks = &mut self.topics[index as usize].route_acks;
+            let route_acks = &mut self.table.topics[index as usize].route_acks;
             route_acks.missing = route_acks.missing.with(cx.env.me);
             self.awaited.insert(token, index);
         }
         Some(index)
-    }
-
-    /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
-    pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, slot: Slot) {
-        for &(.., index) in self.shared.by_slot.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
-            let topic = &self.topics[index as usize];
-            self.shared
-                .entry(index, topic)
-                .iter()
-                .for_each(|entry| cx.routes.place_member(topic.realm, entry, None));
-        }
     }
 
     /// Whether a session is in a group whose pattern has this route id.

@@ -13,9 +13,10 @@ pub mod members;
 mod queue;
 mod unacknowledged;
 
-use crate::broker::Broker;
 use crate::broker::publish::Publish;
+use crate::broker::{Broker, Table};
 use crate::context::{Clients, Context};
+use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
 use crate::mesh::{Address, Item};
 use crate::routes::groups::{GroupId, Member};
@@ -46,7 +47,7 @@ pub(super) struct Shared {
     unacknowledged: Unacknowledged,
     keepers: Keepers,
     /// The groups that get the current publication through the inbox.
-    pub deposits: Vec<Share>,
+    deposits: Vec<Share>,
     /// The nodes that took a copy of the current publication, and one because of which a copy was lost.
     relayed: (NodeSet, Option<u16>),
     /// Kept for its memory.
@@ -75,6 +76,11 @@ impl Shared {
         self.members.len() + self.by_slot.len() + self.unacknowledged.count() + self.keepers.len()
     }
 
+    /// Takes the groups that get the current publication through the inbox.
+    pub fn take_deposits(&mut self) -> Vec<Share> {
+        std::mem::take(&mut self.deposits)
+    }
+
     /// Adds the nodes of the chosen members to those whose acknowledgement a publisher awaits. A lane keeps
     /// its order, so one acknowledgement, of an event for nobody if need be, covers all copies before it.
     #[inline(never)]
@@ -96,51 +102,29 @@ impl Shared {
         let sent = cx.relay.publish(&mut cx.env, publish.publisher, nodes, &event);
         (taken.union(sent.0), refused.or(sent.1))
     }
-}
 
-impl Broker {
     /// Sends a publication to the groups of its route, or lists them for its deposit.
     #[inline(never)]
-    pub(super) fn share(
+    pub fn share(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &Table,
         publish: &Publish<'_>,
         published: Published<'_>,
     ) {
         let (Publish { publisher: slot, realm, topic, route, .. }, published) = (*publish, &published);
-        self.shared.relayed = Default::default();
+        self.relayed = Default::default();
         for place in 0..cx.routes.cache.at(route).groups.len() {
-            let address = self.first_address(cx.routes.cache.at(route).groups[place], slot, topic);
-            if let Outcome::Deposit(share) = self.offer(cx, Offer { realm, slot, address, published }) {
-                self.shared.deposits.push(share);
+            let address = first_address(&cx.env, cx.routes.cache.at(route).groups[place], slot, topic);
+            if let Outcome::Deposit(share) = self.offer(cx, table, Offer { realm, slot, address, published })
+            {
+                self.deposits.push(share);
             }
         }
     }
 
-    /// Takes a copy from another shard or node.
-    #[inline(never)]
-    pub(crate) fn receive_shared(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        realm: RealmIndex,
-        address: Address,
-        published: &Published<'_>,
-    ) {
-        let mut offer = Offer { realm, slot: Slot::NONE, address, published };
-        let group = cx.routes.realms[realm].groups.get(GroupId(address.group));
-        match group.and_then(|group| group.place_of(address.member)) {
-            Some(place @ Source::Shard(_)) if self.send_to_member(cx, &mut offer, place) => {}
-            _ => self.pass_on(cx, offer),
-        }
-    }
-
-    fn first_address(&self, group: GroupId, slot: Slot, topic: &str) -> Address {
-        let key = if group.is_ordered() { self.hasher.hash_one((slot, topic)) } else { 0 };
-        Address { group: group.0, key, ..Address::default() }
-    }
-
     /// Tries the members after that of the address until one takes the copy.
-    fn offer(&mut self, cx: &mut Context<impl Clients>, mut offer: Offer<'_>) -> Outcome {
+    fn offer(&mut self, cx: &mut Context<impl Clients>, table: &Table, mut offer: Offer<'_>) -> Outcome {
         let (id, published, mut refused) = (GroupId(offer.address.group), offer.published, None);
         while let Some(group) = cx.routes.realms[offer.realm].groups.get(id) {
             cx.env.budget.spend(TRY_NS);
@@ -157,7 +141,7 @@ impl Broker {
                 (None, Some(name)) if !offer.address.was_denied => return deposit(name, None),
                 (None, _) => break,
                 (Some((_, place)), _) => {
-                    if self.send_to_member(cx, &mut offer, place) {
+                    if self.send_to_member(cx, table, &mut offer, place) {
                         return Outcome::Sent;
                     } else if let Source::Node(node) = place {
                         refused = Some(node);
@@ -165,7 +149,7 @@ impl Broker {
                 }
             }
         }
-        self.shared.relayed.1 = self.shared.relayed.1.or(refused);
+        self.relayed.1 = self.relayed.1.or(refused);
         cx.env.metrics.count(Counter::DroppedNoMember);
         Outcome::Dropped
     }
@@ -174,12 +158,13 @@ impl Broker {
     fn send_to_member(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &Table,
         offer: &mut Offer<'_>,
         place: Source,
     ) -> bool {
         let (realm, address) = (cx.routes.realms[offer.realm].id, offer.address);
         match place {
-            Source::Shard(shard) if shard == cx.env.me => self.deliver_to_member(cx, offer).is_some(),
+            Source::Shard(shard) if shard == cx.env.me => self.deliver_to_member(cx, table, offer).is_some(),
             Source::Shard(shard) => {
                 let batch = cx.env.mesh(shard);
                 let published = offer.published.put(batch);
@@ -193,29 +178,34 @@ impl Broker {
                 let event = Publication { realm, subscription: 0, published, wants_ack: false };
                 let (taken, _) = cx.relay.publish(&mut cx.env, offer.slot, nodes, &event);
                 cx.env.pool.put_back(extra);
-                self.shared.relayed.0 = self.shared.relayed.0.union(taken);
+                self.relayed.0 = self.relayed.0.union(taken);
                 !taken.is_empty()
             }
         }
     }
 
-    fn deliver_to_member(&mut self, cx: &mut Context<impl Clients>, offer: &mut Offer<'_>) -> Option<()> {
-        let (index, published) = (self.index_of(offer.realm, offer.address.member)?, offer.published);
-        let slot = *self.topics[index as usize].subscribers.first()?;
-        let (wanted, subscriber) = (self.wanted(slot, index)?, self.subscribers.get(slot)?);
+    fn deliver_to_member(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        table: &Table,
+        offer: &mut Offer<'_>,
+    ) -> Option<()> {
+        let (index, published) = (table.index_of(offer.realm, offer.address.member)?, offer.published);
+        let slot = *table.topics[index as usize].subscribers.first()?;
+        let (wanted, subscriber) = (table.wanted(slot, index)?, table.subscribers.get(slot)?);
         let admits = |extra: Extra<'_>| {
             extra.admits(subscriber.session, subscriber.who.name(), &subscriber.who.authrole)
         };
         let is_admitted = published.extra.is_empty() || Extra::parse(published.extra).is_some_and(admits);
-        if !is_admitted || !self.may_get(cx, slot, index, published.topic) {
+        if !is_admitted || !table.may_get(cx, slot, index, published.topic) {
             offer.address.was_denied = true;
             return None;
         }
         let (space, delivery) = (cx.routes.realms[offer.realm].rules.space(), published.delivery());
-        let (mut name, mut bytes) = (std::mem::take(&mut self.shared.topic), cx.env.pool.buffer());
+        let (mut name, mut bytes) = (std::mem::take(&mut self.topic), cx.env.pool.buffer());
         let payload = space.format(published.topic).bytes(published.from, published.payload, &mut bytes);
         if let Some((topic, payload)) = space.topic(published.topic, &mut name).zip(payload) {
-            let token = self.keep_copy(cx, (slot, index), offer, wanted.qos.min(delivery.qos));
+            let token = self.keep_copy(cx, table, (slot, index), offer, wanted.qos.min(delivery.qos));
             cx.clients.shared_message(
                 &mut cx.env,
                 &Message { topic, delivery, payload },
@@ -225,8 +215,33 @@ impl Broker {
         } else {
             cx.env.metrics.count(Counter::DroppedTranscode);
         }
-        self.shared.topic = name;
+        self.topic = name;
         cx.env.pool.put_back(bytes);
         Some(())
     }
+}
+
+impl Broker {
+    /// Takes a copy from another shard or node.
+    #[inline(never)]
+    pub(crate) fn receive_shared(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: RealmIndex,
+        address: Address,
+        published: &Published<'_>,
+    ) {
+        let mut offer = Offer { realm, slot: Slot::NONE, address, published };
+        let group = cx.routes.realms[realm].groups.get(GroupId(address.group));
+        match group.and_then(|group| group.place_of(address.member)) {
+            Some(place @ Source::Shard(_))
+                if self.shared.send_to_member(cx, &self.table, &mut offer, place) => {}
+            _ => self.shared.pass_on(cx, &self.table, offer),
+        }
+    }
+}
+
+fn first_address(env: &ShardEnv, group: GroupId, slot: Slot, topic: &str) -> Address {
+    let key = if group.is_ordered() { env.hasher.hash_one((slot, topic)) } else { 0 };
+    Address { group: group.0, key, ..Address::default() }
 }

@@ -4,9 +4,9 @@
 //! holds such a session itself: a keeper, which is never chosen and begins to expire when the last member
 //! leaves.
 
-use crate::broker::Broker;
 use crate::broker::deposits::deposit_of;
-use crate::broker::shared::{Offer, Outcome, Shared, choice};
+use crate::broker::shared::{Offer, Outcome, Shared, choice, first_address};
+use crate::broker::{Broker, Table};
 use crate::context::{Clients, Context};
 use crate::env::ShardEnv;
 use crate::env::lines::Continuation;
@@ -44,28 +44,16 @@ impl Broker {
                 cx.env.metrics.count(Counter::DroppedTranscode);
                 return Some(Handed::Sent);
             };
-            let address = self.first_address(id, Slot::NONE, published.topic);
+            let address = first_address(&cx.env, id, Slot::NONE, published.topic);
             if !choice::has_room(cx.routes.realms[realm].groups.get(id)?, &address, cx.routes.folded.live) {
                 return None;
             }
-            match self.offer(cx, Offer { realm, slot: Slot::NONE, address, published }) {
+            match self.shared.offer(cx, &self.table, Offer { realm, slot: Slot::NONE, address, published }) {
                 Outcome::Deposit(share) => share.member.map(Handed::Member),
                 Outcome::Sent | Outcome::Dropped => Some(Handed::Sent),
             }
         };
         messages.iter().map_while(serve).collect()
-    }
-
-    /// Finds another place for a copy whose publisher no longer waits.
-    pub(super) fn pass_on(&mut self, cx: &mut Context<impl Clients>, offer: Offer<'_>) {
-        let (realm, published) = (cx.routes.realms[offer.realm].id, offer.published);
-        let Outcome::Deposit(share) = self.offer(cx, offer) else { return };
-        if cx.env.lines.is_full() {
-            return cx.env.metrics.count(Counter::DroppedNoMember);
-        }
-        let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.env, realm, published) };
-        let line = cx.env.lines.common();
-        cx.env.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
     }
 }
 
@@ -114,6 +102,18 @@ impl Shared {
         {
             env.lines.close(line, Some(expiry_s(env)), false);
         }
+    }
+
+    /// Finds another place for a copy whose publisher no longer waits.
+    pub(super) fn pass_on(&mut self, cx: &mut Context<impl Clients>, table: &Table, offer: Offer<'_>) {
+        let (realm, published) = (cx.routes.realms[offer.realm].id, offer.published);
+        let Outcome::Deposit(share) = self.offer(cx, table, offer) else { return };
+        if cx.env.lines.is_full() {
+            return cx.env.metrics.count(Counter::DroppedNoMember);
+        }
+        let deposit = Deposit { shares: vec![share], ..deposit_of(&mut cx.env, realm, published) };
+        let line = cx.env.lines.common();
+        cx.env.lines.request(line, Request::Deposit(deposit), Continuation::Nothing);
     }
 }
 

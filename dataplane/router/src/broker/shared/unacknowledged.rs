@@ -3,8 +3,8 @@
 //! A member with many of them is busy, which all shards learn from its route. The inbox keeps the messages of
 //! persistent sessions itself.
 
-use crate::broker::Broker;
-use crate::broker::shared::Offer;
+use crate::broker::shared::{Offer, Shared};
+use crate::broker::{Broker, Table};
 use crate::context::{Clients, Context};
 use crate::mesh::Address;
 use crate::values::delivery::Qos;
@@ -45,48 +45,57 @@ impl Unacknowledged {
     }
 }
 
-impl Broker {
+impl Shared {
     /// Keeps a message for the member of a topic. Returns its token, or 0 at QoS 0 and beyond the bound.
     pub(super) fn keep_copy(
         &mut self,
         cx: &mut Context<impl Clients>,
+        table: &Table,
         (slot, index): (Slot, u32),
         offer: &Offer<'_>,
         qos: Qos,
     ) -> u64 {
         // Members that do not acknowledge leave half of the room to the others.
-        let is_busy = self.shared.members.get(&index).is_some_and(|it| it.member.is_busy);
-        if qos == Qos::Zero || self.shared.unacknowledged.bytes > cx.env.kept_bytes_max() >> u8::from(is_busy)
-        {
+        let is_busy = self.members.get(&index).is_some_and(|it| it.member.is_busy);
+        if qos == Qos::Zero || self.unacknowledged.bytes > cx.env.kept_bytes_max() >> u8::from(is_busy) {
             return 0;
         }
         let (token, mut buffer) = (cx.env.token(), cx.env.pool.buffer());
-        let kept = Kept {
-            realm: offer.realm,
-            address: offer.address,
-            qos,
-            body: offer.published.to_body(&mut buffer),
-        };
+        let body = offer.published.to_body(&mut buffer);
+        let kept = Kept { realm: offer.realm, address: offer.address, qos, body };
         cx.env.pool.put_back(buffer);
-        self.weigh_member(cx, index, kept.bytes() as isize);
-        self.shared.unacknowledged.bytes += kept.bytes();
-        self.shared.unacknowledged.copies.insert((slot, token), kept);
+        self.weigh_member(cx, table, index, kept.bytes() as isize);
+        self.unacknowledged.bytes += kept.bytes();
+        self.unacknowledged.copies.insert((slot, token), kept);
         token
     }
 
+    /// A member is busy from half a queue of unacknowledged bytes on, until it is down to a quarter.
+    fn weigh_member(&mut self, cx: &mut Context<impl Clients>, table: &Table, index: u32, change: isize) {
+        let Some(membership) = self.members.get_mut(&index) else { return };
+        let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
+        *bytes = bytes.saturating_add_signed(change);
+        let is_busy = *bytes > cx.env.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
+        if is_busy != was_busy {
+            self.change_member(cx, (index, &table.topics[index as usize]), |member| member.is_busy = is_busy);
+        }
+    }
+}
+
+impl Broker {
     /// Drops the copy of a message that a client has acknowledged or refused, or that has expired.
     pub fn drop_copy(&mut self, cx: &mut Context<impl Clients>, slot: Slot, token: u64) {
         if let Some(kept) = self.shared.unacknowledged.remove((slot, token))
-            && let Some(index) = self.index_of(kept.realm, kept.address.member)
+            && let Some(index) = self.table.index_of(kept.realm, kept.address.member)
         {
-            self.weigh_member(cx, index, -(kept.bytes() as isize));
+            self.shared.weigh_member(cx, &self.table, index, -(kept.bytes() as isize));
         }
     }
 
     /// Gives the messages of a client whose connection ends to the other members, in order. `sent` has the
     /// tokens of those that it may have received, which at QoS 2 nobody else may get.
     pub fn hand_on(&mut self, cx: &mut Context<impl Clients>, slot: Slot, sent: &BTreeSet<u64>) {
-        self.retire_members(cx, slot);
+        self.shared.retire_members(cx, &self.table, slot);
         while let Some((&key, _)) =
             self.shared.unacknowledged.copies.range((slot, 0)..=(slot, u64::MAX)).next()
             && let Some(Kept { realm, address, qos, body }) = self.shared.unacknowledged.remove(key)
@@ -97,20 +106,8 @@ impl Broker {
                 // A WAMP publication has QoS 1 by this flag alone.
                 let published = &Published { is_acknowledged: true, ..published };
                 let address = Address { tries: 0, was_denied: false, ..address };
-                self.pass_on(cx, Offer { realm, slot: Slot::NONE, address, published });
+                self.shared.pass_on(cx, &self.table, Offer { realm, slot: Slot::NONE, address, published });
             }
-        }
-    }
-
-    /// A member is busy from half a queue of unacknowledged bytes on, until it is down to a quarter.
-    fn weigh_member(&mut self, cx: &mut Context<impl Clients>, index: u32, change: isize) {
-        let Some(membership) = self.shared.members.get_mut(&index) else { return };
-        let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
-        *bytes = bytes.saturating_add_signed(change);
-        let is_busy = *bytes > cx.env.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
-        if is_busy != was_busy {
-            self.shared
-                .change_member(cx, (index, &self.topics[index as usize]), |member| member.is_busy = is_busy);
         }
     }
 }
