@@ -80,7 +80,7 @@ impl Gathered {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn add_all(&mut self, topic: &Topic, publisher: Slot) {
         let Some(filtered) = &topic.filtered else { return };
         self.may_overlap = !self.receivers.is_empty();
@@ -89,7 +89,7 @@ impl Gathered {
     }
 
     /// Sends messages to the gathered receivers. `retained`: they have just subscribed.
-    #[inline]
+    #[inline(always)]
     pub fn send(&mut self, cx: &mut Context<impl Clients>, run: &Run<'_>, retained: bool) {
         if self.receivers.is_empty() {
             return;

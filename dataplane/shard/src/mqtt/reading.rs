@@ -121,7 +121,7 @@ impl<'a> Received<'a> {
     }
 
     /// Takes the packets from the start of `rest` that differ from this one only in id and payload.
-    #[inline]
+    #[inline(always)]
     pub fn take_run(
         &self,
         rest: &mut &'a [u8],
