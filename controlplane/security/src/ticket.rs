@@ -10,10 +10,8 @@ use crate::directory::Members;
 use crate::plan::{Draft, Interrupt, Later, NOBODY, key};
 use crate::refusal::Refusal;
 use crate::user::StoredUser;
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use model::security::token::{self, Claims};
-use model::security::{Permission, User, VerifyingKey, folded};
+use model::security::{Permission, User, VerifyingKey, folded, jwks};
 use procedures::table::TicketIssue;
 use procedures::types::{KeySet, OauthBody, Scope, Ticket, TicketCheck, TicketClaims};
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -57,8 +55,7 @@ impl SigningKey {
 
     /// The public part, as a JSON Web Key.
     fn jwk(&self) -> Value {
-        let x = BASE64_URL_SAFE_NO_PAD.encode(self.pair().public_key());
-        json!({ "kty": "OKP", "crv": "Ed25519", "x": x, "kid": self.id, "alg": "EdDSA", "use": "sig" })
+        jwks::public_key(&self.seed, &self.id)
     }
 
     pub fn public(&self) -> VerifyingKey {
@@ -106,7 +103,7 @@ pub fn issue(draft: &mut Draft<'_>, it: TicketIssue) -> Result<Ticket, Interrupt
     let expires_ms = issued_ms + expiry_ms;
     let claims =
         Claims { subject: name, audience: realm.to_owned(), issued_ms, expires_ms, ..Claims::default() };
-    let ticket = token::sign_for(&key.pair(), &key.id, &claims, &realms);
+    let ticket = token::sign_for(&key.seed, &key.id, &claims, &realms);
     if ticket.len() > token::TOKEN_BYTES_MAX {
         return Err(
             Refusal::property_range_limit("too many realms for one ticket; set allow_sso to false").into()
@@ -142,7 +139,7 @@ pub fn sign(
         client: client.to_owned(),
         ..Claims::default()
     };
-    Ok((token::sign(&key.pair(), &key.id, &claims), claims))
+    Ok((token::sign(&key.seed, &key.id, &claims), claims))
 }
 
 /// Makes a ticket void that its holder gives back. One that does not count, or is of another client, is

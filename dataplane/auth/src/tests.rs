@@ -13,7 +13,6 @@ use model::security::{
 };
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use router::rights::RealmRights;
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -150,7 +149,7 @@ fn security(realm: &str) -> RealmSecurity {
         id: id.into(),
         issuer: issuer.into(),
         algorithm: "EdDSA".into(),
-        jwk: json!({ "x": base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(pubkey()) }).to_string(),
+        jwk: model::security::jwks::public_key(&[9; 32], id).to_string(),
         ..VerifyingKey::default()
     };
     RealmSecurity {
@@ -392,7 +391,7 @@ fn anonymous_takes_the_settings_and_the_methods_of_the_realm() {
 }
 
 fn token(claims: Claims, id: &str) -> String {
-    token::sign(&pair(), id, &claims)
+    token::sign(&[9; 32], id, &claims)
 }
 
 fn ticket() -> Claims {

@@ -1,9 +1,6 @@
 //! The credential behind a login, kept so that a session can end when the credential is revoked.
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use codec::wamp::{OwnedValue, Serializer};
-use model::security::token::Claims;
+use model::security::token::{self, Claims};
 use model::security::{Credential, Method, User};
 use ring::digest;
 
@@ -69,9 +66,7 @@ impl Evidence {
 
     /// That of a verified ticket or token.
     pub fn of_token(text: &str, claims: &Claims) -> Self {
-        let header = text.split('.').next().and_then(|header| BASE64_URL_SAFE_NO_PAD.decode(header).ok());
-        let header = header.and_then(|header| OwnedValue::decode(Serializer::Json, &header).ok());
-        let key_id = header.as_ref().and_then(|header| header.get("kid")?.as_str()).map(fingerprint);
+        let key_id = token::key_id(text).map(fingerprint);
         match claims.issuer.as_str() {
             "" => Self::Ticket {
                 issued_ms: claims.issued_ms,

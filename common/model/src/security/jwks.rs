@@ -1,12 +1,13 @@
 //! The public keys of an issuer of tokens, from a JSON Web Key Set (RFC 7517) or from PEM.
 
 use super::object::VerifyingKey;
+use super::{jose, token};
 use base::text;
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_SIG_ED25519};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
@@ -28,10 +29,10 @@ pub enum KeysError {
 pub fn parse(bytes: &[u8]) -> Result<Vec<VerifyingKey>, KeysError> {
     let bytes = text::pem(bytes);
     let keys: Vec<_> = match serde_json::from_slice::<Value>(&bytes) {
-        Ok(set) => set["keys"].as_array().into_iter().flatten().filter_map(from_jwk).collect(),
+        Ok(set) => set["keys"].as_array().into_iter().flatten().filter_map(from_json).collect(),
         Err(_) => {
             let blocks = SubjectPublicKeyInfoDer::pem_slice_iter(&bytes).map_while(Result::ok);
-            blocks.filter_map(|der| from_jwk(&to_jwk(&der)?)).collect()
+            blocks.filter_map(|der| from_der(&der)).collect()
         }
     };
     match keys.len() {
@@ -47,61 +48,80 @@ pub fn show(keys: &[VerifyingKey]) -> Value {
     json!({ "keys": keys })
 }
 
-fn from_jwk(jwk: &Value) -> Option<VerifyingKey> {
-    let named = jwk["alg"].as_str();
-    let (algorithm, parts) = match (jwk["kty"].as_str()?, jwk["crv"].as_str(), named) {
-        ("OKP", Some("Ed25519"), None | Some("EdDSA" | "Ed25519")) => ("EdDSA", vec![("x", 32..=32)]),
-        ("EC", Some("P-256"), None | Some("ES256")) => ("ES256", vec![("x", 32..=32), ("y", 32..=32)]),
-        ("EC", Some("P-384"), None | Some("ES384")) => ("ES384", vec![("x", 48..=48), ("y", 48..=48)]),
-        ("RSA", None, None | Some("RS256" | "RS384" | "RS512" | "PS256" | "PS384" | "PS512")) => {
-            (named.unwrap_or("RS256"), vec![("n", 256..=1_024), ("e", 1..=5)])
+/// The public part of the key that signs tickets with this seed, as a JSON Web Key.
+pub fn public_key(seed: &[u8; 32], id: &str) -> Value {
+    let mut jwk = jose::public_key(seed);
+    (jwk.common.key_id, jwk.common.public_key_use) = (Some(id.to_owned()), Some(PublicKeyUse::Signature));
+    json!(jwk)
+}
+
+/// Gives the library only the members that we use, so that no other one makes a key unusable.
+fn from_json(key: &Value) -> Option<VerifyingKey> {
+    let mut members = Map::new();
+    for name in ["kty", "crv", "kid", "use", "x", "y", "n", "e"] {
+        let Some(text) = key[name].as_str() else { continue };
+        // Some issuers pad the Base64 of the numbers.
+        members.insert(name.into(), if name.len() == 1 { text.trim_end_matches('=') } else { text }.into());
+    }
+    let named = match key["alg"].as_str() {
+        Some(name) => Some(token::algorithm(name)?),
+        None => None,
+    };
+    let has_curve = members.contains_key("crv");
+    let jwk: Jwk = serde_json::from_value(members.into()).ok()?;
+    let is_rsa = matches!(jwk.algorithm, AlgorithmParameters::RSA(_));
+    if is_rsa && has_curve
+        || jwk.common.public_key_use.as_ref().is_some_and(|it| *it != PublicKeyUse::Signature)
+    {
+        return None;
+    }
+    let key = DecodingKey::from_jwk(&jwk).ok()?;
+    // Writing a point again shows whether its coordinates have the length of the curve that is named.
+    let fits_curve = is_rsa || Jwk::from_decoding_key(&key, None).ok()?.algorithm == jwk.algorithm;
+    fits_curve.then(|| usable(key, named, jwk.common.key_id.unwrap_or_default()))?
+}
+
+/// Reads a SubjectPublicKeyInfo (RFC 5280, 4.1).
+fn from_der(der: &[u8]) -> Option<VerifyingKey> {
+    let (_, info) = SubjectPublicKeyInfo::from_der(der).ok().filter(|(rest, _)| rest.is_empty())?;
+    let (key, named) = match info.parsed().ok()? {
+        PublicKey::RSA(key) => (DecodingKey::from_rsa_raw_components(key.modulus, key.exponent), None),
+        PublicKey::EC(point) => {
+            let id = info.algorithm.parameters.as_ref()?.as_oid().ok()?;
+            let curves = [(OID_EC_P256, Algorithm::ES256), (OID_NIST_EC_P384, Algorithm::ES384)];
+            (DecodingKey::from_ec_der(point.data()), Some(curves.into_iter().find(|it| it.0 == id)?.1))
+        }
+        PublicKey::Unknown(x) if info.algorithm.algorithm == OID_SIG_ED25519 => {
+            (DecodingKey::from_ed_der(x), None)
         }
         _ => return None,
     };
-    let id = jwk["kid"].as_str().unwrap_or_default();
-    if id.len() > ID_BYTES_MAX || jwk["use"].as_str().is_some_and(|purpose| purpose != "sig") {
-        return None;
-    }
-    let mut public = json!({ "kty": jwk["kty"], "kid": id });
-    // An RSA key that names no algorithm is for all six; the curve decides for other keys.
-    if named.is_some() || jwk["kty"] != "RSA" {
-        public["alg"] = algorithm.into();
-    }
-    if let Some(curve) = jwk["crv"].as_str() {
-        public["crv"] = curve.into();
-    }
-    for (name, lengths) in parts {
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(jwk[name].as_str()?.trim_end_matches('=')).ok()?;
-        // DER and some issuers put a sign byte before the numbers of RSA.
-        let bytes = bytes.strip_prefix(&[0]).filter(|_| jwk["kty"] == "RSA").unwrap_or(&bytes);
-        public[name] = lengths.contains(&bytes.len()).then(|| BASE64_URL_SAFE_NO_PAD.encode(bytes))?.into();
-    }
-    let (id, algorithm, jwk) = (id.to_owned(), algorithm.to_owned(), public.to_string());
-    Some(VerifyingKey { id, algorithm, jwk, ..VerifyingKey::default() })
+    usable(key, named, String::new())
 }
 
-/// Converts a SubjectPublicKeyInfo (RFC 5280, 4.1).
-fn to_jwk(der: &[u8]) -> Option<Value> {
-    let encoded = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
-    let (_, info) = SubjectPublicKeyInfo::from_der(der).ok().filter(|(rest, _)| rest.is_empty())?;
-    match info.parsed().ok()? {
-        PublicKey::RSA(key) => {
-            Some(json!({ "kty": "RSA", "n": encoded(key.modulus), "e": encoded(key.exponent) }))
-        }
-        PublicKey::EC(point) => {
-            let id = info.algorithm.parameters.as_ref()?.as_oid().ok()?;
-            let curves = [(OID_EC_P256, "P-256"), (OID_NIST_EC_P384, "P-384")];
-            let (_, curve) = curves.into_iter().find(|(known, _)| *known == id)?;
-            // Only the uncompressed form has both coordinates.
-            let point = point.data().strip_prefix(&[4])?;
-            let (x, y) = point.split_at(point.len() / 2);
-            Some(json!({ "kty": "EC", "crv": curve, "x": encoded(x), "y": encoded(y) }))
-        }
-        PublicKey::Unknown(x) if info.algorithm.algorithm == OID_SIG_ED25519 => {
-            Some(json!({ "kty": "OKP", "crv": "Ed25519", "x": encoded(x) }))
-        }
-        _ => None,
+/// The stored form of a key, if we accept its kind and size and the `named` algorithm suits it.
+fn usable(mut key: DecodingKey, named: Option<Algorithm>, id: String) -> Option<VerifyingKey> {
+    if let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() {
+        // DER and some issuers put a sign byte before these numbers.
+        let [n, e] = [n, e].map(|number| number.strip_prefix(&[0]).unwrap_or(number));
+        let has_size = (256..=1_024).contains(&n.len()) && (1..=5).contains(&e.len());
+        key = has_size.then(|| DecodingKey::from_rsa_raw_components(n, e))?;
     }
+    let mut jwk = Jwk::from_decoding_key(&key, None).ok()?;
+    // The curve decides. An RSA key that names no algorithm is for all six, so its JWK names none either.
+    let algorithm = match &jwk.algorithm {
+        AlgorithmParameters::OctetKeyPair(_) => Some(Algorithm::EdDSA),
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => Some(Algorithm::ES256),
+        AlgorithmParameters::EllipticCurve(_) => Some(Algorithm::ES384),
+        AlgorithmParameters::RSA(_) => named.filter(|named| named.family() == key.family()),
+        _ => return None,
+    };
+    if named.is_some() && named != algorithm || id.len() > ID_BYTES_MAX {
+        return None;
+    }
+    (jwk.common.key_id, jwk.common.key_algorithm) = (Some(id.clone()), algorithm.map(Into::into));
+    let algorithm = format!("{:?}", algorithm.unwrap_or(Algorithm::RS256));
+    Some(VerifyingKey { id, algorithm, jwk: json!(jwk).to_string(), ..VerifyingKey::default() })
 }
 
 /// Keys of one issuer.
@@ -111,7 +131,7 @@ const ID_BYTES_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::token;
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
     #[test]
     fn keys_in_pem_are_read_and_shown() {
@@ -167,5 +187,90 @@ mod tests {
             Err(KeysError::None)
         );
         assert_eq!(set(vec![key("sig"); KEYS_MAX + 1]), Err(KeysError::TooMany));
+    }
+
+    fn number(bytes: usize) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(vec![7; bytes])
+    }
+
+    /// The algorithm and the JWK that are kept of a key.
+    fn kept(key: &Value) -> Option<(String, String)> {
+        let key = parse(json!({ "keys": [key] }).to_string().as_bytes()).ok()?.remove(0);
+        Some((key.algorithm, key.jwk))
+    }
+
+    /// These texts are stored, replicated and sent to the data plane.
+    #[test]
+    fn the_stored_forms_are_frozen() {
+        let (x, y, n) = (number(32), number(48), number(256));
+        let signed = BASE64_URL_SAFE_NO_PAD.encode([&[0][..], &[7; 256]].concat());
+        for (key, algorithm, stored) in [
+            (
+                json!({ "kty": "OKP", "crv": "Ed25519", "x": x, "alg": "Ed25519", "use": "sig", "kid": "k" }),
+                "EdDSA",
+                format!(r#"{{"alg":"EdDSA","crv":"Ed25519","kid":"k","kty":"OKP","x":"{x}"}}"#),
+            ),
+            (
+                json!({ "kty": "EC", "crv": "P-384", "x": y, "y": y }),
+                "ES384",
+                format!(r#"{{"alg":"ES384","crv":"P-384","kid":"","kty":"EC","x":"{y}","y":"{y}"}}"#),
+            ),
+            (
+                json!({ "kty": "RSA", "n": signed, "e": "AQAB" }),
+                "RS256",
+                format!(r#"{{"e":"AQAB","kid":"","kty":"RSA","n":"{n}"}}"#),
+            ),
+            (
+                json!({ "kty": "RSA", "n": n, "e": "AQAB", "alg": "PS384" }),
+                "PS384",
+                format!(r#"{{"alg":"PS384","e":"AQAB","kid":"","kty":"RSA","n":"{n}"}}"#),
+            ),
+        ] {
+            assert_eq!(kept(&key), Some((algorithm.to_owned(), stored)));
+        }
+        // The seed and the key of RFC 8037, A.1.
+        let seed = BASE64_URL_SAFE_NO_PAD.decode("nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A").unwrap();
+        let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
+        assert_eq!(
+            public_key(&seed.try_into().unwrap(), "k").to_string(),
+            format!(r#"{{"alg":"EdDSA","crv":"Ed25519","kid":"k","kty":"OKP","use":"sig","x":"{x}"}}"#)
+        );
+    }
+
+    #[test]
+    fn keys_that_the_library_alone_would_refuse_are_kept() {
+        let plain = json!({ "kty": "OKP", "crv": "Ed25519", "x": number(32) });
+        for (name, value) in [
+            ("x", json!(number(32) + "=")),
+            ("kid", json!(7)),
+            ("alg", json!(7)),
+            ("use", json!(["enc"])),
+            ("x5c", json!("one")),
+            ("key_ops", json!("verify")),
+        ] {
+            let mut key = plain.clone();
+            key[name] = value;
+            assert_eq!(kept(&key).expect(name), kept(&plain).unwrap(), "{name}");
+        }
+    }
+
+    #[test]
+    fn keys_that_the_library_alone_would_take_are_skipped() {
+        for key in [
+            json!({ "kty": "EC", "crv": "P-256", "x": number(31), "y": number(33) }),
+            json!({ "kty": "EC", "crv": "P-256", "x": number(48), "y": number(48) }),
+            json!({ "kty": "EC", "crv": "P-521", "x": number(66), "y": number(66) }),
+            json!({ "kty": "EC", "crv": "P-256", "x": number(32), "y": number(32), "alg": "ES384" }),
+            json!({ "kty": "OKP", "crv": "P-256", "x": number(32) }),
+            json!({ "kty": "OKP", "crv": "Ed25519", "x": number(32), "kid": "k".repeat(257) }),
+            json!({ "kty": "RSA", "n": number(255), "e": "AQAB" }),
+            json!({ "kty": "RSA", "n": number(256), "e": number(6) }),
+            json!({ "kty": "RSA", "n": number(256), "e": "AQAB", "crv": "P-256" }),
+            json!({ "kty": "RSA", "n": number(256), "e": "AQAB", "alg": "ES256" }),
+            json!({ "kty": "RSA", "n": number(256), "e": "AQAB", "alg": "RSA-OAEP" }),
+            json!({ "kty": "oct", "k": number(32) }),
+        ] {
+            assert_eq!(kept(&key), None, "{key}");
+        }
     }
 }

@@ -9,6 +9,7 @@ pub mod change;
 pub mod credential;
 pub mod dynamic_auth;
 pub mod file;
+mod jose;
 pub mod json;
 pub mod jwks;
 pub mod method;

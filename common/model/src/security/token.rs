@@ -1,17 +1,15 @@
 //! JSON Web Tokens (RFC 7519): the tickets of this cluster, and bearer tokens that others sign.
 //!
-//! The key decides how a token is verified; the token's `alg` must agree. All cryptography is ring's. The JWT
-//! crates need another backend, or refuse tokens with the algorithm `Ed25519`.
+//! The key decides how a token is verified; the token's `alg` must agree. This file has our rules for headers
+//! and claims; `jsonwebtoken` writes tokens and checks their signatures.
 
+use super::jose;
 use super::object::VerifyingKey;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, Ed25519KeyPair, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
-    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
-    UnparsedPublicKey, VerificationAlgorithm,
-};
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, AlgorithmFamily};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -72,9 +70,8 @@ impl KeyName {
         struct Issued {
             iss: String,
         }
-        let mut parts = is_token(text).then(|| text.split('.'))?;
-        let id = decoded::<Header>(parts.next()?).ok()?.kid?;
-        Some(Self { issuer: decoded::<Issued>(parts.next()?).ok()?.iss, id })
+        let id = is_token(text).then(|| key_id(text))??;
+        Some(Self { issuer: insecure_decode_claims::<Issued>(text).ok()?.iss, id })
     }
 
     /// The names of the keys of other issuers.
@@ -92,43 +89,65 @@ impl KeyName {
 
 /// A token in its parts, not yet verified.
 struct Parsed<'t> {
-    header: Header,
+    algorithm: Algorithm,
+    key_id: Option<String>,
     claims: Value,
     signed: &'t str,
-    signature: Vec<u8>,
+    signature: &'t str,
 }
 
 impl<'t> Parsed<'t> {
     fn of(token: &'t str) -> Result<Self, TokenError> {
-        if token.len() > TOKEN_BYTES_MAX {
+        if token.len() > TOKEN_BYTES_MAX || token.split('.').count() != 3 {
             return Err(TokenError::Malformed);
         }
         let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
-        let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
-        let header: Header = decoded(header)?;
-        let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| TokenError::Malformed)?;
-        if header.crit.is_some() {
-            return Err(TokenError::Malformed);
-        }
-        if !matches!(&*header.alg, "EdDSA" | "Ed25519" | "ES256" | "ES384") && rsa(&header.alg).is_none() {
-            return Err(TokenError::Algorithm);
-        }
-        Ok(Self { header, claims: decoded(claims)?, signed, signature })
+        let header = Header::of(token).filter(|header| header.crit.is_none()).ok_or(TokenError::Malformed)?;
+        BASE64_URL_SAFE_NO_PAD.decode(signature).or(Err(TokenError::Malformed))?;
+        let algorithm = algorithm(&header.alg).ok_or(TokenError::Algorithm)?;
+        let claims = insecure_decode_claims(token).or(Err(TokenError::Malformed))?;
+        Ok(Self { algorithm, key_id: header.kid, claims, signed, signature })
     }
 
     fn is_signed_by(&self, key: &VerifyingKey) -> bool {
-        self.header.kid.as_ref().is_none_or(|id| key.id.is_empty() || *id == key.id)
+        // An RSA key that names no algorithm is for all six.
+        let fits = |jwk: &Jwk| {
+            algorithm(&key.algorithm) == Some(self.algorithm)
+                || key.algorithm == "RS256" && jwk.common.key_algorithm.is_none()
+        };
+        self.key_id.as_ref().is_none_or(|id| key.id.is_empty() || *id == key.id)
             && (key.issuer.is_empty() || self.claims["iss"] == key.issuer)
-            && is_signed(key, &self.header.alg, self.signed.as_bytes(), &self.signature) == Some(true)
+            && serde_json::from_str(&key.jwk).is_ok_and(|jwk| {
+                fits(&jwk) && jose::verify(&jwk, self.algorithm, self.signed, self.signature)
+            })
     }
 }
 
+/// The parameters that we act on. The library's header would refuse the algorithm `Ed25519`, and parameters
+/// of an unusual type that we ignore.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
     kid: Option<String>,
     /// Extensions that must be understood (RFC 7515, 4.1.11); there are none.
     crit: Option<Value>,
+}
+
+impl Header {
+    fn of(token: &str) -> Option<Self> {
+        serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?).ok()
+    }
+}
+
+/// An algorithm with public keys. `Ed25519` is the newer name of `EdDSA`.
+pub(super) fn algorithm(name: &str) -> Option<Algorithm> {
+    let algorithm = if name == "Ed25519" { Algorithm::EdDSA } else { name.parse().ok()? };
+    (algorithm.family() != AlgorithmFamily::Hmac).then_some(algorithm)
+}
+
+/// The `kid` that a token names.
+pub fn key_id(token: &str) -> Option<String> {
+    Header::of(token)?.kid
 }
 
 /// Whether this may be a token, and not a password.
@@ -209,16 +228,15 @@ pub fn is_unverified(claims: &Value, path: &str) -> bool {
     !path.is_empty() && denies(&format!("{path}_verified")) || path == "email" && denies("xms_edov")
 }
 
-/// Signs a ticket with a key that others find by `id`; see [`VerifyingKey`].
-pub fn sign(key: &Ed25519KeyPair, id: &str, claims: &Claims) -> String {
-    sign_for(key, id, claims, &[&claims.audience])
+/// Signs a ticket with the Ed25519 key of this seed, which others find by `id`; see [`VerifyingKey`].
+pub fn sign(seed: &[u8; 32], id: &str, claims: &Claims) -> String {
+    sign_for(seed, id, claims, &[&claims.audience])
 }
 
 /// As [`sign`], for these realms instead of the one of `claims`.
-pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]) -> String {
+pub fn sign_for(seed: &[u8; 32], id: &str, claims: &Claims, realms: &[&str]) -> String {
     let audience = if let [realm] = realms { json!(realm) } else { json!(realms) };
     let seconds = |ms: u64| ms as f64 / 1_000.0;
-    let header = json!({ "alg": "EdDSA", "typ": "JWT", "kid": id });
     let mut body = json!({
         "sub": claims.subject,
         "aud": audience,
@@ -238,10 +256,7 @@ pub fn sign_for(key: &Ed25519KeyPair, id: &str, claims: &Claims, realms: &[&str]
     if let Some(groups) = &claims.groups {
         body["groups"] = json!(groups);
     }
-    let encoded = |part: &Value| BASE64_URL_SAFE_NO_PAD.encode(part.to_string());
-    let signed = format!("{}.{}", encoded(&header), encoded(&body));
-    let signature = BASE64_URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()));
-    format!("{signed}.{signature}")
+    jose::sign(seed, id, &body)
 }
 
 /// The claim at a path such as `realm_access.roles`, or null. Names may have dots; the longest one counts.
@@ -262,62 +277,34 @@ pub fn texts(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 
-fn decoded<T: for<'a> Deserialize<'a>>(part: &str) -> Result<T, TokenError> {
-    let bytes = BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed)?;
-    serde_json::from_slice(&bytes).map_err(|_| TokenError::Malformed)
-}
-
 /// Seconds since 1970, which may have a fraction, as milliseconds.
 fn time(value: &Value) -> Option<u64> {
     value.as_f64().filter(|seconds| (0.0..1e12).contains(seconds)).map(|seconds| (seconds * 1_000.0) as u64)
 }
 
-/// `None`: the key cannot be used.
-fn is_signed(key: &VerifyingKey, algorithm: &str, message: &[u8], signature: &[u8]) -> Option<bool> {
-    let jwk: Value = serde_json::from_str(&key.jwk).ok()?;
-    let part = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok();
-    let verify = |algorithm: &'static dyn VerificationAlgorithm, public: Vec<u8>| {
-        UnparsedPublicKey::new(algorithm, public).verify(message, signature).is_ok()
-    };
-    let point = || Some([vec![4], part("x")?, part("y")?].concat());
-    match (key.algorithm.as_str(), algorithm) {
-        ("EdDSA", "EdDSA" | "Ed25519") => Some(verify(&ED25519, part("x")?)),
-        ("ES256", "ES256") => Some(verify(&ECDSA_P256_SHA256_FIXED, point()?)),
-        ("ES384", "ES384") => Some(verify(&ECDSA_P384_SHA384_FIXED, point()?)),
-        (own, _) if own == algorithm || own == "RS256" && jwk["alg"].is_null() => {
-            let public = RsaPublicKeyComponents { n: part("n")?, e: part("e")? };
-            Some(public.verify(rsa(algorithm)?, message, signature).is_ok())
-        }
-        _ => None,
-    }
-}
-
-fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
-    Some(match algorithm {
-        "RS256" => &RSA_PKCS1_2048_8192_SHA256,
-        "RS384" => &RSA_PKCS1_2048_8192_SHA384,
-        "RS512" => &RSA_PKCS1_2048_8192_SHA512,
-        "PS256" => &RSA_PSS_2048_8192_SHA256,
-        "PS384" => &RSA_PSS_2048_8192_SHA384,
-        "PS512" => &RSA_PSS_2048_8192_SHA512,
-        _ => return None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ring::signature::KeyPair;
+    use crate::security::jwks;
+    use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
     const NOW_MS: u64 = 1_800_000_000_123;
 
-    fn key(seed: u8, id: &str, issuer: &str) -> (Ed25519KeyPair, VerifyingKey) {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
-        let x = BASE64_URL_SAFE_NO_PAD.encode(pair.public_key());
-        let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": x }).to_string();
+    fn key(seed: u8, id: &str, issuer: &str) -> ([u8; 32], VerifyingKey) {
+        let jwk = jwks::public_key(&[seed; 32], id).to_string();
         let (id, issuer) = (id.to_owned(), issuer.to_owned());
-        (pair, VerifyingKey { id, issuer, algorithm: "EdDSA".into(), jwk, ..VerifyingKey::default() })
+        ([seed; 32], VerifyingKey { id, issuer, algorithm: "EdDSA".into(), jwk, ..VerifyingKey::default() })
     }
+
+    /// Signs any texts with the first key, without the library, as release 0.1.0 does.
+    fn sign_by_hand(header: &str, claims: &str) -> String {
+        let signed = [header, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+        let signature = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap().sign(signed.as_bytes());
+        format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
+    }
+
+    const CLAIMS: &str =
+        r#"{"aud":"realm1","exp":1800000010.123,"groups":["staff"],"iat":1800000000.123,"sub":"joe"}"#;
 
     fn claims() -> Claims {
         Claims {
@@ -332,9 +319,9 @@ mod tests {
 
     #[test]
     fn a_token_counts_in_its_realm_and_time_only() {
-        let (pair, public) = key(1, "k1", "");
+        let (seed, public) = key(1, "k1", "");
         let keys = [key(2, "k2", "").1, public];
-        let token = sign(&pair, "k1", &claims());
+        let token = sign(&seed, "k1", &claims());
         assert!(is_token(&token) && !is_token("a.b.c") && !is_token("secret"));
         assert_eq!(verify(&token, &keys, "realm1", NOW_MS), Ok(claims()));
         assert_eq!(verify(&token, &keys, "realm2", NOW_MS), Err(TokenError::Audience));
@@ -345,9 +332,9 @@ mod tests {
 
     #[test]
     fn a_changed_token_does_not_count() {
-        let (pair, public) = key(1, "k1", "");
+        let (seed, public) = key(1, "k1", "");
         let keys = [public];
-        let token = sign(&pair, "k1", &claims());
+        let token = sign(&seed, "k1", &claims());
         for at in 0..token.len() {
             let mut bytes = token.clone().into_bytes();
             bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
@@ -371,9 +358,9 @@ mod tests {
 
     #[test]
     fn an_issuer_signs_for_itself_only() {
-        let (pair, public) = key(1, "k1", "https://login.example.com");
+        let (seed, public) = key(1, "k1", "https://login.example.com");
         let keys = [public];
-        let of = |issuer: &str| sign(&pair, "k1", &Claims { issuer: issuer.into(), ..claims() });
+        let of = |issuer: &str| sign(&seed, "k1", &Claims { issuer: issuer.into(), ..claims() });
         let right = verify(&of("https://login.example.com"), &keys, "realm1", NOW_MS).unwrap();
         assert_eq!(right.issuer, "https://login.example.com");
         for other in ["", "https://other.example.com"] {
@@ -416,5 +403,66 @@ mod tests {
                      c19yb290Ijp0cnVlfQ.\
                      DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
         assert_eq!(verify(token, &[key], "realm1", NOW_MS), Err(TokenError::Time));
+    }
+
+    #[test]
+    fn tickets_are_exchanged_with_release_0_1_0() {
+        let (seed, public) = key(1, "k1", "");
+        let released = sign_by_hand(r#"{"alg":"EdDSA","kid":"k1","typ":"JWT"}"#, CLAIMS);
+        assert_eq!(verify(&released, &[public], "realm1", NOW_MS), Ok(claims()));
+        let ours = sign(&seed, "k1", &claims());
+        assert_eq!(ours, sign_by_hand(r#"{"typ":"JWT","alg":"EdDSA","kid":"k1"}"#, CLAIMS));
+        assert!(is_token(&ours) && ours.len() == released.len());
+        let (signed, signature) = ours.rsplit_once('.').unwrap();
+        let pair = Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();
+        let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).unwrap();
+        UnparsedPublicKey::new(&ED25519, pair.public_key()).verify(signed.as_bytes(), &signature).unwrap();
+    }
+
+    /// The library's own reading of headers would decide these the other way, or give another cause.
+    #[test]
+    fn only_alg_kid_and_crit_of_a_header_count() {
+        let keys = [key(1, "k1", "").1];
+        for (header, expected) in [
+            (r#"{"alg":"Ed25519"}"#, Ok(())),
+            (r#"{"alg":"EdDSA","typ":1,"x5c":"one","nonce":7,"jwk":[],"cty":"a","cty":"b"}"#, Ok(())),
+            (r#"{"alg":"EdDSA","b64":false}"#, Ok(())),
+            (r#"{"alg":"EdDSA","b64":true,"crit":["b64"]}"#, Err(TokenError::Malformed)),
+            (r#"{"alg":"ES512"}"#, Err(TokenError::Algorithm)),
+            (r#"{"alg":"HS256"}"#, Err(TokenError::Algorithm)),
+            (r#"{"alg":"ES256"}"#, Err(TokenError::Key)),
+        ] {
+            let verified = verify(&sign_by_hand(header, CLAIMS), &keys, "realm1", NOW_MS);
+            assert_eq!(verified.map(drop), expected, "{header}");
+        }
+    }
+
+    /// The library would round times to seconds, allow a minute after `exp`, and refuse the other claims.
+    #[test]
+    fn claims_follow_our_rules_and_not_the_library_s() {
+        let keys = [key(1, "k1", "").1];
+        let claims = r#"{"aud":[1,"realm1"],"exp":1800000000.25,"nbf":"soon","sub":"ann","sub":"joe"}"#;
+        let token = sign_by_hand(r#"{"alg":"EdDSA"}"#, claims);
+        assert_eq!(verify(&token, &keys, "realm1", 1_800_000_000_249).unwrap().subject, "joe");
+        assert_eq!(verify(&token, &keys, "realm1", 1_800_000_000_250), Err(TokenError::Time));
+        for malformed in [format!("{token}=="), format!("{token}.{token}")] {
+            assert_eq!(verify(&malformed, &keys, "realm1", NOW_MS), Err(TokenError::Malformed));
+        }
+    }
+
+    #[test]
+    fn a_key_verifies_no_algorithm_of_another_family() {
+        let mislabelled = VerifyingKey { algorithm: "ES256".into(), ..key(1, "k1", "").1 };
+        for header in [r#"{"alg":"ES256"}"#, r#"{"alg":"EdDSA"}"#] {
+            let token = sign_by_hand(header, CLAIMS);
+            assert_eq!(signed_claims(&token, std::slice::from_ref(&mislabelled)), Err(TokenError::Key));
+        }
+    }
+
+    #[test]
+    fn a_token_names_its_key() {
+        let token = sign_by_hand(r#"{"alg":"Ed25519","kid":"k1"}"#, r#"{"iss":"a"}"#);
+        assert_eq!(KeyName::in_token(&token), Some(KeyName { issuer: "a".into(), id: "k1".into() }));
+        assert_eq!(KeyName::in_token(&sign_by_hand(r#"{"alg":"EdDSA"}"#, r#"{"iss":"a"}"#)), None);
     }
 }

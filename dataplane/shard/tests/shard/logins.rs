@@ -45,7 +45,7 @@ fn ticket(user: &str, lasts_ms: u64) -> String {
         expires_ms: LOGINS_MS + lasts_ms,
         ..Claims::default()
     };
-    token::sign(&pair(), "k", &claims)
+    token::sign(&[9; 32], "k", &claims)
 }
 
 fn rig() -> Rig {
