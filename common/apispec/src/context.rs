@@ -1,6 +1,6 @@
 //! The data of a request, as expressions read it.
 
-use base::choice;
+use base::labels;
 use codec::wamp::OwnedValue;
 use std::borrow::Cow;
 
@@ -10,49 +10,30 @@ pub trait Context {
     fn input(&self, input: Input) -> Option<Cow<'_, OwnedValue>>;
 }
 
-/// A value that is unknown at load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Input {
-    Id,
-    Method,
-    Scheme,
-    Peer,
-    Peername,
-    Path,
-    Host,
-    Port,
-    Headers,
-    Language,
-    QueryString,
-    QueryParams,
-    Bindings,
-    Body,
-    BodyLength,
-    Security,
-    Result,
-    Error,
+labels! {
+    /// A value that is unknown at load.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Input {
+        Id = "request.id",
+        Method = "request.method",
+        Scheme = "request.scheme",
+        Peer = "request.peer",
+        Peername = "request.peername",
+        Path = "request.path",
+        Host = "request.host",
+        Port = "request.port",
+        Headers = "request.headers",
+        Language = "request.language",
+        QueryString = "request.query_string",
+        QueryParams = "request.query_params",
+        Bindings = "request.bindings",
+        Body = "request.body",
+        BodyLength = "request.body_length",
+        Security = "security",
+        Result = "action.result",
+        Error = "action.error",
+    }
 }
-
-choice!(Input {
-    Id = "request.id",
-    Method = "request.method",
-    Scheme = "request.scheme",
-    Peer = "request.peer",
-    Peername = "request.peername",
-    Path = "request.path",
-    Host = "request.host",
-    Port = "request.port",
-    Headers = "request.headers",
-    Language = "request.language",
-    QueryString = "request.query_string",
-    QueryParams = "request.query_params",
-    Bindings = "request.bindings",
-    Body = "request.body",
-    BodyLength = "request.body_length",
-    Security = "security",
-    Result = "action.result",
-    Error = "action.error",
-});
 
 /// A set of inputs.
 #[derive(Clone, Copy, Default, Debug)]

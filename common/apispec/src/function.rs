@@ -1,7 +1,7 @@
 //! The functions of expressions. Each takes time linear in its arguments.
 
 use super::url;
-use base::choice;
+use base::labels;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use codec::wamp::{OwnedValue, Serializer};
 use std::borrow::Cow;
@@ -10,54 +10,32 @@ use std::ops::RangeInclusive;
 
 type Value<'a> = Cow<'a, OwnedValue>;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Function {
-    Integer,
-    Float,
-    Boolean,
-    String,
-    Base64Encode,
-    Base64Decode,
-    UrlEncode,
-    Abs,
-    Min,
-    Max,
-    Head,
-    Tail,
-    Last,
-    Nth,
-    Length,
-    Get,
-    Put,
-    Merge,
-    With,
-    Without,
-    Size,
+labels! {
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(super) enum Function {
+        Integer = "integer",
+        Float = "float",
+        Boolean = "boolean",
+        String = "string",
+        Base64Encode = "base64:encode",
+        Base64Decode = "base64:decode",
+        UrlEncode = "url:encode",
+        Abs = "abs",
+        Min = "min",
+        Max = "max",
+        Head = "head",
+        Tail = "tail",
+        Last = "last",
+        Nth = "nth",
+        Length = "length",
+        Get = "get",
+        Put = "put",
+        Merge = "merge",
+        With = "with",
+        Without = "without",
+        Size = "size",
+    }
 }
-
-choice!(Function {
-    Integer = "integer",
-    Float = "float",
-    Boolean = "boolean",
-    String = "string",
-    Base64Encode = "base64:encode",
-    Base64Decode = "base64:decode",
-    UrlEncode = "url:encode",
-    Abs = "abs",
-    Min = "min",
-    Max = "max",
-    Head = "head",
-    Tail = "tail",
-    Last = "last",
-    Nth = "nth",
-    Length = "length",
-    Get = "get",
-    Put = "put",
-    Merge = "merge",
-    With = "with",
-    Without = "without",
-    Size = "size",
-});
 
 impl Function {
     /// The number of arguments besides the piped value.

@@ -1,23 +1,18 @@
 //! Media types of bodies, and content negotiation (RFC 9110, 12).
 
 use super::form::Form;
-use base::choice;
+use base::labels;
 use codec::wamp::{OwnedValue, Serializer, WireError};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Media {
-    Json,
-    MsgPack,
-    Cbor,
-    Form,
+labels! {
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Media {
+        Json = "application/json",
+        MsgPack = "application/msgpack",
+        Cbor = "application/cbor",
+        Form = "application/x-www-form-urlencoded",
+    }
 }
-
-choice!(Media {
-    Json = "application/json",
-    MsgPack = "application/msgpack",
-    Cbor = "application/cbor",
-    Form = "application/x-www-form-urlencoded",
-});
 
 impl Media {
     /// Reads a `Content-Type`, ignoring its parameters. A type such as `application/ld+json` has the format

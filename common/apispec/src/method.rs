@@ -1,34 +1,26 @@
 //! The methods that a path can serve.
 
-use base::choice;
+use base::labels;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Method {
-    Get,
-    Head,
-    Post,
-    Put,
-    Patch,
-    Delete,
-    Options,
+labels! {
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Method {
+        Get = "GET",
+        Head = "HEAD",
+        Post = "POST",
+        Put = "PUT",
+        Patch = "PATCH",
+        Delete = "DELETE",
+        Options = "OPTIONS",
+    }
 }
-
-choice!(Method {
-    Get = "GET",
-    Head = "HEAD",
-    Post = "POST",
-    Put = "PUT",
-    Patch = "PATCH",
-    Delete = "DELETE",
-    Options = "OPTIONS",
-});
 
 impl Method {
     /// The keys of a path in specifications and in OpenAPI.
     pub(super) const KEYS: &[&str] = &["get", "head", "post", "put", "patch", "delete", "options"];
 
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|method| method.name() == name)
+        Self::from_name(name)
     }
 
     pub(super) fn key(self) -> &'static str {

@@ -197,7 +197,7 @@ impl<'a> Scope<'a> {
             _ => {
                 let (name, rest) = keys.split_at(keys.len().min(2));
                 let name = name.join(".");
-                let input = Input::ALL.into_iter().find(|input| input.name() == name).ok_or_else(|| {
+                let input = Input::from_name(&name).ok_or_else(|| {
                     mistake(
                         at,
                         &format!(

@@ -60,8 +60,7 @@ impl<'a> Parser<'a> {
 
     fn call(&mut self, value: Syntax<'a>, depth: usize) -> Result<Syntax<'a>, String> {
         let name = self.word()?;
-        let function = Function::ALL.into_iter().find(|function| function.name() == name);
-        let function = function
+        let function = Function::from_name(name)
             .ok_or_else(|| format!("unknown function {name:?}, allowed: {}", Function::NAMES.join(", ")))?;
         let mut operands = if self.eat("(") { self.arguments(")", depth)? } else { Vec::new() };
         match operands.iter().position(|operand| *operand == Syntax::Literal("_")) {

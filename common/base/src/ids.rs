@@ -1,6 +1,6 @@
 //! Identifiers. WAMP ids are integers from 1 to 2^53 (WAMP, basic profile, "IDs").
 
-use crate::choice;
+use crate::labels;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 
@@ -171,36 +171,22 @@ pub enum RouteKind {
     Procedure = 1,
 }
 
-/// The matching policy of a subscription or registration (WAMP, advanced profile, "Pattern-based ...").
-#[derive(
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Default,
-    Debug,
-    Archive,
-    Serialize,
-    Deserialize,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-#[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
-#[repr(u8)]
-pub enum Match {
-    #[default]
-    Exact = 0,
-    /// The pattern is a prefix of the string, not of the components.
-    Prefix = 1,
-    /// An empty component of the pattern matches any one component.
-    Wildcard = 2,
+labels! {
+    /// The matching policy of a subscription or registration (WAMP, advanced profile, "Pattern-based ...").
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+    #[derive(Archive, Serialize, Deserialize, serde::Serialize, serde::Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
+    #[repr(u8)]
+    pub enum Match {
+        #[default]
+        Exact = "exact" as 0,
+        /// The pattern is a prefix of the string, not of the components.
+        Prefix = "prefix" as 1,
+        /// An empty component of the pattern matches any one component.
+        Wildcard = "wildcard" as 2,
+    }
 }
-
-choice! { Match { Exact = "exact", Prefix = "prefix", Wildcard = "wildcard" } }
 
 /// The subscription or registration id of a route: a 53-bit BLAKE3 hash of (realm, kind, match, URI), 1 to
 /// 2^53, equal on all nodes.

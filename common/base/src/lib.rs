@@ -4,7 +4,6 @@
 
 pub mod backoff;
 pub mod binary;
-mod choice;
 pub mod deadlines;
 pub mod hex;
 pub mod ids;

@@ -11,7 +11,7 @@
 //! nothing, so releases without MQTT can use the realm.
 
 use crate::features::{Feature, FeatureSet};
-use base::choice;
+use base::labels;
 use base::limits::URI_BYTES_MAX;
 use codec::topics::{PREFIX_BYTES_MAX, Space};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -29,18 +29,18 @@ const MQTT_ROLE: &str = "#mqtt ";
 const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
 const HEAD_BYTES: usize = RULE_BYTES + 1;
 
-/// The clients that may join a realm without credentials.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Archive, Serialize, Deserialize)]
-#[rkyv(derive(Clone, Copy, PartialEq, Eq, Debug))]
-#[repr(u8)]
-pub enum Anonymous {
-    Nobody = 0,
-    /// Only peers whose address is a loopback address (or a Unix socket).
-    Loopback = 1,
-    Anybody = 2,
+labels! {
+    /// The clients that may join a realm without credentials.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Archive, Serialize, Deserialize)]
+    #[rkyv(derive(Clone, Copy, PartialEq, Eq, Debug))]
+    #[repr(u8)]
+    pub enum Anonymous {
+        Nobody = "nobody" as 0,
+        /// Only peers whose address is a loopback address (or a Unix socket).
+        Loopback = "loopback" as 1,
+        Anybody = "anybody" as 2,
+    }
 }
-
-choice! { Anonymous { Nobody = "nobody", Loopback = "loopback", Anybody = "anybody" } }
 
 /// A bound of each session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

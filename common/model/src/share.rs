@@ -1,46 +1,35 @@
 //! How callees share one registration (WAMP, advanced profile, "Shared Registration"), and how a key chooses
 //! among them.
 
-use base::choice;
 use base::ids::head_of;
+use base::labels;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Which callee of a registration gets a call.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Archive, Serialize, Deserialize,
-)]
-#[rkyv(derive(Clone, Copy, PartialEq, Eq, Debug))]
-#[repr(u8)]
-pub enum Invoke {
-    /// There is only one.
-    #[default]
-    Single = 0,
-    /// The one that registered first.
-    First = 1,
-    /// The one that registered last.
-    Last = 2,
-    /// One after the other, in the order of registration.
-    RoundRobin = 3,
-    Random = 4,
-    /// The one that [`jump`] chooses for the call's routing key.
-    JumpHash = 5,
-    /// The one with the fewest open invocations.
-    LeastLoaded = 6,
-    /// Of two drawn at random the one with fewer open invocations (Mitzenmacher 2001, "The Power of Two
-    /// Choices").
-    LeastLoadedSample = 7,
-}
-
-choice! {
-    Invoke {
-        Single = "single",
-        First = "first",
-        Last = "last",
-        RoundRobin = "roundrobin",
-        Random = "random",
-        JumpHash = "jump_consistent_hash",
-        LeastLoaded = "queue_least_loaded",
-        LeastLoadedSample = "queue_least_loaded_sample",
+labels! {
+    /// Which callee of a registration gets a call.
+    #[derive(
+        Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Archive, Serialize, Deserialize,
+    )]
+    #[rkyv(derive(Clone, Copy, PartialEq, Eq, Debug))]
+    #[repr(u8)]
+    pub enum Invoke {
+        /// There is only one.
+        #[default]
+        Single = "single" as 0,
+        /// The one that registered first.
+        First = "first" as 1,
+        /// The one that registered last.
+        Last = "last" as 2,
+        /// One after the other, in the order of registration.
+        RoundRobin = "roundrobin" as 3,
+        Random = "random" as 4,
+        /// The one that [`jump`] chooses for the call's routing key.
+        JumpHash = "jump_consistent_hash" as 5,
+        /// The one with the fewest open invocations.
+        LeastLoaded = "queue_least_loaded" as 6,
+        /// Of two drawn at random the one with fewer open invocations (Mitzenmacher 2001, "The Power of Two
+        /// Choices").
+        LeastLoadedSample = "queue_least_loaded_sample" as 7,
     }
 }
 
@@ -51,7 +40,7 @@ impl Invoke {
             "jch" => Some(Self::JumpHash),
             "qll" => Some(Self::LeastLoaded),
             "qlls" => Some(Self::LeastLoadedSample),
-            _ => Self::ALL.into_iter().find(|invoke| invoke.name() == name),
+            _ => Self::from_name(name),
         }
     }
 

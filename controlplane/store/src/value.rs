@@ -21,22 +21,22 @@ labels! {
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     #[repr(u8)]
     pub enum Kind {
-        Realm(1) = "realm",
+        Realm = "realm" as 1,
         /// The retained events of a topic.
-        Retained(2) = "retained",
+        Retained = "retained" as 2,
         /// The security settings of a realm; it has the realm's name. The keys of those below are
         /// `"{realm} {name}"`.
-        Security(3) = "security",
-        User(4) = "user",
-        Group(5) = "group",
-        Source(6) = "source",
-        Grant(7) = "grant",
+        Security = "security" as 3,
+        User = "user" as 4,
+        Group = "group" as 5,
+        Source = "source" as 6,
+        Grant = "grant" as 7,
         /// A key that signs tickets.
-        SigningKey(8) = "signing key",
+        SigningKey = "signing key" as 8,
         /// An API specification; the key is its id.
-        Api(9) = "api",
+        Api = "api" as 9,
         /// A key of the `crdt` store: `"{realm} {namespace} {key}"`.
-        Entry(10) = "entry",
+        Entry = "entry" as 10,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::id::TransportId;
 use crate::transport::request::{SCHEMES, authority_at, path_of};
+use base::labels;
 
 /// The methods that matter here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,31 +13,23 @@ pub enum Method {
     Other,
 }
 
-/// Which of the transports a path belongs to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    LongPoll,
-    /// Server-sent events downstream, requests upstream.
-    Events,
+labels! {
+    /// Which of the transports a path belongs to, with its name in session details.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Kind {
+        LongPoll = "longpoll",
+        /// Server-sent events downstream, requests upstream.
+        Events = "sse",
+    }
 }
 
 impl Kind {
-    /// As session details show it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::LongPoll => "longpoll",
-            Self::Events => "sse",
-        }
-    }
-
     const fn base(self) -> &'static str {
         match self {
             Self::LongPoll => "/wamp/longpoll/",
             Self::Events => "/wamp/sse/",
         }
     }
-
-    const ALL: [Self; 2] = [Self::LongPoll, Self::Events];
 }
 
 /// The operation that a path selects.

@@ -1,30 +1,23 @@
 //! Protocol versions, packet types and qualities of service.
 
+use base::labels;
 use serde::{Deserialize, Serialize};
 
-/// The values are the protocol levels of CONNECT.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Version {
-    V31 = 3,
-    #[default]
-    V311 = 4,
-    V5 = 5,
+labels! {
+    /// The values are the protocol levels of CONNECT.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    pub enum Version {
+        V31 = "3.1" as 3,
+        #[default]
+        V311 = "3.1.1" as 4,
+        V5 = "5" as 5,
+    }
 }
 
 impl Version {
-    pub const ALL: [Self; 3] = [Self::V31, Self::V311, Self::V5];
-
     #[inline]
     pub fn is_v5(self) -> bool {
         self == Self::V5
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::V31 => "3.1",
-            Self::V311 => "3.1.1",
-            Self::V5 => "5",
-        }
     }
 }
 
@@ -53,24 +46,26 @@ impl Qos {
     }
 }
 
-/// A packet type (2.1.2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
-    Connect = 1,
-    Connack = 2,
-    Publish = 3,
-    Puback = 4,
-    Pubrec = 5,
-    Pubrel = 6,
-    Pubcomp = 7,
-    Subscribe = 8,
-    Suback = 9,
-    Unsubscribe = 10,
-    Unsuback = 11,
-    Pingreq = 12,
-    Pingresp = 13,
-    Disconnect = 14,
-    Auth = 15,
+labels! {
+    /// A packet type (2.1.2).
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum Kind {
+        Connect = "CONNECT" as 1,
+        Connack = "CONNACK" as 2,
+        Publish = "PUBLISH" as 3,
+        Puback = "PUBACK" as 4,
+        Pubrec = "PUBREC" as 5,
+        Pubrel = "PUBREL" as 6,
+        Pubcomp = "PUBCOMP" as 7,
+        Subscribe = "SUBSCRIBE" as 8,
+        Suback = "SUBACK" as 9,
+        Unsubscribe = "UNSUBSCRIBE" as 10,
+        Unsuback = "UNSUBACK" as 11,
+        Pingreq = "PINGREQ" as 12,
+        Pingresp = "PINGRESP" as 13,
+        Disconnect = "DISCONNECT" as 14,
+        Auth = "AUTH" as 15,
+    }
 }
 
 impl Kind {
@@ -101,25 +96,5 @@ impl Kind {
     pub(super) fn first(self) -> u8 {
         let flags = if matches!(self, Self::Pubrel | Self::Subscribe | Self::Unsubscribe) { 2 } else { 0 };
         (self as u8) << 4 | flags
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Connect => "CONNECT",
-            Self::Connack => "CONNACK",
-            Self::Publish => "PUBLISH",
-            Self::Puback => "PUBACK",
-            Self::Pubrec => "PUBREC",
-            Self::Pubrel => "PUBREL",
-            Self::Pubcomp => "PUBCOMP",
-            Self::Subscribe => "SUBSCRIBE",
-            Self::Suback => "SUBACK",
-            Self::Unsubscribe => "UNSUBSCRIBE",
-            Self::Unsuback => "UNSUBACK",
-            Self::Pingreq => "PINGREQ",
-            Self::Pingresp => "PINGRESP",
-            Self::Disconnect => "DISCONNECT",
-            Self::Auth => "AUTH",
-        }
     }
 }

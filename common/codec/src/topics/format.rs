@@ -4,22 +4,22 @@
 //! that, a payload is wrapped and never rewritten, and one that is not in its format passes as bytes.
 
 use crate::wamp::{OwnedValue, Payload, Serializer, Value, transcode};
-use base::choice;
+use base::labels;
 
-/// How WAMP clients see an MQTT payload.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Format {
-    /// One binary argument.
-    Bytes,
-    /// A JSON value is the one argument.
-    Json,
-    /// A CBOR value is the one argument.
-    Cbor,
-    /// A JSON list is the positional arguments, a JSON object the keyword arguments.
-    Arguments,
+labels! {
+    /// How WAMP clients see an MQTT payload.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum Format {
+        /// One binary argument.
+        Bytes = "bytes",
+        /// A JSON value is the one argument.
+        Json = "json",
+        /// A CBOR value is the one argument.
+        Cbor = "cbor",
+        /// A JSON list is the positional arguments, a JSON object the keyword arguments.
+        Arguments = "arguments",
+    }
 }
-
-choice! { Format { Bytes = "bytes", Json = "json", Cbor = "cbor", Arguments = "arguments" } }
 
 impl Format {
     /// The arguments for an MQTT payload.

@@ -171,7 +171,7 @@ impl FromStr for PayloadRule {
         let (name, prefix) = text.split_once(':').unwrap_or((text, ""));
         let fits =
             prefix.len() <= PREFIX_BYTES_MAX && is_valid_pattern(prefix, Match::Prefix, UriRule::Loose);
-        let format = Format::ALL.into_iter().find(|format| fits && format.name() == name);
+        let format = Format::from_name(name).filter(|_| fits);
         Ok(Self { prefix: prefix.to_owned(), format: format.ok_or(SpaceError::Rule)? })
     }
 }

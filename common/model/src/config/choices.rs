@@ -1,4 +1,4 @@
-//! The enums of [`base::choice!`] that are values of keys.
+//! The enums of [`base::labels!`] that are values of keys.
 
 use super::cluster::Discovery;
 use super::kind::Kind;
@@ -15,7 +15,7 @@ macro_rules! choices {
     ($($type:ident),+) => {
         $(impl Value for $type {
             fn read(value: &DeValue<'_>, _: &Kind) -> Option<Self> {
-                Self::ALL.into_iter().find(|choice| value.as_str() == Some(choice.name()))
+                Self::from_name(value.as_str()?)
             }
 
             fn show(&self, _: &Kind) -> String {

@@ -7,29 +7,25 @@ use super::kind::{
 };
 use super::listener::ADDRESS;
 use super::table::table;
-use base::choice;
+use base::labels;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How the addresses of other nodes are found.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Discovery {
-    /// No cluster: the port stays closed.
-    None,
-    /// `seeds`.
-    Static,
-    /// All addresses of `dns`.
-    Dns,
-    /// Whoever answers in the group `multicast`: for development.
-    Multicast,
-    /// The endpoints of the service `kubernetes`.
-    Kubernetes,
-}
-
-choice! {
-    Discovery {
-        None = "none", Static = "static", Dns = "dns", Multicast = "multicast", Kubernetes = "kubernetes"
+labels! {
+    /// How the addresses of other nodes are found.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Discovery {
+        /// No cluster: the port stays closed.
+        None = "none",
+        /// `seeds`.
+        Static = "static",
+        /// All addresses of `dns`.
+        Dns = "dns",
+        /// Whoever answers in the group `multicast`: for development.
+        Multicast = "multicast",
+        /// The endpoints of the service `kubernetes`.
+        Kubernetes = "kubernetes",
     }
 }
 

@@ -7,7 +7,7 @@ use super::table::table;
 use super::tls::{self, ClientCertificates, PEM_FILE, PEM_FILES, TlsFiles, TlsVersion};
 use super::value::{self, Value};
 use crate::security::network::Network;
-use base::choice;
+use base::labels;
 use base::limits::MESSAGE_BYTES_MAX;
 use base::uri::{UriRule, is_valid};
 use codec::http::is_request;
@@ -16,28 +16,32 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use toml::de::DeValue;
 
-/// How peers speak on a listener.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Transport {
-    WebSocket,
-    RawSocket,
-    /// Either: the first octet tells.
-    Auto,
-    /// Long-poll and server-sent events only.
-    Http,
-    /// MQTT without WebSocket.
-    Mqtt,
+labels! {
+    /// How peers speak on a listener.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Transport {
+        WebSocket = "websocket",
+        RawSocket = "rawsocket",
+        /// Either: the first octet tells.
+        Auto = "auto",
+        /// Long-poll and server-sent events only.
+        Http = "http",
+        /// MQTT without WebSocket.
+        Mqtt = "mqtt",
+    }
 }
 
-/// Whether WebSocket messages may be compressed (permessage-deflate, RFC 7692).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Compression {
-    Off,
-    /// Each message by itself: no memory for a connection, and an event is compressed once for all its
-    /// receivers.
-    NoTakeover,
-    /// With earlier messages as context, where the client agrees.
-    Takeover,
+labels! {
+    /// Whether WebSocket messages may be compressed (permessage-deflate, RFC 7692).
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Compression {
+        Off = "off",
+        /// Each message by itself: no memory for a connection, and an event is compressed once for all its
+        /// receivers.
+        NoTakeover = "no_takeover",
+        /// With earlier messages as context, where the client agrees.
+        Takeover = "takeover",
+    }
 }
 
 /// A Unix-domain socket that a listener listens on.
@@ -47,13 +51,6 @@ pub struct UnixSocket {
     /// Permissions of the socket's file.
     pub mode: u32,
 }
-
-choice! {
-    Transport {
-        WebSocket = "websocket", RawSocket = "rawsocket", Auto = "auto", Http = "http", Mqtt = "mqtt"
-    }
-}
-choice! { Compression { Off = "off", NoTakeover = "no_takeover", Takeover = "takeover" } }
 
 table! {
     /// Where clients connect. A file with any `[[listener]]` replaces both default ones; at most 16.

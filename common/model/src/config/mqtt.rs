@@ -4,19 +4,19 @@ use super::kind::Kind::{Choice, Integer, Size, Text, Time};
 use super::kind::{HOUR, YEAR, ms};
 use super::listener::REALM;
 use super::table::table;
-use base::choice;
+use base::labels;
 use std::time::Duration;
 
-/// The policy for a new message when a persistent session's queue is full.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WhenFull {
-    DropOldest,
-    DropNewest,
-    /// Its publisher gets an error.
-    Refuse,
+labels! {
+    /// The policy for a new message when a persistent session's queue is full.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum WhenFull {
+        DropOldest = "drop_oldest",
+        DropNewest = "drop_newest",
+        /// Its publisher gets an error.
+        Refuse = "refuse",
+    }
 }
-
-choice! { WhenFull { DropOldest = "drop_oldest", DropNewest = "drop_newest", Refuse = "refuse" } }
 
 table! {
     /// MQTT clients, on listeners with `transport = "mqtt"` or `mqtt = true`.

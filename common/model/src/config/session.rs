@@ -8,20 +8,20 @@ use super::kind::{
 };
 use super::table::table;
 use crate::rules::{Bound, Bounds};
-use base::choice;
+use base::labels;
 use base::limits::{MESSAGE_BYTES_MAX, UPGRADE_BYTES_MAX, URI_BYTES_MAX};
 use std::time::Duration;
 
-/// The policy for events when a receiver's queue is full.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SlowPolicy {
-    /// The oldest queued events are dropped.
-    DropOldest,
-    /// The session is closed.
-    Close,
+labels! {
+    /// The policy for events when a receiver's queue is full.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum SlowPolicy {
+        /// The oldest queued events are dropped.
+        DropOldest = "drop_oldest",
+        /// The session is closed.
+        Close = "close",
+    }
 }
-
-choice! { SlowPolicy { DropOldest = "drop_oldest", Close = "close" } }
 
 table! {
     /// Limits for each session and for the node.

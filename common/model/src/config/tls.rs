@@ -3,26 +3,27 @@
 use super::kind::FILES_MAX;
 use super::kind::Kind::{self, Text};
 use super::reader::Section;
-use base::choice;
+use base::labels;
 use std::path::{Path, PathBuf};
 
-/// Whether clients show certificates of their own.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ClientCertificates {
-    Off,
-    Requested,
-    Required,
+labels! {
+    /// Whether clients show certificates of their own.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum ClientCertificates {
+        Off = "off",
+        Requested = "requested",
+        Required = "required",
+    }
 }
 
-/// Lowest version of TLS.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TlsVersion {
-    V12,
-    V13,
+labels! {
+    /// Lowest version of TLS.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum TlsVersion {
+        V12 = "1.2",
+        V13 = "1.3",
+    }
 }
-
-choice! { ClientCertificates { Off = "off", Requested = "requested", Required = "required" } }
-choice! { TlsVersion { V12 = "1.2", V13 = "1.3" } }
 
 /// The certificates and keys of a TLS server: one key for each certificate, and at least one pair.
 #[derive(Clone, Copy, Debug)]

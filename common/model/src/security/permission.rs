@@ -1,53 +1,36 @@
 //! The permissions that grants give.
 
-use base::choice;
+use base::labels;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(u8)]
-pub enum Permission {
-    Call = 0,
-    Cancel = 1,
-    Publish = 2,
-    Register = 3,
-    Subscribe = 4,
-    Unregister = 5,
-    Unsubscribe = 6,
-    DiscloseCaller = 7,
-    DisclosePublisher = 8,
-    DiscloseSessionInfo = 9,
-    /// To get a ticket; its resource is the ticket's scope.
-    Issue = 10,
-    Revoke = 11,
-    Authenticate = 12,
-}
-
-choice! {
-    Permission {
-        Call = "wamp.call",
-        Cancel = "wamp.cancel",
-        Publish = "wamp.publish",
-        Register = "wamp.register",
-        Subscribe = "wamp.subscribe",
-        Unregister = "wamp.unregister",
-        Unsubscribe = "wamp.unsubscribe",
-        DiscloseCaller = "wamp.disclose_caller",
-        DisclosePublisher = "wamp.disclose_publisher",
-        DiscloseSessionInfo = "wamp.disclose_session_info",
-        Issue = "signalbox.issue",
-        Revoke = "signalbox.revoke",
-        Authenticate = "signalbox.authenticate",
+labels! {
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    #[repr(u8)]
+    pub enum Permission {
+        Call = "wamp.call" as 0,
+        Cancel = "wamp.cancel" as 1,
+        Publish = "wamp.publish" as 2,
+        Register = "wamp.register" as 3,
+        Subscribe = "wamp.subscribe" as 4,
+        Unregister = "wamp.unregister" as 5,
+        Unsubscribe = "wamp.unsubscribe" as 6,
+        DiscloseCaller = "wamp.disclose_caller" as 7,
+        DisclosePublisher = "wamp.disclose_publisher" as 8,
+        DiscloseSessionInfo = "wamp.disclose_session_info" as 9,
+        /// To get a ticket; its resource is the ticket's scope.
+        Issue = "signalbox.issue" as 10,
+        Revoke = "signalbox.revoke" as 11,
+        Authenticate = "signalbox.authenticate" as 12,
     }
 }
 
 impl Permission {
     /// `bondy.` counts as `signalbox.`.
     pub fn named(name: &str) -> Option<Self> {
-        let is_it = |permission: &Self| {
-            let own = permission.name();
-            own == name || own.strip_prefix("signalbox.") == Some(name.strip_prefix("bondy.").unwrap_or("."))
-        };
-        Self::ALL.into_iter().find(is_it)
+        match name.strip_prefix("bondy.") {
+            Some(rest) => Self::from_name(&format!("signalbox.{rest}")),
+            None => Self::from_name(name),
+        }
     }
 }
 

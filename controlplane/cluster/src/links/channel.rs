@@ -8,19 +8,19 @@ labels! {
     #[repr(u8)]
     pub enum Channel {
         /// Broadcast of stored objects.
-        Broadcast(1) = "broadcast",
+        Broadcast = "broadcast" as 1,
         /// Routes of nodes.
-        Claims(2) = "claims",
+        Claims = "claims" as 2,
         /// Anti-entropy of stored objects.
-        Exchange(3) = "exchange",
+        Exchange = "exchange" as 3,
         /// Membership packets that UDP may lose.
-        Swim(4) = "swim",
+        Swim = "swim" as 4,
         /// Announcements of the horizon before which tombstones are collected.
-        Horizon(5) = "floor",
+        Horizon = "floor" as 5,
         /// The Raft group, names, locks and stores.
-        Coordination(6) = "coordination",
+        Coordination = "coordination" as 6,
         /// Persistent MQTT sessions and their messages.
-        Inbox(7) = "mqtt",
+        Inbox = "mqtt" as 7,
     }
 }
 
