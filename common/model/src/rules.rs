@@ -2,18 +2,16 @@
 //!
 //! A role can only disable more features and lower the limits of its realm. Likewise, a realm can only lower
 //! the limits of the node.
-//!
-//! ```text
-//! packed = off u64 │ bounds 6 × u32 │ roles u8 │ role ...                              little-endian
-//! role   = name bytes u8 │ name │ has off u8 │ off u64 │ bounds 6 × u32   by ascending name, each once
-//! ```
-//! Empty input means the default rules. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
-//! nothing, so releases without MQTT can use the realm.
+
+mod packed;
+
+pub use packed::RULES_BYTES_MAX;
 
 use crate::features::{Feature, FeatureSet};
 use base::labels;
 use base::limits::URI_BYTES_MAX;
-use codec::topics::{PREFIX_BYTES_MAX, Space};
+use codec::topics::Space;
+use packed::MQTT_ROLE;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Most roles that a realm has rules for.
@@ -22,12 +20,6 @@ pub const ROLES_MAX: usize = 32;
 pub const ROLE_BYTES_MAX: usize = 128;
 /// The role of sessions without credentials.
 pub const ANONYMOUS: &str = "anonymous";
-/// Most bytes of packed rules.
-pub const RULES_BYTES_MAX: usize = HEAD_BYTES + ROLES_MAX * (2 + ROLE_BYTES_MAX + RULE_BYTES);
-
-const MQTT_ROLE: &str = "#mqtt ";
-const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
-const HEAD_BYTES: usize = RULE_BYTES + 1;
 
 labels! {
     /// The clients that may join a realm without credentials.
@@ -101,10 +93,6 @@ impl Bounds {
     pub const fn bounds_uris(&self) -> bool {
         (self.get(Bound::Uri) as usize) < URI_BYTES_MAX
     }
-
-    fn pack(&self, out: &mut Vec<u8>) {
-        self.0.iter().for_each(|max| out.extend_from_slice(&max.to_le_bytes()));
-    }
 }
 
 /// The rules of one role.
@@ -170,7 +158,9 @@ impl Rules {
     }
 
     pub fn with_mqtt(self, mqtt: Space) -> Result<Self, RulesError> {
-        let fits = self.roles.len() + mqtt.lines().count() <= ROLES_MAX;
+        let settings =
+            usize::from(mqtt.is_off) + usize::from(!mqtt.prefix().is_empty()) + mqtt.payloads().len();
+        let fits = self.roles.len() + settings <= ROLES_MAX;
         if fits { Ok(Self { mqtt, ..self }) } else { Err(RulesError::Settings) }
     }
 
@@ -198,84 +188,7 @@ impl Rules {
         let bounds = rules.map_or(Bounds::NONE, |rules| rules.bounds);
         InForce { off: self.off.and(off), bounds: node.narrowed(self.bounds).narrowed(bounds) }
     }
-
-    /// At most [`RULES_BYTES_MAX`] bytes.
-    pub fn pack(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        if *self == Self::default() {
-            return out;
-        }
-        out.extend_from_slice(&self.off.0.to_le_bytes());
-        self.bounds.pack(&mut out);
-        let setting = |line| RoleRules {
-            name: format!("{MQTT_ROLE}{line}"),
-            off: Some(FeatureSet::EMPTY),
-            bounds: Bounds::NONE,
-        };
-        let mut roles: Vec<_> = self.mqtt.lines().map(setting).chain(self.roles.iter().cloned()).collect();
-        roles.sort();
-        out.push(roles.len() as u8);
-        for role in &roles {
-            out.push(role.name.len() as u8);
-            out.extend_from_slice(role.name.as_bytes());
-            out.push(role.off.is_some().into());
-            out.extend_from_slice(&role.off.unwrap_or_default().0.to_le_bytes());
-            role.bounds.pack(&mut out);
-        }
-        out
-    }
-
-    /// Accepts only the output of [`Rules::pack`], so that the encoding is canonical.
-    pub fn unpack(bytes: &[u8]) -> Result<Self, RulesError> {
-        if bytes.is_empty() {
-            return Ok(Self::default());
-        }
-        let mut from = bytes;
-        let rules = Self::read(&mut from).filter(|_| from.is_empty()).ok_or(RulesError::Form)?;
-        let rules = Self::new(rules.off, rules.bounds, rules.roles)?.with_mqtt(rules.mqtt)?;
-        if rules.pack() == bytes { Ok(rules) } else { Err(RulesError::Form) }
-    }
-
-    fn read(from: &mut &[u8]) -> Option<Self> {
-        let off = FeatureSet(u64::from_le_bytes(take(from)?));
-        let bounds = read_bounds(from)?;
-        let [count] = take(from)?;
-        let (mut roles, mut mqtt) = (Vec::new(), Space::default());
-        for _ in 0..usize::from(count).min(ROLES_MAX) {
-            let [length] = take(from)?;
-            let (name, rest) = from.split_at_checked(length.into())?;
-            *from = rest;
-            let name = std::str::from_utf8(name).ok()?.to_owned();
-            let [has_off] = take(from)?;
-            let off = FeatureSet(u64::from_le_bytes(take(from)?));
-            let bounds = read_bounds(from)?;
-            match name.strip_prefix(MQTT_ROLE) {
-                Some(line) => mqtt.read_line(line).ok()?,
-                None => roles.push(RoleRules { name, off: (has_off == 1).then_some(off), bounds }),
-            }
-        }
-        Some(Self { off, bounds, roles, mqtt })
-    }
 }
-
-fn take<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
-    let (head, rest) = from.split_first_chunk::<N>()?;
-    *from = rest;
-    Some(*head)
-}
-
-fn read_bounds(from: &mut &[u8]) -> Option<Bounds> {
-    let mut bounds = Bounds::NONE;
-    for max in &mut bounds.0 {
-        *max = u32::from_le_bytes(take(from)?);
-    }
-    Some(bounds)
-}
-
-const _: () = assert!(MQTT_ROLE.len() + "arguments:".len() + PREFIX_BYTES_MAX <= ROLE_BYTES_MAX);
-const _: () = assert!(ROLES_MAX <= u8::MAX as usize);
-const _: () = assert!(ROLE_BYTES_MAX <= u8::MAX as usize);
-const _: () = assert!(RULES_BYTES_MAX <= 8 << 10);
 
 #[cfg(test)]
 mod tests {
@@ -344,6 +257,30 @@ mod tests {
             [u64_of(3), none(5), vec![4, 0, 0, 0, 1, 1, b'a', 1], u64_of(1), vec![2, 0, 0, 0], none(5)];
         assert_eq!(rules.pack(), packed.concat());
         assert_eq!(Rules::default().pack(), b"");
+    }
+
+    #[test]
+    fn mqtt_settings_are_packed_as_roles_that_restrict_nothing() {
+        let mut mqtt = Space::default();
+        mqtt.is_off = true;
+        mqtt.set_prefix("site").unwrap();
+        mqtt.add_payload("json:a.".parse().unwrap()).unwrap();
+        let rules = Rules::default().with_mqtt(mqtt.clone()).unwrap();
+        let unrestricted = [&[0; 8][..], &[0xff; 24]].concat();
+        let mut packed = [&unrestricted[..], &[3]].concat();
+        for name in ["#mqtt json:a.", "#mqtt off", "#mqtt prefix:site."] {
+            packed.extend([&[name.len() as u8], name.as_bytes(), &[1], &unrestricted].concat());
+        }
+        assert_eq!(rules.pack(), packed);
+        assert_eq!(Rules::unpack(&packed), Ok(rules.clone()));
+        assert_eq!(rules.roles(), []);
+
+        let new = |roles| Rules::new(FeatureSet::EMPTY, Bounds::NONE, roles);
+        let named = |name: &str| role(name, Some(FeatureSet::EMPTY), Bounds::NONE);
+        let many = |count: usize| new((0..count).map(|at| named(&at.to_string())).collect()).unwrap();
+        assert_eq!(new(vec![named("#mqtt off")]), Err(RulesError::Reserved));
+        assert!(many(ROLES_MAX - 3).with_mqtt(mqtt.clone()).is_ok());
+        assert_eq!(many(ROLES_MAX - 2).with_mqtt(mqtt), Err(RulesError::Settings));
     }
 
     fn bounds() -> impl Strategy<Value = Bounds> {

@@ -133,22 +133,6 @@ impl Space {
         Ok(())
     }
 
-    /// One line for each setting that is not the default: the stored form.
-    pub fn lines(&self) -> impl Iterator<Item = String> {
-        let off = self.is_off.then(|| "off".to_owned());
-        let prefix = (!self.prefix.is_empty()).then(|| format!("prefix:{}", self.prefix));
-        off.into_iter().chain(prefix).chain(self.payloads.iter().map(PayloadRule::to_string))
-    }
-
-    pub fn read_line(&mut self, line: &str) -> Result<(), SpaceError> {
-        match line.strip_prefix("prefix:") {
-            Some(prefix) => self.set_prefix(prefix)?,
-            None if line == "off" => self.is_off = true,
-            None => self.add_payload(line.parse()?)?,
-        }
-        Ok(())
-    }
-
     /// Names that begin with `$` stay outside the prefix, where no leading wildcard finds them.
     #[inline]
     fn begin(&self, name: &str, out: &mut String) -> Result<(), TopicError> {
