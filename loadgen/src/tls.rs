@@ -1,12 +1,10 @@
 //! TLS of a connection, by rustls. It does no IO.
 
 use crate::options::OptionsError;
-use model::tls::certificates;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use model::tls::{self, Trusted};
+use rustls::ClientConfig;
 use rustls::client::{ClientConnection, Resumption};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::ServerName;
 use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -35,23 +33,15 @@ impl TlsTarget {
     /// # Errors
     /// The file cannot be used, or the host has no valid name.
     pub fn new(host: &str, authorities: Option<&Path>) -> Result<Self, OptionsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| OptionsError(error.to_string()))?;
         let mut config = match authorities {
             Some(path) => {
                 let wrong = |error: &dyn std::error::Error| OptionsError(format!("{path:?}: {error}"));
                 let pem = std::fs::read(path).map_err(|error| wrong(&error))?;
-                let mut roots = RootCertStore::empty();
-                for authority in certificates(&pem).map_err(|error| wrong(&error))? {
-                    roots.add(authority).map_err(|error| wrong(&error))?;
-                }
-                builder.with_root_certificates(roots)
+                let roots = tls::authorities(&pem).map_err(|error| wrong(&error))?;
+                ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
             }
-            None => builder.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(provider))),
-        }
-        .with_no_client_auth();
+            None => Trusted::Any.client_config(),
+        };
         config.resumption = Resumption::disabled();
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
         let name = ServerName::try_from(name.to_owned());
@@ -113,46 +103,5 @@ impl Tls {
 
     pub fn advance(&mut self, count: usize) {
         self.sent += count;
-    }
-}
-
-/// Accepts every certificate, for routers whose authority is not at hand.
-#[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

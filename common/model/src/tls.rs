@@ -3,10 +3,12 @@
 //! Both planes serve clients with it. The caller reads the files.
 
 mod advice;
+mod client;
 mod revocations;
 mod watch;
 
 pub use advice::explain;
+pub use client::Trusted;
 pub use watch::FileWatch;
 
 use crate::config::{ClientCertificates, TlsFiles, TlsVersion};
@@ -136,13 +138,7 @@ pub fn server_parts(
     let verifier = if files.clients == ClientCertificates::Off {
         WebPkiClientVerifier::no_client_auth()
     } else {
-        let roots = read(files.authorities).and_then(|pem| {
-            let mut roots = RootCertStore::empty();
-            for authority in certificates(&pem)? {
-                roots.add(authority).map_err(TlsFault::Certificate)?;
-            }
-            Ok(roots)
-        });
+        let roots = read(files.authorities).and_then(|pem| authorities(&pem));
         let roots = roots.map_err(failed("tls_authorities", files.authorities))?;
         let mut verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
         if files.clients == ClientCertificates::Requested {
@@ -173,6 +169,18 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFault
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let all = all.map_err(TlsFault::Pem)?;
     if all.is_empty() { Err(TlsFault::NoCertificate) } else { Ok(all) }
+}
+
+/// The authorities of a PEM file, at least one.
+///
+/// # Errors
+/// The file has none, or one that cannot be used.
+pub fn authorities(pem: &[u8]) -> Result<RootCertStore, TlsFault> {
+    let mut roots = RootCertStore::empty();
+    for authority in certificates(pem)? {
+        roots.add(authority).map_err(TlsFault::Certificate)?;
+    }
+    Ok(roots)
 }
 
 /// The revocation lists of a PEM file, at least one. Building `verifier` checks them.
