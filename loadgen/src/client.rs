@@ -67,11 +67,9 @@ impl ClientPlan {
 /// The session of one connection.
 #[derive(Debug)]
 pub struct Client {
-    framing: Framing,
-    serializer: Serializer,
     stage: Stage,
     framer: Framer,
-    mask: fastrand::Rng,
+    frames: Frames,
 }
 
 #[derive(Debug)]
@@ -174,7 +172,7 @@ impl Client {
             }
         };
         let framer = Framer::new(plan.framing, Role::Client, plan.serializer, MESSAGE_BYTES_MAX);
-        Self { framing: plan.framing, serializer: plan.serializer, stage, framer, mask }
+        Self { stage, framer, frames: Frames { framing: plan.framing, serializer: plan.serializer, mask } }
     }
 
     /// Whether the session is established. Relay connections always are, because they have no handshake.
@@ -184,7 +182,7 @@ impl Client {
 
     pub fn publisher(&self) -> Option<Box<Publisher>> {
         let Stage::Mqtt(session) = &self.stage else { return None };
-        Some(session.publisher(self.framing).into())
+        Some(session.publisher(self.frames.framing).into())
     }
 
     /// Handles the next part of the received bytes and advances `chunk` past it.
@@ -194,31 +192,22 @@ impl Client {
         chunk: &mut &'c mut [u8],
         out: &mut Vec<u8>,
     ) -> Result<Step<'b>, ClientError> {
-        if matches!(
-            self.stage,
-            Stage::RawHandshake { .. } | Stage::Upgrade { .. } | Stage::MqttUpgrade { .. }
-        ) {
-            return self.step_handshake(chunk, out);
+        match self.stage {
+            Stage::RawHandshake { .. } | Stage::Upgrade { .. } | Stage::MqttUpgrade { .. } => {
+                return self.step_handshake(chunk, out);
+            }
+            Stage::Mqtt(ref mut session) => return session.step(chunk, out),
+            Stage::Peer(ref mut session) => return session.step(chunk, out),
+            _ => {}
         }
-        if let Stage::Mqtt(ref mut session) = self.stage {
-            return session.step(chunk, out);
-        }
-        if let Stage::Peer(ref mut session) = self.stage {
-            return session.step(chunk, out);
-        }
-        let (framing, serializer) = (self.framing, self.serializer);
         match self.framer.next(chunk)? {
             None => Ok(Step::NeedsInput),
             Some(Frame::Message(message)) => match self.stage {
                 Stage::Established => Ok(Step::Message(message)),
-                _ => {
-                    let mut frames = Frames { framing, serializer, mask: &mut self.mask, out };
-                    self.stage.message(serializer, message, &mut frames)
-                }
+                _ => self.stage.message(message, &mut self.frames, out),
             },
             Some(Frame::Ping(payload)) => {
-                let mask = self.mask.u32(..).to_le_bytes();
-                write_client_frame(framing, serializer, FrameKind::Pong, payload, mask, out);
+                self.frames.write(FrameKind::Pong, payload, out);
                 Ok(Step::Progress)
             }
             Some(Frame::Pong(_)) => Ok(Step::Progress),
@@ -237,9 +226,7 @@ impl Client {
             return session.leave(out);
         }
         self.stage = Stage::Leaving;
-        let mut frames =
-            Frames { framing: self.framing, serializer: self.serializer, mask: &mut self.mask, out };
-        frames.message(|serializer, message| {
+        self.frames.message(out, |serializer, message| {
             encode::dict_uri(serializer, message, code::GOODBYE, &[], "wamp.close.close_realm");
         });
     }
@@ -264,23 +251,22 @@ impl Client {
                 login
             }
             Stage::Upgrade { head, key, login } => {
-                if !read_upgrade(head, self.serializer, *key, chunk)? {
+                if !read_upgrade(head, self.frames.serializer, *key, chunk)? {
                     return Ok(Step::NeedsInput);
                 }
                 login
             }
             Stage::MqttUpgrade { head, key, plan } => {
                 if read_upgrade(head, SubprotocolName::MQTT, *key, chunk)? {
-                    self.stage = Stage::Mqtt(MqttSession::open((**plan).clone(), self.framing, out).into());
+                    self.stage =
+                        Stage::Mqtt(MqttSession::open((**plan).clone(), self.frames.framing, out).into());
                 }
                 return Ok(Step::Progress);
             }
             _ => return Ok(Step::Progress),
         };
         let setup = std::mem::replace(&mut login.setup, Setup::Nothing);
-        let mut frames =
-            Frames { framing: self.framing, serializer: self.serializer, mask: &mut self.mask, out };
-        frames.hello(&login.realm, login.authid.as_deref());
+        self.frames.hello(&login.realm, login.authid.as_deref(), out);
         self.stage = Stage::Welcome { setup };
         Ok(Step::Progress)
     }
@@ -304,11 +290,11 @@ impl Stage {
     /// Handles a message that arrives before the session is established or after GOODBYE.
     fn message(
         &mut self,
-        serializer: Serializer,
         bytes: &[u8],
-        frames: &mut Frames<'_>,
+        frames: &mut Frames,
+        out: &mut Vec<u8>,
     ) -> Result<Step<'static>, ClientError> {
-        let message = decode(serializer, bytes)?;
+        let message = decode(frames.serializer, bytes)?;
         match (&mut *self, message) {
             (Self::Leaving | Self::Gone, Message::Goodbye { .. } | Message::Abort { .. }) => {
                 *self = Self::Gone;
@@ -316,7 +302,7 @@ impl Stage {
             }
             (Self::Leaving | Self::Gone, _) => Ok(Step::Progress),
             (Self::Welcome { setup }, Message::Welcome { .. }) => {
-                let pending = frames.setup(setup);
+                let pending = frames.setup(setup, out);
                 *self = if pending == 0 { Self::Established } else { Self::Setup { pending } };
                 Ok(if pending == 0 { Step::Ready } else { Step::Progress })
             }
@@ -360,11 +346,7 @@ pub fn fault(message: Message<'_>, expected: &'static str) -> ClientError {
 }
 
 fn message_text(details: &OwnedValue) -> String {
-    let OwnedValue::Dict(entries) = details else { return String::new() };
-    let text = entries.iter().find_map(|(key, value)| match value {
-        OwnedValue::Str(text) if key == "message" => Some(text),
-        _ => None,
-    });
+    let text = details.get("message").and_then(OwnedValue::as_str);
     text.map(|text| format!(" ({text})")).unwrap_or_default()
 }
 
@@ -388,22 +370,33 @@ pub fn take<'a>(chunk: &mut &'a mut [u8], count: usize) -> &'a mut [u8] {
     taken
 }
 
-struct Frames<'a> {
+/// Writes the frames of a connection.
+#[derive(Debug)]
+struct Frames {
     framing: Framing,
     serializer: Serializer,
-    mask: &'a mut fastrand::Rng,
-    out: &'a mut Vec<u8>,
+    mask: fastrand::Rng,
 }
 
-impl Frames<'_> {
-    fn message(&mut self, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
-        let mut message = Vec::new();
-        write(self.serializer, &mut message);
-        let mask = self.mask.u32(..).to_le_bytes();
-        write_client_frame(self.framing, self.serializer, FrameKind::Message, &message, mask, self.out);
+impl Frames {
+    fn write(&mut self, kind: FrameKind, payload: &[u8], out: &mut Vec<u8>) {
+        write_client_frame(
+            self.framing,
+            self.serializer,
+            kind,
+            payload,
+            self.mask.u32(..).to_le_bytes(),
+            out,
+        );
     }
 
-    fn hello(&mut self, realm: &str, authid: Option<&str>) {
+    fn message(&mut self, out: &mut Vec<u8>, write: impl FnOnce(Serializer, &mut Vec<u8>)) {
+        let mut message = Vec::new();
+        write(self.serializer, &mut message);
+        self.write(FrameKind::Message, &message, out);
+    }
+
+    fn hello(&mut self, realm: &str, authid: Option<&str>, out: &mut Vec<u8>) {
         let role = || OwnedValue::Dict(Vec::new());
         let roles = ["publisher", "subscriber", "caller", "callee"].map(|name| (name.to_owned(), role()));
         let roles = OwnedValue::Dict(roles.into());
@@ -412,20 +405,20 @@ impl Frames<'_> {
         if let Some(authid) = authid {
             details.extend([("authid", Field::Str(authid)), ("authmethods", Field::Value(&methods))]);
         }
-        self.message(|serializer, message| {
+        self.message(out, |serializer, message| {
             encode::uri_dict(serializer, message, code::HELLO, realm, &details)
         });
     }
 
     /// Sends the requests of `setup` and returns their number.
-    fn setup(&mut self, setup: &Setup) -> usize {
+    fn setup(&mut self, setup: &Setup, out: &mut Vec<u8>) -> usize {
         let (code, uris) = match setup {
             Setup::Nothing => return 0,
             Setup::Subscribe { topic } => (code::SUBSCRIBE, std::slice::from_ref(topic)),
             Setup::Register { procedures } => (code::REGISTER, procedures.as_slice()),
         };
         for (request, uri) in (1..).zip(uris) {
-            self.message(|serializer, message| {
+            self.message(out, |serializer, message| {
                 encode::id_dict_uri(serializer, message, code, request, &[], uri)
             });
         }

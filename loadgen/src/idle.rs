@@ -15,28 +15,19 @@ pub struct Idle {
     /// Sessions renewed per second, or zero.
     churn_rate: f64,
     schedule: Option<Schedule>,
-    phases: Phases,
-    renewing: u64,
     tally: Tally,
 }
 
 impl Idle {
     pub fn new(connections: usize, serializer: Serializer, churn_rate: f64) -> Self {
-        Self {
-            serializer,
-            renewal_due_ns: vec![None; connections],
-            churn_rate,
-            schedule: None,
-            phases: Phases { start_ns: u64::MAX, measure_ns: u64::MAX, end_ns: u64::MAX },
-            renewing: 0,
-            tally: Tally::default(),
-        }
+        let renewal_due_ns = vec![None; connections];
+        Self { serializer, renewal_due_ns, churn_rate, schedule: None, tally: Tally::default() }
     }
 }
 
 impl Workload for Idle {
     fn start(&mut self, phases: Phases) {
-        self.phases = phases;
+        self.tally.phases = phases;
         if self.churn_rate > 0.0 && !self.renewal_due_ns.is_empty() {
             self.schedule = Some(Schedule::new(phases.start_ns, self.churn_rate));
         }
@@ -44,25 +35,13 @@ impl Workload for Idle {
 
     fn ready(&mut self, connection: usize, now_ns: u64) {
         let Some(due_ns) = self.renewal_due_ns[connection].take() else { return };
-        self.renewing -= 1;
-        self.tally.renewed += 1;
-        self.tally.delivered += 1;
-        if self.phases.measures(now_ns) {
-            self.tally.latency.saturating_record(now_ns.saturating_sub(due_ns));
-        }
+        self.tally.in_flight -= 1;
+        self.tally.deliver(due_ns, now_ns);
     }
 
-    fn message(
-        &mut self,
-        _connection: usize,
-        message: &[u8],
-        _now_ns: u64,
-        _outbox: &mut Outbox,
-    ) -> Result<(), ClientError> {
+    fn message(&mut self, _: usize, message: &[u8], _: u64, _: &mut Outbox) -> Result<(), ClientError> {
         Err(fault(decode(self.serializer, message)?, "nothing in an idle session"))
     }
-
-    fn drained(&mut self, _connection: usize) {}
 
     fn turn(&mut self, turn: Turn, outbox: &mut Outbox) -> Option<u64> {
         if !turn.sending {
@@ -80,14 +59,10 @@ impl Workload for Idle {
             }
             schedule.advance();
             self.renewal_due_ns[connection] = Some(due_ns);
-            self.renewing += 1;
+            self.tally.in_flight += 1;
             self.tally.sent += 1;
             outbox.renewals.push(connection as u32);
         }
-    }
-
-    fn in_flight(&self) -> u64 {
-        self.renewing
     }
 
     fn tally(&self) -> &Tally {
@@ -95,7 +70,8 @@ impl Workload for Idle {
     }
 
     fn finish(&mut self) -> Tally {
-        self.tally.lost = self.renewing;
+        self.renewal_due_ns.fill(None);
+        self.tally.lost = self.tally.in_flight;
         std::mem::take(&mut self.tally)
     }
 }
@@ -118,7 +94,7 @@ mod tests {
         assert_eq!(turn(&mut idle, &mut outbox, 3_500), None, "both are being renewed");
         assert_eq!(outbox.renewals, [0, 1]);
         idle.ready(0, 4_000);
-        assert_eq!(idle.in_flight(), 1);
+        assert_eq!(idle.tally().in_flight, 1);
         let latency_ns = idle.tally().latency.max();
         // The histogram is accurate to three digits.
         assert!((4_000..4_010).contains(&latency_ns), "from its due time 0: {latency_ns}");

@@ -155,7 +155,9 @@ impl Driver {
         sending: bool,
         workload: &mut impl Workload,
     ) -> Result<bool, IoError> {
-        self.renew();
+        while let Some(index) = self.outbox.renewals.pop() {
+            self.leave(index as usize);
+        }
         self.open_pending(workload)?;
         self.flush(workload)?;
         let wait_ns = deadline_ns.saturating_sub(self.clock.now_ns());
@@ -179,12 +181,6 @@ impl Driver {
             }
         }
         Ok(count > 0)
-    }
-
-    fn renew(&mut self) {
-        while let Some(index) = self.outbox.renewals.pop() {
-            self.leave(index as usize);
-        }
     }
 
     fn leave(&mut self, index: usize) {
@@ -329,17 +325,13 @@ impl Driver {
     fn receive(&mut self, index: usize, workload: &mut impl Workload) -> Result<(), IoError> {
         let Some(connection) = &mut self.connections[index] else { return Ok(()) };
         let count = match net::recv(&connection.socket, &mut self.buffer[..], RecvFlags::empty()) {
-            Ok((0, _)) if connection.leaving => {
+            Err(Errno::AGAIN | Errno::INTR) => return Ok(()),
+            Ok((0, _)) | Err(_) if connection.leaving => {
                 self.drop_connection(index);
                 return Ok(());
             }
             Ok((0, _)) => return Err(IoError::Closed { connection: index }),
             Ok((count, _)) => count,
-            Err(Errno::AGAIN | Errno::INTR) => return Ok(()),
-            Err(_) if connection.leaving => {
-                self.drop_connection(index);
-                return Ok(());
-            }
             Err(error) if !connection.ready => {
                 return Err(IoError::Connect { address: self.target.address, source: error.into() });
             }
@@ -354,7 +346,6 @@ impl Driver {
             chunk = &mut self.plain;
         }
         let failed = |source| IoError::Session { connection: index, source };
-        let mut gone = false;
         loop {
             // The client's replies are sent after the bytes already queued.
             let queue = &mut self.outbox.queue(index).bytes;
@@ -377,17 +368,9 @@ impl Driver {
                     self.ready += 1;
                     workload.ready(index, now_ns);
                 }
-                Step::NeedsInput => break,
-                Step::Gone => {
-                    gone = true;
-                    break;
-                }
+                Step::NeedsInput => break self.outbox.mark(index),
+                Step::Gone => break self.drop_connection(index),
             }
-        }
-        if gone {
-            self.drop_connection(index);
-        } else {
-            self.outbox.mark(index);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! options ▶ scenario ▶ run ▶ io ◀▶ client (sessions, no IO)
-//!                            │◀▶ pubsub | rpc | idle (workloads, no IO) ▶ template, window, checker
+//!                            │◀▶ pubsub | rpc | idle (workloads, no IO) ▶ senders, template, window, checker
 //!                            └▶ process (the router's CPU and memory), cores ▶ report ▶ results
 //! ```
 
@@ -30,6 +30,7 @@ mod rpc;
 mod run;
 mod scenario;
 mod schedule;
+mod senders;
 mod status;
 mod tally;
 mod template;
@@ -40,7 +41,8 @@ mod workload;
 use clap::Parser;
 use codec::transport::Framing;
 use options::{
-    Cli, Command, Common, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RouterPid, Scenario,
+    Cli, Command, Common, ConnectOptions, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RouterPid,
+    RpcOptions, Scenario,
 };
 use process::RouterProcess;
 use report::Report;
@@ -67,10 +69,11 @@ enum Failure {
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.command.is_none() && cli.default.pin.is_empty() && !cli.default.quiet {
-        output::note(format_args!("{PINNING}"));
+        output::note(PINNING);
     }
     let done = match cli.command {
-        None => execute(quoted_workload(cli.default)),
+        // The workload of published results.
+        None => execute(Scenario::of_line("pubsub", cli.default)),
         Some(Command::Run(scenario)) => execute(scenario),
         Some(Command::Report(options)) => results::collect::report(&options),
         Some(Command::Compare(options)) => results::compare::compare(&options),
@@ -94,26 +97,17 @@ loadgen --help lists other loads, and reports with charts.
 const EXIT_FAULTS: u8 = 1;
 const EXIT_OPTIONS: u8 = 2;
 
-/// The workload of published results.
-fn quoted_workload(common: Common) -> Scenario {
-    Scenario::Pubsub(PubSubOptions {
-        publishers: 1,
-        subscribers: 1,
-        topics: 1,
-        acknowledge: false,
-        publisher_serializer: None,
-        load: Load { payload: 128, window: 1_024, rate: None, relay: false, peer: None },
-        common,
-    })
-}
-
 /// Runs a scenario and prints the report. Returns whether there were no faults.
 fn execute(mut scenario: Scenario) -> Result<bool, Failure> {
     let json = scenario.common_mut().json.take();
     let report = measure(&scenario)?;
-    let on_stdout = write_json(&report, json.as_deref())?;
-    if !on_stdout {
-        output::line(format_args!("{report}"))?;
+    match json.as_deref() {
+        Some("-") => output::line(serde_json::to_string_pretty(&report)?)?,
+        Some(path) => {
+            write_file(path, &serde_json::to_string_pretty(&report)?)?;
+            output::line(&report)?;
+        }
+        None => output::line(&report)?,
     }
     Ok(report.ok)
 }
@@ -121,48 +115,32 @@ fn execute(mut scenario: Scenario) -> Result<bool, Failure> {
 fn measure(scenario: &Scenario) -> Result<Report, Failure> {
     match scenario {
         Scenario::Pubsub(options) => {
-            let endpoint = options.common.endpoint()?;
-            let mut what = format!(
-                "pubsub {} to {} on {} topics, {}",
-                options.publishers,
-                options.subscribers,
-                options.topics,
-                describe(&options.load, &options.common, &endpoint)
-            );
-            if let Some(serializer) = options.publisher_serializer {
-                what += &format!(", publishers {serializer:?}");
-            }
-            if options.acknowledge {
-                what += ", acknowledged";
-            }
+            let PubSubOptions { publishers, subscribers, topics, load, common, .. } = options;
+            let endpoint = common.endpoint()?;
+            let how = describe(load, common, &endpoint);
+            let mut what = format!("pubsub {publishers} to {subscribers} on {topics} topics, {how}");
+            what.extend(options.publisher_serializer.map(|name| format!(", publishers {name:?}")));
+            what.extend(options.acknowledge.then_some(", acknowledged"));
             let parts = scenario::pubsub(options, &endpoint)?;
-            measure_parts("pubsub", "events", what, parts, &endpoint, &options.common, Some(&options.load))
+            measure_parts("pubsub", "events", what, parts, &endpoint, common, Some(load))
         }
         Scenario::Rpc(options) => {
-            let endpoint = options.common.endpoint()?;
-            let mut what = format!(
-                "rpc {} callers, {} callees, {}",
-                options.callers,
-                options.callees,
-                describe(&options.load, &options.common, &endpoint)
-            );
-            if let Some(serializer) = options.callee_serializer {
-                what += &format!(", callees {serializer:?}");
-            }
+            let RpcOptions { callers, callees, load, common, .. } = options;
+            let endpoint = common.endpoint()?;
+            let how = describe(load, common, &endpoint);
+            let mut what = format!("rpc {callers} callers, {callees} callees, {how}");
+            what.extend(options.callee_serializer.map(|name| format!(", callees {name:?}")));
             let parts = scenario::rpc(options, &endpoint)?;
-            measure_parts("rpc", "results", what, parts, &endpoint, &options.common, Some(&options.load))
+            measure_parts("rpc", "results", what, parts, &endpoint, common, Some(load))
         }
         Scenario::Connect(options) => {
-            let endpoint = options.common.endpoint()?;
-            let what = format!(
-                "connect {} sessions, {}{}, {} renewed/s",
-                options.sessions,
-                describe_transport(&options.common, &endpoint),
-                if options.subscribe { ", one subscription each" } else { "" },
-                options.churn
-            );
+            let ConnectOptions { sessions, churn, common, .. } = options;
+            let endpoint = common.endpoint()?;
+            let mut how = describe_transport(common, &endpoint);
+            how.extend(options.subscribe.then_some(", one subscription each"));
+            let what = format!("connect {sessions} sessions, {how}, {churn} renewed/s");
             let parts = scenario::connect(options, &endpoint)?;
-            measure_parts("connect", "renewals", what, parts, &endpoint, &options.common, None)
+            measure_parts("connect", "renewals", what, parts, &endpoint, common, None)
         }
     }
 }
@@ -209,14 +187,8 @@ fn measure_parts<W: Workload>(
         outcome.router_fault =
             Some(format!("the node at {} received none of the load: {advice}", common.admin));
     }
-    Ok(Report::new(
-        scenario,
-        unit,
-        report::with_singulars(&what),
-        sessions,
-        router.map(|router| router.pid),
-        &outcome,
-    ))
+    let pid = router.map(|router| router.pid);
+    Ok(Report::new(scenario, unit, report::with_singulars(&what), sessions, pid, &outcome))
 }
 
 /// The router's process. Unless `--router-pid` is given, a missing answer of the node is only a warning.
@@ -235,18 +207,6 @@ fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcess>, 
         },
     };
     Ok(pid.map(|pid| RouterProcess { pid, far: common.far_router_pid }))
-}
-
-/// Writes the JSON report if requested. Returns true if it went to standard output.
-fn write_json(report: &Report, path: Option<&str>) -> Result<bool, Failure> {
-    let Some(path) = path else { return Ok(false) };
-    let json = serde_json::to_string_pretty(report)?;
-    if path == "-" {
-        output::line(format_args!("{json}"))?;
-        return Ok(true);
-    }
-    write_file(path, &json)?;
-    Ok(false)
 }
 
 fn write_file(path: &str, text: &str) -> Result<(), Failure> {

@@ -261,6 +261,14 @@ impl Cli {
 }
 
 impl Scenario {
+    /// Reads a command line of this program's own, such as `rpc --window 256`.
+    pub fn of_line(line: &str, common: Common) -> Self {
+        let cli = Cli::parse_from(["loadgen"].into_iter().chain(line.split(' ')));
+        let mut scenario = cli.scenario().expect("the line names a scenario");
+        *scenario.common_mut() = common;
+        scenario
+    }
+
     pub fn common_mut(&mut self) -> &mut Common {
         match self {
             Self::Pubsub(options) => &mut options.common,

@@ -52,20 +52,11 @@ impl Outbox {
     #[inline]
     pub fn message(&mut self, connection: usize, message: &[u8]) {
         let mask = self.mask.u32(..).to_le_bytes();
-        let queue = &mut self.queues[connection];
-        if let Some(envelope) = &queue.envelope {
-            envelope.write(message, &mut queue.bytes);
-        } else if let Some(publisher) = &mut queue.publisher {
-            publisher.write(message, &mut queue.bytes);
-        } else {
-            write_client_frame(
-                queue.framing,
-                queue.serializer,
-                FrameKind::Message,
-                message,
-                mask,
-                &mut queue.bytes,
-            );
+        let Queue { framing, serializer, envelope, publisher, bytes, .. } = &mut self.queues[connection];
+        match (envelope, publisher) {
+            (Some(envelope), _) => envelope.write(message, bytes),
+            (_, Some(publisher)) => publisher.write(message, bytes),
+            _ => write_client_frame(*framing, *serializer, FrameKind::Message, message, mask, bytes),
         }
         self.mark(connection);
     }

@@ -1,11 +1,11 @@
 //! Printing that does not panic on a closed pipe or a full disk.
 
 use crate::Failure;
-use std::fmt::Arguments;
+use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 
 /// Prints to standard output. Ignores a closed pipe, so the exit status still gives the verdict.
-pub fn line(text: Arguments<'_>) -> Result<(), Failure> {
+pub fn line(text: impl Display) -> Result<(), Failure> {
     match writeln!(io::stdout(), "{text}") {
         Err(source) if source.kind() != ErrorKind::BrokenPipe => {
             Err(Failure::Write { path: "standard output".into(), source })
@@ -15,6 +15,6 @@ pub fn line(text: Arguments<'_>) -> Result<(), Failure> {
 }
 
 /// Best effort: prints to standard error.
-pub fn note(text: Arguments<'_>) {
+pub fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }

@@ -1,7 +1,6 @@
 //! Reads the CPU time, by thread, and the memory of the router's process from `/proc`.
 
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 
@@ -89,16 +88,11 @@ impl CpuUse {
     /// CPU time used since `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
-        let earlier: BTreeMap<u32, f64> =
-            before.threads.iter().map(|thread| (thread.tid, thread.seconds)).collect();
-        let threads: Vec<_> = self
-            .threads
-            .iter()
-            .map(|thread| {
-                let seconds = thread.seconds - earlier.get(&thread.tid).copied().unwrap_or(0.0);
-                ThreadUse { seconds: seconds.max(0.0), ..thread.clone() }
-            })
-            .collect();
+        let mut threads = self.threads.clone();
+        for thread in &mut threads {
+            let earlier = before.threads.iter().find(|earlier| earlier.tid == thread.tid);
+            thread.seconds = (thread.seconds - earlier.map_or(0.0, |earlier| earlier.seconds)).max(0.0);
+        }
         Self { source: self.source, seconds: threads.iter().map(|thread| thread.seconds).sum(), threads }
     }
 }

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::cores::Cores;
 use crate::process::{CpuUse, ThreadUse};
 use crate::run::Outcome;
+use crate::tally::Tally;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::fmt::{self, Display, Formatter};
@@ -29,7 +30,8 @@ pub struct Report {
     /// The share of the time in which its busiest thread had work. Idle polls of `--spin` are no work.
     pub own_busy: Option<f64>,
     pub connecting: Connecting,
-    pub faults: Faults,
+    /// Counts of the whole run, including warm-up and drain.
+    pub faults: Tally,
     /// Whether everything arrived once, intact and in order.
     pub ok: bool,
     pub context: Context,
@@ -76,23 +78,6 @@ pub struct Connecting {
     pub memory_bytes_per_session: Option<f64>,
 }
 
-/// Counts of the whole run, including warm-up and drain.
-#[derive(Clone, Debug, Serialize)]
-pub struct Faults {
-    pub sent: u64,
-    pub delivered: u64,
-    pub acknowledged: u64,
-    pub lost: u64,
-    pub duplicated: u64,
-    pub reordered: u64,
-    /// Results overtaken by later ones, which WAMP allows.
-    pub results_reordered: u64,
-    pub corrupt: u64,
-    pub misrouted: u64,
-    pub refused: u64,
-    pub first: Option<String>,
-}
-
 impl Report {
     pub fn new(
         scenario: &'static str,
@@ -126,19 +111,7 @@ impl Report {
             own_cpus: outcome.own_cpu.as_ref().map(|cpu| cpu.seconds / seconds),
             own_busy: outcome.own_busy,
             connecting: Connecting::of(sessions, outcome),
-            faults: Faults {
-                sent: tally.sent,
-                delivered: tally.delivered,
-                acknowledged: tally.acknowledged,
-                lost: tally.lost,
-                duplicated: tally.duplicated,
-                reordered: tally.reordered,
-                results_reordered: tally.results_reordered,
-                corrupt: tally.corrupt,
-                misrouted: tally.misrouted,
-                refused: tally.refused,
-                first: tally.first_fault.clone(),
-            },
+            faults: tally.clone(),
             ok: tally.is_clean(),
             context: Context::here(),
             cores: outcome.cores.clone(),
@@ -233,14 +206,8 @@ impl Report {
                 write!(out, ", {} {} per CPU-second", grouped(router.messages_per_cpu_second), self.unit)?;
             }
             writeln!(out)?;
-            for thread in router.threads.iter().take(THREADS_SHOWN) {
-                writeln!(
-                    out,
-                    "    {:15} {:.3} CPUs (thread {})",
-                    thread.name,
-                    thread.seconds / self.measured_seconds,
-                    thread.tid
-                )?;
+            for ThreadUse { name, tid, seconds } in router.threads.iter().take(THREADS_SHOWN) {
+                writeln!(out, "    {name:15} {:.3} CPUs (thread {tid})", seconds / self.measured_seconds)?;
             }
         }
         if let Some(fault) = &self.router_fault {
@@ -261,37 +228,23 @@ impl Report {
         if let Some(rate) = connecting.sessions_per_cpu_second {
             write!(out, ", {} per router CPU-second", grouped(rate))?;
         }
-        if let Some(((before, after), each)) = connecting
-            .memory_before_bytes
-            .zip(connecting.memory_bytes)
-            .zip(connecting.memory_bytes_per_session)
+        if let Some((before, after)) = connecting.memory_before_bytes.zip(connecting.memory_bytes)
+            && let Some(each) = connecting.memory_bytes_per_session
         {
-            write!(
-                out,
-                "; router memory {:.1} to {:.1} MiB PSS, {each:.0} bytes a session",
-                before as f64 / MIB,
-                after as f64 / MIB
-            )?;
+            let (before, after) = (before as f64 / MIB, after as f64 / MIB);
+            write!(out, "; router memory {before:.1} to {after:.1} MiB PSS, {each:.0} bytes a session")?;
         }
         writeln!(out)
     }
 
     fn write_faults(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let faults = &self.faults;
-        write!(
-            out,
-            "  faults      {} lost, {} duplicated, {} reordered, {} corrupt, {} misrouted, {} refused",
-            faults.lost,
-            faults.duplicated,
-            faults.reordered,
-            faults.corrupt,
-            faults.misrouted,
-            faults.refused
-        )?;
+        let faults @ Tally { lost, duplicated, reordered, corrupt, misrouted, refused, .. } = &self.faults;
+        write!(out, "  faults      {lost} lost, {duplicated} duplicated, {reordered} reordered, ")?;
+        write!(out, "{corrupt} corrupt, {misrouted} misrouted, {refused} refused")?;
         if faults.results_reordered > 0 {
             write!(out, " ({} results overtaken, which is allowed)", faults.results_reordered)?;
         }
-        if let Some(first) = &faults.first {
+        if let Some(first) = &faults.first_fault {
             write!(out, "\n  first fault {first}")?;
         }
         Ok(())
@@ -341,7 +294,6 @@ const CPU_SECONDS_MIN: f64 = 1e-9;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tally::Tally;
     use std::time::Duration;
 
     fn outcome() -> Outcome {
@@ -388,7 +340,11 @@ mod tests {
         let report = Report::new("pubsub", "events", "what was run".into(), 2, Some(7), &outcome());
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["router"]["messages_per_cpu_second"], 8e6);
-        assert_eq!(json["faults"]["lost"], 1);
+        let faults = serde_json::json!({
+            "sent": 10, "delivered": 9, "acknowledged": 0, "lost": 1, "duplicated": 0, "reordered": 0,
+            "results_reordered": 0, "corrupt": 0, "misrouted": 0, "refused": 0, "first": null,
+        });
+        assert_eq!(json["faults"], faults);
         assert!(json["latency_us"]["p99.9"].as_f64().unwrap() > 99.0);
         assert_eq!(json["ok"], false);
     }

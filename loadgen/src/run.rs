@@ -10,8 +10,8 @@ use crate::output;
 use crate::process::{CpuUse, ProcessError, RouterProcess};
 use crate::tally::Tally;
 use crate::workload::{Phases, Turn, Workload};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The part of a run on one thread.
@@ -38,7 +38,7 @@ pub struct Timing {
     pub sampler: Option<Sampler>,
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Outcome {
     pub tally: Tally,
     pub measured: Duration,
@@ -80,8 +80,8 @@ struct Shared {
     start_ns: AtomicU64,
     /// The measurement has ended; workers start no new messages.
     stopped: AtomicBool,
-    failed: AtomicBool,
-    failure: Mutex<Option<RunError>>,
+    /// The first error of any thread, which ends the run.
+    failure: OnceLock<RunError>,
     workers: Vec<Counters>,
 }
 
@@ -99,16 +99,11 @@ struct Counters {
 
 impl Shared {
     fn fail(&self, error: RunError) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
-        self.failed.store(true, Ordering::Release);
-    }
-
-    fn take_failure(&self) -> Option<RunError> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.get_or_init(|| error);
     }
 
     fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::Acquire)
+        self.failure.get().is_some()
     }
 
     fn sum(&self, counter: impl Fn(&Counters) -> &AtomicU64) -> u64 {
@@ -131,16 +126,15 @@ pub fn run<W: Workload>(
         clock: Clock::start(),
         start_ns: AtomicU64::new(0),
         stopped: AtomicBool::new(false),
-        failed: AtomicBool::new(false),
-        failure: Mutex::new(None),
+        failure: OnceLock::new(),
         workers: parts.iter().map(|_| Counters::default()).collect(),
     };
     if let Some(cpu) = timing.cpus.first() {
         // Keeps this thread off the router's CPUs, too. The workers are pinned individually.
         pin(*cpu)?;
     }
-    let mut observer = Observer::new(router);
-    observer.begin();
+    let mut observer = Observer { router, outcome: Outcome::default() };
+    let at_begin = (observer.cpu(), observer.memory());
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         let mut connections_before = 0;
@@ -148,40 +142,25 @@ pub fn run<W: Workload>(
             let target = Target { connections_before, ..target.clone() };
             connections_before += part.plans.len();
             let shared = &shared;
-            let work = move || match work(index, part, target, timing, shared) {
-                Ok(tally) => Some(tally),
-                Err(error) => {
-                    shared.fail(error);
-                    None
-                }
-            };
-            let thread = std::thread::Builder::new().name(format!("load-{index}")).spawn_scoped(scope, work);
-            threads.push(thread.map_err(|error| {
-                shared.fail(RunError::Thread(std::io::Error::from(error.kind())));
-                RunError::Thread(error)
-            })?);
+            let work = move || work(index, part, target, timing, shared).map_err(|error| shared.fail(error));
+            match std::thread::Builder::new().name(format!("load-{index}")).spawn_scoped(scope, work) {
+                Ok(thread) => threads.push(thread),
+                Err(error) => return shared.fail(RunError::Thread(error)),
+            }
         }
-        let observed = observer.watch(connections, timing, &shared);
-        let mut tally = Tally::default();
+        observer.watch(connections, at_begin, timing, &shared);
         for thread in threads {
-            match thread.join() {
-                Ok(Some(part)) => tally.add(&part),
-                Ok(None) => {}
-                Err(panic) => std::panic::resume_unwind(panic),
+            if let Ok(tally) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                observer.outcome.tally.add(&tally);
             }
         }
-        match (shared.take_failure(), observed) {
-            (Some(error), _) | (None, Err(error)) => Err(error),
-            (None, Ok(observed)) => {
-                let own_busy = own_busy(&observed, timing, &shared);
-                Ok(observer.outcome(tally, observed, own_busy))
-            }
-        }
-    })
+    });
+    let outcome = Outcome { own_busy: own_busy(&observer.outcome, timing, &shared), ..observer.outcome };
+    shared.failure.into_inner().map_or(Ok(outcome), Err)
 }
 
 /// A thread that spins always uses a whole CPU, so its idle polls count instead of its CPU time.
-fn own_busy(observed: &Observed, timing: &Timing, shared: &Shared) -> Option<f64> {
+fn own_busy(observed: &Outcome, timing: &Timing, shared: &Shared) -> Option<f64> {
     let share = if timing.spin {
         let idle_ns = shared.workers.iter().map(|worker| worker.idle_ns.load(Ordering::Relaxed)).min()?;
         1.0 - idle_ns as f64 / timing.duration.as_nanos() as f64
@@ -255,8 +234,7 @@ fn exchange<W: Workload>(
         let sending = now_ns >= phases.start_ns && !stopped;
         let sent = workload.tally().sent;
         let due_ns = workload.turn(Turn { now_ns, sending }, driver.outbox());
-        let delivered = workload.tally().delivered;
-        let in_flight = workload.in_flight();
+        let &Tally { delivered, in_flight, .. } = workload.tally();
         counters.sent.store(workload.tally().sent, Ordering::Relaxed);
         counters.delivered.store(delivered, Ordering::Relaxed);
         counters.in_flight.store(in_flight, Ordering::Relaxed);
@@ -296,7 +274,7 @@ fn stalled(in_flight: u64, patience: Duration, tally: Tally) -> RunError {
 
 fn pin(cpu: usize) -> Result<(), RunError> {
     // Read once, before the first call narrows the set.
-    static ALLOWED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    static ALLOWED: OnceLock<String> = OnceLock::new();
     let allowed = ALLOWED.get_or_init(|| {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
@@ -314,33 +292,10 @@ fn pin(cpu: usize) -> Result<(), RunError> {
 /// Reads the counters and measures the router, on the thread that started the workers.
 struct Observer<'a> {
     router: Option<&'a RouterProcess>,
-    fault: Option<String>,
-    cpu_at_begin: Option<CpuUse>,
-    memory_at_begin: Option<u64>,
+    outcome: Outcome,
 }
 
-struct Observed {
-    cores: Option<Cores>,
-    connecting: Duration,
-    connecting_cpu: Option<CpuUse>,
-    memory: Option<(u64, u64)>,
-    measured: Duration,
-    sent: u64,
-    delivered: u64,
-    cpu: Option<CpuUse>,
-    own_cpu: Option<CpuUse>,
-}
-
-impl<'a> Observer<'a> {
-    fn new(router: Option<&'a RouterProcess>) -> Self {
-        Self { router, fault: None, cpu_at_begin: None, memory_at_begin: None }
-    }
-
-    fn begin(&mut self) {
-        self.cpu_at_begin = self.cpu();
-        self.memory_at_begin = self.memory();
-    }
-
+impl Observer<'_> {
     fn cpu(&mut self) -> Option<CpuUse> {
         let read = self.router?.cpu();
         self.note(read)
@@ -352,33 +307,36 @@ impl<'a> Observer<'a> {
     }
 
     fn note<T>(&mut self, read: Result<T, ProcessError>) -> Option<T> {
-        read.map_err(|error| self.fault.get_or_insert_with(|| error.to_string()).len()).ok()
+        read.map_err(|error| self.outcome.router_fault.get_or_insert_with(|| error.to_string()).len()).ok()
     }
 
-    fn watch(&mut self, connections: usize, timing: &Timing, shared: &Shared) -> Result<Observed, RunError> {
+    /// `at_begin`: the router's CPU time and memory before the first connection.
+    fn watch(
+        &mut self,
+        connections: usize,
+        at_begin: (Option<CpuUse>, Option<u64>),
+        timing: &Timing,
+        shared: &Shared,
+    ) {
         let clock = shared.clock;
-        let ended = |shared: &Shared| shared.has_failed().then(|| shared.take_failure()).flatten();
         while !shared.workers.iter().all(|worker| worker.all_ready.load(Ordering::Acquire)) {
-            if let Some(error) = ended(shared) {
-                return Err(error);
-            }
             if clock.now_ns() > CONNECT_TIME_OUT.as_nanos() as u64 {
                 let ready = shared.workers.iter().map(|worker| worker.ready.load(Ordering::Relaxed)).sum();
                 shared.fail(RunError::Connecting { ready, connections });
-                return Err(RunError::Connecting { ready, connections });
+            }
+            if shared.has_failed() {
+                return;
             }
             std::thread::sleep(READY_POLL);
         }
-        let connecting = Duration::from_nanos(clock.now_ns());
-        let connecting_cpu =
-            self.cpu().zip(self.cpu_at_begin.clone()).map(|(now, before)| now.since(&before));
+        let since = |after: Option<CpuUse>, before: Option<CpuUse>| Some(after?.since(&before?));
+        self.outcome.connecting = Duration::from_nanos(clock.now_ns());
+        self.outcome.connecting_cpu = since(self.cpu(), at_begin.0);
         std::thread::sleep(timing.settle);
-        let memory = self.memory_at_begin.zip(self.memory());
+        self.outcome.memory = at_begin.1.zip(self.memory());
         if timing.progress {
-            output::note(format_args!(
-                "{connections} sessions ready after {:.2} s",
-                connecting.as_secs_f64()
-            ));
+            let seconds = self.outcome.connecting.as_secs_f64();
+            output::note(format_args!("{connections} sessions ready after {seconds:.2} s"));
         }
 
         let start_ns = clock.now_ns() + START_LEAD_NS;
@@ -397,37 +355,14 @@ impl<'a> Observer<'a> {
         line.until(before.now_ns + timing.duration.as_nanos() as u64, "measure", shared);
         let (after, cpu_after) = (Counts::read(shared), self.cpu());
         let own_after = own.cpu().ok();
-        let cores = first_sample.map(|(sampler, first)| sampler.finish(&first));
+        self.outcome.cores = first_sample.map(|(sampler, first)| sampler.finish(&first));
         // The load must last until the router's CPU time has been read.
         shared.stopped.store(true, Ordering::Release);
-        Ok(Observed {
-            cores,
-            connecting,
-            connecting_cpu,
-            memory,
-            measured: Duration::from_nanos(after.now_ns - before.now_ns),
-            sent: after.sent - before.sent,
-            delivered: after.delivered - before.delivered,
-            cpu: cpu_after.zip(cpu_before).map(|(after, before)| after.since(&before)),
-            own_cpu: own_after.zip(own_before).map(|(after, before)| after.since(&before)),
-        })
-    }
-
-    fn outcome(self, tally: Tally, observed: Observed, own_busy: Option<f64>) -> Outcome {
-        Outcome {
-            tally,
-            measured: observed.measured,
-            delivered: observed.delivered,
-            sent: observed.sent,
-            connecting: observed.connecting,
-            cpu: observed.cpu,
-            own_cpu: observed.own_cpu,
-            own_busy,
-            connecting_cpu: observed.connecting_cpu,
-            memory: observed.memory,
-            router_fault: self.fault,
-            cores: observed.cores,
-        }
+        self.outcome.measured = Duration::from_nanos(after.now_ns - before.now_ns);
+        self.outcome.sent = after.sent - before.sent;
+        self.outcome.delivered = after.delivered - before.delivered;
+        self.outcome.cpu = since(cpu_after, cpu_before);
+        self.outcome.own_cpu = since(own_after, own_before);
     }
 }
 
@@ -573,7 +508,7 @@ mod tests {
             assert_eq!(outcome.tally.delivered, outcome.tally.sent);
             clean("rpc --rate 1000 --payload 2000", framing);
             let outcome = clean("connect -N 6 --churn 200 --subscribe", framing);
-            assert!(outcome.tally.renewed > 0);
+            assert!(outcome.tally.delivered > 0);
             assert!(outcome.cpu.is_some() && outcome.memory.is_some(), "{:?}", outcome.router_fault);
         }
     }

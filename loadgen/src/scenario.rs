@@ -1,6 +1,6 @@
 //! Divides the work of a run among the threads.
 
-use crate::blob::{Coding, PAYLOAD_BYTES_MAX, SOURCES_MAX, STAMP_BYTES};
+use crate::blob::{PAYLOAD_BYTES_MAX, SOURCES_MAX, STAMP_BYTES};
 use crate::client::Setup;
 use crate::connections::{Connections, RelayRole};
 use crate::idle::Idle;
@@ -8,11 +8,11 @@ use crate::io::{SOURCE_CONNECTIONS_MAX, Target};
 use crate::options::{
     Common, ConnectOptions, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RpcOptions,
 };
-use crate::pubsub::{self, Pace, PubSub};
-use crate::rpc::{self, Rpc};
+use crate::pubsub::PubSub;
+use crate::rpc::Rpc;
 use crate::run::Part;
+use crate::senders::{Pace, Plan, Side};
 use codec::transport::Framing;
-use codec::wamp::Serializer;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Creates the parts of a `pubsub` run.
@@ -37,25 +37,15 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
     }
     let subscriber_serializer = options.common.serializer.into();
     let publisher_serializer = options.publisher_serializer.unwrap_or(options.common.serializer).into();
-    let coding = Coding::for_serializers([subscriber_serializer, publisher_serializer]);
     let threads = options.common.threads.clamp(1, topics);
     let part = |thread: u32| {
-        let mine = |count: u32| (0..count).filter(move |index| index % topics % threads == thread);
-        let plan = pubsub::Plan {
-            topics,
-            subscribers: mine(subscribers).collect(),
-            publishers: mine(publishers).collect(),
-            publishers_total: publishers,
-            subscriber_serializer,
-            publisher_serializer,
-            coding,
-            payload_bytes: options.load.payload,
-            acknowledge: options.acknowledge,
-            pace: pace(&options.load, mine(publishers).count(), publishers),
-            relay: options.load.relay,
-            peer: connections.is_bare(),
-            topic_prefix: options.common.prefix.clone(),
+        let side = |total, serializer| Side {
+            here: (0..total).filter(|index| index % topics % threads == thread).collect(),
+            total,
+            serializer,
         };
+        let sides = [side(subscribers, subscriber_serializer), side(publishers, publisher_serializer)];
+        let plan = plan(topics, sides, &options.common, &options.load, &connections);
         let subscriber = |index: &u32| {
             let setup = Setup::Subscribe { topic: plan.topic(*index) };
             connections.plan(subscriber_serializer, setup, RelayRole::Sink, index % topics)
@@ -63,9 +53,8 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
         let publisher = |index: &u32| {
             connections.plan(publisher_serializer, Setup::Nothing, RelayRole::Source, index % topics)
         };
-        let plans =
-            plan.subscribers.iter().map(subscriber).chain(plan.publishers.iter().map(publisher)).collect();
-        Part { workload: PubSub::new(plan), plans }
+        let plans = plan.receivers.here.iter().map(subscriber).chain(plan.senders.here.iter().map(publisher));
+        Part { plans: plans.collect(), workload: PubSub::new(plan, options.acknowledge) }
     };
     Ok((0..threads).map(part).collect())
 }
@@ -98,28 +87,16 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
     if options.load.peer == Some(PeerName::Redis) {
         return refuse("--peer redis has no calls: a connection that subscribes cannot publish");
     }
-    let caller_serializer: Serializer = options.common.serializer.into();
+    let caller_serializer = options.common.serializer.into();
     let callee_serializer = options.callee_serializer.unwrap_or(options.common.serializer).into();
-    let coding = Coding::for_serializers([caller_serializer, callee_serializer]);
     let threads = options.common.threads.clamp(1, callees);
     let part = |thread: u32| {
-        let mine: Vec<u32> =
-            (0..callers).filter(|caller| caller % procedures % callees % threads == thread).collect();
-        let plan = rpc::Plan {
-            procedures,
-            callees_total: callees,
-            callers_total: callers,
-            callees: (thread..callees).step_by(threads as usize).collect(),
-            pace: pace(&options.load, mine.len(), callers),
-            callers: mine,
-            caller_serializer,
-            callee_serializer,
-            coding,
-            payload_bytes: options.load.payload,
-            relay: options.load.relay,
-            peer: connections.is_bare(),
-            procedure_prefix: options.common.prefix.clone(),
+        let side = |total, serializer| {
+            let is_here = |index: &u32| index % procedures % callees % threads == thread;
+            Side { here: (0..total).filter(is_here).collect(), total, serializer }
         };
+        let sides = [side(callees, callee_serializer), side(callers, caller_serializer)];
+        let plan = plan(procedures, sides, &options.common, &options.load, &connections);
         let callee = |index: &u32| {
             let setup = Setup::Register { procedures: plan.procedures_of(*index) };
             connections.plan(callee_serializer, setup, RelayRole::Both, *index)
@@ -127,8 +104,8 @@ pub fn rpc(options: &RpcOptions, endpoint: &Endpoint) -> Result<Vec<Part<Rpc>>, 
         let caller = |index: &u32| {
             connections.plan(caller_serializer, Setup::Nothing, RelayRole::Both, index % procedures)
         };
-        let plans = plan.callees.iter().map(callee).chain(plan.callers.iter().map(caller)).collect();
-        Part { workload: Rpc::new(plan), plans }
+        let plans = plan.receivers.here.iter().map(callee).chain(plan.senders.here.iter().map(caller));
+        Part { plans: plans.collect(), workload: Rpc::new(plan) }
     };
     Ok((0..threads).map(part).collect())
 }
@@ -198,6 +175,13 @@ fn ensure_descriptors(needed: u64) -> Result<(), OptionsError> {
     refuse(format!(
         "{needed} open files are needed, but the limit is {maximum}: raise it (ulimit -n) or ask for fewer"
     ))
+}
+
+fn plan(uris: u32, sides: [Side; 2], common: &Common, load: &Load, connections: &Connections<'_>) -> Plan {
+    let [receivers, senders] = sides;
+    let (prefix, pace) = (common.prefix.clone(), pace(load, senders.here.len(), senders.total));
+    let (payload_bytes, relay, peer) = (load.payload, load.relay, connections.is_bare());
+    Plan { uris, prefix, receivers, senders, payload_bytes, pace, relay, peer }
 }
 
 fn pace(load: &Load, mine: usize, all: u32) -> Pace {

@@ -1,12 +1,15 @@
 //! Message counts and latencies of one thread, which can be added up.
 
+use crate::workload::Phases;
 use hdrhistogram::Histogram;
+use serde::Serialize;
+use std::fmt::Display;
 
 /// Maximum latency that the histogram distinguishes, in nanoseconds.
 pub const LATENCY_NS_MAX: u64 = 120_000_000_000;
 
-/// Counts cover the whole run, latencies only the measurement.
-#[derive(Debug)]
+/// Counts cover the whole run, latencies only the measurement. Reports have the counts as `faults`.
+#[derive(Clone, Debug, Serialize)]
 pub struct Tally {
     /// PUBLISH or CALL messages sent.
     pub sent: u64,
@@ -24,10 +27,16 @@ pub struct Tally {
     /// Messages received by the wrong session.
     pub misrouted: u64,
     pub refused: u64,
-    pub renewed: u64,
+    #[serde(rename = "first")]
     pub first_fault: Option<String>,
     /// Latencies in nanoseconds.
+    #[serde(skip)]
     pub latency: Histogram<u64>,
+    /// Messages that have not arrived yet, once for each receiver.
+    #[serde(skip)]
+    pub in_flight: u64,
+    #[serde(skip)]
+    pub phases: Phases,
 }
 
 impl Default for Tally {
@@ -44,9 +53,10 @@ impl Default for Tally {
             corrupt: 0,
             misrouted: 0,
             refused: 0,
-            renewed: 0,
             first_fault: None,
             latency,
+            in_flight: 0,
+            phases: Phases::default(),
         }
     }
 }
@@ -63,17 +73,40 @@ impl Tally {
         self.corrupt += other.corrupt;
         self.misrouted += other.misrouted;
         self.refused += other.refused;
-        self.renewed += other.renewed;
         if self.first_fault.is_none() {
             self.first_fault.clone_from(&other.first_fault);
         }
         self.latency.add(&other.latency).expect("all histograms have the same bounds");
     }
 
+    /// Counts the arrival of a message that was due at `due_ns`.
+    #[inline]
+    pub fn deliver(&mut self, due_ns: u64, now_ns: u64) {
+        self.delivered += 1;
+        if self.phases.measures(now_ns) {
+            self.latency.saturating_record(now_ns.saturating_sub(due_ns));
+        }
+    }
+
+    pub fn corrupt(&mut self, what: &str) {
+        self.corrupt += 1;
+        self.fault(what);
+    }
+
+    pub fn misrouted(&mut self, what: impl Display) {
+        self.misrouted += 1;
+        self.fault(what);
+    }
+
+    pub fn refused(&mut self, what: impl Display) {
+        self.refused += 1;
+        self.fault(what);
+    }
+
     /// Records a fault if it is the first.
     #[cold]
-    pub fn fault(&mut self, what: impl FnOnce() -> String) {
-        self.first_fault.get_or_insert_with(what);
+    fn fault(&mut self, what: impl Display) {
+        self.first_fault.get_or_insert_with(|| what.to_string());
     }
 
     /// Whether every message arrived once, intact, in order and at the right session.
@@ -91,8 +124,8 @@ mod tests {
         let mut one = Tally { sent: 1, lost: 2, ..Tally::default() };
         one.latency.saturating_record(5);
         let mut two = Tally { sent: 10, reordered: 1, ..Tally::default() };
-        two.fault(|| "first".into());
-        two.fault(|| "second".into());
+        two.fault("first");
+        two.fault("second");
         two.latency.saturating_record(u64::MAX);
         one.add(&two);
         assert_eq!((one.sent, one.lost, one.reordered, one.latency.len()), (11, 2, 1, 2));

@@ -6,7 +6,10 @@
 
 use crate::blob::{Coding, Stamp};
 use codec::wamp::encode::{self, Field};
-use codec::wamp::{Payload, Serializer};
+use codec::wamp::{OwnedValue, Payload, Serializer};
+
+/// The complete payload is compared for one in this many messages of a source; must be a power of two.
+pub const INTACT_CHECK_PERIOD: u64 = 16;
 
 /// The encoding of a payload as the only positional argument, at the end of a message.
 #[derive(Clone, Debug)]
@@ -22,15 +25,22 @@ impl Shape {
     pub fn new(serializer: Serializer, coding: Coding, payload_bytes: usize) -> Self {
         let filler = coding.filler(payload_bytes);
         let mut args = Vec::new();
-        codec::wamp::OwnedValue::List(vec![coding.value(&filler)]).encode(serializer, &mut args);
+        OwnedValue::List(vec![coding.value(&filler)]).encode(serializer, &mut args);
         let payload_start = args.len() - payload_bytes - tail(serializer).len();
         assert_eq!(args[payload_start..][..payload_bytes], filler, "the payload is not escaped or copied");
         Self { serializer, coding, args, payload_start, payload_bytes }
     }
 
-    /// The payload, if the message ends like one of this program; otherwise it must be decoded.
+    /// The first id and the payload, if the message has this code and ends like one of this program;
+    /// otherwise it must be decoded.
     #[inline]
-    pub fn payload_at_end<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
+    pub fn read<'a>(&self, code: u64, message: &'a [u8]) -> Option<(u64, &'a [u8])> {
+        let (_, id) = read_head(self.serializer, message).filter(|head| head.0 == code)?;
+        Some((id, self.payload_at_end(message)?))
+    }
+
+    #[inline]
+    fn payload_at_end<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
         let message_tail = self.closing_bytes();
         let args_start = message.len().checked_sub(self.args.len() + message_tail)?;
         let args = &message[args_start..message.len() - message_tail];
@@ -133,7 +143,7 @@ impl Template {
     fn write_head(&self, request: u64, out: &mut Vec<u8>) -> usize {
         out.clear();
         out.extend_from_slice(&self.bytes[..self.id_at]);
-        write_uint(self.serializer, request, out);
+        OwnedValue::UInt(request).encode(self.serializer, out);
         let grown = out.len() - self.id_at - 1;
         out.extend_from_slice(&self.bytes[self.id_at + 1..]);
         self.payload_at + grown
@@ -144,47 +154,14 @@ fn payload(shape: &Shape) -> Payload<'_> {
     Payload { args: Some(&shape.args), kwargs: None }
 }
 
-/// Appends a non-negative integer in its shortest form.
-#[inline]
-fn write_uint(serializer: Serializer, number: u64, out: &mut Vec<u8>) {
-    match serializer {
-        Serializer::Json => write_decimal(number, out),
-        Serializer::MsgPack => match number {
-            0..=0x7f => out.push(number as u8),
-            0x80..=0xff => out.extend_from_slice(&[0xcc, number as u8]),
-            0x100..=0xffff => write_sized(0xcd, &(number as u16).to_be_bytes(), out),
-            0x1_0000..=0xffff_ffff => write_sized(0xce, &(number as u32).to_be_bytes(), out),
-            _ => write_sized(0xcf, &number.to_be_bytes(), out),
-        },
-        Serializer::Cbor => match number {
-            0..=0x17 => out.push(number as u8),
-            0x18..=0xff => out.extend_from_slice(&[0x18, number as u8]),
-            0x100..=0xffff => write_sized(0x19, &(number as u16).to_be_bytes(), out),
-            0x1_0000..=0xffff_ffff => write_sized(0x1a, &(number as u32).to_be_bytes(), out),
-            _ => write_sized(0x1b, &number.to_be_bytes(), out),
-        },
+/// The only argument of a payload.
+pub fn argument(serializer: Serializer, payload: Payload<'_>) -> Option<Vec<u8>> {
+    let OwnedValue::List(list) = OwnedValue::decode(serializer, payload.args?).ok()? else { return None };
+    match <[_; 1]>::try_from(list).ok()? {
+        [OwnedValue::Bin(bytes)] => Some(bytes),
+        [OwnedValue::Str(text)] => Some(text.into_bytes()),
+        [_] => None,
     }
-}
-
-#[inline]
-fn write_sized(head: u8, number: &[u8], out: &mut Vec<u8>) {
-    out.push(head);
-    out.extend_from_slice(number);
-}
-
-#[inline]
-fn write_decimal(mut number: u64, out: &mut Vec<u8>) {
-    let mut digits = [0; 20];
-    let mut start = digits.len();
-    loop {
-        start -= 1;
-        digits[start] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[start..]);
 }
 
 /// The type code and first id of a message, without checking the rest; `None` if it must be decoded.
@@ -240,7 +217,7 @@ fn read_decimal(bytes: &[u8]) -> Option<(u64, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use codec::wamp::{Message, OwnedValue, decode};
+    use codec::wamp::{Message, decode};
 
     const IDS: [u64; 12] =
         [1, 23, 24, 127, 128, 255, 256, 65_535, 65_536, u32::MAX as u64, u32::MAX as u64 + 1, 1 << 53];
@@ -259,14 +236,7 @@ mod tests {
     }
 
     fn argument(serializer: Serializer, payload: Payload<'_>) -> Vec<u8> {
-        match OwnedValue::decode(serializer, payload.args.unwrap()).unwrap() {
-            OwnedValue::List(mut list) if list.len() == 1 => match list.remove(0) {
-                OwnedValue::Bin(bytes) => bytes,
-                OwnedValue::Str(text) => text.into_bytes(),
-                other => panic!("{other:?}"),
-            },
-            other => panic!("{other:?}"),
-        }
+        super::argument(serializer, payload).unwrap()
     }
 
     #[test]

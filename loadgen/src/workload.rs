@@ -15,7 +15,7 @@ pub struct Turn {
 }
 
 /// The start and end of the measurement. Latencies outside it are not recorded.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Phases {
     pub start_ns: u64,
     pub measure_ns: u64,
@@ -35,7 +35,7 @@ pub trait Workload: Send {
     fn start(&mut self, phases: Phases);
 
     /// Called when a session is established.
-    fn ready(&mut self, connection: usize, now_ns: u64);
+    fn ready(&mut self, _connection: usize, _now_ns: u64) {}
 
     /// Handles a message.
     ///
@@ -50,13 +50,10 @@ pub trait Workload: Send {
     ) -> Result<(), ClientError>;
 
     /// Called when a blocked connection has room again.
-    fn drained(&mut self, connection: usize);
+    fn drained(&mut self, _connection: usize) {}
 
     /// Queues the messages that are due. Returns the latest time for the next call.
     fn turn(&mut self, turn: Turn, outbox: &mut Outbox) -> Option<u64>;
-
-    /// Number of messages that have not arrived yet.
-    fn in_flight(&self) -> u64;
 
     fn tally(&self) -> &Tally;
 

@@ -57,15 +57,8 @@ impl Sample {
             let (user, interrupt) = (user + nice, hard + soft);
             let counts = interrupts.get(&cpu).zip(interrupts_before.get(&cpu));
             let interrupts_per_second = counts.map(|(now, then)| (now - then) / seconds);
-            Some(Cpu {
-                cpu,
-                busy: user + system + interrupt,
-                user,
-                system,
-                interrupt,
-                steal,
-                interrupts_per_second,
-            })
+            let busy = user + system + interrupt;
+            Some(Cpu { cpu, busy, user, system, interrupt, steal, interrupts_per_second })
         };
         self.ticks().into_iter().filter_map(since).collect()
     }

@@ -1,9 +1,9 @@
 //! `loadgen report`: runs a set of loads or reads saved results, and writes them as JSON and as a page.
 
 use super::{Load, Results, number, page};
-use crate::options::{Cli, Common, OptionsError, Scenario};
+use crate::options::{Common, OptionsError, Scenario};
 use crate::{Failure, context, measure, output, write_file};
-use clap::{Args, Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
@@ -71,13 +71,8 @@ impl Set {
                 "rpc --rate 10000",
             ],
         };
-        let scenario = |line: &&str| {
-            let cli = Cli::parse_from(["loadgen"].into_iter().chain(line.split(' ')));
-            let mut scenario = cli.scenario().expect("each line names a scenario");
-            *scenario.common_mut() = Common { by_core: true, quiet: true, ..common.clone() };
-            scenario
-        };
-        lines.iter().map(scenario).collect()
+        let common = Common { by_core: true, quiet: true, ..common.clone() };
+        lines.iter().map(|line| Scenario::of_line(line, common.clone())).collect()
     }
 }
 
@@ -100,14 +95,10 @@ pub fn report(options: &ReportOptions) -> Result<bool, Failure> {
         results
     };
     for load in &results.loads {
-        output::line(format_args!("{}", load.workload.escape_debug()))?;
+        output::line(load.workload.escape_debug())?;
         for (figure, summary) in load.figures() {
-            output::line(format_args!(
-                "  {:<24}{:>13}  spread {}",
-                figure.name,
-                number(summary.median),
-                summary.show_spread()
-            ))?;
+            let (median, spread) = (number(summary.median), summary.show_spread());
+            output::line(format_args!("  {:<24}{median:>13}  spread {spread}", figure.name))?;
         }
         for warning in page::warnings(load) {
             output::line(format_args!("  warning: {}", warning.replace(char::is_control, " ")))?;
@@ -174,6 +165,8 @@ fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::options::Cli;
+    use clap::Parser;
 
     #[test]
     fn every_load_of_every_set_takes_the_users_options() {

@@ -35,12 +35,8 @@ pub fn compare(options: &CompareOptions) -> Result<bool, Failure> {
     }
     let (then, now) = (run_options(&before), run_options(&after));
     for (one, other, path) in [(&then, &now, &options.before), (&now, &then, &options.after)] {
-        for option in one.difference(other) {
-            output::line(format_args!(
-                "note: option only in {}: -{}",
-                path.display(),
-                option.escape_debug()
-            ))?;
+        for option in one.difference(other).map(|option| option.escape_debug()) {
+            output::line(format_args!("note: option only in {}: -{option}", path.display()))?;
         }
     }
     for (one, other, path) in [(&before, &after, &options.before), (&after, &before, &options.after)] {
@@ -84,9 +80,9 @@ fn same_load<'a>(results: &'a Results, load: &Load) -> Option<&'a Load> {
 
 /// Prints a line for each figure, and returns the number of regressions.
 fn compare_load(before: &Load, after: &Load, threshold: f64) -> Result<usize, Failure> {
-    output::line(format_args!("{}", before.workload.escape_debug()))?;
+    output::line(before.workload.escape_debug())?;
     if !before.is_ok() {
-        output::line(format_args!("  note: the baseline had faults, so its figures may mislead"))?;
+        output::line("  note: the baseline had faults, so its figures may mislead")?;
     }
     if before.rounds.len().min(after.rounds.len()) < ROUNDS_MIN {
         output::line(format_args!("  note: fewer than {ROUNDS_MIN} rounds tell little about the noise"))?;
