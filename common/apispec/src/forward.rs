@@ -77,6 +77,9 @@ impl Forward {
         let or_input = |key, input| {
             action.get(key).unwrap_or_else(|| Field { expr: Expr::input(input), pointer: String::new() })
         };
+        let url_part = |key, input, expected, is_valid: fn(&OwnedValue) -> bool| {
+            or_input(key, input).checked(expected, is_valid).map(|expr| escape_tags(expr, input))
+        };
         let duration = |key, seconds| {
             scope.setting_of(action, key)?.map_or(Ok(Duration::from_secs(seconds)), Field::millis)
         };
@@ -96,15 +99,8 @@ impl Forward {
             retries: scope.setting_of(action, "retries")?.map_or(Ok(0), Field::number)?,
             method: or_input("http_method", Input::Method)
                 .checked(METHOD, |value| method(value).is_some())?,
-            path: escape_tags(
-                or_input("path", Input::Path).checked(PATH, |value| path(value).is_some())?,
-                Input::Path,
-            ),
-            query: escape_tags(
-                or_input("query_string", Input::QueryString)
-                    .checked("text", |value| value.as_str().is_some())?,
-                Input::QueryString,
-            ),
+            path: url_part("path", Input::Path, PATH, |value| path(value).is_some())?,
+            query: url_part("query_string", Input::QueryString, "text", |value| value.as_str().is_some())?,
             headers: or_input("headers", Input::Headers).headers()?,
             body,
             withheld,

@@ -76,11 +76,8 @@ impl<'a> Scope<'a> {
 
     /// The nearest value of a key, written at a level or in its defaults.
     pub fn setting(&self, key: &str) -> Result<Option<Field>, SpecError> {
-        let source = self
-            .levels
-            .iter()
-            .rev()
-            .find_map(|level| level.get(key).or_else(|| level.get("defaults")?.get(key)));
+        let of_level = |level: &Source<'a>| level.get(key).or_else(|| level.get("defaults")?.get(key));
+        let source = self.levels.iter().rev().find_map(of_level);
         source.map(|source| self.field(&source)).transpose()
     }
 
@@ -198,13 +195,8 @@ impl<'a> Scope<'a> {
                 let (name, rest) = keys.split_at(keys.len().min(2));
                 let name = name.join(".");
                 let input = Input::from_name(&name).ok_or_else(|| {
-                    mistake(
-                        at,
-                        &format!(
-                            "unknown name {name}, {}",
-                            hint(&name, &[Input::NAMES, LEVEL_KEYS].concat())
-                        ),
-                    )
+                    let hint = hint(&name, &[Input::NAMES, LEVEL_KEYS].concat());
+                    mistake(at, &format!("unknown name {name}, {hint}"))
                 })?;
                 (Expr::input(input), rest)
             }

@@ -78,10 +78,6 @@ impl Spec {
         self.actions().any(|action| matches!(action, Action::Forward(_)))
     }
 
-    pub fn uses_oauth2(&self) -> bool {
-        self.actions().any(|action| matches!(action, Action::Endpoint(Endpoint::Token)))
-    }
-
     /// The OpenAPI 3.1 document, as JSON.
     pub fn openapi(&self) -> &str {
         &self.openapi

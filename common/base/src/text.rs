@@ -60,22 +60,11 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 
 fn utf16<'a>(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'a, str>, TextError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(pairs.len());
-    let mut broken = !rest.is_empty();
-    for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        match character {
-            Ok(character) => text.push(character),
-            Err(_) => {
-                broken = true;
-                break;
-            }
-        }
-    }
-    if broken {
-        let line = 1 + text.bytes().filter(|byte| *byte == b'\n').count();
-        return Err(TextError { line, found: "broken UTF-16".to_owned() });
-    }
-    Ok(Cow::Owned(text))
+    let characters = || char::decode_utf16(pairs.iter().map(|pair| unit(*pair)));
+    characters().collect::<Result<_, _>>().ok().filter(|_| rest.is_empty()).map(Cow::Owned).ok_or_else(|| {
+        let line = 1 + characters().map_while(Result::ok).filter(|character| *character == '\n').count();
+        TextError { line, found: "broken UTF-16".to_owned() }
+    })
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! The data plane's counters and gauges: one slot each, summed or shown per shard by the control plane.
 //!
 //! The planes may be of different builds, and the slots cross the link without their names: a new metric goes
-//! to the end of its table, and none leaves its place.
+//! to the end of its table, and none leaves its place. A row without a help text has that of the first row
+//! of its name.
 
 macro_rules! table {
     (
         $(#[$meta:meta])*
         $name:ident, $count:ident:
-        $($variant:ident $metric:literal $([$labels:literal])? $help:literal;)*
+        $($variant:ident $metric:literal $([$labels:literal])? $($help:literal)?;)*
     ) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,9 +18,14 @@ macro_rules! table {
         impl $name {
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
+            const ROWS: &'static [(&'static str, &'static str, &'static str)] =
+                &[$(($metric, concat!($($labels)?), concat!($($help)?))),*];
+
             /// Prometheus name, extra labels (`key="value"` or empty) and help text.
-            pub const fn describe(self) -> (&'static str, &'static str, &'static str) {
-                match self { $(Self::$variant => ($metric, concat!($($labels)?), $help)),* }
+            pub fn describe(self) -> (&'static str, &'static str, &'static str) {
+                let (name, labels, help) = Self::ROWS[self as usize];
+                let first = Self::ROWS.iter().find(|row| help.is_empty() && row.0 == name);
+                (name, labels, first.map_or(help, |row| row.2))
             }
         }
 
@@ -66,22 +72,15 @@ table! {
     CallsFailed "signalbox_calls_failed_total" "Calls answered with an error by the router.";
     DroppedSlow "signalbox_events_dropped_total" ["reason=\"slow_receiver\""]
         "Events not delivered, by reason.";
-    DroppedTooLarge "signalbox_events_dropped_total" ["reason=\"too_large_for_receiver\""]
-        "Events not delivered, by reason.";
-    DroppedTranscode "signalbox_events_dropped_total" ["reason=\"not_representable\""]
-        "Events not delivered, by reason.";
-    DroppedDetached "signalbox_events_dropped_total" ["reason=\"detached\""]
-        "Events not delivered, by reason.";
-    DroppedRelayFull "signalbox_events_dropped_total" ["reason=\"relay_queue_full\""]
-        "Events not delivered, by reason.";
-    DroppedRelayDown "signalbox_events_dropped_total" ["reason=\"relay_not_connected\""]
-        "Events not delivered, by reason.";
-    DroppedRelayLost "signalbox_events_dropped_total" ["reason=\"relay_lost\""]
-        "Events not delivered, by reason.";
+    DroppedTooLarge "signalbox_events_dropped_total" ["reason=\"too_large_for_receiver\""];
+    DroppedTranscode "signalbox_events_dropped_total" ["reason=\"not_representable\""];
+    DroppedDetached "signalbox_events_dropped_total" ["reason=\"detached\""];
+    DroppedRelayFull "signalbox_events_dropped_total" ["reason=\"relay_queue_full\""];
+    DroppedRelayDown "signalbox_events_dropped_total" ["reason=\"relay_not_connected\""];
+    DroppedRelayLost "signalbox_events_dropped_total" ["reason=\"relay_lost\""];
     KilledSlow "signalbox_sessions_killed_total" ["reason=\"slow_receiver\""]
         "Sessions closed by the router, by reason.";
-    KilledMeta "signalbox_sessions_killed_total" ["reason=\"meta_api\""]
-        "Sessions closed by the router, by reason.";
+    KilledMeta "signalbox_sessions_killed_total" ["reason=\"meta_api\""];
     MetaEvents "signalbox_meta_events_total" "Meta events with a subscriber.";
     MeshBatches "signalbox_mesh_batches_total" "Batches sent to other shards.";
     MeshMessages "signalbox_mesh_messages_total" "Messages sent to other shards.";
@@ -126,9 +125,9 @@ table! {
         "Frames for other nodes refused because queues to them have their part of memory.max.";
     RelayHops "signalbox_relay_hops_total" "Events and calls passed to another node.";
     RelayFramesSent "signalbox_relay_frames_total" ["direction=\"sent\""] "Frames between nodes.";
-    RelayFramesReceived "signalbox_relay_frames_total" ["direction=\"received\""] "Frames between nodes.";
+    RelayFramesReceived "signalbox_relay_frames_total" ["direction=\"received\""];
     RelayBytesSent "signalbox_relay_bytes_total" ["direction=\"sent\""] "Bytes between nodes.";
-    RelayBytesReceived "signalbox_relay_bytes_total" ["direction=\"received\""] "Bytes between nodes.";
+    RelayBytesReceived "signalbox_relay_bytes_total" ["direction=\"received\""];
     RelayCallsRefused "signalbox_relay_calls_refused_total"
         "Calls for a callee on another node that could not be passed to it.";
     RelayCallsLost "signalbox_relay_calls_lost_total"
@@ -155,49 +154,34 @@ table! {
     Enters "signalbox_ring_enters_total" "io_uring_enter calls.";
     Parks "signalbox_parks_total" "Sleeps of io.short_wait or longer.";
     BuffersExhausted "signalbox_receive_buffers_exhausted_total" "Times no receive buffer was free.";
-    DroppedNodeDown "signalbox_events_dropped_total" ["reason=\"node_down\""]
-        "Events not delivered, by reason.";
+    DroppedNodeDown "signalbox_events_dropped_total" ["reason=\"node_down\""];
     RetainedUnstored "signalbox_retained_unstored_total"
         "Acknowledged publications that failed because their retained event may not be stored.";
     ForbiddenPublishes "signalbox_forbidden_total" ["action=\"publish\""]
         "Requests refused because the session has no permission, by action.";
-    ForbiddenCalls "signalbox_forbidden_total" ["action=\"call\""]
-        "Requests refused because the session has no permission, by action.";
-    ForbiddenSubscribes "signalbox_forbidden_total" ["action=\"subscribe\""]
-        "Requests refused because the session has no permission, by action.";
-    ForbiddenRegisters "signalbox_forbidden_total" ["action=\"register\""]
-        "Requests refused because the session has no permission, by action.";
+    ForbiddenCalls "signalbox_forbidden_total" ["action=\"call\""];
+    ForbiddenSubscribes "signalbox_forbidden_total" ["action=\"subscribe\""];
+    ForbiddenRegisters "signalbox_forbidden_total" ["action=\"register\""];
     LoginsAccepted "signalbox_logins_total" ["result=\"welcome\""] "Logins of realms with users, by result.";
-    LoginsFailed "signalbox_logins_total" ["result=\"failed\""] "Logins of realms with users, by result.";
-    LoginsWithoutMethod "signalbox_logins_total" ["result=\"no_method\""]
-        "Logins of realms with users, by result.";
-    LoginsWithoutRole "signalbox_logins_total" ["result=\"no_role\""]
-        "Logins of realms with users, by result.";
-    LoginsClosed "signalbox_logins_total" ["result=\"closed\""] "Logins of realms with users, by result.";
-    LoginsLimited "signalbox_logins_total" ["result=\"limited\""] "Logins of realms with users, by result.";
-    LoginsBusy "signalbox_logins_total" ["result=\"busy\""] "Logins of realms with users, by result.";
-    KilledUser "signalbox_sessions_killed_total" ["reason=\"user\""]
-        "Sessions closed by the router, by reason.";
+    LoginsFailed "signalbox_logins_total" ["result=\"failed\""];
+    LoginsWithoutMethod "signalbox_logins_total" ["result=\"no_method\""];
+    LoginsWithoutRole "signalbox_logins_total" ["result=\"no_role\""];
+    LoginsClosed "signalbox_logins_total" ["result=\"closed\""];
+    LoginsLimited "signalbox_logins_total" ["result=\"limited\""];
+    LoginsBusy "signalbox_logins_total" ["result=\"busy\""];
+    KilledUser "signalbox_sessions_killed_total" ["reason=\"user\""];
     LimitedAddressConnections "signalbox_limited_total" ["reason=\"address_connections\""]
         "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedAddressLogins "signalbox_limited_total" ["reason=\"address_logins\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedAddressMessages "signalbox_limited_total" ["reason=\"address_messages\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedUserSessions "signalbox_limited_total" ["reason=\"user_sessions\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedUserMessages "signalbox_limited_total" ["reason=\"user_messages\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedRealmSessions "signalbox_limited_total" ["reason=\"realm_sessions\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
-    LimitedRealmMessages "signalbox_limited_total" ["reason=\"realm_messages\""]
-        "Connections, sessions and requests refused by a limit of their address, user or realm.";
+    LimitedAddressLogins "signalbox_limited_total" ["reason=\"address_logins\""];
+    LimitedAddressMessages "signalbox_limited_total" ["reason=\"address_messages\""];
+    LimitedUserSessions "signalbox_limited_total" ["reason=\"user_sessions\""];
+    LimitedUserMessages "signalbox_limited_total" ["reason=\"user_messages\""];
+    LimitedRealmSessions "signalbox_limited_total" ["reason=\"realm_sessions\""];
+    LimitedRealmMessages "signalbox_limited_total" ["reason=\"realm_messages\""];
     DecisionsAnswered "signalbox_decisions_total" ["result=\"answered\""]
         "Calls of authenticators and authorisers, by result.";
-    DecisionsFailed "signalbox_decisions_total" ["result=\"error\""]
-        "Calls of authenticators and authorisers, by result.";
-    DecisionsMissing "signalbox_decisions_total" ["result=\"unavailable\""]
-        "Calls of authenticators and authorisers, by result.";
+    DecisionsFailed "signalbox_decisions_total" ["result=\"error\""];
+    DecisionsMissing "signalbox_decisions_total" ["result=\"unavailable\""];
     BusyMicros "signalbox_busy_microseconds_total" "CPU time of the shard's thread, in the kernel too.";
     IdleMicros "signalbox_idle_microseconds_total" "Time in which it slept or another thread had its CPU.";
     Inputs "signalbox_inputs_total" "Completions of the ring and batches of other shards that turns took.";
@@ -205,35 +189,33 @@ table! {
     InsideMicros "signalbox_message_seconds"
         "Time from the start of a message's turn until its sends are ready.";
     Inside5 "signalbox_message_seconds" ["le=\"0.000005\""] "A bucket.";
-    Inside10 "signalbox_message_seconds" ["le=\"0.000010\""] "A bucket.";
-    Inside25 "signalbox_message_seconds" ["le=\"0.000025\""] "A bucket.";
-    Inside50 "signalbox_message_seconds" ["le=\"0.000050\""] "A bucket.";
-    Inside100 "signalbox_message_seconds" ["le=\"0.000100\""] "A bucket.";
-    Inside250 "signalbox_message_seconds" ["le=\"0.000250\""] "A bucket.";
-    Inside500 "signalbox_message_seconds" ["le=\"0.000500\""] "A bucket.";
-    Inside1000 "signalbox_message_seconds" ["le=\"0.001000\""] "A bucket.";
-    Inside2500 "signalbox_message_seconds" ["le=\"0.002500\""] "A bucket.";
-    Inside5000 "signalbox_message_seconds" ["le=\"0.005000\""] "A bucket.";
-    Inside10000 "signalbox_message_seconds" ["le=\"0.010000\""] "A bucket.";
-    Inside25000 "signalbox_message_seconds" ["le=\"0.025000\""] "A bucket.";
-    Inside100000 "signalbox_message_seconds" ["le=\"0.100000\""] "A bucket.";
-    InsideLonger "signalbox_message_seconds" ["le=\"+Inf\""] "A bucket.";
+    Inside10 "signalbox_message_seconds" ["le=\"0.000010\""];
+    Inside25 "signalbox_message_seconds" ["le=\"0.000025\""];
+    Inside50 "signalbox_message_seconds" ["le=\"0.000050\""];
+    Inside100 "signalbox_message_seconds" ["le=\"0.000100\""];
+    Inside250 "signalbox_message_seconds" ["le=\"0.000250\""];
+    Inside500 "signalbox_message_seconds" ["le=\"0.000500\""];
+    Inside1000 "signalbox_message_seconds" ["le=\"0.001000\""];
+    Inside2500 "signalbox_message_seconds" ["le=\"0.002500\""];
+    Inside5000 "signalbox_message_seconds" ["le=\"0.005000\""];
+    Inside10000 "signalbox_message_seconds" ["le=\"0.010000\""];
+    Inside25000 "signalbox_message_seconds" ["le=\"0.025000\""];
+    Inside100000 "signalbox_message_seconds" ["le=\"0.100000\""];
+    InsideLonger "signalbox_message_seconds" ["le=\"+Inf\""];
     Gateway2xx "signalbox_gateway_responses_total" ["class=\"2xx\""] "Responses of the API gateway.";
-    Gateway3xx "signalbox_gateway_responses_total" ["class=\"3xx\""] "Responses of the API gateway.";
-    Gateway4xx "signalbox_gateway_responses_total" ["class=\"4xx\""] "Responses of the API gateway.";
-    Gateway5xx "signalbox_gateway_responses_total" ["class=\"5xx\""] "Responses of the API gateway.";
+    Gateway3xx "signalbox_gateway_responses_total" ["class=\"3xx\""];
+    Gateway4xx "signalbox_gateway_responses_total" ["class=\"4xx\""];
+    Gateway5xx "signalbox_gateway_responses_total" ["class=\"5xx\""];
     GroupBroadcasts "signalbox_group_broadcasts_total" "Broadcasts to groups.";
-    DroppedExpired "signalbox_events_dropped_total" ["reason=\"expired\""]
-        "Events not delivered, by reason.";
+    DroppedExpired "signalbox_events_dropped_total" ["reason=\"expired\""];
     MqttReceived0 "signalbox_mqtt_received_total" ["qos=\"0\""] "Messages from MQTT clients, by QoS.";
-    MqttReceived1 "signalbox_mqtt_received_total" ["qos=\"1\""] "Messages from MQTT clients, by QoS.";
-    MqttReceived2 "signalbox_mqtt_received_total" ["qos=\"2\""] "Messages from MQTT clients, by QoS.";
+    MqttReceived1 "signalbox_mqtt_received_total" ["qos=\"1\""];
+    MqttReceived2 "signalbox_mqtt_received_total" ["qos=\"2\""];
     MqttSent0 "signalbox_mqtt_sent_total" ["qos=\"0\""] "Messages to MQTT clients, by QoS.";
-    MqttSent1 "signalbox_mqtt_sent_total" ["qos=\"1\""] "Messages to MQTT clients, by QoS.";
-    MqttSent2 "signalbox_mqtt_sent_total" ["qos=\"2\""] "Messages to MQTT clients, by QoS.";
+    MqttSent1 "signalbox_mqtt_sent_total" ["qos=\"1\""];
+    MqttSent2 "signalbox_mqtt_sent_total" ["qos=\"2\""];
     MqttTakeovers "signalbox_mqtt_takeovers_total" "MQTT connections closed for a later one with their id.";
-    DroppedNoMember "signalbox_events_dropped_total" ["reason=\"no_member\""]
-        "Events not delivered, by reason.";
+    DroppedNoMember "signalbox_events_dropped_total" ["reason=\"no_member\""];
     RelayRoutesLate "signalbox_relay_routes_late_total"
         "Times that another node did not confirm a new subscription or registration within a second.";
     CallsOfSlowCallers "signalbox_slow_caller_calls_ended_total"
@@ -351,5 +333,12 @@ mod tests {
             "new metrics go to the end of their table: a control plane of another build reads them by their \
              place"
         );
+    }
+
+    #[test]
+    fn every_series_has_a_help_text() {
+        assert!(Counter::ALL.iter().all(|counter| !counter.describe().2.is_empty()));
+        assert!(Gauge::ALL.iter().all(|gauge| !gauge.describe().2.is_empty()));
+        assert_eq!(Counter::DroppedExpired.describe().2, "Events not delivered, by reason.");
     }
 }

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use codec::wamp::{OwnedValue, Serializer};
 use identity::USER;
 use model::security::Method;
-use ring::hmac;
+use model::security::credential::hmac_sha256;
 use subtle::ConstantTimeEq;
 
 /// Returns the text to sign and `CHALLENGE.Extra`.
@@ -43,6 +43,6 @@ pub(super) fn challenge(
 
 /// An empty key verifies nothing.
 pub(super) fn verify(key: &str, text: &str, signature: &str) -> bool {
-    let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), text.as_bytes());
+    let signed = hmac_sha256(key.as_bytes(), text.as_bytes());
     !key.is_empty() && bool::from(BASE64_STANDARD.encode(signed).as_bytes().ct_eq(signature.as_bytes()))
 }

@@ -12,14 +12,14 @@ use super::cryptosign;
 use super::principal::Principal;
 use super::scram::{Dialect, Exchange};
 use super::values::{Admitted, Challenge, Decision, Hello, Outcome, Proof, Question, Refusal, Task};
-use super::{Auth, LIMITED, Now, cra, is_name, made_up, sources};
+use super::{Auth, FAILED, LIMITED, Now, cra, is_name, made_up, sources};
 use base::hex;
 use codec::wamp::{OwnedValue, Serializer};
-use identity::Evidence;
-use identity::{AdmittedUser, GroupSource};
+use identity::{AdmittedUser, Evidence, GroupSource};
+use model::security::credential::hmac_sha256;
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
 use model::security::{AuthCallback, Method, RealmSecurity, certificate};
-use ring::{digest, hmac};
+use ring::digest;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -114,7 +114,7 @@ impl Auth {
         let Some(((_, callback), mut details)) =
             self.authenticator(hello, method).zip(details(hello, method, ticket))
         else {
-            return Outcome::Refused(Refusal::Failed);
+            return FAILED;
         };
         let about: [OwnedValue; 5] = [
             hello.realm.as_str().into(),
@@ -124,8 +124,7 @@ impl Auth {
             details.clone().into(),
         ];
         let about = OwnedValue::list(about).to_bytes(Serializer::MsgPack);
-        let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), &about);
-        let key = key.as_ref().try_into().expect("SHA-256 gives 32 bytes");
+        let key = hmac_sha256(&self.secret, &about);
         if let Some((principal, _)) = self.principals.known.get(&key).filter(|(_, until)| now.at < *until) {
             return self.follow(now, hello, method, Some(principal.clone()), random);
         }
@@ -222,7 +221,7 @@ impl Auth {
     pub(super) fn by_dynamic_ticket(&self, now: Now, hello: &Hello, text: &str) -> Outcome {
         match is_token(text).then(|| self.by_token(now, hello, Method::Ticket, text)) {
             Some(welcome @ Outcome::Welcome(_)) => welcome,
-            _ if text.len() > TOKEN_BYTES_MAX => Outcome::Refused(Refusal::Failed),
+            _ if text.len() > TOKEN_BYTES_MAX => FAILED,
             _ => self.consult_about(now, hello, Method::Ticket, text),
         }
     }
@@ -241,7 +240,7 @@ impl Auth {
                 return self.consult_about(now, hello, method, signature);
             }
             Stage::Proof(Some(principal), task) => (principal, task),
-            _ => return Outcome::Refused(Refusal::Failed),
+            _ => return FAILED,
         };
         let mut authextra = Vec::new();
         let is_right = match task {
@@ -268,7 +267,7 @@ impl Auth {
         mut authextra: Vec<(String, OwnedValue)>,
     ) -> Outcome {
         let Some((principal, (security, _))) = principal.zip(self.authenticator(hello, method)) else {
-            return Outcome::Refused(Refusal::Failed);
+            return FAILED;
         };
         let claimed = hello.authid.as_deref().filter(|_| method != Method::Anonymous);
         let authid = principal
@@ -278,7 +277,7 @@ impl Auth {
         let groups = [principal.role().to_owned()];
         let is_allowed = sources::allows(security, method, (&authid, &groups), hello.client.ip);
         if !is_allowed || !is_name(&authid) || self.directory.user(security, &authid).is_some() {
-            return Outcome::Refused(Refusal::Failed);
+            return FAILED;
         }
         let extra = principal.get("extra").filter(|extra| extra.as_dict().is_some());
         authextra.extend_from_slice(extra.and_then(OwnedValue::as_dict).unwrap_or_default());

@@ -5,13 +5,12 @@
 
 use super::attempts::Attempt;
 use super::principal::Principal;
-use super::values::{Answer, Challenge, Client, Outcome, Password, Refusal, TICKETS_SINCE, debug_by_name};
-use super::{Auth, Now, Reaction, admit, cra};
+use super::values::{Answer, Challenge, Client, Outcome, Password, TICKETS_SINCE, debug_by_name};
+use super::{Auth, FAILED, LIMITED, Now, Reaction, admit, cra};
 use base::ids::ShardId;
 use identity::ConnId;
 use model::security::Credential;
-use model::security::credential::Kdf;
-use ring::hmac;
+use model::security::credential::{Kdf, hmac_sha256};
 use std::time::Instant;
 use subtle::ConstantTimeEq;
 
@@ -33,6 +32,12 @@ pub struct Hashing {
     at: Instant,
 }
 
+/// How far a request gets without hashing.
+pub(super) enum Progress {
+    Done(Outcome),
+    Hash { challenge: Box<Challenge>, costly: Costly, password: Password, purpose: Purpose },
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Session,
@@ -48,21 +53,18 @@ pub(super) enum Costly {
 
 /// The digests of right passwords.
 pub(super) struct Verified {
-    key: hmac::Key,
+    key: [u8; 32],
     digests: Vec<[u8; 32]>,
 }
 
 debug_by_name!(Hashing, Verified);
 
 impl Auth {
-    pub(super) fn check_costly(
-        &mut self,
-        now: Now,
-        (shard, conn): (ShardId, ConnId),
-        challenge: Box<Challenge>,
-        (costly, password): (Costly, Password),
-        purpose: Purpose,
-    ) -> Reaction {
+    pub(super) fn react(&mut self, now: Now, shard: ShardId, conn: ConnId, progress: Progress) -> Reaction {
+        let (challenge, costly, password, purpose) = match progress {
+            Progress::Done(outcome) => return Reaction::Answer(shard, Answer { conn, outcome }),
+            Progress::Hash { challenge, costly, password, purpose } => (challenge, costly, password, purpose),
+        };
         let digest = match &costly {
             Costly::Password(credential) => Some(self.verified.digest(credential, &password)),
             Costly::Salted(..) => None,
@@ -92,7 +94,7 @@ impl Auth {
     /// Goes on after a password was checked.
     pub fn hashed(&mut self, hashing: &Hashing, is_right: bool) -> (ShardId, Answer) {
         if self.attempts.is_limited(hashing.at, hashing.attempt) {
-            return hashing.answer(Outcome::Refused(Refusal::Limited));
+            return hashing.answer(LIMITED);
         }
         let Challenge { hello, method, .. } = &*hashing.challenge;
         let outcome = match &hashing.costly {
@@ -103,7 +105,7 @@ impl Auth {
                     self.verified.insert(digest);
                 }
                 match self.known_user(&hashing.challenge) {
-                    Ok(_) if !is_right => Outcome::Refused(Refusal::Failed),
+                    Ok(_) if !is_right => FAILED,
                     Ok(user) if hashing.purpose == Purpose::Verify => {
                         let since = (TICKETS_SINCE.to_owned(), user.tickets_since_ms.into());
                         admit(hello, *method, user, vec![since])
@@ -154,13 +156,12 @@ impl Hashing {
 impl Verified {
     /// `key`: random.
     pub fn new(key: [u8; 32]) -> Self {
-        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &key), digests: vec![[0; 32]; VERIFIED_MAX] }
+        Self { key, digests: vec![[0; 32]; VERIFIED_MAX] }
     }
 
     fn digest(&self, credential: &Credential, password: &Password) -> [u8; 32] {
         let bytes = rmp_serde::to_vec(&(credential, &password.text, &password.unescaped));
-        let signed = hmac::sign(&self.key, &bytes.expect("lists, texts and numbers can be written"));
-        signed.as_ref().try_into().expect("SHA-256 gives 32 bytes")
+        hmac_sha256(&self.key, &bytes.expect("lists, texts and numbers can be written"))
     }
 
     fn has(&self, digest: &[u8; 32]) -> bool {

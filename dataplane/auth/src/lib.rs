@@ -37,16 +37,16 @@ use base::log_limiter::LogLimiter;
 use codec::wamp::{OwnedValue, Serializer};
 use directory::{Directory, Usual};
 use dynamic::{Principals, Stage};
+use hashing::Progress::{self, Done};
 use hashing::{Costly, Purpose, Verified};
 use identity::{AdmittedUser, Evidence, GroupSource, NAME_BYTES_MAX, role_of};
 use model::config::Logins;
 use model::noise::Entropy;
-use model::security::credential::Kdf;
+use model::security::credential::{Kdf, hmac_sha256};
 use model::security::object::folded;
 use model::security::token::is_token;
 use model::security::{Credential, Method, RealmSecurity, SecurityChange, User, certificate};
 use principal::Salting;
-use ring::hmac;
 use scram::{Dialect, Exchange};
 use std::cell::RefCell;
 use std::time::Instant;
@@ -121,30 +121,22 @@ impl Auth {
 
     pub fn request(&mut self, now: Now, request: Request) -> Reaction {
         let Request { shard, conn, step } = request;
-        let outcome = match step {
-            Step::Hello(hello) => self.hello(now, *hello),
-            Step::Decided(challenge, decision) => self.decided(now, &challenge, decision),
-            Step::Renew(hello, proof) => self.renew_login(now, &hello, &proof.signature),
-            Step::Request(hello, presented) => return self.by_request(now, (shard, conn), *hello, presented),
-            Step::Connect(hello, password) => return self.by_secret(now, (shard, conn), *hello, password),
-            Step::Verify(hello, password) => {
-                return self.by_password(now, (shard, conn), *hello, password, Purpose::Verify);
-            }
+        let progress = match step {
+            Step::Hello(hello) => Done(self.hello(now, *hello)),
+            Step::Decided(challenge, decision) => Done(self.decided(now, &challenge, decision)),
+            Step::Renew(hello, proof) => Done(self.renew_login(now, &hello, &proof.signature)),
+            Step::Request(hello, presented) => self.by_request(now, *hello, presented),
+            Step::Connect(hello, password) => self.by_secret(now, *hello, password),
+            Step::Verify(hello, password) => self.by_password(now, *hello, password, Purpose::Verify),
             Step::Authenticate(challenge, proof) => match self.costly(&challenge, &proof) {
                 Some(costly) => {
                     let password = Password { text: proof.signature, unescaped: None };
-                    return self.check_costly(
-                        now,
-                        (shard, conn),
-                        challenge,
-                        (costly, password),
-                        Purpose::Session,
-                    );
+                    Progress::Hash { challenge, costly, password, purpose: Purpose::Session }
                 }
-                None => self.check_proof(now, &challenge, &proof),
+                None => Done(self.check_proof(now, &challenge, &proof)),
             },
         };
-        Reaction::Answer(shard, Answer { conn, outcome })
+        self.react(now, shard, conn, progress)
     }
 
     /// Checks an answer that takes no costly hashing, within the limits on failed logins.
@@ -332,7 +324,7 @@ impl Auth {
         match user {
             Ok(user) if is_right => admit(hello, *method, user, authextra),
             Err(DISABLED) => Outcome::Refused(DISABLED),
-            _ => Outcome::Refused(Refusal::Failed),
+            _ => FAILED,
         }
     }
 }
@@ -384,7 +376,7 @@ impl LoginStart<'_> {
             Method::Trust => {
                 return match user {
                     Some(user) if !user.is_disabled => Some(admit(hello, method, user.clone(), Vec::new())),
-                    _ => (!is_known).then_some(Outcome::Refused(Refusal::Failed)),
+                    _ => (!is_known).then_some(FAILED),
                 };
             }
             Method::Password => password().map(|_| (none(), Task::Secret))?,
@@ -441,6 +433,7 @@ impl LoginStart<'_> {
 const PROVIDER: &str = "static";
 
 const DISABLED: Refusal = Refusal::Disallowed(values::Ban::Disabled);
+const FAILED: Outcome = Outcome::Refused(Refusal::Failed);
 const LIMITED: Outcome = Outcome::Refused(Refusal::Limited);
 
 /// Whether each answer to a challenge of this method may be a guess.
@@ -458,8 +451,7 @@ fn is_name(name: &str) -> bool {
 fn made_up(secret: &[u8; 32], hello: &Hello, usual: Usual, method: Method) -> Credential {
     let authid = hello.authid.as_deref().unwrap_or_default().to_lowercase();
     let name = format!("{} {authid}", hello.realm);
-    let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), name.as_bytes());
-    let seed: [u8; 32] = seed.as_ref().try_into().expect("SHA-256 gives 32 bytes");
+    let seed = hmac_sha256(secret, name.as_bytes());
     let (kdf, only_scram) = match usual {
         [Some(kdf), _] if method == Method::WampCra => (kdf, false),
         [Some(_), Some(kdf)] if seed[0] % 2 == 1 => (kdf, true),

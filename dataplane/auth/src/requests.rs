@@ -1,15 +1,13 @@
 //! Logins of HTTP requests and MQTT clients, which bring their proof along and cannot be challenged.
 
+use super::hashing::Progress::{self, Done};
 use super::hashing::{Costly, Purpose};
-use super::tokens::expiring;
-use super::values::{Answer, Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
-use super::{Auth, Now, PASSWORD_BYTES_MAX, Reaction, admit, is_name, sources};
-use base::ids::ShardId;
+use super::values::{Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
+use super::{Auth, FAILED, Now, PASSWORD_BYTES_MAX, admit, is_name, sources};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use codec::transport::Credentials;
 use codec::wamp::{OwnedValue, Serializer};
-use identity::ConnId;
 use identity::Evidence;
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
 use model::security::{Method, opaque};
@@ -32,21 +30,15 @@ impl Presented {
 }
 
 impl Auth {
-    pub(super) fn by_request(
-        &mut self,
-        now: Now,
-        (shard, conn): (ShardId, ConnId),
-        hello: Hello,
-        presented: Presented,
-    ) -> Reaction {
+    pub(super) fn by_request(&mut self, now: Now, hello: Hello, presented: Presented) -> Progress {
         let authextra = Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack));
         let hello = Hello { authid: None, methods: vec![Method::Tls, Method::Anonymous], authextra, ..hello };
-        let outcome = match presented {
+        Done(match presented {
             Presented::Nothing => self.hello(now, hello),
             Presented::Basic { user, password } => {
                 let hello = Hello { authid: Some(user), ..hello };
                 let password = Password { text: password, unescaped: None };
-                return self.by_password(now, (shard, conn), hello, password, Purpose::Session);
+                return self.by_password(now, hello, password, Purpose::Session);
             }
             Presented::Bearer(text) => self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, &text)),
             Presented::ApiKey(text) => {
@@ -60,30 +52,21 @@ impl Auth {
                 }
                 None => self.hello(now, hello),
             },
-        };
-        Reaction::Answer(shard, Answer { conn, outcome })
+        })
     }
 
     /// Checks a password that may also be a ticket, token or API key. These name their user themselves, since
     /// MQTT 3 allows no password without some user name.
-    pub(super) fn by_secret(
-        &mut self,
-        now: Now,
-        (shard, conn): (ShardId, ConnId),
-        hello: Hello,
-        secret: Password,
-    ) -> Reaction {
+    pub(super) fn by_secret(&mut self, now: Now, hello: Hello, secret: Password) -> Progress {
         let text = &secret.text;
         if hello.authid.is_some() && !is_token(text) && opaque::split(opaque::API_KEY, text).is_none() {
             if self.lacks_passwords(&hello.realm) {
-                let outcome = Outcome::Refused(self.barred(&hello).unwrap_or(Refusal::NoMethod));
-                return Reaction::Answer(shard, Answer { conn, outcome });
+                return Done(Outcome::Refused(self.barred(&hello).unwrap_or(Refusal::NoMethod)));
             }
-            return self.by_password(now, (shard, conn), hello, secret, Purpose::Session);
+            return self.by_password(now, hello, secret, Purpose::Session);
         }
         let hello = Hello { authid: None, ..hello };
-        let outcome = self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, text));
-        Reaction::Answer(shard, Answer { conn, outcome })
+        Done(self.counted(now, &hello, |auth| auth.by_bearer(now, &hello, text)))
     }
 
     /// Whether a realm accepts no plain-text passwords.
@@ -97,19 +80,17 @@ impl Auth {
     pub(super) fn by_password(
         &mut self,
         now: Now,
-        (shard, conn): (ShardId, ConnId),
         hello: Hello,
         password: Password,
         purpose: Purpose,
-    ) -> Reaction {
-        let answer = |outcome| Reaction::Answer(shard, Answer { conn, outcome });
+    ) -> Progress {
         if let Some(refusal) = self.barred(&hello) {
-            return answer(Outcome::Refused(refusal));
+            return Done(Outcome::Refused(refusal));
         }
         let name =
             hello.authid.as_deref().filter(|name| is_name(name) && password.text.len() <= PASSWORD_BYTES_MAX);
         let Some((name, (_, security))) = name.zip(self.directory.realm(&hello.realm)) else {
-            return answer(FAILED);
+            return Done(FAILED);
         };
         let mut methods = [Method::Password, Method::Ticket].into_iter();
         let method = match self.directory.user(security, name) {
@@ -118,7 +99,7 @@ impl Auth {
             }
             None if purpose == Purpose::Verify => None,
             None => match methods.find(|it| self.authenticator(&hello, *it).is_some()) {
-                Some(method) => return answer(self.consult_about(now, &hello, method, &password.text)),
+                Some(method) => return Done(self.consult_about(now, &hello, method, &password.text)),
                 None => None,
             },
         };
@@ -128,7 +109,7 @@ impl Auth {
         let method = method.or(in_realm).unwrap_or(Method::Password);
         let challenge = Box::new(Challenge { hello, method, task: Task::Secret });
         let costly = Costly::Password(self.credential(&challenge));
-        self.check_costly(now, (shard, conn), challenge, (costly, password), purpose)
+        Progress::Hash { challenge, costly, password, purpose }
     }
 
     /// The refusal that applies regardless of the proof.
@@ -170,12 +151,9 @@ impl Auth {
         if !sources::allows(security, Method::Ticket, (&user.name, &user.groups), hello.client.ip) {
             return Some(Outcome::Refused(sources::refusal(security, Method::Ticket)));
         }
-        let outcome = admit(hello, Method::Ticket, user, Vec::new()).proved_by(Evidence::of_api_key(&digest));
-        match expires_ms {
-            Some(at_ms) => (now.unix_ms < at_ms).then(|| expiring(outcome, at_ms)),
-            None => Some(outcome),
-        }
+        let outcome = admit(hello, Method::Ticket, user, Vec::new()).with_user(|user| {
+            (user.evidence, user.expires_ms) = (Evidence::of_api_key(&digest), expires_ms);
+        });
+        expires_ms.is_none_or(|at_ms| now.unix_ms < at_ms).then_some(outcome)
     }
 }
-
-const FAILED: Outcome = Outcome::Refused(Refusal::Failed);

@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use codec::wamp::OwnedValue;
 use model::security::Method;
-use model::security::credential::{Credential, Kdf, ScramKeys, prepared_name};
-use ring::{digest, hmac};
+use model::security::credential::{Credential, Kdf, ScramKeys, hmac_sha256, prepared_name};
+use ring::digest;
 use subtle::ConstantTimeEq;
 
 /// The only channel binding that is safe with each version of TLS on which there is one.
@@ -145,18 +145,19 @@ impl Exchange {
 
 /// Checks the client's proof and returns the server's signature.
 fn verify(keys: &ScramKeys, message: &str, proof: &str) -> Option<[u8; 32]> {
-    let sign = |key: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message.as_bytes());
+    let sign = |key: &[u8]| hmac_sha256(key, message.as_bytes());
     let proof: [u8; 32] = BASE64_STANDARD.decode(proof).ok()?.try_into().ok()?;
     let mut client_key = proof;
-    client_key.iter_mut().zip(sign(&keys.stored).as_ref()).for_each(|(byte, signed)| *byte ^= signed);
+    client_key.iter_mut().zip(sign(&keys.stored)).for_each(|(byte, signed)| *byte ^= signed);
     let stored = digest::digest(&digest::SHA256, &client_key);
     let is_right = bool::from(stored.as_ref().ct_eq(&keys.stored));
-    sign(&keys.server).as_ref().try_into().ok().filter(|_| is_right)
+    is_right.then(|| sign(&keys.server))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use ring::hmac;
 
     /// Computes a client's proof from the salted password, and the server signature that the client expects.
     pub fn prove(salted: &[u8], message: &str) -> (String, String) {

@@ -11,6 +11,7 @@ use model::security::token::{self, Claims};
 use model::security::{
     Grant, Group, Network, Permission, PermissionSet, Policy, Resource, Roles, Source, VerifyingKey,
 };
+use ring::hmac;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use router::rights::RealmRights;
 use std::sync::Arc;

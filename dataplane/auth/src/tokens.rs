@@ -1,9 +1,8 @@
 //! Logins by a ticket of this cluster or a token of another issuer.
 
-use super::values::{Hello, Outcome, Presented, Refusal, Step};
-use super::{Auth, Now, admit, is_name, sources};
-use identity::Evidence;
-use identity::GroupSource;
+use super::values::{Hello, Outcome, Presented, Step};
+use super::{Auth, FAILED, Now, admit, is_name, sources};
+use identity::{Evidence, GroupSource};
 use model::security::token::{self, Claims};
 use model::security::{Method, RealmSecurity, User, VerifyingKey, folded};
 
@@ -29,21 +28,23 @@ impl Auth {
     /// Checks a ticket or token. Most clients know no method `jwt`, so `ticket` and `cookie` take both.
     pub(super) fn by_token(&self, now: Now, hello: &Hello, method: Method, text: &str) -> Outcome {
         let realm = self.directory.realm(&hello.realm).filter(|(_, security)| security.allows_connections);
-        let Some((_, security)) = realm else { return Outcome::Refused(Refusal::Failed) };
-        match token::verify(text, &security.keys, &hello.realm, now.unix_ms) {
-            Ok(claims) if !claims.issuer.is_empty() => {
-                let evidence = Evidence::of_token(text, &claims);
-                self.bearer(security, hello, method, claims).proved_by(evidence)
-            }
-            Ok(claims) if method != Method::Jwt || !claims.client.is_empty() => {
-                self.ticket(security, hello, method, &claims).proved_by(Evidence::of_token(text, &claims))
-            }
-            Ok(_) => Outcome::Refused(Refusal::Failed),
+        let Some((_, security)) = realm else { return FAILED };
+        let claims = match token::verify(text, &security.keys, &hello.realm, now.unix_ms) {
+            Ok(claims) => claims,
             Err(error) => {
                 self.log_cause(now, hello, format_args!("a token does not count: {error}"));
-                Outcome::Refused(Refusal::Failed)
+                return FAILED;
             }
-        }
+        };
+        let proof = (Evidence::of_token(text, &claims), Some(claims.expires_ms));
+        let outcome = if !claims.issuer.is_empty() {
+            self.bearer(security, hello, method, claims)
+        } else if method != Method::Jwt || !claims.client.is_empty() {
+            self.ticket(security, hello, method, &claims)
+        } else {
+            FAILED
+        };
+        outcome.with_user(|user| (user.evidence, user.expires_ms) = proof)
     }
 
     /// Checks the HTTP request's credentials for this method; `None` if it had none.
@@ -84,8 +85,8 @@ impl Auth {
         match self.directory.user(security, hello.authid.as_ref().unwrap_or(&ticket.subject)).filter(is_valid)
         {
             Some(user) if !is_allowed(&user) => Outcome::Refused(sources::refusal(security, method)),
-            Some(user) => expiring(admit(hello, method, user, authextra), ticket.expires_ms),
-            None => Outcome::Refused(Refusal::Failed),
+            Some(user) => admit(hello, method, user, authextra),
+            None => FAILED,
         }
     }
 
@@ -99,41 +100,25 @@ impl Auth {
         let name = if folds { folded(&claims.subject) } else { claims.subject };
         let is_other = hello.authid.as_ref().is_some_and(|authid| folded(authid) != folded(&name));
         if is_other || known.as_ref().is_some_and(|user| user.is_disabled) || !is_name(&name) {
-            return Outcome::Refused(Refusal::Failed);
+            return FAILED;
         }
         // Of subjects that differ in case, one at most is the stored user.
         let known = known.filter(|_| name == folded(&name));
         let is_stored = known.is_some() || folds;
         let mut user = known.unwrap_or_else(|| User { name, ..User::default() });
-        let is_told = claims.groups.is_some();
+        let has_groups = claims.groups.is_some();
         user.groups = claims.groups.unwrap_or(user.groups);
         // HELLO may have named no user or another one, so the sources are checked for the token's user.
         let is_allowed = sources::allows(security, Method::Jwt, (&user.name, &user.groups), hello.client.ip);
         if !is_allowed || method == Method::Cookie && !security.methods.contains(&method) {
-            return Outcome::Refused(sources::refusal(
-                security,
-                if is_allowed { method } else { Method::Jwt },
-            ));
+            let barred = if is_allowed { method } else { Method::Jwt };
+            return Outcome::Refused(sources::refusal(security, barred));
         }
-        let mut outcome = admit(hello, method, user, Vec::new());
-        if let Outcome::Welcome(admitted) = &mut outcome
-            && let Some(user) = &mut admitted.user
-        {
+        admit(hello, method, user, Vec::new()).with_user(|user| {
             (user.provider, user.is_stored) = ("token", is_stored);
-            if is_told {
+            if has_groups {
                 user.source = GroupSource::Token;
             }
-        }
-        expiring(outcome, claims.expires_ms)
+        })
     }
-}
-
-/// The session ends at this time.
-pub(super) fn expiring(mut outcome: Outcome, at_ms: u64) -> Outcome {
-    if let Outcome::Welcome(admitted) = &mut outcome
-        && let Some(user) = &mut admitted.user
-    {
-        user.expires_ms = Some(at_ms);
-    }
-    outcome
 }

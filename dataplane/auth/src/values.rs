@@ -3,9 +3,7 @@
 use base::ids::{RealmId, ShardId};
 use codec::transport::Credentials;
 use codec::wamp::OwnedValue;
-use identity::AdmittedUser;
-use identity::ConnId;
-use identity::Evidence;
+use identity::{AdmittedUser, ConnId};
 use model::security::{AuthCallback, Method, RealmSecurity, User};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -245,11 +243,12 @@ pub enum Ban {
 }
 
 impl Outcome {
-    pub(super) fn proved_by(mut self, evidence: Evidence) -> Self {
+    /// Changes the admitted user, if there is one.
+    pub(super) fn with_user(mut self, change: impl FnOnce(&mut AdmittedUser)) -> Self {
         if let Self::Welcome(admitted) = &mut self
             && let Some(user) = &mut admitted.user
         {
-            user.evidence = evidence;
+            change(user);
         }
         self
     }

@@ -200,12 +200,7 @@ fn cluster(config: &Config, source: &Source<'_>) {
 
 /// TLS of the relay has all its files.
 fn relay(config: &Config, source: &Source<'_>) {
-    let relay = &config.relay;
-    let files = [
-        ("tls_certificate", &relay.tls_certificate),
-        ("tls_key", &relay.tls_key),
-        ("tls_authorities", &relay.tls_authorities),
-    ];
+    let (relay, files) = (&config.relay, config.relay.tls_files());
     for (name, _) in files.iter().filter(|(_, path)| relay.tls && path.as_os_str().is_empty()) {
         let section = source.section(Relay::TABLE);
         section.refuse_beside(name, &[], "nothing", "with relay.tls: the path of a PEM file");

@@ -206,6 +206,14 @@ table! {
     }
 }
 
+impl Relay {
+    /// The keys that name TLS files, with their values.
+    pub(crate) fn tls_files(&self) -> [(&'static str, &PathBuf); 3] {
+        let Self { tls_certificate, tls_key, tls_authorities, .. } = self;
+        [("tls_certificate", tls_certificate), ("tls_key", tls_key), ("tls_authorities", tls_authorities)]
+    }
+}
+
 impl Cluster {
     /// Where others reach the membership port.
     pub fn advertised(&self) -> SocketAddr {

@@ -167,18 +167,13 @@ table! {
 impl Bounds {
     /// Those of a node.
     pub fn of(limits: &Limits) -> Self {
-        let mut bounds = Self::NONE;
-        for (bound, max) in [
-            (Bound::Subscriptions, limits.subscriptions_max),
-            (Bound::Registrations, limits.registrations_max),
-            (Bound::CallsPending, limits.calls_pending_max),
-            (Bound::InvocationsPending, limits.invocations_pending_max),
-            (Bound::Uri, limits.uri_max),
-            (Bound::Payload, limits.payload_max),
-        ] {
-            bounds = bounds.with(bound, max);
-        }
-        bounds
+        Self::NONE
+            .with(Bound::Subscriptions, limits.subscriptions_max)
+            .with(Bound::Registrations, limits.registrations_max)
+            .with(Bound::CallsPending, limits.calls_pending_max)
+            .with(Bound::InvocationsPending, limits.invocations_pending_max)
+            .with(Bound::Uri, limits.uri_max)
+            .with(Bound::Payload, limits.payload_max)
     }
 }
 

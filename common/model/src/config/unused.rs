@@ -36,11 +36,7 @@ pub(super) fn remarks(config: &Config, source: &Source<'_>) -> Vec<Remark> {
         remarks.push(section.remark("key_file", text));
     }
     let (relay, section) = (&config.relay, source.section(Relay::TABLE));
-    let files = [
-        ("tls_certificate", &relay.tls_certificate),
-        ("tls_key", &relay.tls_key),
-        ("tls_authorities", &relay.tls_authorities),
-    ];
+    let files = relay.tls_files();
     if let Some((key, _)) = files.iter().find(|(_, path)| !relay.tls && !path.as_os_str().is_empty()) {
         remarks.push(section.remark(key, "not used without relay.tls = true; relays send in the clear"));
     }
@@ -79,11 +75,11 @@ mod tests {
 
     #[test]
     fn certificates_without_tls_are_told() {
-        let told = remarks_of("[relay]\ntls_key = \"k\"\n[cluster]\nkey_file = \"k\"");
-        assert!(told[0].starts_with("a.toml:4: cluster.key_file: not used while "), "{told:?}");
+        let remarks = remarks_of("[relay]\ntls_key = \"k\"\n[cluster]\nkey_file = \"k\"");
+        assert!(remarks[0].starts_with("a.toml:4: cluster.key_file: not used while "), "{remarks:?}");
         assert!(
-            told[1].starts_with("a.toml:2: relay.tls_key: not used without relay.tls = true"),
-            "{told:?}"
+            remarks[1].starts_with("a.toml:2: relay.tls_key: not used without relay.tls = true"),
+            "{remarks:?}"
         );
     }
 }

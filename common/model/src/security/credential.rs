@@ -87,10 +87,7 @@ impl Credential {
     /// A fake credential that no password matches, so that neither the challenge nor the timing reveals that
     /// a user does not exist. `seed` must be secret and stable for each name.
     pub fn made_up(kdf: Kdf, only_scram: bool, seed: [u8; 32]) -> Self {
-        let derive = |context: &str| {
-            let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &seed), context.as_bytes());
-            <[u8; 32]>::try_from(signed.as_ref()).expect("SHA-256 gives 32 bytes")
-        };
+        let derive = |context: &str| hmac_sha256(&seed, context.as_bytes());
         let keys = ScramKeys { stored: derive("stored"), server: derive("server") };
         let secret = match only_scram {
             true => Secret::Scram(keys),
@@ -210,14 +207,15 @@ impl ScramKeys {
 
     /// From the salted password.
     fn of(salted: &[u8]) -> Self {
-        let salted = hmac::Key::new(hmac::HMAC_SHA256, salted);
-        let client = hmac::sign(&salted, b"Client Key");
-        let bytes = |from: &[u8]| from.try_into().expect("SHA-256 gives 32 bytes");
-        Self {
-            stored: bytes(digest::digest(&digest::SHA256, client.as_ref()).as_ref()),
-            server: bytes(hmac::sign(&salted, b"Server Key").as_ref()),
-        }
+        let stored = digest::digest(&digest::SHA256, &hmac_sha256(salted, b"Client Key"));
+        let stored = stored.as_ref().try_into().expect("SHA-256 gives 32 bytes");
+        Self { stored, server: hmac_sha256(salted, b"Server Key") }
     }
+}
+
+pub fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; 32] {
+    let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message);
+    signed.as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl FileWatch {
 fn digest(config: &Config, read: &dyn Fn(&Path) -> io::Result<Vec<u8>>) -> Hash {
     let servers = config.listeners.iter().filter_map(Listener::tls_files).chain(config.admin.tls_files());
     let relay = &config.relay;
-    let of_relay = [&relay.tls_certificate, &relay.tls_key, &relay.tls_authorities].map(PathBuf::as_path);
+    let of_relay = relay.tls_files().map(|(_, path)| path.as_path());
     let mut hasher = Hasher::new();
     for path in servers.flat_map(paths).chain(of_relay.into_iter().filter(|_| relay.tls)) {
         hasher.update(blake3::hash(&read(path).unwrap_or_default()).as_bytes());
