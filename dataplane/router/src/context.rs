@@ -17,6 +17,8 @@ use identity::Slot;
 use model::security::{Coverage, Permission};
 use std::collections::VecDeque;
 
+pub use crate::error::RouterError;
+
 #[derive(Debug)]
 pub struct Context<C> {
     pub env: ShardEnv,
@@ -145,20 +147,6 @@ pub enum Request {
     Call,
 }
 
-/// Why the router refuses a request. Each front end maps it to an error of its protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RouterError {
-    InvalidUri,
-    NotAuthorized,
-    /// A limit is reached, or a node or the store has failed. The request may succeed later.
-    Unavailable,
-    /// The event was delivered, but a limit keeps it from being retained. Repeating it changes nothing.
-    RetainLimit,
-    NoSuchSubscription,
-    NoSuchRegistration,
-    ProcedureExists,
-}
-
 /// Answers to requests, and messages that sessions get without a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Tell<'a> {
@@ -182,24 +170,18 @@ pub enum Tell<'a> {
     Refused {
         what: Request,
         request: u64,
-        error: RouterError,
-        text: &'a str,
-    },
-    /// A call has failed. Its error is a URI, as those of callees and other nodes are.
-    CallFailed {
-        request: u64,
-        uri: &'a str,
+        error: RouterError<&'a str>,
         text: &'a str,
     },
     /// The router has ended a subscription.
     Unsubscribed {
         subscription: u64,
-        reason: &'a str,
+        reason: RouterError<&'a str>,
     },
     /// The router has ended a registration.
     Unregistered {
         registration: u64,
-        reason: &'a str,
+        reason: RouterError<&'a str>,
         message: &'a str,
     },
     /// This number of events was lost.

@@ -13,6 +13,7 @@ pub mod coordination;
 pub mod dealer;
 mod dispatch;
 pub mod env;
+pub mod error;
 pub mod jobs;
 pub mod mesh;
 pub mod meta;

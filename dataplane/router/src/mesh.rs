@@ -7,6 +7,7 @@
 mod broker;
 mod kinds;
 
+use crate::error::RouterError;
 use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
 pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
 use codec::http::Kind;
@@ -147,7 +148,7 @@ pub enum Lost {
 }
 
 impl Lost {
-    /// The text for people; programs use the reason [`base::uri::wamp::UNREGISTERED`].
+    /// The text for people; programs use the reason [`RouterError::Unregistered`].
     #[inline]
     pub const fn message(self) -> &'static str {
         match self {
@@ -301,7 +302,7 @@ pub enum Item {
     /// `progress`: more results follow.
     Result { caller: Caller, progress: bool, ppt: Span, payload: PayloadSpan, feeder: Feeder },
     /// The call failed.
-    Error { caller: Caller, uri: Span, ppt: Span, payload: PayloadSpan, feeder: Feeder },
+    Error { caller: Caller, error: RouterError<Span>, ppt: Span, payload: PayloadSpan, feeder: Feeder },
     /// Pauses or resumes a connection of the receiver.
     Hold { feeder: Feeder, on: bool },
 }

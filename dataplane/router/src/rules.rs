@@ -5,11 +5,12 @@
 //! (`Session::unrestricted_at`).
 
 use crate::env::text::shorten;
+use crate::error::{Refused, RouterError};
 use crate::rights::router::is_control;
 use crate::values::extra;
 use base::ids::RouteKind;
 use base::limits::MESSAGE_BYTES_MAX;
-use base::uri::{is_reserved, wamp};
+use base::uri::is_reserved;
 use codec::topics::Space;
 use codec::wamp::{OwnedValue, Payload};
 use model::features::{Feature, FeatureSet};
@@ -37,15 +38,15 @@ impl SessionRules {
     }
 
     /// The reason to refuse a topic or procedure of the router because its meta API is switched off.
-    pub fn api_refusal(&self, uri: &str, kind: RouteKind) -> Option<Refusal> {
+    pub fn api_refusal(&self, uri: &str, kind: RouteKind) -> Option<Refused> {
         let is_control = kind == RouteKind::Procedure && is_control(uri);
         let control = is_control.then_some(Feature::MetaApiControl);
         let closed = [api_of(uri), control].into_iter().flatten().find(|feature| self.off.has(*feature))?;
-        Some((wamp::NOT_AUTHORIZED, format!("{} is switched off for this session", closed.name())))
+        Some((RouterError::NotAuthorized, format!("{} is switched off for this session", closed.name())))
     }
 
     /// The reason to refuse a message because of the features it requests, its URI or its payload.
-    pub fn refusal(&self, asked: FeatureSet, uri: &str, payload: Payload<'_>) -> Option<Refusal> {
+    pub fn refusal(&self, asked: FeatureSet, uri: &str, payload: Payload<'_>) -> Option<Refused> {
         let refused = FeatureSet(asked.0 & self.off.0);
         if let Some(name) = refused.names().next() {
             return Some((error_of(name), format!("{name} is switched off for this session")));
@@ -54,12 +55,12 @@ impl SessionRules {
         // The limit does not apply to the router's own URIs.
         if uri.len() > uri_max && !is_reserved(uri) {
             let text = format!("{:?} has {} bytes, a URI may have {uri_max}", shorten(uri), uri.len());
-            return Some((wamp::INVALID_URI, text));
+            return Some((RouterError::InvalidUri, text));
         }
         let payload_max = self.bounds.get(Bound::Payload) as usize;
         (payload.bytes_len() > payload_max).then(|| {
             let text = format!("the payload has {} bytes, it may have {payload_max}", payload.bytes_len());
-            (wamp::PAYLOAD_SIZE_EXCEEDED, text)
+            (RouterError::PayloadTooLarge, text)
         })
     }
 }
@@ -149,16 +150,13 @@ impl RealmRules {
     }
 }
 
-/// Error URI and text for a refused message.
-pub type Refusal = (&'static str, String);
-
-/// The error URI for a feature that is switched off (WAMP, advanced profile, "Predefined URIs").
-fn error_of(feature: &str) -> &'static str {
+/// The error for a feature that is switched off (WAMP, advanced profile, "Predefined URIs").
+fn error_of(feature: &str) -> RouterError {
     match Feature::named(feature) {
         Some(Feature::CallerIdentification | Feature::PublisherIdentification) => {
-            wamp::OPTION_DISALLOWED_DISCLOSE_ME
+            RouterError::DisclosureRefused
         }
-        _ => wamp::FEATURE_NOT_SUPPORTED,
+        _ => RouterError::FeatureNotSupported,
     }
 }
 

@@ -5,11 +5,11 @@
 
 use crate::broker::{Broker, Table, Topic};
 use crate::context::{Clients, Context};
+use crate::error::RouterError;
 use crate::rights::UNCHECKED;
 use crate::rights::rechecks::Rechecks;
 use crate::routes::Routes;
 use base::ids::Match;
-use base::uri::wamp;
 use identity::Slot;
 use model::security::{Coverage, Permission};
 
@@ -154,7 +154,7 @@ impl Broker {
                 Coverage::Whole => _ = topic.partly_denied.remove(&slot),
                 Coverage::Part => _ = topic.partly_denied.insert(slot),
                 Coverage::None if self.is_leaving(slot) => {}
-                Coverage::None => _ = self.revoke(cx, slot, subscription, wamp::NOT_AUTHORIZED),
+                Coverage::None => _ = self.revoke(cx, slot, subscription, RouterError::NotAuthorized),
             }
         }
     }

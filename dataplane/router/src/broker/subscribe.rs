@@ -340,7 +340,7 @@ impl Broker {
         cx: &mut Context<impl Clients>,
         slot: Slot,
         subscription: u64,
-        reason: &str,
+        reason: RouterError<&str>,
     ) -> bool {
         let subscriber = self.table.subscriber(slot);
         let Some(held) = subscriber.subscriptions.remove(&subscription) else { return false };

@@ -5,9 +5,9 @@ use crate::dealer::calls::refuse_call;
 use crate::dealer::own::is_own;
 use crate::dealer::shared::is_shared;
 use crate::dealer::{Call, Dealer};
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Item, Terms};
 use crate::values::{Answer, Answering, Route};
-use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
@@ -68,15 +68,25 @@ impl Dealer {
     }
 
     /// Answers a caller, wherever it is, with an ERROR of the router itself.
-    pub fn answer_error(&mut self, cx: &mut Context<impl Clients>, caller: Caller, uri: &str, text: &str) {
+    pub fn answer_error(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        caller: Caller,
+        error: RouterError<&str>,
+        text: &str,
+    ) {
         // The chosen callee cannot take the call, but another one may.
-        let uri = if is_shared(caller) && uri == wamp::UNAVAILABLE { wamp::NO_AVAILABLE_CALLEE } else { uri };
+        let error = if is_shared(caller) && error == RouterError::Unavailable {
+            RouterError::NoAvailableCallee
+        } else {
+            error
+        };
         cx.env.metrics.count(Counter::CallsFailed);
         let mut args = Vec::new();
         let from = Serializer::MsgPack;
         OwnedValue::List(vec![OwnedValue::Str(text.to_owned())]).encode(from, &mut args);
         let payload = &Payload { args: Some(&args), kwargs: None };
-        self.answer(cx, caller, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
+        self.answer(cx, caller, &Answering { kind: Answer::Error(error), ppt: &[], from, payload });
     }
 
     /// Passes an answer on to the caller's shard.
@@ -92,9 +102,13 @@ impl Dealer {
         let item = match answering.kind {
             Answer::Progress => Item::Result { caller, progress: true, ppt, payload, feeder },
             Answer::Result => Item::Result { caller, progress: false, ppt, payload, feeder },
-            Answer::Error(uri) => {
-                Item::Error { caller, uri: batch.put(uri.as_bytes()), ppt, payload, feeder }
-            }
+            Answer::Error(error) => Item::Error {
+                caller,
+                error: error.map(|uri| batch.put(uri.as_bytes())),
+                ppt,
+                payload,
+                feeder,
+            },
         };
         batch.push(item);
     }
@@ -132,21 +146,21 @@ impl Dealer {
             self.call_ended(slot, request, &call);
         }
         cx.env.metrics.count(Counter::Results);
-        let (uri, text) = match cx.clients.answer(&mut cx.env, slot, request, answering) {
+        let (error, text) = match cx.clients.answer(&mut cx.env, slot, request, answering) {
             Sent::Yes | Sent::Full => return,
             Sent::TooLong(bytes_max) => {
                 let text = format!("the answer is longer than the {bytes_max} bytes that this client takes");
-                (wamp::PAYLOAD_SIZE_EXCEEDED, text)
+                (RouterError::PayloadTooLarge, text)
             }
             Sent::Untranslatable => {
                 let text = "the answer's payload cannot be said in this client's serializer";
-                (wamp::INVALID_ARGUMENT, text.to_owned())
+                (RouterError::InvalidArgument, text.to_owned())
             }
         };
         if progress {
-            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, uri, &text);
+            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, error, &text);
         } else {
-            refuse_call(cx, slot, request, uri, &text);
+            refuse_call(cx, slot, request, error, &text);
         }
     }
 

@@ -1,12 +1,13 @@
 //! Calls on their way from callers to callees. [`super::answers`] is the way back.
 
-use crate::context::{Clients, Context, Invocation, Sent, Tell, Violation};
+use crate::context::{Clients, Context, Invocation, Request, Sent, Tell, Violation};
 use crate::dealer::own::is_own;
 use crate::dealer::rechecks::Stream;
 use crate::dealer::shared::kept::CallCopy;
 use crate::dealer::shared::{NO_GROUP, is_shared};
 use crate::dealer::{Call, Dealer, Invoked};
 use crate::env::text::shorten;
+use crate::error::RouterError;
 use crate::mesh::{Caller, Item, Terms};
 use crate::relay::lanes::Queued;
 use crate::routes::resolve::Callee;
@@ -14,7 +15,7 @@ use crate::values::details::Details;
 use crate::values::options::is_passthru;
 use crate::values::{Calling, RealmIndex, Route};
 use base::ids::{ID_MAX, Match, ShardId};
-use base::uri::{order_name, wamp};
+use base::uri::order_name;
 use codec::wamp::Payload;
 use identity::Slot;
 use model::coordination::Procedure;
@@ -102,12 +103,12 @@ impl Dealer {
         if party.calls.len() >= calls_max as usize {
             cx.env.metrics.count(Counter::LimitReached);
             let text = format!("{calls_max} calls of this session wait for an answer already");
-            self.refuse_new_call(cx, slot, (request, in_parts), wamp::UNAVAILABLE, &text);
+            self.refuse_new_call(cx, slot, (request, in_parts), RouterError::Unavailable, &text);
             return Ok(Called::Done);
         }
         if terms.is(Terms::PARTITION) && !terms.is(Terms::KEYED) {
             let text = "CALL.Options.runmode \"partition\" needs a routing key, CALL.Options.rkey";
-            self.refuse_new_call(cx, slot, (request, in_parts), wamp::INVALID_ARGUMENT, text);
+            self.refuse_new_call(cx, slot, (request, in_parts), RouterError::InvalidArgument, text);
             return Ok(Called::Done);
         }
         let named = if in_parts { self.hasher.hash_one(procedure) } else { 0 };
@@ -174,12 +175,12 @@ impl Dealer {
             Some(Callee::Nodes) => self.begin_shared(cx, (NO_GROUP, 0, realm), procedure, calling),
             Some(Callee::Nobody) => {
                 let text = format!("no callee has registered {procedure}");
-                self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, &text);
+                self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, &text);
                 None
             }
             None => {
                 let text = format!("{:?} is not a valid procedure", shorten(procedure));
-                self.answer_error(cx, calling.caller, wamp::INVALID_URI, &text);
+                self.answer_error(cx, calling.caller, RouterError::InvalidUri, &text);
                 None
             }
         }
@@ -207,7 +208,7 @@ impl Dealer {
             Queued::Full => "the queue to the callee's node is full",
             _ => "the callee's node cannot be reached",
         };
-        self.answer_error(cx, caller, wamp::UNAVAILABLE, text);
+        self.answer_error(cx, caller, RouterError::Unavailable, text);
     }
 
     /// Refuses a new call. `in_parts`: further CALLs of it follow and must be dropped.
@@ -216,13 +217,13 @@ impl Dealer {
         cx: &mut Context<impl Clients>,
         slot: Slot,
         (request, in_parts): (u64, bool),
-        uri: &str,
+        error: RouterError<&str>,
         text: &str,
     ) {
         if in_parts {
             self.party(slot).put_unfinished(request);
         }
-        refuse_call(cx, slot, request, uri, text);
+        refuse_call(cx, slot, request, error, text);
     }
 
     /// Handles a call that another shard or node routed here. If its callee has just moved to another shard,
@@ -247,7 +248,7 @@ impl Dealer {
                 Some(pass_call(cx, shard, realm, procedure, calling, true))
             }
             _ => {
-                self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, "the callee has left");
+                self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, "the callee has left");
                 None
             }
         }
@@ -349,13 +350,14 @@ impl Dealer {
     fn refuse_invocation(&mut self, cx: &mut Context<impl Clients>, slot: Slot, caller: Caller) {
         let abilities = self.party(slot).abilities;
         if !abilities.is_attached {
-            let uri = if is_shared(caller) { wamp::UNAVAILABLE } else { wamp::SESSION_UNATTACHED };
+            let error =
+                if is_shared(caller) { RouterError::Unavailable } else { RouterError::SessionUnattached };
             let text = "the callee has lost its connection and may come back";
-            return self.answer_error(cx, caller, uri, text);
+            return self.answer_error(cx, caller, error, text);
         }
         cx.env.metrics.count(Counter::LimitReached);
         let text = format!("the callee has {} invocations to answer already", abilities.invocations_max);
-        self.answer_error(cx, caller, wamp::UNAVAILABLE, &text);
+        self.answer_error(cx, caller, RouterError::Unavailable, &text);
     }
 
     /// Holds a call until the registration that `route` names is answered.
@@ -374,7 +376,7 @@ impl Dealer {
         let held = self.held(route).filter(|held| held.len() < HELD_CALLS_MAX && bytes <= bytes_left);
         let Some(held) = held else {
             cx.env.metrics.count(Counter::LimitReached);
-            self.answer_error(cx, caller, wamp::UNAVAILABLE, "the callee is still being registered");
+            self.answer_error(cx, caller, RouterError::Unavailable, "the callee is still being registered");
             return None;
         };
         held.push((caller, call));
@@ -430,8 +432,9 @@ impl Dealer {
         for (caller, call) in held {
             self.held_bytes -= call.bytes();
             self.foreign.remove(&caller);
-            let uri = if is_shared(caller) { wamp::NO_AVAILABLE_CALLEE } else { wamp::NO_SUCH_PROCEDURE };
-            self.answer_error(cx, caller, uri, "the callee has left");
+            let error =
+                if is_shared(caller) { RouterError::NoAvailableCallee } else { RouterError::NoSuchProcedure };
+            self.answer_error(cx, caller, error, "the callee has left");
         }
     }
 
@@ -447,7 +450,7 @@ impl Dealer {
             return true;
         };
         let text = format!("the callee did not announce {lacks}");
-        self.answer_error(cx, calling.caller, wamp::FEATURE_NOT_SUPPORTED, &text);
+        self.answer_error(cx, calling.caller, RouterError::FeatureNotSupported, &text);
         false
     }
 
@@ -476,19 +479,19 @@ impl Dealer {
     /// Whether an INVOCATION was sent. If not, answers the call.
     #[inline]
     fn was_sent(&mut self, cx: &mut Context<impl Clients>, sent: Sent, caller: Caller) -> bool {
-        let (uri, text) = match sent {
+        let (error, text) = match sent {
             Sent::Yes => return true,
             Sent::TooLong(bytes_max) => {
                 let text = format!("the call is longer than the {bytes_max} bytes that the callee takes");
-                self.answer_error(cx, caller, wamp::PAYLOAD_SIZE_EXCEEDED, &text);
+                self.answer_error(cx, caller, RouterError::PayloadTooLarge, &text);
                 return false;
             }
-            Sent::Full => (wamp::UNAVAILABLE, "the callee is too slow: its queue is full"),
+            Sent::Full => (RouterError::Unavailable, "the callee is too slow: its queue is full"),
             Sent::Untranslatable => {
-                (wamp::INVALID_ARGUMENT, "the payload cannot be said in the callee's serializer")
+                (RouterError::InvalidArgument, "the payload cannot be said in the callee's serializer")
             }
         };
-        self.answer_error(cx, caller, uri, text);
+        self.answer_error(cx, caller, error, text);
         false
     }
 
@@ -563,9 +566,15 @@ pub fn repeated_call(request: u64) -> Violation {
     Violation::new(format!("CALL.Request {request} is the id of a call that is not yet answered"))
 }
 
-pub(super) fn refuse_call(cx: &mut Context<impl Clients>, slot: Slot, request: u64, uri: &str, text: &str) {
+pub(super) fn refuse_call(
+    cx: &mut Context<impl Clients>,
+    slot: Slot,
+    request: u64,
+    error: RouterError<&str>,
+    text: &str,
+) {
     cx.env.metrics.count(Counter::CallsFailed);
-    cx.tell(slot, Tell::CallFailed { request, uri, text });
+    cx.tell(slot, Tell::Refused { what: Request::Call, request, error, text });
 }
 
 fn pass_call(

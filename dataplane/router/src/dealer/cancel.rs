@@ -8,9 +8,9 @@ use crate::dealer::Dealer;
 use crate::dealer::calls::refuse_call;
 use crate::dealer::shared::is_shared;
 use crate::env::ShardEnv;
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Item, Owner};
 use crate::values::Route;
-use base::uri::wamp;
 use identity::Slot;
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ impl Dealer {
         if mode == CancelMode::Kill {
             self.cancel_route(cx, call.route, Cancel { caller, mode, timeout: false });
         } else {
-            self.give_up_call(cx, slot, caller.request, mode, wamp::CANCELED, "the call was canceled");
+            self.give_up_call(cx, slot, caller.request, mode, RouterError::Canceled, "the call was canceled");
         }
         true
     }
@@ -49,15 +49,16 @@ impl Dealer {
         slot: Slot,
         request: u64,
         mode: CancelMode,
-        uri: &str,
+        error: RouterError<&str>,
         text: &str,
     ) {
         let party = self.party(slot);
         let owner = Owner { shard: cx.env.me, slot, session: party.session };
         let Some(call) = party.calls.remove(&request) else { return };
         self.call_ended(slot, request, &call);
-        refuse_call(cx, slot, request, uri, text);
-        let cancel = Cancel { caller: Caller { owner, request }, mode, timeout: uri == wamp::TIMEOUT };
+        refuse_call(cx, slot, request, error, text);
+        let cancel =
+            Cancel { caller: Caller { owner, request }, mode, timeout: error == RouterError::Timeout };
         self.cancel_route(cx, call.route, cancel);
     }
 
@@ -66,12 +67,12 @@ impl Dealer {
         &mut self,
         cx: &mut Context<impl Clients>,
         slot: Slot,
-        uri: &str,
+        error: RouterError<&str>,
         text: &str,
     ) -> usize {
         let requests = self.party(slot).calls.ids();
         for request in &requests {
-            self.give_up_call(cx, slot, *request, CancelMode::KillNoWait, uri, text);
+            self.give_up_call(cx, slot, *request, CancelMode::KillNoWait, error, text);
         }
         requests.len()
     }
@@ -106,7 +107,7 @@ impl Dealer {
         }
         // The mode `kill` waits for the call to end.
         if mode == CancelMode::Kill {
-            self.answer_error(cx, caller, wamp::CANCELED, "the call was canceled");
+            self.answer_error(cx, caller, RouterError::Canceled, "the call was canceled");
         }
     }
 
@@ -207,7 +208,7 @@ impl Dealer {
             cx.env.metrics.count(Counter::CallsTimedOut);
             let (slot, request) = (caller.owner.slot, caller.request);
             let text = "the call took longer than it may";
-            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, wamp::TIMEOUT, text);
+            self.give_up_call(cx, slot, request, CancelMode::KillNoWait, RouterError::Timeout, text);
         }
     }
 }

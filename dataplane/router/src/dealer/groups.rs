@@ -14,11 +14,11 @@ use crate::dealer::members::{CALLEES_MAX, Members};
 use crate::dealer::register::{Awaited, Registration};
 use crate::dealer::{Asker, Dealer, Group, Home};
 use crate::env::nodes::NodeSet;
+use crate::error::RouterError;
 use crate::mesh::{Grant, Item, Lost, Owner, Wish};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, announce, announce_share, withdraw_confirmed};
 use base::ids::{RouteKind, ShardSet, route_id};
-use base::uri::wamp;
 use model::metrics::Counter;
 use model::share::Invoke;
 
@@ -278,7 +278,7 @@ impl Dealer {
         let party = self.parties.get(callee.slot).filter(|party| party.session == callee.session);
         let held = party.and_then(|party| party.registrations.get(&registration)).copied();
         if let Some(index) = held.filter(|index| self.procedures[*index as usize].grant == grant) {
-            self.take_away(cx, index, wamp::UNREGISTERED, lost.message(), true);
+            self.take_away(cx, index, RouterError::Unregistered, lost.message(), true);
         }
     }
 

@@ -6,8 +6,8 @@
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
 use crate::dealer::lost::LostCalls;
+use crate::error::RouterError;
 use crate::mesh::{Item, Owner, Terms};
-use base::uri::wamp;
 use identity::Slot;
 use std::collections::{HashSet, VecDeque};
 
@@ -43,7 +43,8 @@ impl Dealer {
         }
         let mut registrations: Vec<u64> = party.registrations.keys().copied().collect();
         invocations.iter().for_each(|caller| _ = self.foreign.remove(caller));
-        let unanswered = LostCalls::Callee(invocations.into_iter(), wamp::CANCELED, "the callee has left");
+        let unanswered =
+            LostCalls::Callee(invocations.into_iter(), RouterError::Canceled, "the callee has left");
         self.lose_calls(cx, unanswered);
         self.lose_calls(cx, LostCalls::Caller(owner, calls.into_iter()));
         self.give_up(cx, slot, &mut registrations, false);

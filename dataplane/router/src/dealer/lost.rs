@@ -7,6 +7,7 @@
 use crate::context::{Clients, Context};
 use crate::dealer::cancel::Cancel;
 use crate::dealer::{Call, Dealer};
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Owner};
 use crate::values::Route;
 use std::vec::IntoIter;
@@ -17,8 +18,8 @@ const END_NS: usize = 2_000;
 /// Calls that lost the same side at the same time.
 #[derive(Debug)]
 pub enum LostCalls {
-    /// The callee, or the connection to it, is gone: callers to answer, error URI and text.
-    Callee(IntoIter<Caller>, &'static str, &'static str),
+    /// The callee, or the connection to it, is gone: callers to answer, error and text.
+    Callee(IntoIter<Caller>, RouterError, &'static str),
     /// A local caller is gone.
     Caller(Owner, IntoIter<(u64, Call)>),
     /// A caller on another node is gone.
@@ -65,9 +66,9 @@ impl Dealer {
     /// Returns false if no call was left.
     fn end_next(&mut self, cx: &mut Context<impl Clients>, left: &mut LostCalls) -> bool {
         match left {
-            LostCalls::Callee(left, uri, text) => {
+            LostCalls::Callee(left, error, text) => {
                 let Some(caller) = left.next() else { return false };
-                self.answer_error(cx, caller, uri, text);
+                self.answer_error(cx, caller, *error, text);
             }
             LostCalls::Caller(owner, left) => {
                 let Some((request, call)) = left.next() else { return false };

@@ -4,10 +4,10 @@
 
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::error::RouterError;
 use crate::routes::resolve::Callee;
 use crate::values::{Calling, RealmIndex};
 use base::ids::{Match, RouteKind, route_id};
-use base::uri::wamp;
 use identity::Slot;
 use model::names::{Grant, LOCAL_PROCEDURES, PROCEDURES, Scope};
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ impl Dealer {
         if grants.is_empty() {
             held.remove(&uri);
             let id = route_id(cx.routes.realms[realm].id, RouteKind::Procedure, Match::Exact, &uri);
-            self.revoke(cx, slot, id, wamp::UNREGISTERED);
+            self.revoke(cx, slot, id, RouterError::Unregistered);
         }
         Some(grant)
     }

@@ -2,9 +2,9 @@
 
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::error::RouterError;
 use crate::mesh::{Caller, Owner, Terms};
 use crate::values::{Answer, Answering, Calling, RealmIndex, Route};
-use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::{Disclosed, Slot};
 use model::config::Outbound;
@@ -23,13 +23,13 @@ pub struct OwnCalls {
 #[derive(Debug)]
 pub struct BridgeAnswer {
     pub token: u64,
-    pub error: Option<String>,
+    pub error: Option<RouterError<String>>,
     /// The first argument of the result or error.
     pub value: OwnedValue,
 }
 
-/// The first argument of the result, or the URI of the error.
-pub type OwnAnswer = Result<OwnedValue, String>;
+/// The first argument of the result, or the error.
+pub type OwnAnswer = Result<OwnedValue, RouterError<String>>;
 
 impl OwnCalls {
     pub fn has_answers(&self) -> bool {
@@ -51,12 +51,13 @@ impl OwnCalls {
             _ => OwnedValue::Null,
         };
         if self.to_bridge.remove(&token) {
-            let error = if let Answer::Error(uri) = answering.kind { Some(uri.to_owned()) } else { None };
+            let error =
+                if let Answer::Error(error) = answering.kind { Some(error.map(str::to_owned)) } else { None };
             return self.bridge_answers.push_back(BridgeAnswer { token, error, value: first() });
         }
         let answer = match answering.kind {
-            Answer::Error(uri) => Err(uri.to_owned()),
-            _ if args.len() > RESULT_BYTES_MAX => Err(wamp::PAYLOAD_SIZE_EXCEEDED.to_owned()),
+            Answer::Error(error) => Err(error.map(str::to_owned)),
+            _ if args.len() > RESULT_BYTES_MAX => Err(RouterError::PayloadTooLarge),
             _ => Ok(first()),
         };
         self.answers.push_back((token, answer));

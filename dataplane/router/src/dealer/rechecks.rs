@@ -5,11 +5,11 @@
 
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::error::RouterError;
 use crate::mesh::CancelMode;
 use crate::rights::{UNCHECKED, forbidden};
 use crate::values::{Calling, RealmIndex, Route};
 use base::ids::Match;
-use base::uri::wamp;
 use identity::Slot;
 use model::security::{Coverage, Permission};
 
@@ -86,12 +86,17 @@ impl Dealer {
         let procedure = &self.procedures[index as usize];
         let realm = procedure.realm;
         if self.names.is_shadowed(procedure.callee, &procedure.uri) {
-            self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, "the name's owner takes no calls");
+            self.answer_error(
+                cx,
+                calling.caller,
+                RouterError::NoSuchProcedure,
+                "the name's owner takes no calls",
+            );
             return None;
         }
         if procedure.is_shared() {
             // The home shard chooses another callee. The registration is revoked by a later slice.
-            self.answer_error(cx, calling.caller, wamp::NO_AVAILABLE_CALLEE, "the callee has left");
+            self.answer_error(cx, calling.caller, RouterError::NoAvailableCallee, "the callee has left");
             return None;
         }
         self.forbid(cx, index);
@@ -112,12 +117,12 @@ impl Dealer {
             return true;
         }
         let text = forbidden("call", procedure);
-        self.give_up_call(cx, slot, request, CancelMode::KillNoWait, wamp::NOT_AUTHORIZED, &text);
+        self.give_up_call(cx, slot, request, CancelMode::KillNoWait, RouterError::NotAuthorized, &text);
         false
     }
 
     fn forbid(&mut self, cx: &mut Context<impl Clients>, index: u32) {
         let text = forbidden("register", &self.procedures[index as usize].uri);
-        self.take_away(cx, index, wamp::NOT_AUTHORIZED, &text, false);
+        self.take_away(cx, index, RouterError::NotAuthorized, &text, false);
     }
 }

@@ -7,12 +7,12 @@
 //! Calls go directly to the shard of a single callee. If the registration is shared or counts its calls, they
 //! go through its home shard ([`super::groups`]).
 
-use crate::context::RouterError;
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::dealer::calls::is_order;
 use crate::dealer::names::{NOT_OWNER, is_of_name};
 use crate::dealer::{Asker, Dealer, Procedure};
 use crate::env::text::shorten;
+use crate::error::RouterError;
 use crate::mesh::{Grant, Item, Lost, Owner};
 use crate::rights::{UNCHECKED, forbidden};
 use crate::routes::resolve::Callee;
@@ -21,7 +21,7 @@ use crate::routes::{creation_topics, endings};
 use crate::values::RealmIndex;
 use crate::values::options::RegisterOptions;
 use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
-use base::uri::{is_reserved, is_valid_pattern, wamp};
+use base::uri::{is_reserved, is_valid_pattern};
 use identity::Slot;
 use model::config::Outbound;
 use model::metrics::Counter;
@@ -195,7 +195,7 @@ impl Dealer {
             if let Some(Callee::Local(ended)) = cx.routes.realms[realm].procedures.get(policy, &uri).copied()
             {
                 // The home shard granted it to this session because the other one has ended.
-                self.take_away(cx, ended, wamp::UNREGISTERED, "", true);
+                self.take_away(cx, ended, RouterError::Unregistered, "", true);
             }
             cx.routes.changing(realm).procedures.insert(policy, &uri, Callee::Local(index));
             announce(
@@ -378,14 +378,13 @@ impl Dealer {
         }
     }
 
-    /// Revokes a registration and informs the callee unless it has ended. `reason` must be a URI, since
-    /// clients end their sessions over anything else; `message` is text for people, or empty. For
-    /// `is_released` see [`Dealer::remove_procedure`].
+    /// Revokes a registration and informs the callee unless it has ended. `message` is text for people, or
+    /// empty. For `is_released` see [`Dealer::remove_procedure`].
     pub(super) fn take_away(
         &mut self,
         cx: &mut Context<impl Clients>,
         index: u32,
-        reason: &str,
+        reason: RouterError<&str>,
         message: &str,
         is_released: bool,
     ) {
@@ -401,7 +400,7 @@ impl Dealer {
                 cx.tell(slot, Tell::Unregistered { registration, reason, message });
             }
             for waiting in waiting {
-                if reason == wamp::NOT_AUTHORIZED {
+                if reason == RouterError::NotAuthorized {
                     cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, message);
                 } else {
                     already_registered(cx, slot, waiting.request, &procedure.uri);
@@ -417,7 +416,7 @@ impl Dealer {
         cx: &mut Context<impl Clients>,
         slot: Slot,
         registration: u64,
-        reason: &str,
+        reason: RouterError<&str>,
     ) -> bool {
         let Some(index) = self.party(slot).registrations.get(&registration).copied() else { return false };
         self.take_away(cx, index, reason, "", false);
@@ -433,7 +432,7 @@ impl Dealer {
         let (realm, policy, uri) = registration;
         match cx.routes.realms[realm].procedures.get(policy, uri).copied() {
             Some(Callee::Local(index)) => {
-                self.take_away(cx, index, wamp::UNREGISTERED, Lost::OtherNode.message(), false);
+                self.take_away(cx, index, RouterError::Unregistered, Lost::OtherNode.message(), false);
             }
             Some(Callee::Group(_)) => self.evict(cx, registration, Lost::OtherNode),
             // The home shard may not have answered the REGISTER yet.

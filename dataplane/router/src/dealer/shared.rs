@@ -13,10 +13,10 @@ use crate::dealer::Dealer;
 use crate::dealer::cancel::Cancel;
 use crate::dealer::members::{Key, Picked};
 use crate::dealer::node_choice::Host;
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Item, Owner, Terms};
 use crate::routes::resolve::Sharer;
 use crate::values::{Answer, Answering, Calling, RealmIndex, Route};
-use base::uri::wamp;
 use codec::wamp::Payload;
 use identity::Slot;
 use kept::{CallCopies, CallCopy};
@@ -74,9 +74,10 @@ impl Target {
     }
 
     /// Whether the error means that the call was not taken, so that another callee may get it.
-    fn may_reroute(self, uri: &str) -> bool {
-        // `UNAVAILABLE` from a node: all its callees are at their limits.
-        uri == wamp::NO_AVAILABLE_CALLEE || uri == wamp::UNAVAILABLE && matches!(self, Self::Node(_))
+    fn may_reroute(self, error: RouterError<&str>) -> bool {
+        // `Unavailable` from a node: all its callees are at their limits.
+        error == RouterError::NoAvailableCallee
+            || error == RouterError::Unavailable && matches!(self, Self::Node(_))
     }
 }
 
@@ -136,7 +137,7 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let Some(held) = self.groups.get(group as usize) else {
-            self.answer_error(cx, calling.caller, wamp::NO_SUCH_PROCEDURE, "the callee has left");
+            self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, "the callee has left");
             return None;
         };
         if !held.route_acks.missing.is_empty() {
@@ -359,7 +360,7 @@ impl Dealer {
     ) -> Option<Route> {
         if index.is_none() {
             // The callee never got the call, so another one may.
-            self.answer_error(cx, calling.caller, wamp::NO_AVAILABLE_CALLEE, "the callee has left");
+            self.answer_error(cx, calling.caller, RouterError::NoAvailableCallee, "the callee has left");
         }
         self.invoke(cx, index?, uri, calling)
     }
@@ -391,13 +392,13 @@ impl Dealer {
             return;
         }
         let Some(call) = self.end_shared(cx, proxy.request as u32) else { return };
-        let (uri, text) = if !call.is_refused {
+        let (error, text) = if !call.is_refused {
             cx.env.metrics.count(Counter::LimitReached);
-            (wamp::UNAVAILABLE, "every callee has as many calls as it takes")
+            (RouterError::Unavailable, "every callee has as many calls as it takes")
         } else {
-            (wamp::NO_AVAILABLE_CALLEE, "no callee could take the call")
+            (RouterError::NoAvailableCallee, "no callee could take the call")
         };
-        self.answer_error(cx, call.caller, uri, text);
+        self.answer_error(cx, call.caller, error, text);
     }
 
     /// Removes a call that was answered or canceled.
@@ -426,9 +427,9 @@ impl Dealer {
                 self.shared.drop_kept(at);
                 self.answer(cx, caller, answering);
             }
-            Answer::Error(wamp::NO_AVAILABLE_CALLEE) if call.is_passing => call.is_refused = true,
-            Answer::Error(uri) if call.kept.is_some() && call.with.may_reroute(uri) => {
-                call.is_refused |= uri == wamp::NO_AVAILABLE_CALLEE;
+            Answer::Error(RouterError::NoAvailableCallee) if call.is_passing => call.is_refused = true,
+            Answer::Error(error) if call.kept.is_some() && call.with.may_reroute(error) => {
+                call.is_refused |= error == RouterError::NoAvailableCallee;
                 let Some(kept) = call.kept.take() else { return };
                 cx.env.metrics.count(Counter::CallsRerouted);
                 self.next_callee(cx, proxy);

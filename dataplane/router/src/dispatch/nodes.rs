@@ -6,6 +6,7 @@ use crate::dealer::calls::Via;
 use crate::dealer::cancel::Cancel;
 use crate::dealer::lost::LostCalls;
 use crate::dispatch::Router;
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Feeder, Owner};
 use crate::relay::calls::read_call;
 use crate::relay::circuit::Role;
@@ -13,7 +14,6 @@ use crate::relay::frames::{BadFrame, Frames};
 use crate::routes::released::read_copy;
 use crate::values::extra::Extra;
 use crate::values::{Answer, Answering, Published, Route};
-use base::uri::wamp;
 use identity::Slot;
 use model::relay::{Frame, Kind};
 use std::vec::IntoIter;
@@ -103,7 +103,12 @@ impl<C: Clients> Router<C> {
             self.dealer.cancel_lost(&mut self.cx, route, caller);
         }
         let Some(realm) = circuit.guess.realm(frame.realm, || self.cx.routes.find(frame.realm)) else {
-            self.dealer.answer_error(&mut self.cx, caller, wamp::NO_SUCH_PROCEDURE, "the callee has left");
+            self.dealer.answer_error(
+                &mut self.cx,
+                caller,
+                RouterError::NoSuchProcedure,
+                "the callee has left",
+            );
             return Ok(());
         };
         let guess = &mut circuit.guess.procedure;
@@ -142,7 +147,7 @@ impl<C: Clients> Router<C> {
         let kind = match frame.kind {
             Kind::Result if frame.progress => Answer::Progress,
             Kind::Result => Answer::Result,
-            _ => Answer::Error(frame.uri),
+            _ => Answer::Error(RouterError::from_uri(frame.uri)),
         };
         let (ppt, from, payload) = (frame.extra, frame.serializer, &frame.payload);
         let feeder = match frame.realm.0 {

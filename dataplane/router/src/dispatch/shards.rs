@@ -63,8 +63,9 @@ impl<C: Clients> Router<C> {
                 let kind = if progress { Answer::Progress } else { Answer::Result };
                 self.answer_from_shard(batch, (caller, feeder), kind, ppt, payload);
             }
-            Item::Error { caller, uri, ppt, payload, feeder } => {
-                self.answer_from_shard(batch, (caller, feeder), Answer::Error(batch.text(uri)), ppt, payload);
+            Item::Error { caller, error, ppt, payload, feeder } => {
+                let kind = Answer::Error(error.map(|uri| batch.text(uri)));
+                self.answer_from_shard(batch, (caller, feeder), kind, ppt, payload);
             }
             Item::RouteAdd { route, seq, token } => {
                 self.apply_route(from, batch, route, true, seq);

@@ -38,7 +38,7 @@ impl Clients for Lines {
 
     fn answer(&mut self, _: &mut ShardEnv, slot: Slot, request: u64, answer: &Answering<'_>) -> Sent {
         self.0.push(match answer.kind {
-            Answer::Error(uri) => format!("{slot:?}: refused {request} {uri}"),
+            Answer::Error(error) => format!("{slot:?}: refused {request} {error:?}"),
             _ => format!("{slot:?}: answer to {request} {}", text(answer.payload)),
         });
         Sent::Yes
@@ -47,7 +47,7 @@ impl Clients for Lines {
     fn tell(&mut self, _: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
         let text = match message {
             Tell::Subscribed { request, .. } | Tell::Registered { request, .. } => format!("done {request}"),
-            Tell::CallFailed { request, uri, .. } => format!("refused {request} {uri}"),
+            Tell::Refused { request, error, .. } => format!("refused {request} {error:?}"),
             other => format!("{other:?}"),
         };
         self.0.push(format!("{slot:?}: {text}"));
@@ -152,7 +152,7 @@ fn calls_are_answered_by_callees_of_another_front_end() {
             "Slot(1): done 1",
             "Slot(1): call 1 2 + 2",
             "Slot(0): answer to 7 4",
-            "Slot(0): refused 8 wamp.error.no_such_procedure"
+            "Slot(0): refused 8 NoSuchProcedure"
         ]
     );
 }

@@ -1,8 +1,9 @@
 //! The control plane's calls of the meta API, which it makes for administrators. They have no session.
 
 use crate::dispatch::Router;
+use crate::error::{Refused, RouterError, refuse};
 use crate::meta::gather::{Asker, realm_of};
-use crate::meta::procedures::{Arguments, Refused, question, refuse, result};
+use crate::meta::procedures::{Arguments, question, result};
 use crate::meta::query::{Part, Query};
 use crate::meta::{Meta, survey};
 use crate::sessions::SessionTable;
@@ -16,8 +17,8 @@ use model::uplink::{ReplyTo, ToControl};
 impl Meta {
     /// Replies at once, or when all shards and nodes have answered.
     pub fn asked_by_control(&mut self, router: &mut Router<impl SessionTable>, to: ReplyTo, order: &Order) {
-        if let Err((uri, text)) = self.begin(router, to, order) {
-            send_reply(router, to, Reply::failed(uri, text));
+        if let Err((error, text)) = self.begin(router, to, order) {
+            send_reply(router, to, Reply::failed(error.uri(), text));
         }
     }
 
@@ -37,10 +38,10 @@ impl Meta {
             None => question(&order.procedure, 0, id, &given)?,
         };
         let Some(query) = query else {
-            return refuse(wamp::NO_SUCH_PROCEDURE, "the data plane does not answer this");
+            return refuse(RouterError::NoSuchProcedure, "the data plane does not answer this");
         };
         let realm = realm_of(router, id, &query);
-        let realm = realm.ok_or_else(|| (wamp::NO_SUCH_REALM, "there is no such realm".to_owned()))?;
+        let realm = realm.ok_or_else(|| (RouterError::NoSuchRealm, "there is no such realm".to_owned()))?;
         self.ask(router, Asker::Control(to), realm, query);
         Ok(())
     }
@@ -56,7 +57,7 @@ impl Meta {
             None => Reply::failed(wamp::UNAVAILABLE, "too many questions to the router are under way"),
             // The realm is needed only for route ids, which the control plane never requests.
             Some(part) => match result(query, RealmId(0), &part) {
-                Err((uri, text)) => Reply::failed(uri, text),
+                Err((error, text)) => Reply::failed(error.uri(), text),
                 Ok(value) => {
                     let value = value.unwrap_or(OwnedValue::Null);
                     let flags = [("more", part.more), ("partial", part.partial)];

@@ -13,17 +13,17 @@ use crate::broker::history::log::{Filter, Selection};
 use crate::broker::history::stamp::{first_of, last_of, ms_of};
 use crate::dispatch::Router;
 use crate::env::clock::{iso_8601, rfc_3339};
+use crate::error::{Refused, RouterError};
 use crate::mesh::Caller;
 use crate::meta::Meta;
 use crate::meta::gather::Asker;
-use crate::meta::procedures::{Arguments, Refused, send_result};
+use crate::meta::procedures::{Arguments, send_result};
 use crate::meta::query::{Op, Part, Query};
 use crate::sessions::{SessionInfo, SessionTable};
 use crate::values::TRUST;
 use crate::values::extra::Extra;
 use crate::values::{RealmIndex, Route};
 use base::ids::{Match, RouteKind};
-use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Serializer, transcode};
 use identity::Slot;
@@ -254,25 +254,35 @@ impl Meta {
         if is_forbidden {
             // The answer is the same whether it exists or not.
             let text = format!("there is no subscription {}", query.id);
-            return router.dealer.answer_error(&mut router.cx, caller, wamp::NO_SUCH_SUBSCRIPTION, &text);
+            return router.dealer.answer_error(
+                &mut router.cx,
+                caller,
+                RouterError::NoSuchSubscription,
+                &text,
+            );
         }
         if part.count == 0 && part.partial {
             let text = "whoever keeps the history has not answered in time, or has too much to look for";
-            return router.dealer.answer_error(&mut router.cx, caller, wamp::UNAVAILABLE, text);
+            return router.dealer.answer_error(&mut router.cx, caller, RouterError::Unavailable, text);
         }
         if part.count == 0 {
-            let (uri, text) = match part.routes.first() {
-                Some(_) => (wamp::HISTORY_UNAVAILABLE, "no history is kept of subscription"),
-                None => (wamp::NO_SUCH_SUBSCRIPTION, "there is no subscription"),
+            let (error, text) = match part.routes.first() {
+                Some(_) => (RouterError::HistoryUnavailable, "no history is kept of subscription"),
+                None => (RouterError::NoSuchSubscription, "there is no subscription"),
             };
-            return router.dealer.answer_error(&mut router.cx, caller, uri, &format!("{text} {}", query.id));
+            return router.dealer.answer_error(
+                &mut router.cx,
+                caller,
+                error,
+                &format!("{text} {}", query.id),
+            );
         }
         let is_pattern = part.routes.first().is_some_and(|route| route.policy != Match::Exact);
         if is_pattern
             && router.cx.clients.joined(caller.owner.slot).off.has(Feature::PatternBasedSubscription)
         {
             let text = "pattern_based_subscription is switched off for this session";
-            return router.dealer.answer_error(&mut router.cx, caller, wamp::NOT_AUTHORIZED, text);
+            return router.dealer.answer_error(&mut router.cx, caller, RouterError::NotAuthorized, text);
         }
         let Some(mut wanted) = Wanted::unpack(&query.details) else { return };
         if query.op == Op::GetEvents {
@@ -408,8 +418,8 @@ mod tests {
         Arguments::read(Serializer::Json, payload).expect("JSON")
     }
 
-    fn wanted(kwargs: &str) -> Result<Wanted, &'static str> {
-        Wanted::read(&given(kwargs), "joe", "user").map_err(|(uri, _)| uri)
+    fn wanted(kwargs: &str) -> Result<Wanted, RouterError> {
+        Wanted::read(&given(kwargs), "joe", "user").map_err(|(error, _)| error)
     }
 
     #[test]
@@ -451,7 +461,7 @@ mod tests {
             r#"{"topic":[]}"#,
             r#"{"after_publication":"x"}"#,
         ] {
-            assert_eq!(wanted(bad), Err(wamp::INVALID_ARGUMENT), "{bad}");
+            assert_eq!(wanted(bad), Err(RouterError::InvalidArgument), "{bad}");
         }
         let nothing = wanted(r#"{"reverse":null,"topic":null,"before_publication":null}"#);
         assert_eq!(nothing.map(|wanted| wanted.filter.until.1), Ok(u64::MAX));

@@ -3,6 +3,7 @@
 use crate::broker::Topic;
 use crate::dealer::Procedure;
 use crate::dispatch::Router;
+use crate::error::RouterError;
 use crate::meta::Meta;
 use crate::meta::endings::{Ending, SessionFilter};
 use crate::meta::query::{Op, Part, Query, RouteInfo};
@@ -206,7 +207,7 @@ impl Meta {
         let count = peers(router, realm, query).len() as u64;
         let mut part = Part { count, ..Part::default() };
         if let Some(slot) = router.cx.clients.slot_of(realm, query.session) {
-            let reason = query.texts.first().map_or(wamp::KILLED, |reason| &**reason);
+            let reason = RouterError::from_uri(query.texts.first().map_or(wamp::KILLED, |reason| &**reason));
             let taken = match query.kind {
                 RouteKind::Topic => router.broker.revoke(&mut router.cx, slot, query.id, reason),
                 RouteKind::Procedure => router.dealer.revoke(&mut router.cx, slot, query.id, reason),

@@ -6,6 +6,7 @@
 
 use crate::dispatch::Router;
 use crate::env::clock::iso_8601;
+use crate::error::{Refused, RouterError, refuse};
 use crate::mesh::Caller;
 use crate::meta::Meta;
 use crate::meta::look::FIXED_DETAILS;
@@ -22,13 +23,6 @@ pub const ARGUMENTS_BYTES_MAX: usize = 64 << 10;
 /// Limit on the roles of a filter.
 const ROLES_MAX: usize = 64;
 
-/// Why a call is refused: error URI and text.
-pub type Refused = (&'static str, String);
-
-pub fn refuse<T>(uri: &'static str, text: impl Into<String>) -> Result<T, Refused> {
-    Err((uri, text.into()))
-}
-
 #[derive(Debug, Default)]
 pub struct Arguments {
     args: Vec<OwnedValue>,
@@ -39,18 +33,18 @@ impl Arguments {
     pub fn read(from: Serializer, payload: Payload<'_>) -> Result<Self, Refused> {
         if payload.bytes_len() > ARGUMENTS_BYTES_MAX {
             let text = format!("the router takes arguments of at most {ARGUMENTS_BYTES_MAX} bytes");
-            return refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text);
+            return refuse(RouterError::PayloadTooLarge, text);
         }
         let read = |part: Option<&[u8]>| match part.map(|bytes| OwnedValue::decode(from, bytes)) {
             None => Ok(OwnedValue::Null),
             Some(Ok(value)) => Ok(value),
-            Some(Err(error)) => refuse(wamp::INVALID_ARGUMENT, error.to_string()),
+            Some(Err(error)) => refuse(RouterError::InvalidArgument, error.to_string()),
         };
         let mut arguments = Self::default();
         match read(payload.args)? {
             OwnedValue::List(args) => arguments.args = args,
             OwnedValue::Null => {}
-            _ => return refuse(wamp::INVALID_ARGUMENT, "the router has no codec for payloads"),
+            _ => return refuse(RouterError::InvalidArgument, "the router has no codec for payloads"),
         }
         if let OwnedValue::Dict(kwargs) = read(payload.kwargs)? {
             arguments.kwargs = kwargs;
@@ -80,20 +74,22 @@ impl Arguments {
         read: impl FnOnce(&'a OwnedValue) -> Option<T>,
     ) -> Result<Option<T>, Refused> {
         let Some(value) = self.named(key) else { return Ok(None) };
-        read(value).map(Some).ok_or_else(|| (wamp::INVALID_ARGUMENT, format!("{key} must be {allowed}")))
+        read(value)
+            .map(Some)
+            .ok_or_else(|| (RouterError::InvalidArgument, format!("{key} must be {allowed}")))
     }
 
     pub fn id(&self, at: usize, what: &str) -> Result<u64, Refused> {
         match self.at(at).and_then(OwnedValue::as_whole) {
             Some(id) => Ok(id),
-            None => refuse(wamp::INVALID_ARGUMENT, format!("argument {at} must be the id of a {what}")),
+            None => refuse(RouterError::InvalidArgument, format!("argument {at} must be the id of a {what}")),
         }
     }
 
     pub fn text(&self, at: usize, what: &str) -> Result<&str, Refused> {
         match self.at(at).and_then(OwnedValue::as_str) {
             Some(text) if text.len() <= TEXT_BYTES_MAX => Ok(text),
-            _ => refuse(wamp::INVALID_ARGUMENT, format!("argument {at} must be a string: {what}")),
+            _ => refuse(RouterError::InvalidArgument, format!("argument {at} must be a string: {what}")),
         }
     }
 
@@ -101,9 +97,9 @@ impl Arguments {
         let Some(filter) = self.at(0) else { return Ok(Vec::new()) };
         let text = || format!("argument 0 must be a list of up to {ROLES_MAX} authroles");
         let Some(roles) = filter.as_list().filter(|roles| roles.len() <= ROLES_MAX) else {
-            return refuse(wamp::INVALID_ARGUMENT, text());
+            return refuse(RouterError::InvalidArgument, text());
         };
-        roles.iter().map(text_of).collect::<Option<_>>().ok_or_else(|| (wamp::INVALID_ARGUMENT, text()))
+        roles.iter().map(text_of).collect::<Option<_>>().ok_or_else(|| (RouterError::InvalidArgument, text()))
     }
 
     /// Reason and message for a GOODBYE or a revocation.
@@ -111,7 +107,7 @@ impl Arguments {
         let reason = match self.named("reason").map(OwnedValue::as_str) {
             None => wamp::KILLED,
             Some(Some(reason)) if is_valid(reason, UriRule::Loose) => reason,
-            Some(_) => return refuse(wamp::INVALID_URI, "reason must be a valid URI"),
+            Some(_) => return refuse(RouterError::InvalidUri, "reason must be a valid URI"),
         };
         let allowed = format!("a string of at most {TEXT_BYTES_MAX} bytes");
         let message = self.option("message", &allowed, text_of)?.unwrap_or_default();
@@ -135,7 +131,9 @@ impl Arguments {
             Some(name) => [Match::Exact, Match::Prefix, Match::Wildcard]
                 .into_iter()
                 .find(|policy| name.as_str() == Some(policy.name()))
-                .ok_or_else(|| (wamp::INVALID_ARGUMENT, "options.match is no matching policy".to_owned())),
+                .ok_or_else(|| {
+                    (RouterError::InvalidArgument, "options.match is no matching policy".to_owned())
+                }),
         }
     }
 }
@@ -164,7 +162,7 @@ pub fn question(
         ("lookup", _) => {
             let (uri, policy) = (given.text(0, "a URI")?, given.policy()?);
             if !is_valid_pattern(uri, policy, UriRule::Loose) {
-                return refuse(wamp::INVALID_URI, "argument 0 is no valid URI");
+                return refuse(RouterError::InvalidUri, "argument 0 is no valid URI");
             }
             Query {
                 id: route_id(realm, kind, policy, uri),
@@ -204,7 +202,7 @@ fn session_query(name: &str, me: u64, given: &Arguments) -> Result<Option<Query>
             let session = given.id(0, "session")?;
             let reason = given.reason()?;
             if session == me {
-                return refuse(wamp::NO_SUCH_SESSION, "a session cannot kill itself");
+                return refuse(RouterError::NoSuchSession, "a session cannot kill itself");
             }
             Query { session, texts: reason.into(), ..Query::new(Op::Kill) }
         }
@@ -216,7 +214,7 @@ fn session_query(name: &str, me: u64, given: &Arguments) -> Result<Option<Query>
             let details = given.at(1).and_then(OwnedValue::as_dict).unwrap_or_default();
             if details.is_empty() || details.iter().any(|(key, _)| FIXED_DETAILS.contains(&&**key)) {
                 let text = "argument 1 must be a dictionary of details that are not the router's own";
-                return refuse(wamp::INVALID_ARGUMENT, text);
+                return refuse(RouterError::InvalidArgument, text);
             }
             Query { session, details: OwnedValue::Dict(details.to_vec()), ..Query::new(Op::ModifyDetails) }
         }
@@ -228,13 +226,13 @@ fn session_query(name: &str, me: u64, given: &Arguments) -> Result<Option<Query>
 
 /// Translates an answer into the positional argument of the RESULT, if it has one.
 pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Option<OwnedValue>, Refused> {
-    let no_session = || refuse(wamp::NO_SUCH_SESSION, format!("there is no session {}", query.session));
+    let no_session = || refuse(RouterError::NoSuchSession, format!("there is no session {}", query.session));
     let no_route = || match query.kind {
         RouteKind::Topic => {
-            refuse(wamp::NO_SUCH_SUBSCRIPTION, format!("there is no subscription {}", query.id))
+            refuse(RouterError::NoSuchSubscription, format!("there is no subscription {}", query.id))
         }
         RouteKind::Procedure => {
-            refuse(wamp::NO_SUCH_REGISTRATION, format!("there is no registration {}", query.id))
+            refuse(RouterError::NoSuchRegistration, format!("there is no registration {}", query.id))
         }
     };
     let ids = |at: usize| OwnedValue::list(part.ids[at].iter().copied());
@@ -248,7 +246,7 @@ pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Optio
         },
         Op::Kill | Op::ModifyDetails if !found => return no_session(),
         Op::ModifyDetails if part.more => {
-            return refuse(wamp::INVALID_ARGUMENT, "the session's details would be too long");
+            return refuse(RouterError::InvalidArgument, "the session's details would be too long");
         }
         Op::Kill | Op::ModifyDetails => return Ok(None),
         Op::ListRoutes => OwnedValue::dict([("exact", ids(0)), ("prefix", ids(1)), ("wildcard", ids(2))]),
@@ -311,14 +309,14 @@ impl Meta {
         let realm = router.cx.routes.realms[index].id;
         let Some(part) = part else {
             let text = "too many questions to the router are under way";
-            return router.dealer.answer_error(&mut router.cx, caller, wamp::UNAVAILABLE, text);
+            return router.dealer.answer_error(&mut router.cx, caller, RouterError::Unavailable, text);
         };
         if query.op.is_about_events() {
             return self.finish_events(router, caller, index, query, &part);
         }
         match result(query, realm, &part) {
             Ok(value) => Self::answer_value(router, caller, value.as_ref(), &part),
-            Err((uri, text)) => router.dealer.answer_error(&mut router.cx, caller, uri, &text),
+            Err((error, text)) => router.dealer.answer_error(&mut router.cx, caller, error, &text),
         }
     }
 
@@ -363,25 +361,25 @@ mod tests {
         Arguments::read(Serializer::Json, payload).expect("JSON")
     }
 
-    fn query_for(procedure: &str, args: &str, kwargs: &str) -> Result<Option<Query>, &'static str> {
-        question(procedure, 7, RealmId(1), &given(args, kwargs)).map_err(|(uri, _)| uri)
+    fn query_for(procedure: &str, args: &str, kwargs: &str) -> Result<Option<Query>, RouterError> {
+        question(procedure, 7, RealmId(1), &given(args, kwargs)).map_err(|(error, _)| error)
     }
 
     #[test]
     fn wrong_arguments_get_the_specified_errors() {
         for (procedure, args, kwargs, error) in [
-            ("wamp.session.get", "[]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.get", "[\"x\"]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.kill", "[7]", "{}", wamp::NO_SUCH_SESSION),
-            ("wamp.session.kill", "[8]", "{\"reason\":\"a b\"}", wamp::INVALID_URI),
-            ("wamp.session.kill", "[8]", "{\"reason\":\"\"}", wamp::INVALID_URI),
-            ("wamp.session.kill", "[8]", "{\"message\":1}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.kill_by_authid", "[8]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.count", "[\"anonymous\"]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.list", "[]", "{\"limit\":10001}", wamp::INVALID_ARGUMENT),
-            ("wamp.session.modify_details", "[8,{\"authid\":1}]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.registration.lookup", "[\"a\",{\"match\":\"x\"}]", "{}", wamp::INVALID_ARGUMENT),
-            ("wamp.subscription.lookup", "[\"a..b\"]", "{}", wamp::INVALID_URI),
+            ("wamp.session.get", "[]", "{}", RouterError::InvalidArgument),
+            ("wamp.session.get", "[\"x\"]", "{}", RouterError::InvalidArgument),
+            ("wamp.session.kill", "[7]", "{}", RouterError::NoSuchSession),
+            ("wamp.session.kill", "[8]", "{\"reason\":\"a b\"}", RouterError::InvalidUri),
+            ("wamp.session.kill", "[8]", "{\"reason\":\"\"}", RouterError::InvalidUri),
+            ("wamp.session.kill", "[8]", "{\"message\":1}", RouterError::InvalidArgument),
+            ("wamp.session.kill_by_authid", "[8]", "{}", RouterError::InvalidArgument),
+            ("wamp.session.count", "[\"anonymous\"]", "{}", RouterError::InvalidArgument),
+            ("wamp.session.list", "[]", "{\"limit\":10001}", RouterError::InvalidArgument),
+            ("wamp.session.modify_details", "[8,{\"authid\":1}]", "{}", RouterError::InvalidArgument),
+            ("wamp.registration.lookup", "[\"a\",{\"match\":\"x\"}]", "{}", RouterError::InvalidArgument),
+            ("wamp.subscription.lookup", "[\"a..b\"]", "{}", RouterError::InvalidUri),
         ] {
             assert_eq!(query_for(procedure, args, kwargs), Err(error), "{procedure} {args} {kwargs}");
         }
@@ -402,7 +400,7 @@ mod tests {
     fn oversized_arguments_are_refused() {
         let long = format!("[\"{}\"]", "x".repeat(ARGUMENTS_BYTES_MAX));
         let payload = Payload { args: Some(long.as_bytes()), kwargs: None };
-        let refused = Arguments::read(Serializer::Json, payload).map_err(|(uri, _)| uri);
-        assert_eq!(refused.err(), Some(wamp::PAYLOAD_SIZE_EXCEEDED));
+        let refused = Arguments::read(Serializer::Json, payload).map_err(|(error, _)| error);
+        assert_eq!(refused.err(), Some(RouterError::PayloadTooLarge));
     }
 }

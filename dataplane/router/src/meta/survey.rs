@@ -5,14 +5,14 @@
 //! whose keys follow the cursor. Only the control plane begins a survey.
 
 use crate::dispatch::Router;
-use crate::meta::procedures::{Arguments, Refused, refuse};
+use crate::error::{Refused, RouterError, refuse};
+use crate::meta::procedures::Arguments;
 use crate::meta::query::{IDS_MAX, Op, Part, Query, text};
 use crate::meta::traces::SECONDS_MAX;
 use crate::sessions::{SessionInfo, SessionTable};
 use crate::values::RealmIndex;
 use base::ids::{Match, RouteKind};
 use base::pattern::overlap;
-use base::uri::wamp;
 use codec::wamp::OwnedValue;
 use identity::Slot;
 use model::metrics::Counter;
@@ -67,7 +67,7 @@ pub(super) fn question(subject: &str, given: &Arguments) -> Result<Query, Refuse
         ..Query::new(Op::Survey)
     };
     if Survey::of(&query).is_none() {
-        return refuse(wamp::NO_SUCH_PROCEDURE, "the data plane has no such list");
+        return refuse(RouterError::NoSuchProcedure, "the data plane has no such list");
     }
     Ok(query)
 }

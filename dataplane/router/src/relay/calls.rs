@@ -1,6 +1,7 @@
 //! Calls to callees on other nodes, and calls from other nodes.
 
 use crate::env::ShardEnv;
+use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Owner, Terms};
 use crate::relay::Relay;
 use crate::relay::circuit::Circuit;
@@ -10,7 +11,6 @@ use crate::values::options::PASSTHRU_BYTES_MAX;
 use crate::values::{Answer, Answering, Calling, Route};
 use base::ids::RealmId;
 use base::limits::URI_BYTES_MAX;
-use base::uri::wamp;
 use identity::DISCLOSED_BYTES_MAX;
 use model::metrics::Counter;
 use model::relay::{BARE_BYTES, Content, EXTRA_BYTES_MAX, Frame, Kind, put_with_extra};
@@ -209,13 +209,13 @@ impl Relay {
         if !open {
             return;
         }
-        let (kind, uri) = match answering.kind {
+        let (kind, uri) = match &answering.kind {
             Answer::Progress | Answer::Result => (Kind::Result, ""),
             // A callee may send any URI, but a frame cannot carry all of them.
-            Answer::Error(uri) if uri.is_empty() || uri.len() > URI_BYTES_MAX => {
-                (Kind::Error, wamp::INVALID_URI)
+            Answer::Error(RouterError::Custom(uri)) if uri.is_empty() || uri.len() > URI_BYTES_MAX => {
+                (Kind::Error, RouterError::<&str>::InvalidUri.uri())
             }
-            Answer::Error(uri) => (Kind::Error, uri),
+            Answer::Error(error) => (Kind::Error, error.uri()),
         };
         let content = Content {
             kind,

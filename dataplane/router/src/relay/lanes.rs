@@ -3,6 +3,7 @@
 use crate::env::ShardEnv;
 use crate::env::pool::Pool;
 use crate::env::queue::SendQueue;
+use crate::error::RouterError;
 use crate::relay::circuit::{Circuit, Phase, Role};
 use crate::relay::faults::Fault;
 use crate::relay::open::Callers;
@@ -12,7 +13,6 @@ use crate::relay::{
 };
 use base::backoff::Backoff;
 use base::ids::BootEpoch;
-use base::uri::wamp;
 use bytes::Bytes;
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
@@ -226,7 +226,7 @@ impl Relay {
         if was_open {
             (lane.down_since, lane.holds_until) = (now, now + HOLD_TIME);
             self.schedule(now + HOLD_TIME);
-            self.lane_fail(env, at, wamp::CANCELED, "the connection to the callee's node was lost");
+            self.lane_fail(env, at, RouterError::Canceled, "the connection to the callee's node was lost");
         } else {
             self.set_lane_reachable(at, false);
         }
@@ -235,7 +235,7 @@ impl Relay {
     }
 
     /// Drops queued frames, and fails the calls that wait for an answer.
-    fn lane_fail(&mut self, env: &mut ShardEnv, at: usize, uri: &'static str, text: &'static str) {
+    fn lane_fail(&mut self, env: &mut ShardEnv, at: usize, error: RouterError, text: &'static str) {
         let Some(lane) = self.lanes[at].as_mut() else { return };
         self.queued_bytes -= lane.held.clear(&mut env.pool);
         env.metrics.add(Counter::DroppedRelayDown, std::mem::take(&mut lane.held_events));
@@ -243,14 +243,14 @@ impl Relay {
         let calls = lane.calls.drain();
         env.metrics.add(Counter::RelayCallsLost, calls.len() as u64);
         self.routes_lost(node, at);
-        self.losses.push(Loss::Lane { node, at, calls, uri, text });
+        self.losses.push(Loss::Lane { node, at, calls, error, text });
     }
 
     /// Removes a lane. `flush`: queued frames are still sent.
     pub(crate) fn lane_remove(&mut self, env: &mut ShardEnv, at: usize, flush: bool) {
         let Some(lane) = self.lanes.get(at).and_then(Option::as_ref) else { return };
         let state = lane.state;
-        self.lane_fail(env, at, wamp::CANCELED, "the callee's node is gone");
+        self.lane_fail(env, at, RouterError::Canceled, "the callee's node is gone");
         self.set_lane_reachable(at, false);
         self.lanes[at] = None;
         if let (LaneState::Linked { slot, .. }, false) = (state, flush) {
@@ -351,7 +351,7 @@ impl Relay {
         if !open && !idle && !lane.holds(now) {
             // It has held its frames for too long.
             self.set_lane_reachable(at, false);
-            self.lane_fail(env, at, wamp::UNAVAILABLE, "the callee's node cannot be reached");
+            self.lane_fail(env, at, RouterError::Unavailable, "the callee's node cannot be reached");
         }
         let lane = self.lanes[at].as_ref()?;
         let hold = (!open && lane.holds(now)).then_some(lane.holds_until);

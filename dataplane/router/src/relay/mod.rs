@@ -36,6 +36,7 @@ use crate::env::IdMap;
 use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
 use crate::env::pool::{Segment, SendBuf};
+use crate::error::RouterError;
 use crate::mesh::{Caller, RouteSource};
 use crate::relay::output::Output;
 use crate::relay::tls::TlsConfig;
@@ -119,7 +120,7 @@ pub struct Relay {
 #[derive(Debug)]
 pub enum Loss {
     /// The frames of a lane are lost: its open calls get this error.
-    Lane { node: u16, at: usize, calls: Vec<Caller>, uri: &'static str, text: &'static str },
+    Lane { node: u16, at: usize, calls: Vec<Caller>, error: RouterError, text: &'static str },
     /// A guest is gone: its open calls must be canceled.
     Guest { slot: Slot, circuit: u64, calls: IntoIter<Option<(u64, Route)>> },
     /// The circuit of a lane is closed.

@@ -8,6 +8,7 @@ pub mod extra;
 pub mod options;
 pub mod properties;
 
+use crate::error::RouterError;
 use crate::mesh::{Batch, Caller, PublishedSpan, Terms};
 use crate::values::delivery::Delivery;
 use crate::values::extra::Extra;
@@ -176,7 +177,7 @@ pub enum Answer<'a> {
     /// A progressive result.
     Progress,
     Result,
-    Error(&'a str),
+    Error(RouterError<&'a str>),
 }
 
 /// The answer to a call.

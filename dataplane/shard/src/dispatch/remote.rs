@@ -86,8 +86,10 @@ impl Shard {
         for loss in std::mem::take(&mut self.cx().relay.losses) {
             let Sessions { router, meta, pushback, .. } = &mut self.sessions;
             match loss {
-                Loss::Lane { node, at, calls, uri, text } => {
-                    router.dealer.lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), uri, text));
+                Loss::Lane { node, at, calls, error, text } => {
+                    router
+                        .dealer
+                        .lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), error, text));
                     router.broker.acks_lost(&mut router.cx, node, at);
                     meta.queries_lost(router, node, at);
                     self.resumption.tunnels_lost(&mut self.sessions, at);

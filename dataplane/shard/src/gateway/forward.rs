@@ -15,6 +15,7 @@ use codec::http::Problem;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Origin;
 use router::dealer::own::BridgeAnswer;
+use router::error::RouterError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -152,21 +153,24 @@ fn add_missing(headers: &mut Headers, name: &str, value: &str) {
 }
 
 fn outcome(BridgeAnswer { error, value, .. }: BridgeAnswer) -> Outcome {
-    let Some(uri) = error else {
+    let Some(error) = error else {
         let status = value.get("status_code").and_then(OwnedValue::as_u64);
         return if status < Some(400) { Outcome::Result(value) } else { Outcome::Error(value) };
     };
     let text = value.as_str().unwrap_or_default().to_owned();
-    Outcome::Failed(match uri.as_str() {
-        wamp::NO_SUCH_PROCEDURE => {
+    Outcome::Failed(match error {
+        RouterError::NoSuchProcedure => {
             Failure::new(503, wamp::UNAVAILABLE, "the bridge is down, or no upstream.realm names this realm")
         }
-        wamp::UNAVAILABLE | wamp::NO_AVAILABLE_CALLEE | "signalbox.error.too_many_requests" => {
+        RouterError::Unavailable | RouterError::NoAvailableCallee => {
             Failure::new(503, wamp::UNAVAILABLE, text)
         }
-        wamp::TIMEOUT => Failure::new(504, wamp::TIMEOUT, text),
-        wamp::INVALID_ARGUMENT => Failure::new(400, "invalid_request", text),
-        wamp::PAYLOAD_SIZE_EXCEEDED => Problem::TooLarge.into(),
+        RouterError::Custom(uri) if uri == "signalbox.error.too_many_requests" => {
+            Failure::new(503, wamp::UNAVAILABLE, text)
+        }
+        RouterError::Timeout => Failure::new(504, wamp::TIMEOUT, text),
+        RouterError::InvalidArgument => Failure::new(400, "invalid_request", text),
+        RouterError::PayloadTooLarge => Problem::TooLarge.into(),
         _ => Failure::new(502, "bad_gateway", text),
     })
 }

@@ -11,6 +11,7 @@ use crate::conn::table::transport_details;
 use crate::conn::{Conn, Phase};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::service::joining::Refused;
 use crate::service::joining::check_anonymous;
 use crate::service::logins::{admits_anonymous, client};
 use crate::session::joining::{Joining, LoggingIn};
@@ -27,7 +28,6 @@ use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use model::security::opaque;
 use router::env::text::shorten;
-use router::meta::procedures::Refused;
 use router::sessions::Claimed;
 
 /// The client of a hosted session.

@@ -26,6 +26,7 @@ use model::metrics::Counter;
 use model::security::{Coverage, Permission};
 use router::Router;
 use router::context::{Clients, Context, Request, Sent};
+use router::error::RouterError;
 use router::mesh::{Caller, Terms};
 use router::rights::forbidden;
 use router::routes::resolve::Callee;
@@ -205,7 +206,7 @@ pub(crate) fn answer(conns: &mut Conns, slot: Slot, request: u64, answering: &An
     let user = match answering.kind {
         Answer::Progress => return Sent::Yes,
         Answer::Result => Vec::new(),
-        Answer::Error(uri) => vec![(ERROR_PROPERTY.to_owned(), uri.to_owned())],
+        Answer::Error(error) => vec![(ERROR_PROPERTY.to_owned(), error.uri().to_owned())],
     };
     if let Some(Reply { topic, correlation_data, qos, .. }) = calls.close(request) {
         let properties = Properties { correlation_data, user, ..Properties::default() };
@@ -216,10 +217,16 @@ pub(crate) fn answer(conns: &mut Conns, slot: Slot, request: u64, answering: &An
 }
 
 /// Responds with an error of the router.
-pub(super) fn fail_request(conns: &mut Conns, slot: Slot, request: u64, uri: &str, text: &str) {
+pub(super) fn fail_request(
+    conns: &mut Conns,
+    slot: Slot,
+    request: u64,
+    error: RouterError<&str>,
+    text: &str,
+) {
     let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
     let payload = &Payload { args: Some(&args), kwargs: None };
-    answer(conns, slot, request, &Answering { kind: Answer::Error(uri), ppt: &[], from, payload });
+    answer(conns, slot, request, &Answering { kind: Answer::Error(error), ppt: &[], from, payload });
 }
 
 /// How long a request without a message expiry waits for its procedure.

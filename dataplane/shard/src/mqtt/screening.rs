@@ -6,7 +6,6 @@ use crate::service::Sessions;
 use crate::service::authorizer::{self, Ruling};
 use crate::service::held::{Fate, Verdict};
 use base::ids::{Match, RouteKind};
-use base::uri::wamp;
 use codec::mqtt::{Error, Frame, Reason};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
@@ -83,7 +82,7 @@ pub(super) fn screen(
         true => Fate::Unchecked,
         false => match authorizer::rule_on(sessions, slot, action, frame.is_none(), verdict) {
             Ruling::Allowed { disclose } => return Ok(Passage::Approved { disclose }),
-            Ruling::Refused(uri, text) => return Err(refusal(what, uri, &text)),
+            Ruling::Refused(error, text) => return Err(traffic::error_of(what, error, &text)),
             Ruling::Asked => Fate::Asked,
         },
     };
@@ -116,7 +115,7 @@ pub(super) fn check_rules(
         return Ok(());
     };
     sessions.count_refusal(error);
-    Err(refusal(what, error, &text))
+    Err(traffic::error_of(what, error, &text))
 }
 
 /// Goes on with a request that has waited in its hold queue: a will, the PUBLISH in `held`, or a filter.
@@ -136,18 +135,4 @@ pub(crate) fn release_held(
     let outcome =
         publish::handle_message(sessions, slot, Frame { first, body }, &mut &[][..], Turn::Again(verdict));
     traffic::end_packet(sessions, slot, outcome);
-}
-
-/// The reason code for one of the router's errors.
-pub(super) fn refusal(what: Request, uri: &str, text: &str) -> Error {
-    let reason = match (uri, what) {
-        (wamp::NOT_AUTHORIZED, _) => Reason::NOT_AUTHORIZED,
-        (wamp::INVALID_URI, Request::Publish | Request::Call) => Reason::TOPIC_NAME_INVALID,
-        (wamp::INVALID_URI, _) => Reason::TOPIC_FILTER_INVALID,
-        (wamp::FEATURE_NOT_SUPPORTED, Request::Publish) => Reason::RETAIN_NOT_SUPPORTED,
-        (wamp::FEATURE_NOT_SUPPORTED, _) => Reason::WILDCARDS_NOT_SUPPORTED,
-        (wamp::UNAVAILABLE | wamp::PAYLOAD_SIZE_EXCEEDED, _) => Reason::QUOTA_EXCEEDED,
-        _ => Reason::UNSPECIFIED_ERROR,
-    };
-    Error::new(reason, text.to_owned())
 }

@@ -116,14 +116,16 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
             let is_settled = !conns.mqtt(slot).version.is_v5() && cause == RouterError::RetainLimit;
             answers::answer_owed(conns, env, slot, request, if is_settled { Ok(()) } else { Err(error) });
         }
-        Tell::CallFailed { request, uri, text } => requests::fail_request(conns, slot, request, uri, text),
+        Tell::Refused { what: Request::Call, request, error, text } => {
+            requests::fail_request(conns, slot, request, error, text);
+        }
         Tell::Subscribed { .. } | Tell::Ended { .. } => decide_filter(conns, slot, Ok(())),
         Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), error, text, .. } => {
             decide_filter(conns, slot, Err(error_of(what, error, text)));
         }
         // MQTT has no packet for this. The client learns which one it was when it subscribes again.
         Tell::Unsubscribed { reason, .. } => {
-            let words = format!("a subscription was revoked ({reason})");
+            let words = format!("a subscription was revoked ({})", reason.uri());
             outbox::notify(conns, slot, Notice::Fault(Error::new(Reason::NOT_AUTHORIZED, words)));
         }
         _ => {}
@@ -145,14 +147,20 @@ pub(super) fn decide_filter(conns: &mut Conns, slot: Slot, outcome: Result<(), E
     }
 }
 
-fn error_of(what: Request, error: RouterError, text: &str) -> Error {
+pub(super) fn error_of(what: Request, error: RouterError<&str>, text: &str) -> Error {
     let reason = match error {
         RouterError::NoSuchSubscription => return Error::new(Reason::NO_SUBSCRIPTION_EXISTED, ""),
         RouterError::NotAuthorized => Reason::NOT_AUTHORIZED,
-        RouterError::InvalidUri if what == Request::Publish => Reason::TOPIC_NAME_INVALID,
+        RouterError::InvalidUri if matches!(what, Request::Publish | Request::Call) => {
+            Reason::TOPIC_NAME_INVALID
+        }
         RouterError::InvalidUri => Reason::TOPIC_FILTER_INVALID,
-        RouterError::Unavailable | RouterError::RetainLimit => Reason::QUOTA_EXCEEDED,
-        RouterError::NoSuchRegistration | RouterError::ProcedureExists => Reason::UNSPECIFIED_ERROR,
+        RouterError::FeatureNotSupported if what == Request::Publish => Reason::RETAIN_NOT_SUPPORTED,
+        RouterError::FeatureNotSupported => Reason::WILDCARDS_NOT_SUPPORTED,
+        RouterError::Unavailable | RouterError::RetainLimit | RouterError::PayloadTooLarge => {
+            Reason::QUOTA_EXCEEDED
+        }
+        _ => Reason::UNSPECIFIED_ERROR,
     };
     Error::new(reason, text.to_owned())
 }

@@ -2,10 +2,10 @@
 
 use crate::conn::conns::Conns;
 use crate::pushback::Pushback;
-use base::uri::wamp;
 use identity::ConnId;
 use model::metrics::Counter;
 use router::Router;
+use router::error::RouterError;
 
 impl Pushback {
     /// Ends the open calls of a WAMP session, and the connection of an MQTT client.
@@ -17,7 +17,7 @@ impl Pushback {
             "disconnected a client"
         } else {
             let text = "this session reads its results too slowly (slow_receiver.hold_max)";
-            let calls = dealer.give_up_calls(cx, id.slot, wamp::UNAVAILABLE, text);
+            let calls = dealer.give_up_calls(cx, id.slot, RouterError::Unavailable, text);
             if calls == 0 {
                 return;
             }

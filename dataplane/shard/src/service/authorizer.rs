@@ -28,6 +28,7 @@ use model::security::{AuthCallback, Permission, PermissionSet};
 use router::Router;
 use router::context::{Context, Violation};
 use router::dealer::calls::CallState;
+use router::error::RouterError;
 use router::meta::procedures::Arguments;
 use router::rights::approvals::Action;
 use router::rights::forbidden;
@@ -40,8 +41,8 @@ pub(crate) enum Ruling {
     Allowed {
         disclose: bool,
     },
-    /// With error URI and text.
-    Refused(&'static str, String),
+    /// With error and text.
+    Refused(RouterError, String),
     /// The request must wait in its hold queue.
     Asked,
 }
@@ -61,12 +62,12 @@ pub(crate) fn authorize<F: Frontends>(
     let bytes_max = if is_kept { HELD_OPTIONS_BYTES_MAX } else { OPTIONS_BYTES_MAX };
     if action.options.len() > bytes_max {
         let text = format!("the authoriser takes options of at most {bytes_max} bytes");
-        return sessions.refuse_any(slot, request, wamp::INVALID_ARGUMENT, &text);
+        return sessions.refuse_any(slot, request, RouterError::InvalidArgument, &text);
     }
     let permission = action.permission;
     match rule_on(sessions, slot, action, is_kept, fresh) {
         Ruling::Allowed { disclose } => pass(sessions, slot, request, permission, disclose, handle),
-        Ruling::Refused(uri, text) => sessions.refuse_any(slot, request, uri, &text),
+        Ruling::Refused(error, text) => sessions.refuse_any(slot, request, error, &text),
         Ruling::Asked => {
             hold_back(sessions, slot, bytes, Fate::Asked);
             Ok(())
@@ -90,7 +91,7 @@ pub(crate) fn rule_on(
         queue_of(sessions, slot).cache(action.clone(), verdict, now + time);
     }
     let (name, counter) = describe(action.permission);
-    let (uri, text) = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
+    let (error, text) = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
         None => {
             ask_authorizer(sessions, slot, &action);
             return Ruling::Asked;
@@ -99,14 +100,19 @@ pub(crate) fn rule_on(
             if !is_kept || approve(sessions, slot, action) {
                 return Ruling::Allowed { disclose };
             }
-            (wamp::UNAVAILABLE, "this session holds too much that the authoriser has allowed".to_owned())
+            (
+                RouterError::Unavailable,
+                "this session holds too much that the authoriser has allowed".to_owned(),
+            )
         }
-        Some(Verdict::Given { .. }) => (wamp::NOT_AUTHORIZED, forbidden(name, &action.uri)),
-        Some(Verdict::Absent) => (wamp::AUTHORIZATION_FAILED, "the authoriser gave no answer".to_owned()),
-        Some(Verdict::Failed) => (wamp::AUTHORIZATION_FAILED, "the authoriser has failed".to_owned()),
+        Some(Verdict::Given { .. }) => (RouterError::NotAuthorized, forbidden(name, &action.uri)),
+        Some(Verdict::Absent) => {
+            (RouterError::AuthorizationFailed, "the authoriser gave no answer".to_owned())
+        }
+        Some(Verdict::Failed) => (RouterError::AuthorizationFailed, "the authoriser has failed".to_owned()),
     };
     sessions.count(counter);
-    Ruling::Refused(uri, text)
+    Ruling::Refused(error, text)
 }
 
 /// The action to ask the authorizer about, unless there is none or grants and denials decide.

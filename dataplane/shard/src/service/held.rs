@@ -6,6 +6,7 @@
 
 use codec::wamp::OwnedValue;
 use identity::Slot;
+use router::error::RouterError;
 use router::rights::approvals::Action;
 use router::values::RealmIndex;
 use std::collections::{BTreeMap, VecDeque};
@@ -58,7 +59,7 @@ pub(crate) enum Fate {
     /// It has been counted against the limits, and needs the verdict.
     Asked,
     /// It cannot be read and gets this error in its turn.
-    Refused(&'static str, String),
+    Refused(RouterError, String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

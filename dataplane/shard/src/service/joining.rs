@@ -18,10 +18,13 @@ use model::rules::Bound;
 use model::snapshot::Anonymous;
 use model::uplink::Claim;
 use router::env::text::shorten;
-use router::meta::procedures::{Refused, refuse};
+use router::error::refuse;
 use router::routes::realm::Settings;
 use router::values::RealmIndex;
 use std::rc::Rc;
+
+/// Why a client may not join: the reason of its ABORT, and a text.
+pub(crate) type Refused = router::error::Refused<&'static str>;
 
 pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 

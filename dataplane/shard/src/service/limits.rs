@@ -9,6 +9,7 @@ use identity::{Identity, Slot};
 use model::metrics::Counter;
 use router::context::Violation;
 use router::env::slots::Slots;
+use router::error::RouterError;
 use router::rights::rechecks::Rechecks;
 use router::values::RealmIndex;
 
@@ -116,7 +117,7 @@ impl<F: Frontends> Sessions<F> {
             return Ok(true);
         }
         let Some(text) = self.spend_request(slot) else { return Ok(true) };
-        self.refuse_any(slot, request, wamp::UNAVAILABLE, text).map(|()| false)
+        self.refuse_any(slot, request, RouterError::Unavailable, text).map(|()| false)
     }
 
     /// Counts a request against the rates of its session. Returns the words for one too many.

@@ -6,7 +6,6 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::rules::is_set;
 use base::ids::{Match, RouteKind};
-use base::uri::wamp;
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue};
 use identity::Slot;
@@ -15,7 +14,8 @@ use model::names::is_name_procedure;
 use model::security::{Coverage, Permission};
 use router::context::{Request, RouterError, Violation};
 use router::dealer::calls::CallState;
-use router::meta::procedures::{Arguments, Refused, refuse};
+use router::error::{Refused, refuse};
+use router::meta::procedures::Arguments;
 use router::rights::forbidden;
 
 impl<F: Frontends> Sessions<F> {
@@ -106,7 +106,7 @@ impl<F: Frontends> Sessions<F> {
                 slot,
                 request,
                 options,
-                wamp::NOT_AUTHORIZED,
+                RouterError::NotAuthorized,
                 &forbidden("publish to", topic),
             );
             return false;
@@ -115,18 +115,32 @@ impl<F: Frontends> Sessions<F> {
             && is_set(options, "disclose_me")
             && !self.may_disclose(slot, Permission::DisclosePublisher, topic)
         {
-            let (uri, text) = undisclosed(topic);
-            self.refuse_publish(slot, request, options, uri, &text);
+            let (error, text) = undisclosed(topic);
+            self.refuse_publish(slot, request, options, error, &text);
             return false;
         }
         true
     }
 
     #[cold]
-    fn refuse_publish(&mut self, slot: Slot, request: u64, options: &Dict<'_>, uri: &str, text: &str) {
+    fn refuse_publish(
+        &mut self,
+        slot: Slot,
+        request: u64,
+        options: &Dict<'_>,
+        error: RouterError,
+        text: &str,
+    ) {
         self.count(Counter::ForbiddenPublishes);
         if is_set(options, "acknowledge") {
-            self.router.cx.clients.error(&mut self.router.cx.env, slot, code::PUBLISH, request, uri, text);
+            self.router.cx.clients.error(
+                &mut self.router.cx.env,
+                slot,
+                code::PUBLISH,
+                request,
+                error.uri(),
+                text,
+            );
         }
     }
 
@@ -150,7 +164,7 @@ impl<F: Frontends> Sessions<F> {
                 slot,
                 request,
                 options,
-                wamp::NOT_AUTHORIZED,
+                RouterError::NotAuthorized,
                 &forbidden("call", procedure),
             );
         }
@@ -158,8 +172,8 @@ impl<F: Frontends> Sessions<F> {
             && is_set(options, "disclose_me")
             && !self.may_disclose(slot, Permission::DiscloseCaller, procedure)
         {
-            let (uri, text) = undisclosed(procedure);
-            return self.refuse_forbidden_call(slot, request, options, uri, &text);
+            let (error, text) = undisclosed(procedure);
+            return self.refuse_forbidden_call(slot, request, options, error, &text);
         }
         Ok(true)
     }
@@ -170,13 +184,13 @@ impl<F: Frontends> Sessions<F> {
         slot: Slot,
         request: u64,
         options: &Dict<'_>,
-        uri: &str,
+        error: RouterError,
         text: &str,
     ) -> Result<bool, Violation> {
         if self.router.dealer.state_of(slot, request) != CallState::Unfinished {
             self.count(Counter::ForbiddenCalls);
         }
-        self.refuse_call(slot, (request, is_set(options, "progress")), uri, text)?;
+        self.refuse_call(slot, (request, is_set(options, "progress")), error, text)?;
         Ok(false)
     }
 
@@ -205,7 +219,7 @@ impl<F: Frontends> Sessions<F> {
             return Ok(());
         }
         self.count(Counter::ForbiddenCalls);
-        refuse(wamp::NOT_AUTHORIZED, forbidden("call", procedure))
+        refuse(RouterError::NotAuthorized, forbidden("call", procedure))
     }
 
     /// Gives a session the rights that follow from its identity, whose groups have changed. They hold at
@@ -260,8 +274,8 @@ impl<F: Frontends> Sessions<F> {
     }
 }
 
-fn undisclosed(uri: &str) -> (&'static str, String) {
-    (wamp::OPTION_DISALLOWED_DISCLOSE_ME, forbidden("disclose itself to", uri))
+fn undisclosed(uri: &str) -> Refused {
+    (RouterError::DisclosureRefused, forbidden("disclose itself to", uri))
 }
 
 #[cfg(test)]

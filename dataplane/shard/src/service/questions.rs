@@ -13,6 +13,7 @@ use base::uri::wamp;
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::text::shown;
+use router::error::RouterError;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -118,17 +119,17 @@ pub(crate) fn take_decisions(sessions: &mut Sessions<impl Frontends>) {
             }
             Some(Ok(value)) => decide(sessions, open, Decision::Answer(value)),
             // After a restart, clients may be back before their authenticator is.
-            Some(Err(uri))
-                if uri == wamp::NO_SUCH_PROCEDURE
-                    && open.login.is_some()
-                    && now + RETRY_TIME < open.until =>
+            Some(Err(RouterError::NoSuchProcedure))
+                if open.login.is_some() && now + RETRY_TIME < open.until =>
             {
                 sessions.questions.insert(token, Open { due: now + RETRY_TIME, ..open });
             }
-            Some(Err(uri)) if UNANSWERED.contains(&uri.as_str()) => {
-                give_up_question(sessions, open, &uri, Decision::Unavailable)
+            Some(Err(error)) if UNANSWERED.contains(&error) => {
+                give_up_question(sessions, open, error.uri(), Decision::Unavailable)
             }
-            Some(Err(uri)) if open.login.is_none() => give_up_question(sessions, open, &uri, Decision::Error),
+            Some(Err(error)) if open.login.is_none() => {
+                give_up_question(sessions, open, error.uri(), Decision::Error)
+            }
             Some(Err(_)) => decide(sessions, open, Decision::Error),
             None if now < open.until => call_procedure(sessions, open),
             None => {
@@ -161,14 +162,14 @@ fn decide(sessions: &mut Sessions<impl Frontends>, Open { slot, login, .. }: Ope
 }
 
 /// Errors that say that the call or its answer did not arrive.
-const UNANSWERED: [&str; 7] = [
-    wamp::NO_SUCH_PROCEDURE,
-    wamp::NO_AVAILABLE_CALLEE,
-    wamp::UNAVAILABLE,
-    wamp::CANCELED,
-    wamp::TIMEOUT,
-    wamp::SESSION_UNATTACHED,
-    wamp::PAYLOAD_SIZE_EXCEEDED,
+const UNANSWERED: [RouterError<String>; 7] = [
+    RouterError::NoSuchProcedure,
+    RouterError::NoAvailableCallee,
+    RouterError::Unavailable,
+    RouterError::Canceled,
+    RouterError::Timeout,
+    RouterError::SessionUnattached,
+    RouterError::PayloadTooLarge,
 ];
 const RETRY_TIME: Duration = Duration::from_millis(200);
 /// Estimated cost of handling an answer.

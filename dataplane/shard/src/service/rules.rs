@@ -7,13 +7,13 @@ use crate::session::features::Features;
 use crate::session::request::{Request, Verb};
 use crate::session::rules::{call_features, is_set, publish_features, register_features, subscribe_features};
 use base::ids::RouteKind;
-use base::uri::wamp;
 use codec::wamp::message;
 use identity::Slot;
 use model::metrics::Counter;
 use model::rules::{Bound, Bounds};
 use router::context::Violation;
 use router::dealer::calls::{CallState, repeated_call};
+use router::error::RouterError;
 use router::mesh::CancelMode;
 use router::rules::SessionRules;
 use router::values::RealmIndex;
@@ -77,12 +77,12 @@ impl<F: Frontends> Sessions<F> {
         slot: Slot,
         (code, request): (u64, u64),
         is_answered: bool,
-        uri: &str,
+        error: RouterError,
         text: &str,
     ) -> Result<(), Violation> {
         self.in_sequence(slot, message::name(code), request)?;
         if is_answered {
-            self.router.cx.clients.error(&mut self.router.cx.env, slot, code, request, uri, text);
+            self.router.cx.clients.error(&mut self.router.cx.env, slot, code, request, error.uri(), text);
         }
         Ok(())
     }
@@ -92,17 +92,17 @@ impl<F: Frontends> Sessions<F> {
         &mut self,
         slot: Slot,
         (request, more): (u64, bool),
-        uri: &str,
+        error: RouterError,
         text: &str,
     ) -> Result<(), Violation> {
         match self.router.dealer.state_of(slot, request) {
             CallState::New => {
                 self.in_sequence(slot, "CALL", request)?;
-                self.router.dealer.refuse_new_call(&mut self.router.cx, slot, (request, more), uri, text);
+                self.router.dealer.refuse_new_call(&mut self.router.cx, slot, (request, more), error, text);
             }
             CallState::InParts => {
                 let (cx, mode) = (&mut self.router.cx, CancelMode::KillNoWait);
-                self.router.dealer.give_up_call(cx, slot, request, mode, uri, text);
+                self.router.dealer.give_up_call(cx, slot, request, mode, error, text);
             }
             // Its caller has an error already.
             CallState::Unfinished => self.router.dealer.drop_continuation(slot, request, more),
@@ -111,9 +111,9 @@ impl<F: Frontends> Sessions<F> {
         Ok(())
     }
 
-    pub(crate) fn count_refusal(&mut self, uri: &str) {
-        self.count(match uri {
-            wamp::PAYLOAD_SIZE_EXCEEDED | wamp::INVALID_URI => Counter::LimitReached,
+    pub(crate) fn count_refusal(&mut self, error: RouterError) {
+        self.count(match error {
+            RouterError::PayloadTooLarge | RouterError::InvalidUri => Counter::LimitReached,
             _ => Counter::FeaturesRefused,
         });
     }
@@ -139,7 +139,7 @@ impl<F: Frontends> Sessions<F> {
                 CallState::New => false,
                 CallState::Unfinished => true,
                 // A further part of an accepted call ends the call only if it is too long.
-                CallState::InParts | CallState::Whole => error != wamp::PAYLOAD_SIZE_EXCEEDED,
+                CallState::InParts | CallState::Whole => error != RouterError::PayloadTooLarge,
             };
         if !is_allowed {
             self.count_refusal(error);
@@ -152,14 +152,14 @@ impl<F: Frontends> Sessions<F> {
         &mut self,
         slot: Slot,
         request: &Request<'_>,
-        uri: &str,
+        error: RouterError,
         text: &str,
     ) -> Result<(), Violation> {
         let Request { verb, id, ref options, .. } = *request;
         if verb == Verb::Call {
-            return self.refuse_call(slot, (id, is_set(options, "progress")), uri, text);
+            return self.refuse_call(slot, (id, is_set(options, "progress")), error, text);
         }
         let is_answered = verb != Verb::Publish || is_set(options, "acknowledge");
-        self.refuse_request(slot, (verb.code(), id), is_answered, uri, text)
+        self.refuse_request(slot, (verb.code(), id), is_answered, error, text)
     }
 }

@@ -10,15 +10,15 @@ use crate::service::logins::client;
 use auth::values::{Hello, LoginRules, Outcome, Proof, Step, UserChanges};
 use base::deadlines::Deadlines;
 use base::ids::RealmId;
-use base::uri::wamp;
 use certificates::Certificates;
 use identity::{AdmittedUser, Identity, Slot};
 use model::metrics::Counter;
 use model::security::{Method, RealmSecurity, User, folded};
 use router::context::Context;
+use router::error::{Refused, RouterError, refuse};
 use router::mesh::Caller;
 use router::meta::Meta;
-use router::meta::procedures::{Arguments, Refused, refuse};
+use router::meta::procedures::Arguments;
 use router::meta::query::Part;
 use router::values::RealmIndex;
 use std::collections::{BTreeMap, VecDeque};
@@ -178,10 +178,10 @@ pub(super) fn renew_login(
     let client = client(cx.clients.at(slot).origin, None);
     let session = cx.clients.session(slot);
     let Some(user) = session.identity.user.as_ref().filter(|user| user.expires_ms.is_some()) else {
-        return refuse(wamp::INVALID_ARGUMENT, "this session did not log in with a ticket or token");
+        return refuse(RouterError::InvalidArgument, "this session did not log in with a ticket or token");
     };
     if sessions.users.renewals.contains_key(&session.id) {
-        return refuse(wamp::UNAVAILABLE, "another token of this session is being checked");
+        return refuse(RouterError::Unavailable, "another token of this session is being checked");
     }
     let settings = cx.routes.realms[session.realm].settings.as_ref();
     let hello = Hello {
@@ -206,14 +206,14 @@ pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: Slot, 
         Outcome::Renewed { session: other, .. } if other != id => return,
         Outcome::Renewed { user, .. } => user
             .filter(|user| *user.authid == *session.identity.authid)
-            .ok_or((wamp::AUTHENTICATION_FAILED, "this is no valid token of the session's user")),
-        _ => Err((wamp::UNAVAILABLE, "too many logins wait")),
+            .ok_or((RouterError::AuthenticationFailed, "this is no valid token of the session's user")),
+        _ => Err((RouterError::Unavailable, "too many logins wait")),
     };
     let Some(caller) = sessions.users.renewals.remove(&id) else { return };
     let user = match renewed {
         Ok(user) => *user,
-        Err((uri, text)) => {
-            return sessions.router.dealer.answer_error(&mut sessions.router.cx, caller, uri, text);
+        Err((error, text)) => {
+            return sessions.router.dealer.answer_error(&mut sessions.router.cx, caller, error, text);
         }
     };
     renew_user(sessions, slot, user);

@@ -10,7 +10,7 @@ use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Payload, Plain, Serializer};
 use identity::{Disclosed, Slot};
-use router::context::{Invocation, Request, RouterError, Sent, Tell};
+use router::context::{Invocation, Request, Sent, Tell};
 use router::env::ShardEnv;
 use router::values::details::Details;
 use router::values::options::unpacked;
@@ -51,7 +51,7 @@ pub(crate) fn answer(
     }
     pass_payload(conns, env, slot, Class::Reply, from, payload, |to, out, payload| match kind {
         Answer::Progress | Answer::Result => encode::result(to, out, request, &details, *payload),
-        Answer::Error(uri) => encode::error(to, out, code::CALL, request, &details, uri, *payload),
+        Answer::Error(error) => encode::error(to, out, code::CALL, request, &details, error.uri(), *payload),
     })
 }
 
@@ -87,12 +87,12 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
         Tell::Ended { kind: RouteKind::Topic, request } => ids(code::UNSUBSCRIBED, &[request]),
         Tell::Ended { kind: RouteKind::Procedure, request } => ids(code::UNREGISTERED, &[request]),
         Tell::Refused { what, request, error, text } => {
-            conns.error(env, slot, code_of(what), request, uri_of(error), text);
+            conns.error(env, slot, code_of(what), request, error.uri(), text);
         }
-        Tell::CallFailed { request, uri, text } => conns.error(env, slot, code::CALL, request, uri, text),
         Tell::Unsubscribed { subscription, reason } => {
             if conns.session(slot).features.has(Features::SUBSCRIBER_REVOCATION) {
-                let details = [("subscription", Field::UInt(subscription)), ("reason", Field::Str(reason))];
+                let details =
+                    [("subscription", Field::UInt(subscription)), ("reason", Field::Str(reason.uri()))];
                 conns.reply(env, slot, |serializer, out| {
                     encode::id_dict(serializer, out, code::UNSUBSCRIBED, 0, &details);
                 });
@@ -103,7 +103,7 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
             if conns.session(slot).features.has(Features::CALLEE_REVOCATION) {
                 let details = [
                     ("registration", Field::UInt(registration)),
-                    ("reason", Field::Str(reason)),
+                    ("reason", Field::Str(reason.uri())),
                     ("message", Field::Str(message)),
                 ];
                 let details = if message.is_empty() { &details[..2] } else { &details[..] };
@@ -155,17 +155,6 @@ fn pass_payload(
         Queued::Full | Queued::Overflow => Sent::Full,
         Queued::TooLarge => Sent::TooLong(conns.at(slot).peer_message_max),
         Queued::Untranslatable => Sent::Untranslatable,
-    }
-}
-
-const fn uri_of(error: RouterError) -> &'static str {
-    match error {
-        RouterError::InvalidUri => wamp::INVALID_URI,
-        RouterError::NotAuthorized => wamp::NOT_AUTHORIZED,
-        RouterError::Unavailable | RouterError::RetainLimit => wamp::UNAVAILABLE,
-        RouterError::NoSuchSubscription => wamp::NO_SUCH_SUBSCRIPTION,
-        RouterError::NoSuchRegistration => wamp::NO_SUCH_REGISTRATION,
-        RouterError::ProcedureExists => wamp::PROCEDURE_ALREADY_EXISTS,
     }
 }
 

@@ -114,10 +114,12 @@ pub(crate) fn release_held(
     verdict: Option<Verdict>,
 ) -> Result<(), Violation> {
     match (fate, decode(sessions.conn(slot).serializer, &bytes)) {
-        (Fate::Refused(uri, text), _) => match refused::refuse_message(sessions, slot, &bytes, uri, &text) {
-            Ok(false) => Err(Violation::new(text)),
-            refused => refused.map(drop),
-        },
+        (Fate::Refused(error, text), _) => {
+            match refused::refuse_message(sessions, slot, &bytes, error, &text) {
+                Ok(false) => Err(Violation::new(text)),
+                refused => refused.map(drop),
+            }
+        }
         (Fate::Unchecked, Ok(message)) => screened_message(sessions, slot, &bytes, &message),
         (Fate::Asked, Ok(message)) => match Request::of(&message) {
             Some(request) => authorizer::authorize(sessions, slot, &bytes, &request, verdict, named_request),

@@ -6,7 +6,6 @@ use crate::service::frontends::Frontends;
 use crate::service::held::Fate;
 use crate::service::{Sessions, authorizer};
 use crate::wamp::{messages, requests};
-use base::uri::wamp;
 use codec::transport::FrameError;
 use codec::wamp::message::{self, code};
 use codec::wamp::{Head, Value, WireError, decode, transcode};
@@ -14,6 +13,7 @@ use identity::Slot;
 use model::metrics::Counter;
 use router::context::Violation;
 use router::dealer::calls::CallState;
+use router::error::RouterError;
 
 /// Handles a message that could not be decoded.
 #[cold]
@@ -37,7 +37,7 @@ pub(super) fn undecodable(
         phase == Phase::Open && (error.is_mendable() || matches!(error, WireError::TooDeep { .. }));
     let text = error.to_string();
     let refused = match is_refusable {
-        true => refuse_message(sessions, slot, bytes, wamp::INVALID_ARGUMENT, &text),
+        true => refuse_message(sessions, slot, bytes, RouterError::InvalidArgument, &text),
         false => Ok(phase == Phase::Leaving),
     };
     match refused {
@@ -56,7 +56,7 @@ pub(crate) fn refuse_too_large(
 ) {
     let error = FrameError::MessageTooLarge { bytes_max: message_max };
     sessions.router.cx.clients.log_too_large(&sessions.router.cx.env, slot, message_max);
-    match refuse_message(sessions, slot, beginning, wamp::PAYLOAD_SIZE_EXCEEDED, &error.to_string()) {
+    match refuse_message(sessions, slot, beginning, RouterError::PayloadTooLarge, &error.to_string()) {
         Ok(true) => {}
         Ok(false) => sessions.bad_frame(slot, &error),
         Err(violation) => sessions.violation(slot, &violation.text),
@@ -69,7 +69,7 @@ pub(super) fn refuse_message(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
     beginning: &[u8],
-    uri: &'static str,
+    error: RouterError,
     text: &str,
 ) -> Result<bool, Violation> {
     let serializer = sessions.conn(slot).serializer;
@@ -77,7 +77,7 @@ pub(super) fn refuse_message(
         return Ok(false);
     };
     if authorizer::holds_back(sessions, slot, (code, request), beginning, || {
-        Fate::Refused(uri, text.to_owned())
+        Fate::Refused(error, text.to_owned())
     }) {
         return Ok(true);
     }
@@ -95,11 +95,11 @@ pub(super) fn refuse_message(
     let Some(is_answered) = is_answered else { return Ok(false) };
     sessions.count(Counter::LimitReached);
     match code {
-        code::CALL => sessions.refuse_call(slot, (request, more), uri, text)?,
+        code::CALL => sessions.refuse_call(slot, (request, more), error, text)?,
         code::YIELD | code::ERROR => {
-            requests::refuse_answer(&mut sessions.router, slot, message::name(code), request, uri, text)?
+            requests::refuse_answer(&mut sessions.router, slot, message::name(code), request, error, text)?
         }
-        _ => sessions.refuse_request(slot, (code, request), is_answered, uri, text)?,
+        _ => sessions.refuse_request(slot, (code, request), is_answered, error, text)?,
     }
     Ok(true)
 }

@@ -8,7 +8,7 @@ use crate::session::features::Features;
 use crate::session::options::{self, cancel_mode, is_progress, register_options};
 use crate::session::rules::answer_features;
 use base::ids::RouteKind;
-use base::uri::{UriRule, is_valid, wamp};
+use base::uri::{UriRule, is_valid};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, Message, Payload};
 use identity::Slot;
@@ -18,6 +18,7 @@ use router::Router;
 use router::broker::subscribe::Subscribe;
 use router::context::{Context, Violation};
 use router::dealer::register::Register;
+use router::error::RouterError;
 use router::mesh::Caller;
 use router::values::options::passthru;
 use router::values::{Answer, Answering};
@@ -129,27 +130,27 @@ pub(super) fn handle_error(
         return Err(Violation::new(text));
     }
     let ppt = passthru(details, "ERROR", router.cx.clients.session(slot).strict)?;
-    let uri = match uri {
-        wamp::UNAVAILABLE => unavailable(&mut router.cx, slot),
+    let error = match RouterError::from_uri(uri) {
+        RouterError::Unavailable => unavailable(&mut router.cx, slot),
         // An invalid URI would make the caller end its session over another client's mistake.
-        uri if !is_valid(uri, UriRule::Loose) => wamp::INVALID_URI,
-        uri => uri,
+        RouterError::Custom(_) if !is_valid(uri, UriRule::Loose) => RouterError::InvalidUri,
+        error => error,
     };
     let from = router.cx.clients.at(slot).serializer;
-    let answering = Answering { kind: Answer::Error(uri), ppt: &ppt, from, payload };
+    let answering = Answering { kind: Answer::Error(error), ppt: &ppt, from, payload };
     router.dealer.answered(&mut router.cx, slot, request, &answering)
 }
 
-/// The error URI for a callee's `wamp.error.unavailable`, which allows the call to go to another callee
+/// The error for a callee's `wamp.error.unavailable`, which allows the call to go to another callee
 /// (WAMP, advanced profile, "Call Re-Routing"). If the callee did not announce this in a strict realm, or
 /// the feature is off, it is an error like any other.
-fn unavailable(cx: &mut Context<Conns>, slot: Slot) -> &'static str {
+fn unavailable(cx: &mut Context<Conns>, slot: Slot) -> RouterError {
     let session = cx.clients.session(slot);
     let unannounced = session.strict && !session.features.has(Features::CALLEE_REROUTE);
     if unannounced || session.rules.off.has(Feature::CallReroute) {
-        return wamp::UNAVAILABLE;
+        return RouterError::Unavailable;
     }
-    wamp::NO_AVAILABLE_CALLEE
+    RouterError::NoAvailableCallee
 }
 
 /// Ends the call of an answer that cannot be accepted with an error.
@@ -158,12 +159,12 @@ pub(super) fn refuse_answer(
     slot: Slot,
     message: &str,
     request: u64,
-    uri: &str,
+    error: RouterError,
     text: &str,
 ) -> Result<(), Violation> {
     if let Some(caller) = router.dealer.take_invocation(&router.cx, slot, message, request)? {
         let text = format!("the callee's answer: {text}");
-        router.dealer.answer_error(&mut router.cx, caller, uri, &text);
+        router.dealer.answer_error(&mut router.cx, caller, error, &text);
     }
     Ok(())
 }
@@ -182,8 +183,8 @@ pub(super) fn allows_answer(
         return Ok(true);
     };
     let rules = &sessions.session(slot).rules;
-    let Some((uri, text)) = rules.refusal(answer_features(options), "", *payload) else { return Ok(true) };
-    sessions.count_refusal(uri);
-    refuse_answer(&mut sessions.router, slot, message.name(), *request, uri, &text)?;
+    let Some((error, text)) = rules.refusal(answer_features(options), "", *payload) else { return Ok(true) };
+    sessions.count_refusal(error);
+    refuse_answer(&mut sessions.router, slot, message.name(), *request, error, &text)?;
     Ok(false)
 }

@@ -2,7 +2,6 @@
 
 use crate::conn::conns::Conns;
 use crate::service::procedures::{groups, names};
-use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
 use model::coordination::{ARGUMENTS_BYTES_MAX, INTERRUPTED, LOCK_LOST, Procedure, TOPICS, UNKNOWN};
@@ -13,8 +12,8 @@ use router::context::Context;
 use router::coordination::OpenCall;
 use router::coordination::locks::LockCall;
 use router::coordination::subjects::Subjects;
+use router::error::{Refused, RouterError, refuse};
 use router::mesh::{Caller, CancelMode, Terms};
-use router::meta::procedures::{Refused, refuse};
 use router::rights::forbidden;
 use router::uplink::{Channel, Outcome, Waiter};
 use router::values::{Answer, Answering, Calling, Route};
@@ -32,10 +31,10 @@ pub(super) fn call_coordination(
         && !gives_up_its_own(router, slot, procedure, &arguments(calling)?)
     {
         router.cx.env.metrics.count(Counter::ForbiddenCalls);
-        return refuse(wamp::NOT_AUTHORIZED, forbidden("call", &uri));
+        return refuse(RouterError::NotAuthorized, forbidden("call", &uri));
     }
     if calling.terms.is(Terms::PROGRESS) {
-        return refuse(wamp::FEATURE_NOT_SUPPORTED, "this procedure takes no progressive calls");
+        return refuse(RouterError::FeatureNotSupported, "this procedure takes no progressive calls");
     }
     if groups::serve_group(router, slot, procedure.name, calling)? {
         return Ok(None);
@@ -79,10 +78,10 @@ fn pass_up(
             true => "this procedure gives a stream: send the header Accept: text/event-stream",
             false => "this procedure gives progressive results: call it with receive_progress",
         };
-        return refuse(wamp::INVALID_ARGUMENT, text);
+        return refuse(RouterError::InvalidArgument, text);
     }
     if let Some((uri, text)) = cx.coordination.refusal(&cx.env.control, caller.owner.session) {
-        return refuse(uri, text);
+        return refuse(RouterError::from_uri(uri), text);
     }
     let given = arguments(calling)?;
     let first = given[0].as_list().and_then(<[_]>::first);
@@ -98,7 +97,7 @@ fn pass_up(
     });
     let realm = &cx.routes.realms[cx.clients.session(slot).realm];
     let Some(realm) = &realm.settings else {
-        return refuse(wamp::NO_SUCH_REALM, "the realm was removed");
+        return refuse(RouterError::NoSuchRealm, "the realm was removed");
     };
     cx.env.budget.spend(calling.payload.bytes_len() * BYTE_NS);
     cx.coordination.watch(cx.env.now);
@@ -126,7 +125,7 @@ pub(crate) fn call_ended(
         Err(Failure::Refused { uri, text, details }) => {
             router.cx.env.metrics.count(Counter::CallsFailed);
             let text = OwnedValue::from(text).to_bytes(Serializer::Json);
-            answer_json(router, caller, Answer::Error(uri), &text, details);
+            answer_json(router, caller, Answer::Error(RouterError::from_uri(uri)), &text, details);
         }
         Err(Failure::TimedOut | Failure::LinkLost) => give_up_unanswered(router, caller, is_stream),
     }
@@ -145,11 +144,16 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     let session = cx.clients.session(slot);
     session.renew_rights(&mut cx.routes.realms[session.realm].rights);
     if let Some(uri) = session.rights.as_ref().and_then(|rights| stream?.forbidden(rights)) {
-        return give_up(router, caller, wamp::NOT_AUTHORIZED, &forbidden("call", &uri));
+        return give_up(router, caller, RouterError::NotAuthorized, &forbidden("call", &uri));
     }
     let queued = cx.clients.at(slot).out.bytes();
     if queued > 0 && queued + json.len() > cx.env.config.slow_receiver.queue_max as usize {
-        return give_up(router, caller, INTERRUPTED, "this session reads too slowly; call again");
+        return give_up(
+            router,
+            caller,
+            RouterError::Custom(INTERRUPTED),
+            "this session reads too slowly; call again",
+        );
     }
     answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
 }
@@ -177,7 +181,8 @@ pub(crate) fn interrupt_streams(router: &mut Router<Conns>, slot: Slot) {
     let calls = calls.filter_map(|id| waiting(&cx.env.control, id));
     let streams: Vec<_> = calls.filter_map(|(caller, stream)| stream.map(|_| caller)).collect();
     for caller in streams {
-        give_up(router, caller, INTERRUPTED, "results may have been lost with the connection; call again");
+        let text = "results may have been lost with the connection; call again";
+        give_up(router, caller, RouterError::Custom(INTERRUPTED), text);
     }
 }
 
@@ -204,13 +209,13 @@ fn give_up_unanswered(router: &mut Router<Conns>, caller: Caller, is_stream: boo
         true => (INTERRUPTED, "this node's control plane is away; call again"),
         false => (UNKNOWN, "this node's control plane is away; it may or may not have done this"),
     };
-    give_up(router, caller, uri, text);
+    give_up(router, caller, RouterError::Custom(uri), text);
 }
 
-fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, uri: &str, text: &str) {
+fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, error: RouterError, text: &str) {
     let cx = &mut router.cx;
     if cx.clients.ids.contains_key(&owner.session) {
-        router.dealer.give_up_call(cx, owner.slot, request, CancelMode::KillNoWait, uri, text);
+        router.dealer.give_up_call(cx, owner.slot, request, CancelMode::KillNoWait, error, text);
     }
 }
 
@@ -231,11 +236,11 @@ fn answer_json(
 fn arguments(calling: &Calling<'_>) -> Result<[OwnedValue; 2], Refused> {
     if calling.payload.bytes_len() > ARGUMENTS_BYTES_MAX {
         let text = format!("this procedure takes arguments of at most {ARGUMENTS_BYTES_MAX} bytes");
-        return refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text);
+        return refuse(RouterError::PayloadTooLarge, text);
     }
     let read = |part: Option<&[u8]>| {
         let value = part.map_or(Ok(OwnedValue::Null), |bytes| OwnedValue::decode(calling.from, bytes));
-        value.map_err(|error| (wamp::INVALID_ARGUMENT, error.to_string()))
+        value.map_err(|error| (RouterError::InvalidArgument, error.to_string()))
     };
     Ok([read(calling.payload.args)?, read(calling.payload.kwargs)?])
 }

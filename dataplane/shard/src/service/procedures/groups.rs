@@ -1,7 +1,7 @@
 //! The procedures of groups that the shard answers by itself: join, leave and broadcast.
 
 use crate::conn::conns::Conns;
-use base::uri::{is_valid, wamp};
+use base::uri::is_valid;
 use codec::wamp::{OwnedValue, Value};
 use identity::Slot;
 use model::coordination::BUSY;
@@ -9,8 +9,9 @@ use model::metrics::Counter;
 use router::Router;
 use router::broker::memberships::{JOINS_OF_SESSION_MAX, JOINS_OF_SHARD_MAX, NAME_BYTES_MAX, topic};
 use router::context::Context;
+use router::error::{Refused, RouterError, refuse};
 use router::meta::Meta;
-use router::meta::procedures::{Arguments, Refused, refuse};
+use router::meta::procedures::Arguments;
 use router::meta::query::Part;
 use router::values::Calling;
 use std::collections::BTreeMap;
@@ -37,12 +38,12 @@ fn join_groups(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) ->
     let groups = group_names(&mut router.cx, slot, calling)?;
     let (broker, cx) = (&mut router.broker, &mut router.cx);
     if cx.clients.at(slot).is_hosted() {
-        return refuse(wamp::INVALID_ARGUMENT, "only a WAMP session can join a group");
+        return refuse(RouterError::InvalidArgument, "only a WAMP session can join a group");
     }
     if !broker.memberships.has_room(slot, groups.len()) {
         cx.env.metrics.count(Counter::LimitReached);
         let text = format!("a session may hold {JOINS_OF_SESSION_MAX} joins, a core {JOINS_OF_SHARD_MAX}");
-        return refuse(BUSY, text);
+        return refuse(RouterError::Custom(BUSY), text);
     }
     Ok(joins(groups.iter().map(|group| (group, broker.join_group(cx, slot, group)))))
 }
@@ -57,7 +58,7 @@ fn leave_groups(
     let left: Vec<_> =
         groups.iter().filter_map(|group| Some((group, broker.leave_group(cx, slot, group)?))).collect();
     if left.is_empty() {
-        return refuse("signalbox.error.not_found", "this session is no member");
+        return refuse(RouterError::Custom("signalbox.error.not_found"), "this session is no member");
     }
     Ok(joins(left))
 }
@@ -71,7 +72,7 @@ fn broadcast(
     let first = calling.payload.first(calling.from);
     if first.is_none() {
         let text = "give the group by position, as the first argument: keywords go to the members";
-        return refuse(wamp::INVALID_ARGUMENT, text);
+        return refuse(RouterError::InvalidArgument, text);
     }
     let group = group_name(&mut router.cx, slot, first.as_ref().and_then(Value::as_str))?;
     router.cx.env.metrics.count(Counter::GroupBroadcasts);
@@ -83,12 +84,12 @@ fn broadcast(
 fn group_names(cx: &mut Context<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<Vec<String>, Refused> {
     let given = Arguments::read(calling.from, *calling.payload)?;
     if given.at(1).is_some() {
-        return refuse(wamp::INVALID_ARGUMENT, "give several groups as one list");
+        return refuse(RouterError::InvalidArgument, "give several groups as one list");
     }
     let first = given.at(0).or_else(|| given.named("group"));
     let names = first.map(|first| first.as_list().unwrap_or(std::slice::from_ref(first)));
     let Some(names) = names.filter(|names| (1..=GROUPS_MAX).contains(&names.len())) else {
-        return refuse(wamp::INVALID_ARGUMENT, format!("give a group, or a list of 1 to {GROUPS_MAX}"));
+        return refuse(RouterError::InvalidArgument, format!("give a group, or a list of 1 to {GROUPS_MAX}"));
     };
     names.iter().map(|name| group_name(cx, slot, name.as_str()).map(str::to_owned)).collect()
 }
@@ -97,7 +98,10 @@ fn group_name<'a>(cx: &mut Context<Conns>, slot: Slot, name: Option<&'a str>) ->
     let rule = cx.routes.uri_rule(cx.clients.session(slot).realm);
     match name {
         Some(name) if name.len() <= NAME_BYTES_MAX && is_valid(&topic(name), rule) => Ok(name),
-        _ => refuse(wamp::INVALID_ARGUMENT, format!("a group is a URI of at most {NAME_BYTES_MAX} bytes")),
+        _ => refuse(
+            RouterError::InvalidArgument,
+            format!("a group is a URI of at most {NAME_BYTES_MAX} bytes"),
+        ),
     }
 }
 

@@ -10,13 +10,14 @@ use crate::service::frontends::Frontends;
 use crate::service::procedures::testaments::scope;
 use crate::service::{Sessions, users};
 use base::ids::RouteKind;
-use base::uri::{order_name, wamp};
+use base::uri::order_name;
 use identity::Slot;
 use model::coordination::Procedure;
 use model::metrics::Counter;
+use router::error::{Refused, RouterError, refuse};
 use router::meta::Meta;
 use router::meta::gather::Asker;
-use router::meta::procedures::{Arguments, Refused, question, refuse};
+use router::meta::procedures::{Arguments, question};
 use router::meta::query::Part;
 use router::values::{Calling, Route};
 
@@ -28,8 +29,8 @@ pub(super) fn call_router(
     procedure: &str,
     calling: &Calling<'_>,
 ) -> Option<Route> {
-    serve(sessions, slot, procedure, calling).unwrap_or_else(|(uri, text)| {
-        sessions.router.dealer.answer_error(&mut sessions.router.cx, calling.caller, uri, &text);
+    serve(sessions, slot, procedure, calling).unwrap_or_else(|(error, text)| {
+        sessions.router.dealer.answer_error(&mut sessions.router.cx, calling.caller, error, &text);
         None
     })
 }
@@ -78,7 +79,7 @@ fn serve(
         _ => question(procedure, me, sessions.router.cx.routes.realms[realm].id, &given)?,
     };
     let Some(query) = query else {
-        return refuse(wamp::NO_SUCH_PROCEDURE, format!("the router has no procedure {procedure}"));
+        return refuse(RouterError::NoSuchProcedure, format!("the router has no procedure {procedure}"));
     };
     Ok(sessions
         .meta

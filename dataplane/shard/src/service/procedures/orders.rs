@@ -20,8 +20,9 @@ use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order};
 use model::uplink::{Class, Failure, ORDER_ARGUMENTS_BYTES_MAX, Request};
 use router::Router;
+use router::error::{Refused, RouterError, refuse};
 use router::mesh::Caller;
-use router::meta::procedures::{ARGUMENTS_BYTES_MAX, Refused, refuse};
+use router::meta::procedures::ARGUMENTS_BYTES_MAX;
 use router::uplink::{Outcome, Waiter};
 use router::values::{Answer, Answering, Calling, Route};
 
@@ -37,12 +38,12 @@ pub(super) fn place_order(
     let of_session = control.pending(Class::Admin).filter(|order| is_own(&order.waiter)).count();
     if !control.has_room(Class::Admin, 1) || of_session >= ORDERS_OF_SESSION_MAX {
         sessions.count(Counter::LimitReached);
-        return refuse(wamp::UNAVAILABLE, "too many calls to the control plane are under way");
+        return refuse(RouterError::Unavailable, "too many calls to the control plane are under way");
     }
     let bytes_max = if name.starts_with("http_gateway.api.") { SPEC_BYTES_MAX } else { ARGUMENTS_BYTES_MAX };
     let too_long = || {
         let text = format!("the control plane takes arguments of at most {bytes_max} bytes");
-        refuse(wamp::PAYLOAD_SIZE_EXCEEDED, text)
+        refuse(RouterError::PayloadTooLarge, text)
     };
     if calling.payload.bytes_len() > bytes_max {
         return too_long();
@@ -51,7 +52,7 @@ pub(super) fn place_order(
         None => Ok(String::new()),
         Some(bytes) => match OwnedValue::decode(calling.from, bytes) {
             Ok(value) => Ok(String::from_utf8_lossy(&value.to_bytes(Serializer::Json)).into_owned()),
-            Err(error) => refuse(wamp::INVALID_ARGUMENT, error.to_string()),
+            Err(error) => refuse(RouterError::InvalidArgument, error.to_string()),
         },
     };
     let (args, kwargs) = (json(calling.payload.args)?, json(calling.payload.kwargs)?);
@@ -78,24 +79,24 @@ pub(super) fn place_order(
 }
 
 pub(crate) fn order_ended(router: &mut Router<Conns>, caller: Caller, outcome: Outcome<'_>) {
-    let (uri, text) = match outcome {
+    let (error, text) = match outcome {
         Ok(result) => {
             let args = format!("[{result}]");
             let payload = &Payload { args: Some(args.as_bytes()), kwargs: None };
             let answering = Answering { kind: Answer::Result, ppt: &[], from: Serializer::Json, payload };
             return router.dealer.answer(&mut router.cx, caller, &answering);
         }
-        Err(Failure::Refused { uri, text, .. }) => (uri, text),
+        Err(Failure::Refused { uri, text, .. }) => (RouterError::from_uri(uri), text),
         Err(Failure::TimedOut) => (
-            wamp::UNAVAILABLE,
+            RouterError::Unavailable,
             "the control plane has not answered in time; it may or may not have done this",
         ),
         Err(Failure::LinkLost) => (
-            wamp::UNAVAILABLE,
+            RouterError::Unavailable,
             "the control plane is away; it may or may not have done this. Try again later",
         ),
     };
-    router.dealer.answer_error(&mut router.cx, caller, uri, text);
+    router.dealer.answer_error(&mut router.cx, caller, error, text);
 }
 
 /// Open calls of one session.

@@ -9,7 +9,7 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::features::Features;
 use crate::session::rules::publish_features;
-use base::uri::{is_reserved, is_valid, wamp};
+use base::uri::{is_reserved, is_valid};
 use codec::wamp::message::code;
 use codec::wamp::{Message, OwnedValue, decode};
 use identity::Slot;
@@ -17,7 +17,8 @@ use model::metrics::Counter;
 use model::security::Permission;
 use router::context::Context;
 use router::env::text::shorten;
-use router::meta::procedures::{Arguments, Refused, refuse};
+use router::error::{Refused, RouterError, refuse};
+use router::meta::procedures::Arguments;
 use router::rights::forbidden;
 use router::values::extra::{self, PublishOptions, Refused as Unpublishable};
 
@@ -36,7 +37,9 @@ const SCOPES: [&str; 2] = ["detached", "destroyed"];
 pub(crate) fn scope(given: &Arguments) -> Result<usize, Refused> {
     let Some(scope) = given.named("scope") else { return Ok(1) };
     let place = SCOPES.iter().position(|name| scope.as_str() == Some(name));
-    place.ok_or_else(|| (wamp::INVALID_ARGUMENT, "scope must be \"detached\" or \"destroyed\"".to_owned()))
+    place.ok_or_else(|| {
+        (RouterError::InvalidArgument, "scope must be \"detached\" or \"destroyed\"".to_owned())
+    })
 }
 
 /// `wamp.session.add_testament`.
@@ -49,15 +52,15 @@ pub(super) fn add_testament(
     let scope = scope(given)?;
     let (args, kwargs) = (given.at(1), given.at(2));
     if args.is_some_and(|args| args.as_list().is_none()) {
-        return refuse(wamp::INVALID_ARGUMENT, "argument 1 must be a list");
+        return refuse(RouterError::InvalidArgument, "argument 1 must be a list");
     }
     if kwargs.is_some_and(|kwargs| kwargs.as_dict().is_none()) {
-        return refuse(wamp::INVALID_ARGUMENT, "argument 2 must be a dictionary");
+        return refuse(RouterError::InvalidArgument, "argument 2 must be a dictionary");
     }
     let options = match given.named("publish_options").map(OwnedValue::as_dict) {
         None => &[],
         Some(Some(options)) => options,
-        Some(None) => return refuse(wamp::INVALID_ARGUMENT, "publish_options must be a dictionary"),
+        Some(None) => return refuse(RouterError::InvalidArgument, "publish_options must be a dictionary"),
     };
     let cx = &mut sessions.router.cx;
     let session = cx.clients.session(slot);
@@ -65,7 +68,7 @@ pub(super) fn add_testament(
     let rule = cx.routes.realms[realm].settings.as_ref().map_or_else(Default::default, |set| set.uri_rule);
     if is_reserved(topic) || !is_valid(topic, rule) {
         let text = format!("topic {:?} cannot be published to", shorten(topic));
-        return refuse(wamp::INVALID_URI, text);
+        return refuse(RouterError::InvalidUri, text);
     }
     let used_options = options.iter().filter(|(key, _)| !IGNORED_OPTIONS.contains(&&**key)).cloned();
     let mut publish =
@@ -81,7 +84,7 @@ pub(super) fn add_testament(
     if testaments.len() >= TESTAMENTS_MAX || bytes > TESTAMENTS_BYTES_MAX {
         sessions.count(Counter::LimitReached);
         let text = format!("a session may have {TESTAMENTS_MAX} testaments of {TESTAMENTS_BYTES_MAX} bytes");
-        return refuse(wamp::UNAVAILABLE, text);
+        return refuse(RouterError::Unavailable, text);
     }
     testaments.push((scope, publish));
     Ok(())
@@ -114,7 +117,7 @@ fn check_testament(
         Ok(Message::Publish { options, topic, payload, .. }) => {
             if session.rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, &topic)) {
                 sessions.count(Counter::ForbiddenPublishes);
-                return refuse(wamp::NOT_AUTHORIZED, forbidden("publish to", &topic));
+                return refuse(RouterError::NotAuthorized, forbidden("publish to", &topic));
             }
             if let Some(refused) = session.rules.refusal(publish_features(&options), &topic, payload) {
                 sessions.count_refusal(refused.0);
@@ -125,20 +128,20 @@ fn check_testament(
                 && options.get("ppt_scheme").is_some()
             {
                 let text = "this client did not announce payload_passthru_mode";
-                return refuse(wamp::INVALID_ARGUMENT, text);
+                return refuse(RouterError::InvalidArgument, text);
             }
             let disclosed = session.identity.disclosed(session.id);
             let bad = PublishOptions::read(&options, true).err().map(Unpublishable::BadOption);
             match bad.or_else(|| extra::pack(&options, &disclosed, true).err()) {
                 None => Ok(()),
-                Some(Unpublishable::BadOption(bad)) => refuse(wamp::INVALID_ARGUMENT, bad.0),
+                Some(Unpublishable::BadOption(bad)) => refuse(RouterError::InvalidArgument, bad.0),
                 Some(Unpublishable::TooLong) => {
-                    refuse(wamp::INVALID_ARGUMENT, "publish_options has too long lists of receivers")
+                    refuse(RouterError::InvalidArgument, "publish_options has too long lists of receivers")
                 }
             }
         }
-        Ok(_) => refuse(wamp::INVALID_ARGUMENT, "the testament is no publication"),
-        Err(error) => refuse(wamp::INVALID_ARGUMENT, error.to_string()),
+        Ok(_) => refuse(RouterError::InvalidArgument, "the testament is no publication"),
+        Err(error) => refuse(RouterError::InvalidArgument, error.to_string()),
     }
 }
 
