@@ -19,12 +19,8 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor::Failure;
 use rkyv::rend::unaligned::{u16_ule, u32_ule, u64_ule};
 
-/// Versions of these frames that this build speaks, oldest and newest.
-pub const VERSIONS: (u16, u16) = (1, 4);
-/// The first that has [`Kind::Hold`].
-pub const HOLD_VERSION: u16 = 2;
-/// The first that has [`Kind::ClientIds`].
-pub const MQTT_VERSION: u16 = 3;
+/// Versions of these frames that this build speaks, oldest and newest. Release 0.1.0 speaks up to 3.
+pub const VERSIONS: (u16, u16) = (3, 4);
 /// The first that has [`Kind::Route`] and its companions.
 pub const ROUTES_VERSION: u16 = 4;
 
@@ -59,13 +55,12 @@ pub enum Kind {
     /// Back to the connection.
     ToPort = 13,
     /// Tells the caller's node whether the callee itself enforces the timeout of a call, as the extra says.
-    /// Sent only for calls that announce support for it.
+    /// Sent only for calls that ask for it.
     TimeCeded = 14,
     /// A connection of the receiving node, named in place of the realm by an answer of it, is to be held
-    /// back, or to go on: its caller reads slowly. Since version [`HOLD_VERSION`].
+    /// back, or to go on: its caller reads slowly.
     Hold = 15,
-    /// Client ids that MQTT connections of the sender hold, or the answer of the same id. Since version
-    /// [`MQTT_VERSION`].
+    /// Client ids that MQTT connections of the sender hold, or the answer of the same id.
     ClientIds = 16,
     /// The sending shard has a new route, or has changed or removed one. The payload's arguments are a packed
     /// [`RouteUpdate`], and the id grows with each frame. Since version [`ROUTES_VERSION`].
@@ -584,7 +579,7 @@ mod tests {
         assert_eq!(Hello::parse(&hello.bytes()[1..]), None);
         assert_eq!(hello.common_version(), Some(3));
         assert_eq!(Hello { versions: (1, u16::MAX), ..hello }.common_version(), Some(VERSIONS.1));
-        assert_eq!(Hello { versions: (1, 1), ..hello }.common_version(), Some(1));
+        assert_eq!(Hello { versions: (1, 2), ..hello }.common_version(), None, "older than 0.1.0");
         assert_eq!(Hello { versions: (VERSIONS.1 + 1, u16::MAX), ..hello }.common_version(), None);
         assert_eq!(Hello { versions: (0, 0), ..hello }.common_version(), None);
     }

@@ -292,8 +292,6 @@ impl Meta {
             && open.nodes.contains(node)
         {
             open.nodes.remove(node);
-            // The node is too old for surveys.
-            open.part.partial |= open.query.op == Op::Survey && part.details.is_none();
             self.add_part(router, token, Some(part));
         }
         true
@@ -355,6 +353,7 @@ impl Meta {
             Asker::Node { slot, circuit, token } => {
                 let mut part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
                 if query.op == Op::Survey {
+                    // Release 0.1.0 takes an answer without rows for an incomplete one.
                     part.details.get_or_insert(OwnedValue::Dict(Vec::new()));
                 }
                 router.cx.relay.tell(&mut router.cx.env, slot, circuit, token, &part.pack());

@@ -49,7 +49,7 @@ pub enum Op {
     /// Events of a history that the filter in `details` selects.
     GetEvents = 15,
     /// Rows for the console, by the terms in `details`. It travels as [`Op::CountPeers`], which otherwise has
-    /// no details: older nodes answer that without rows, whereas an unknown number would end the circuit.
+    /// no details: release 0.1.0 sends and expects that form, and ends the circuit over an unknown number.
     Survey = 16,
 }
 

@@ -13,7 +13,7 @@ use crate::relay::lanes::{LaneState, Queued};
 use base::ids::RealmId;
 use codec::wamp::{Payload, Serializer};
 use identity::Slot;
-use model::relay::{BARE_BYTES, Content, Frame, HOLD_VERSION, Kind, MQTT_VERSION, put_with_extra};
+use model::relay::{BARE_BYTES, Content, Frame, Kind, put_with_extra};
 
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
 /// are closed, and the clients reconnect when there is room.
@@ -54,10 +54,10 @@ impl Relay {
         Some(circuit.version)
     }
 
-    /// Sends client ids to a node, if it is connected now and knows MQTT.
+    /// Sends client ids to a node, if it is connected now.
     pub fn send_client_ids(&mut self, env: &mut ShardEnv, node: u16, token: u64, packed: &[u8]) -> Queued {
         let at = self.lane_of(node, 0);
-        if self.open_version(at).is_none_or(|version| version < MQTT_VERSION) {
+        if self.open_version(at).is_none() {
             return Queued::Down;
         }
         let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
@@ -76,12 +76,12 @@ impl Relay {
         }
     }
 
-    /// Asks another node to hold a connection back or release it, if its version supports that.
+    /// Asks another node to hold a connection back or release it.
     pub fn hold(&mut self, env: &mut ShardEnv, lane: u32, name: u64, on: bool) {
         let Some(Some(lane)) = self.lanes.get(lane as usize) else { return };
         let LaneState::Linked { slot, open: true } = lane.state else { return };
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
-        if !matches!(circuit.phase, Phase::Open) || circuit.version < HOLD_VERSION {
+        if !matches!(circuit.phase, Phase::Open) {
             return;
         }
         let bytes =

@@ -8,7 +8,7 @@ use crate::relay::{FINISH_TIME, PING_INTERVAL, Relay};
 use base::ids::BootEpoch;
 use identity::Slot;
 use model::metrics::Counter;
-use model::noise::{Handshake, Progress, Refusal};
+use model::noise::{Handshake, NoiseError, Progress, Refusal};
 use model::relay::{Hello, VERSIONS};
 
 /// Why a handshake fails: for the other end, and for the log.
@@ -25,7 +25,8 @@ impl HandshakeFailure {
 
 impl From<Refusal> for HandshakeFailure {
     fn from(refusal: Refusal) -> Self {
-        Self { refusal: Some(refusal), reason: refusal.to_string() }
+        let reason = if refusal == Refusal::Version { NO_VERSION.to_owned() } else { refusal.to_string() };
+        Self { refusal: Some(refusal), reason }
     }
 }
 
@@ -183,6 +184,7 @@ impl Relay {
                     }
                 }
             }
+            Err(NoiseError::Refused(Refusal::Version)) => Err(HandshakeFailure::new(NO_VERSION)),
             Err(error) => {
                 let refusal = error.refusal().filter(|_| role == Role::Guest);
                 Err(HandshakeFailure { refusal, reason: error.to_string() })
@@ -230,3 +232,6 @@ impl Relay {
         self.mark_dirty(slot);
     }
 }
+
+const NO_VERSION: &str =
+    "it speaks no relay version that this node does; upgrade a node older than 0.1.0 through 0.1.0";

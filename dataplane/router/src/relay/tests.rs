@@ -11,8 +11,8 @@ use crate::uplink::FeedUp;
 use base::ids::{BootEpoch, NodeId, ShardId};
 use identity::{Origin, Slot};
 use model::keys::ClusterKeys;
-use model::noise::{Entropy, Purpose, Terms};
-use model::relay::LENGTH_BYTES;
+use model::noise::{Entropy, Handshake, Progress, Purpose, Refusal, Terms};
+use model::relay::{Hello, LENGTH_BYTES};
 use model::uplink::Peer;
 use std::io;
 
@@ -303,4 +303,40 @@ fn unacknowledged_events_of_a_silent_node_count_as_lost() {
         shard.timeout(now);
     }
     assert_eq!(shard.cx.env.metrics.get(Counter::DroppedRelayLost), 3);
+}
+
+#[test]
+fn only_guests_since_release_0_1_0_are_greeted() {
+    for newest in [2, 3] {
+        let now = Instant::now();
+        let mut shard = shard(now, 1);
+        assert!(shard.at(now, |relay, env| relay.accept(env, CONN, Origin::Hidden)));
+        let (from, to) = (BootEpoch(2), BootEpoch(1));
+        let hello = Hello { versions: (1, newest), from, to, shard: 0, lane: 0, attempt: 1 };
+        let terms = shard.cx.relay.config.as_ref().expect("a cluster").terms.clone();
+        let mut first = Vec::new();
+        let mut handshake = Handshake::initiator_in(terms, &[], [8; 32], &hello.bytes(), &mut first);
+        shard.receive(now, CONN, &first);
+        let sent = shard.at(now, |relay, env| relay.take_send(env, CONN));
+        let mut answer = sent.segments[0].as_slice();
+        if newest == 2 {
+            assert_eq!(answer, Refusal::Version.bytes());
+        } else {
+            let Ok(Progress::Hello(answer)) = handshake.receive(&mut answer) else { panic!("no hello") };
+            assert_eq!(Hello::parse(&answer).map(|hello| hello.versions), Some((3, 3)));
+        }
+    }
+}
+
+#[test]
+fn a_lane_to_an_older_node_names_the_way_to_upgrade() {
+    let now = Instant::now();
+    let mut shard = shard(now, 1);
+    let at = lane(&mut shard, now);
+    let dial = dialled(&mut shard).expect("it connects");
+    assert!(shard.at(now, |relay, env| relay.lane_connected(env, dial, CONN)));
+    shard.receive(now, CONN, &Refusal::Version.bytes());
+    shard.at(now, |relay, env| relay.closed(env, CONN));
+    let reason = &shard.cx.relay.lanes[at].as_ref().expect("a lane").fault.last;
+    assert!(reason.ends_with("through 0.1.0"), "{reason}");
 }
