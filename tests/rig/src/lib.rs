@@ -86,6 +86,8 @@ pub struct Rig {
     pub turn_lasts: bool,
     /// The control planes pass no route on to other nodes.
     pub routes_stall: bool,
+    /// The changes that were not passed on, each with its node.
+    stalled: Vec<(usize, Vec<Change>)>,
 }
 
 impl Rig {
@@ -121,6 +123,7 @@ impl Rig {
             holders: BTreeMap::new(),
             turn_lasts: false,
             routes_stall: false,
+            stalled: Vec::new(),
         };
         if rig.nodes.len() > 1 {
             Node::tell_peers(&mut rig.nodes);
@@ -353,11 +356,23 @@ impl Rig {
         self.spread(node, &changes);
     }
 
+    /// Passes on the oldest changes of a shard's node that [`Rig::routes_stall`] has kept back.
+    pub fn spread_late(&mut self, shard: usize) {
+        let from = self.places[shard].0;
+        let at = self.stalled.iter().position(|(node, _)| *node == from).expect("stalled changes");
+        let (_, changes) = self.stalled.remove(at);
+        self.spread(from, &changes);
+        self.run();
+    }
+
     /// The other nodes hear what a node began or ceased to want. Who registers a procedure that another node
     /// has loses it.
     fn spread(&mut self, from: usize, changes: &[Change]) {
-        if changes.is_empty() || self.nodes.len() == 1 || self.routes_stall {
+        if changes.is_empty() || self.nodes.len() == 1 {
             return;
+        }
+        if self.routes_stall {
+            return self.stalled.push((from, changes.to_vec()));
         }
         let id = self.nodes[from].id;
         for at in (0..self.nodes.len()).filter(|at| *at != from) {

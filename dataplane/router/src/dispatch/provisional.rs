@@ -93,3 +93,44 @@ impl<C: Clients> Router<C> {
 
 /// Routes that are answered in one go: a node that is lost may leave thousands.
 const CONFIRMED_SLICE: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relay::tests::{Shard, lane, shard_with};
+    use base::ids::{BootEpoch, Match, RouteKind};
+    use model::metrics::Counter;
+    use std::time::{Duration, Instant};
+
+    /// Applies an update from the node of [`lane`]. Returns whether it has left a withdrawal.
+    fn update(shard: &mut Shard, number: usize, wanted: bool) -> bool {
+        let (kind, policy, uri) = (RouteKind::Procedure, Match::Exact, &format!("p.n{number}"));
+        let update = RouteUpdate { kind, policy, uri, wanted, share: None, wants_ack: false };
+        let source = RouteSource { epoch: BootEpoch(2), shard: 0, id: 1 };
+        shard.route_from_node((ShardId(1), 0), source, RealmId(1), &update.pack());
+        let realm = shard.cx.routes.realm_of(RealmId(1));
+        assert_eq!(shard.cx.routes.holders(realm, policy, uri).len(), usize::from(wanted));
+        !shard.cx.routes.realms[realm].provisional.withdrawn(policy, uri).is_empty()
+    }
+
+    #[test]
+    fn withdrawals_have_a_limit_that_spares_registrations() {
+        const MAX: usize = 16_384;
+        let now = Instant::now();
+        let mut shard = shard_with(now, 2, 1);
+        lane(&mut shard, now);
+        assert!((0..MAX).all(|number| update(&mut shard, number, false)));
+        update(&mut shard, MAX, true);
+        assert!(!update(&mut shard, MAX, false), "the route is removed, but leaves no withdrawal");
+        assert_eq!(shard.cx.env.metrics.get(Counter::LimitReached), 1);
+
+        update(&mut shard, 0, true);
+        assert!(update(&mut shard, MAX, false), "a registration has replaced a withdrawal");
+        assert!(!update(&mut shard, MAX + 1, false));
+
+        // The control plane lists none of them, so a sweep frees all places.
+        shard.cx.env.set_now(now + Duration::from_secs(10));
+        (0..MAX / 100).for_each(|_| shard.cx.routes.sweep_provisional(&mut shard.cx.env));
+        assert!((2 * MAX..3 * MAX).all(|number| update(&mut shard, number, false)));
+    }
+}

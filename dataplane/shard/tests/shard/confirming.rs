@@ -115,6 +115,10 @@ fn the_late_claim_of_a_short_registration_does_not_revoke_its_successor() {
         world.asks(near, json!([66, null, registration]));
         world.register(far, "p.a", json!({}));
         world.rig.routes_stall = false;
+        // The first claim meets the second one before its own removal arrives.
+        for shard in [world.place.first, world.place.second, world.place.first] {
+            world.rig.spread_late(shard);
+        }
         pass_seconds(world, 12);
         let caller = world.join(false);
         world.asks(caller, json!([48, null, {}, "p.a"]));
