@@ -107,19 +107,23 @@ impl Feeder {
     }
 }
 
-/// The home shard's answer to a REGISTER.
+/// Asks the home shard to register the session `owner`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GrantRequest {
+    pub token: u64,
+    pub owner: Owner,
+    pub wish: Wish,
+}
+
+/// The home shard's consent to a REGISTER.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grant {
-    /// Numbers the registration; 0 if it is refused.
+    /// Numbers the registration.
     pub number: u64,
     /// There are no other callees.
     pub is_first: bool,
     /// The callee's shard must claim it by force.
     pub force: bool,
-}
-
-impl Grant {
-    pub const REFUSED: Self = Self { number: 0, is_first: false, force: false };
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -186,6 +190,17 @@ pub struct PublishedSpan {
     pub is_acknowledged: bool,
 }
 
+/// The ranges of a call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CallSpan {
+    pub procedure: Span,
+    /// Packed details that may be disclosed about the caller.
+    pub who: Span,
+    /// Packed payload passthru attributes, preceded by the routing key if there is one.
+    pub ppt: Span,
+    pub payload: PayloadSpan,
+}
+
 /// A route: realm, kind, policy and URI.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RouteSpan {
@@ -225,9 +240,9 @@ pub enum Item {
     /// The route updates of `source` up to its id may be out of date.
     NodeRoutesVoid { source: RouteSource },
     /// Asks the home shard to register a session of the sender.
-    RegisterAsk { route: RouteSpan, token: u64, owner: Owner, wish: Wish },
-    /// Answers [`Item::RegisterAsk`].
-    RegisterAnswer { token: u64, grant: Grant },
+    RegisterAsk { route: RouteSpan, request: GrantRequest },
+    /// Answers [`Item::RegisterAsk`]; `None` is a refusal.
+    RegisterAnswer { token: u64, grant: Option<Grant> },
     /// Tells the home shard to remove registration `grant`. It answers unless `token` is 0.
     Unregister { route: RouteSpan, grant: u64, token: u64, awaits_nodes: bool },
     /// A session has ended, but some of its registrations remain until `over`.
@@ -270,31 +285,12 @@ pub enum Item {
     Shared { realm: RealmId, address: Address, published: PublishedSpan },
     /// Stores or replays retained events.
     Retained(RetainedItem),
-    /// `who`: packed details that may be disclosed about the caller. `ppt`: packed payload passthru
-    /// attributes, preceded by the routing key if there is one.
-    Call {
-        realm: RealmId,
-        procedure: Span,
-        caller: Caller,
-        terms: Terms,
-        who: Span,
-        ppt: Span,
-        payload: PayloadSpan,
-        forwarded: bool,
-    },
+    /// A call for a callee of the receiver. `forwarded`: it must not be passed on again.
+    Call { realm: RealmId, caller: Caller, terms: Terms, call: CallSpan, forwarded: bool },
     /// The home shard passes a call to a callee of the receiver. `callee`: its packed slot and session.
-    Invoke {
-        registration: u64,
-        callee: Span,
-        procedure: Span,
-        caller: Caller,
-        terms: Terms,
-        who: Span,
-        ppt: Span,
-        payload: PayloadSpan,
-    },
+    Invoke { registration: u64, callee: Span, caller: Caller, terms: Terms, call: CallSpan },
     /// More arguments of a call in progress.
-    CallMore { caller: Caller, terms: Terms, ppt: Span, payload: PayloadSpan },
+    CallMore { caller: Caller, terms: Terms, call: CallSpan },
     /// Cancels a call. `timeout`: because its time is up.
     Cancel { caller: Caller, mode: CancelMode, timeout: bool },
     /// Tells the caller's shard whether the current callee enforces the timeout of the call.
@@ -399,10 +395,9 @@ impl Batch {
     /// Reads the span that [`Batch::put_callee`] returned.
     #[inline]
     pub fn callee(&self, span: Span) -> (Slot, u64) {
-        let bytes = self.bytes(span).first_chunk::<CALLEE_BYTES>().expect("put_callee wrote the span");
-        let (slot, session) = bytes.split_at(4);
-        let session = session.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        (Slot(slot.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte))), session)
+        let (slot, session) = self.bytes(span).split_first_chunk().expect("put_callee wrote the span");
+        let session = session.try_into().expect("put_callee wrote the span");
+        (Slot(u32::from_le_bytes(*slot)), u64::from_le_bytes(session))
     }
 
     /// Stores payload passthru attributes, preceded by the routing key if the call has one.

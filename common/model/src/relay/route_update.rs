@@ -5,6 +5,7 @@
 //! ```
 
 use crate::share::{Invoke, Share};
+use base::binary::Reader;
 use base::ids::{Match, RouteKind};
 use base::limits::URI_BYTES_MAX;
 
@@ -39,33 +40,28 @@ impl<'a> RouteUpdate<'a> {
     }
 
     /// `None` if the bytes are malformed.
-    pub fn unpack(mut packed: &'a [u8]) -> Option<Self> {
-        let [flags, kind, policy] = take(&mut packed)?;
+    pub fn unpack(packed: &'a [u8]) -> Option<Self> {
+        let mut packed = Reader(packed);
+        let [flags, kind, policy] = packed.array().ok()?;
         let mut share = None;
         if flags & SHARED != 0 {
             share = Some(Share {
                 forced: flags & FORCED != 0,
-                invoke: Invoke::from_number(u8::from_le_bytes(take(&mut packed)?))?,
-                callees: u32::from_le_bytes(take(&mut packed)?),
-                first: u64::from_le_bytes(take(&mut packed)?),
-                last: u64::from_le_bytes(take(&mut packed)?),
+                invoke: Invoke::from_number(packed.byte().ok()?)?,
+                callees: packed.u32().ok()?,
+                first: packed.u64().ok()?,
+                last: packed.u64().ok()?,
             });
         }
         Some(Self {
             kind: [RouteKind::Topic, RouteKind::Procedure].into_iter().find(|it| *it as u8 == kind)?,
             policy: Match::ALL.into_iter().find(|it| *it as u8 == policy)?,
-            uri: std::str::from_utf8(packed).ok().filter(|uri| uri.len() <= URI_BYTES_MAX)?,
+            uri: std::str::from_utf8(packed.0).ok().filter(|uri| uri.len() <= URI_BYTES_MAX)?,
             wanted: flags & WANTED != 0,
             share,
             wants_ack: flags & WANTS_ACK != 0,
         })
     }
-}
-
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
-    let (taken, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(*taken)
 }
 
 const WANTED: u8 = 1;

@@ -7,6 +7,7 @@ use crate::dealer::shared::is_shared;
 use crate::dealer::{Call, Dealer};
 use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Item, Terms};
+use crate::relay::Relay;
 use crate::values::{Answer, Answering, Route};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
@@ -82,9 +83,8 @@ impl Dealer {
             error
         };
         cx.env.metrics.count(Counter::CallsFailed);
-        let mut args = Vec::new();
         let from = Serializer::MsgPack;
-        OwnedValue::List(vec![OwnedValue::Str(text.to_owned())]).encode(from, &mut args);
+        let args = OwnedValue::list([text]).to_bytes(from);
         let payload = &Payload { args: Some(&args), kwargs: None };
         self.answer(cx, caller, &Answering { kind: Answer::Error(error), ppt: &[], from, payload });
     }
@@ -102,13 +102,10 @@ impl Dealer {
         let item = match answering.kind {
             Answer::Progress => Item::Result { caller, progress: true, ppt, payload, feeder },
             Answer::Result => Item::Result { caller, progress: false, ppt, payload, feeder },
-            Answer::Error(error) => Item::Error {
-                caller,
-                error: error.map(|uri| batch.put(uri.as_bytes())),
-                ppt,
-                payload,
-                feeder,
-            },
+            Answer::Error(error) => {
+                let error = error.map(|uri| batch.put(uri.as_bytes()));
+                Item::Error { caller, error, ppt, payload, feeder }
+            }
         };
         batch.push(item);
     }
@@ -133,10 +130,9 @@ impl Dealer {
         };
         let progress = answering.kind == Answer::Progress;
         if progress {
-            if party.calls.get(&request).map(|call| call.terms.is(Terms::RECEIVE_PROGRESS)) != Some(true) {
-                return;
-            }
-            if !self.may_go_on(cx, slot, (caller.owner.session, request)) {
+            let is_wanted =
+                party.calls.get(&request).is_some_and(|call| call.terms.is(Terms::RECEIVE_PROGRESS));
+            if !is_wanted || !self.may_go_on(cx, caller) {
                 return;
             }
             // Each progressive result restarts the timeout.
@@ -181,32 +177,32 @@ impl Dealer {
     }
 
     /// The route that a call took, wherever its caller is; `None` if it is no longer open.
-    pub(crate) fn route_of(&mut self, cx: &Context<impl Clients>, caller: Caller) -> Option<Route> {
+    pub(crate) fn route_of(&mut self, cx: &mut Context<impl Clients>, caller: Caller) -> Option<Route> {
         if caller.owner.shard != cx.env.me {
             return self.foreign.get(&caller).copied();
         }
-        match self.party_of(caller.owner) {
-            Some(party) => party.calls.get(&caller.request).map(|call| call.route),
-            None if is_shared(caller) => self.shared.get(caller).map(|call| call.route),
-            None if is_own(caller) => self.own.routes.get(&caller.request).copied(),
-            None => cx.relay.route_of(caller),
-        }
+        self.route_here(&mut cx.relay, caller).copied()
     }
 
     /// Sets the route of a call that was held, or that the router itself answers.
     pub fn set_route(&mut self, cx: &mut Context<impl Clients>, caller: Caller, route: Route) {
-        if caller.owner.shard != cx.env.me {
-            return;
+        if caller.owner.shard == cx.env.me
+            && let Some(known) = self.route_here(&mut cx.relay, caller)
+        {
+            *known = route;
         }
-        match self.party_of(caller.owner) {
-            Some(party) => {
-                if let Some(call) = party.calls.get_mut(&caller.request) {
-                    call.route = route;
-                }
-            }
-            None if is_shared(caller) => self.shared.get(caller).into_iter().for_each(|it| it.route = route),
-            None if is_own(caller) => _ = self.own.routes.entry(caller.request).and_modify(|it| *it = route),
-            None => cx.relay.set_route(caller, route),
+    }
+
+    /// The route of an open call whose caller is on this shard, or reaches it from another node.
+    fn route_here<'a>(&'a mut self, relay: &'a mut Relay, caller: Caller) -> Option<&'a mut Route> {
+        if is_shared(caller) {
+            Some(&mut self.shared.get(caller)?.route)
+        } else if is_own(caller) {
+            self.own.routes.get_mut(&caller.request)
+        } else if let Some(party) = self.party_of(caller.owner) {
+            Some(&mut party.calls.get_mut(&caller.request)?.route)
+        } else {
+            relay.route_mut(caller)
         }
     }
 }

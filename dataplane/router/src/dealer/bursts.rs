@@ -46,7 +46,7 @@ impl Dealer {
             return false;
         }
         let owner = Owner { shard: cx.env.me, slot, session: caller.session };
-        let (terms, registration) = (Terms { session: owner.session, ..Terms::default() }, procedure.id);
+        let (terms, registration) = (Terms { session: owner.session, ..Terms::default() }, procedure.key.id);
         for (plain, invocation) in burst.iter_mut().zip(callee.last_invocation + 1..) {
             let request = std::mem::replace(&mut plain.id, invocation);
             let route = Route::Here { slot: procedure.callee, invocation };

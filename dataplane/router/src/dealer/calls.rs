@@ -5,15 +5,16 @@ use crate::dealer::own::is_own;
 use crate::dealer::rechecks::Stream;
 use crate::dealer::shared::kept::CallCopy;
 use crate::dealer::shared::{NO_GROUP, is_shared};
-use crate::dealer::{Call, Dealer, Invoked};
+use crate::dealer::{Call, Dealer, Invoked, Party};
+use crate::env::ShardEnv;
 use crate::env::text::shorten;
-use crate::error::RouterError;
-use crate::mesh::{Caller, Item, Terms};
+use crate::error::{Refused, RouterError};
+use crate::mesh::{Batch, CallSpan, Caller, Item, Terms};
 use crate::relay::lanes::Queued;
 use crate::routes::resolve::Callee;
 use crate::values::details::Details;
 use crate::values::options::is_passthru;
-use crate::values::{Calling, RealmIndex, Route};
+use crate::values::{Abilities, Calling, RealmIndex, Route};
 use base::ids::{ID_MAX, Match, ShardId};
 use base::uri::order_name;
 use codec::wamp::Payload;
@@ -55,6 +56,7 @@ pub enum CallState {
 
 /// Prefix of the router's own procedures.
 pub(super) const ROUTER: &str = "wamp.";
+pub(crate) const CALLEE_LEFT: &str = "the callee has left";
 /// Limits on held calls: their number for one registration, and their bytes for the whole shard.
 const HELD_CALLS_MAX: usize = 8_192;
 const HELD_BYTES_MAX: usize = 16 << 20;
@@ -175,15 +177,26 @@ impl Dealer {
             Some(Callee::Nodes) => self.begin_shared(cx, (NO_GROUP, 0, realm), procedure, calling),
             Some(Callee::Nobody) => {
                 let text = format!("no callee has registered {procedure}");
-                self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, &text);
-                None
+                self.fail(cx, calling, RouterError::NoSuchProcedure, &text)
             }
             None => {
                 let text = format!("{:?} is not a valid procedure", shorten(procedure));
-                self.answer_error(cx, calling.caller, RouterError::InvalidUri, &text);
-                None
+                self.fail(cx, calling, RouterError::InvalidUri, &text)
             }
         }
+    }
+
+    /// Answers a call with an error, so that it gets no route.
+    #[cold]
+    pub(super) fn fail(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        calling: &Calling<'_>,
+        error: RouterError,
+        text: &str,
+    ) -> Option<Route> {
+        self.answer_error(cx, calling.caller, error, text);
+        None
     }
 
     /// Passes a call to another node. Returns its route, or `None` if it was answered.
@@ -247,10 +260,7 @@ impl Dealer {
             Some(Callee::Remote(shard)) if via != Via::Forwarded => {
                 Some(pass_call(cx, shard, realm, procedure, calling, true))
             }
-            _ => {
-                self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, "the callee has left");
-                None
-            }
+            _ => self.fail(cx, calling, RouterError::NoSuchProcedure, CALLEE_LEFT),
         }
     }
 
@@ -268,35 +278,32 @@ impl Dealer {
         if !procedure.route_acks.missing.is_empty() {
             return self.hold_call(cx, Route::Held(index), uri, calling);
         }
-        let (slot, registration) = (procedure.callee, procedure.id);
+        let (slot, registration) = (procedure.callee, procedure.key.id);
         let is_plain = !procedure.detailed && terms.is_plain() && calling.ppt.is_empty();
         let party = self.parties.get_mut(slot).expect("a callee has a party");
-        if party.has_ended {
-            return self.call_another(cx, index, uri, calling);
-        }
-        if procedure.checked_at != cx.routes.realms[procedure.realm].rights.version
-            && !self.may_serve(cx, index)
+        if party.has_ended
+            || procedure.checked_at != cx.routes.realms[procedure.key.realm].rights.version
+                && !self.may_serve(cx, index)
         {
             return self.call_instead(cx, index, uri, calling);
         }
         let party = self.party(slot);
-        if party.invocations.len() >= party.abilities.invocations_max as usize || !party.abilities.is_attached
+        if party.invocations.len() >= party.abilities.invocations_max as usize
+            || !party.abilities.is_attached
+            || !is_plain && missing_feature(party.abilities, calling).is_some()
         {
-            self.refuse_invocation(cx, slot, caller);
-            return None;
+            let (error, text) = party.refusal(&mut cx.env, calling);
+            return self.fail(cx, calling, error, &text);
         }
-        if !is_plain && !self.can_take(cx, slot, calling) {
-            return None;
-        }
-        let party = self.party(slot);
         let request = if party.last_invocation == ID_MAX { 1 } else { party.last_invocation + 1 };
         let progress = terms.is(Terms::RECEIVE_PROGRESS) && party.abilities.gives_progress;
         let more = terms.is(Terms::PROGRESS);
-        let details = (!is_plain).then(|| self.details(slot, index, uri, progress, calling));
+        let details = (!is_plain).then(|| self.details(index, uri, progress, calling));
         let invocation = Invocation { request, registration, details, more, from, payload };
         let sent = cx.clients.invocation(&mut cx.env, slot, &invocation);
-        if !self.was_sent(cx, sent, caller) {
-            return None;
+        if sent != Sent::Yes {
+            let (error, text) = unsent(sent);
+            return self.fail(cx, calling, error, &text);
         }
         let parts = details.filter(|_| more).map(|details| details.keep());
         let party = self.party(slot);
@@ -310,22 +317,6 @@ impl Dealer {
             self.cede_time(cx, caller, true);
         }
         Some(route)
-    }
-
-    /// The callee has ended but is still registered: removes the registration and routes the call again.
-    #[cold]
-    fn call_another(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        index: u32,
-        uri: &str,
-        calling: &Calling<'_>,
-    ) -> Option<Route> {
-        let procedure = &self.procedures[index as usize];
-        let (slot, registration, realm) = (procedure.callee, procedure.id, procedure.realm);
-        self.party(slot).registrations.remove(&registration);
-        self.remove_procedure(cx, index, None, false);
-        self.route_again(cx, realm, uri, calling)
     }
 
     /// Routes a call whose callee had to be removed. Returns `None` if it was answered.
@@ -344,22 +335,6 @@ impl Dealer {
         self.call_from_elsewhere(cx, callee, realm, uri, calling, Via::Shard)
     }
 
-    /// Refuses a call because its callee is detached or has too many invocations. If others share the
-    /// registration, the error makes the call go to one of them.
-    #[cold]
-    fn refuse_invocation(&mut self, cx: &mut Context<impl Clients>, slot: Slot, caller: Caller) {
-        let abilities = self.party(slot).abilities;
-        if !abilities.is_attached {
-            let error =
-                if is_shared(caller) { RouterError::Unavailable } else { RouterError::SessionUnattached };
-            let text = "the callee has lost its connection and may come back";
-            return self.answer_error(cx, caller, error, text);
-        }
-        cx.env.metrics.count(Counter::LimitReached);
-        let text = format!("the callee has {} invocations to answer already", abilities.invocations_max);
-        self.answer_error(cx, caller, RouterError::Unavailable, &text);
-    }
-
     /// Holds a call until the registration that `route` names is answered.
     #[cold]
     pub(super) fn hold_call(
@@ -376,8 +351,7 @@ impl Dealer {
         let held = self.held(route).filter(|held| held.len() < HELD_CALLS_MAX && bytes <= bytes_left);
         let Some(held) = held else {
             cx.env.metrics.count(Counter::LimitReached);
-            self.answer_error(cx, caller, RouterError::Unavailable, "the callee is still being registered");
-            return None;
+            return self.fail(cx, calling, RouterError::Unavailable, "the callee is still being registered");
         };
         held.push((caller, call));
         self.held_bytes += bytes;
@@ -390,40 +364,29 @@ impl Dealer {
     /// The calls held at `route`.
     pub(super) fn held(&mut self, route: Route) -> Option<&mut Vec<(Caller, CallCopy)>> {
         match route {
-            Route::Held(index) => {
-                self.procedures.get_mut(index as usize).map(|procedure| &mut procedure.held)
-            }
-            Route::HeldByGroup(index) => self.groups.get_mut(index as usize).map(|group| &mut group.held),
+            Route::Held(index) => Some(&mut self.procedures.get_mut(index as usize)?.held),
+            Route::HeldByGroup(index) => Some(&mut self.groups.get_mut(index as usize)?.held),
             _ => None,
         }
     }
 
     /// Sends the calls held for a registration, in order, except those that were canceled.
-    pub(super) fn release_held(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        held: Vec<(Caller, CallCopy)>,
-        callee: Callee,
-    ) {
+    pub(super) fn release_held(&mut self, cx: &mut Context<impl Clients>, held: Vec<(Caller, CallCopy)>) {
         for (caller, call) in held {
             self.held_bytes -= call.bytes();
             let mut payload = Payload::default();
             let (uri, calling) = call.calling(caller, &mut payload);
-            match self.route_of(cx, caller) {
-                Some(Route::Held(_) | Route::HeldByGroup(_)) => {
-                    self.foreign.remove(&caller);
-                    let route = match callee {
-                        Callee::Group(index) => self.call_group(cx, index, uri, &calling),
-                        Callee::Local(index) => self.invoke(cx, index, uri, &calling),
-                        _ => None,
-                    };
-                    if let Some(route) = route {
-                        self.set_route(cx, caller, route);
-                    }
-                }
-                Some(route) => self.continue_on(cx, route, &calling),
-                None => {}
-            }
+            let Some(route) = self.route_of(cx, caller) else { continue };
+            let (Route::Held(index) | Route::HeldByGroup(index)) = route else {
+                self.continue_on(cx, route, &calling);
+                continue;
+            };
+            self.foreign.remove(&caller);
+            let route = match route {
+                Route::Held(_) => self.invoke(cx, index, uri, &calling),
+                _ => self.call_group(cx, index, uri, &calling),
+            };
+            route.into_iter().for_each(|route| self.set_route(cx, caller, route));
         }
     }
 
@@ -434,65 +397,23 @@ impl Dealer {
             self.foreign.remove(&caller);
             let error =
                 if is_shared(caller) { RouterError::NoAvailableCallee } else { RouterError::NoSuchProcedure };
-            self.answer_error(cx, caller, error, "the callee has left");
+            self.answer_error(cx, caller, error, CALLEE_LEFT);
         }
     }
 
-    /// Whether the callee supports the features that the call uses. If not, answers the call.
     #[cold]
-    fn can_take(&mut self, cx: &mut Context<impl Clients>, slot: Slot, calling: &Calling<'_>) -> bool {
-        let abilities = self.party(slot).abilities;
-        let lacks = if calling.terms.is(Terms::PROGRESS) && !abilities.takes_parts {
-            "progressive call invocations"
-        } else if is_passthru(calling.ppt) && !abilities.takes_passthru {
-            "payload passthru mode"
-        } else {
-            return true;
-        };
-        let text = format!("the callee did not announce {lacks}");
-        self.answer_error(cx, calling.caller, RouterError::FeatureNotSupported, &text);
-        false
-    }
-
-    #[cold]
-    fn details<'a>(
-        &self,
-        slot: Slot,
-        index: u32,
-        uri: &'a str,
-        receive_progress: bool,
-        calling: &Calling<'a>,
-    ) -> Details<'a> {
+    fn details<'a>(&self, index: u32, uri: &'a str, progress: bool, calling: &Calling<'a>) -> Details<'a> {
         let procedure = &self.procedures[index as usize];
         let terms = calling.terms;
         let is_named = procedure.options.disclose_caller || terms.is(Terms::DISCLOSE);
         Details {
-            procedure: (procedure.policy != Match::Exact).then_some(uri),
-            receive_progress,
-            trustlevel: self.parties.get(slot).is_some_and(|party| party.abilities.wants_trust),
+            procedure: (procedure.key.policy != Match::Exact).then_some(uri),
+            receive_progress: progress,
+            trustlevel: self.parties.get(procedure.callee).is_some_and(|party| party.abilities.wants_trust),
             timeout_ms: if procedure.options.forward_timeout { terms.timeout_ms } else { 0 },
             caller: is_named.then_some((terms.session, calling.who)),
             ppt: calling.ppt,
         }
-    }
-
-    /// Whether an INVOCATION was sent. If not, answers the call.
-    #[inline]
-    fn was_sent(&mut self, cx: &mut Context<impl Clients>, sent: Sent, caller: Caller) -> bool {
-        let (error, text) = match sent {
-            Sent::Yes => return true,
-            Sent::TooLong(bytes_max) => {
-                let text = format!("the call is longer than the {bytes_max} bytes that the callee takes");
-                self.answer_error(cx, caller, RouterError::PayloadTooLarge, &text);
-                return false;
-            }
-            Sent::Full => (RouterError::Unavailable, "the callee is too slow: its queue is full"),
-            Sent::Untranslatable => {
-                (RouterError::InvalidArgument, "the payload cannot be said in the callee's serializer")
-            }
-        };
-        self.answer_error(cx, caller, error, text);
-        false
     }
 
     /// Continues an open call (WAMP, advanced profile, "Progressive Call Invocations").
@@ -531,8 +452,9 @@ impl Dealer {
                     open.parts = Some(parts);
                 }
                 if sent != Sent::Yes {
-                    self.drop_invocation(cx, slot, request, true, false);
-                    self.was_sent(cx, sent, calling.caller);
+                    self.cancel_lost(cx, route, calling.caller);
+                    let (error, text) = unsent(sent);
+                    self.fail(cx, calling, error, &text);
                 }
             }
             Route::Held(_) | Route::HeldByGroup(_) => {
@@ -540,11 +462,9 @@ impl Dealer {
             }
             Route::Shared(at) => self.continue_shared(cx, at, calling),
             Route::Shard(shard) => {
-                let Calling { caller, terms, key, ppt, from, payload, .. } = *calling;
                 let batch = cx.env.mesh(shard);
-                let ppt = batch.put_attributes(terms, key, ppt);
-                let payload = batch.put_payload(from, *payload);
-                batch.push(Item::CallMore { caller, terms, ppt, payload });
+                let call = calling.put("", batch);
+                batch.push(Item::CallMore { caller: calling.caller, terms: calling.terms, call });
             }
             Route::Lane { at, id } => {
                 if let Err(outcome) = cx.relay.continue_call(&mut cx.env, at, id, calling) {
@@ -559,6 +479,65 @@ impl Dealer {
     pub(super) fn open_call(&mut self, slot: Slot, invocation: u64, caller: Caller) -> Option<&mut Invoked> {
         let party = self.parties.get_mut(slot)?;
         party.invocations.get_mut(&invocation).filter(|open| open.caller == caller)
+    }
+}
+
+impl Party {
+    /// Why this callee cannot take a call. If others share the registration, `Unavailable` makes the call go
+    /// to one of them.
+    #[cold]
+    fn refusal(&self, env: &mut ShardEnv, calling: &Calling<'_>) -> Refused {
+        let max = self.abilities.invocations_max;
+        if !self.abilities.is_attached {
+            let text = "the callee has lost its connection and may come back".to_owned();
+            let shared = is_shared(calling.caller);
+            return (if shared { RouterError::Unavailable } else { RouterError::SessionUnattached }, text);
+        }
+        if self.invocations.len() >= max as usize {
+            env.metrics.count(Counter::LimitReached);
+            return (RouterError::Unavailable, format!("the callee has {max} invocations to answer already"));
+        }
+        let feature = missing_feature(self.abilities, calling).unwrap_or_default();
+        (RouterError::FeatureNotSupported, format!("the callee did not announce {feature}"))
+    }
+}
+
+/// The error for an INVOCATION that could not be sent.
+#[cold]
+fn unsent(sent: Sent) -> Refused {
+    match sent {
+        Sent::TooLong(max) => (
+            RouterError::PayloadTooLarge,
+            format!("the call is longer than the {max} bytes that the callee takes"),
+        ),
+        Sent::Untranslatable => {
+            (RouterError::InvalidArgument, "the payload cannot be said in the callee's serializer".into())
+        }
+        Sent::Yes | Sent::Full => {
+            (RouterError::Unavailable, "the callee is too slow: its queue is full".into())
+        }
+    }
+}
+
+/// A feature that the call uses and the callee does not support.
+#[cold]
+fn missing_feature(abilities: Abilities, calling: &Calling<'_>) -> Option<&'static str> {
+    if calling.terms.is(Terms::PROGRESS) && !abilities.takes_parts {
+        return Some("progressive call invocations");
+    }
+    (is_passthru(calling.ppt) && !abilities.takes_passthru).then_some("payload passthru mode")
+}
+
+impl Calling<'_> {
+    /// Copies the call into a batch for another shard.
+    #[inline(always)]
+    pub(super) fn put(&self, procedure: &str, batch: &mut Batch) -> CallSpan {
+        CallSpan {
+            procedure: batch.put(procedure.as_bytes()),
+            who: batch.put(self.who),
+            ppt: batch.put_attributes(self.terms, self.key, self.ppt),
+            payload: batch.put_payload(self.from, *self.payload),
+        }
     }
 }
 
@@ -585,13 +564,9 @@ fn pass_call(
     calling: &Calling<'_>,
     forwarded: bool,
 ) -> Route {
-    let Calling { caller, terms, key, who, ppt, from, payload } = *calling;
     let realm = cx.routes.realms[realm].id;
     let batch = cx.env.mesh(shard);
-    let procedure = batch.put(procedure.as_bytes());
-    let who = batch.put(who);
-    let ppt = batch.put_attributes(terms, key, ppt);
-    let payload = batch.put_payload(from, *payload);
-    batch.push(Item::Call { realm, procedure, caller, terms, who, ppt, payload, forwarded });
+    let call = calling.put(procedure, batch);
+    batch.push(Item::Call { realm, caller: calling.caller, terms: calling.terms, call, forwarded });
     Route::Shard(shard)
 }

@@ -16,7 +16,7 @@ use model::metrics::Counter;
 use std::time::{Duration, Instant};
 
 /// Cost of ending a call.
-const END_CALL_NS: usize = 2_000;
+pub(super) const END_CALL_NS: usize = 2_000;
 /// Extra time for a callee that enforces the timeout itself, in case it never answers.
 pub(super) const CALLEE_GRACE: Duration = Duration::from_secs(5);
 
@@ -84,18 +84,23 @@ impl Dealer {
                 if self.open_call(slot, invocation, caller).is_none() {
                     return;
                 }
-                if mode == CancelMode::Kill && self.party(slot).abilities.is_interruptible {
-                    return cx.tell(slot, Tell::Interrupt { request: invocation, mode, timeout });
+                let party = self.party(slot);
+                let interrupts = mode != CancelMode::Skip && party.abilities.is_interruptible;
+                let interrupt = Tell::Interrupt { request: invocation, mode, timeout };
+                if interrupts && mode == CancelMode::Kill {
+                    return cx.tell(slot, interrupt);
                 }
-                // Do not wait for a callee that cannot be interrupted.
-                self.drop_invocation(cx, slot, invocation, mode == CancelMode::KillNoWait, timeout);
+                // Do not wait for a callee that cannot be interrupted. Its late answer is dropped.
+                party.invocations.remove(&invocation);
+                self.foreign.remove(&caller);
+                if interrupts {
+                    cx.tell(slot, interrupt);
+                }
             }
             Route::Held(_) | Route::HeldByGroup(_) => {
                 self.foreign.remove(&caller);
-                let held = self
-                    .held(route)
-                    .into_iter()
-                    .flat_map(|held| held.extract_if(.., |(other, _)| *other == caller));
+                let held = self.held(route).into_iter();
+                let held = held.flat_map(|held| held.extract_if(.., |(other, _)| *other == caller));
                 self.held_bytes -= held.map(|(_, call)| call.bytes()).sum::<usize>();
             }
             Route::Shared(at) => return self.cancel_shared(cx, at, cancel),
@@ -108,24 +113,6 @@ impl Dealer {
         // The mode `kill` waits for the call to end.
         if mode == CancelMode::Kill {
             self.answer_error(cx, caller, RouterError::Canceled, "the call was canceled");
-        }
-    }
-
-    /// Closes an invocation; a late answer is dropped. `tells`: send an INTERRUPT if supported.
-    pub(super) fn drop_invocation(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        request: u64,
-        tells: bool,
-        timeout: bool,
-    ) {
-        let party = self.party(slot);
-        let Some(open) = party.invocations.remove(&request) else { return };
-        let tells = tells && party.abilities.is_interruptible;
-        self.foreign.remove(&open.caller);
-        if tells {
-            cx.tell(slot, Tell::Interrupt { request, mode: CancelMode::KillNoWait, timeout });
         }
     }
 
@@ -165,12 +152,10 @@ impl Dealer {
         let Some(party) = self.party_of(caller.owner) else {
             return cx.relay.cede_time(&mut cx.env, caller, to_callee);
         };
-        let Some(call) =
-            party.calls.get_mut(&caller.request).filter(|call| call.timed_by_callee != to_callee)
-        else {
+        let Some(call) = party.calls.get_mut(&caller.request) else { return };
+        if std::mem::replace(&mut call.timed_by_callee, to_callee) == to_callee {
             return;
-        };
-        call.timed_by_callee = to_callee;
+        }
         self.move_deadline(caller.owner.slot, caller.request, |(at, time)| match to_callee {
             true => (at + CALLEE_GRACE, time + CALLEE_GRACE),
             false => (at - CALLEE_GRACE, time - CALLEE_GRACE),
@@ -184,14 +169,11 @@ impl Dealer {
         request: u64,
         change: impl FnOnce((Instant, Duration)) -> (Instant, Duration),
     ) {
-        let Some(old) = self.party(slot).calls.get(&request).and_then(|call| call.deadline) else { return };
-        let Some((caller, time)) = self.deadlines.remove(old.0, old.1) else { return };
-        let (at, time) = change((old.0, time));
-        let new = (at, old.1);
-        self.deadlines.insert_with(at, old.1, (caller, time));
-        if let Some(call) = self.party(slot).calls.get_mut(&request) {
-            call.deadline = Some(new);
-        }
+        let call = self.parties.get_mut(slot).and_then(|party| party.calls.get_mut(&request));
+        let Some((at, token)) = call.and_then(|call| call.deadline.as_mut()) else { return };
+        let Some((caller, mut time)) = self.deadlines.remove(*at, *token) else { return };
+        (*at, time) = change((*at, time));
+        self.deadlines.insert_with(*at, *token, (caller, time));
     }
 
     pub fn deadline(&self) -> Option<Instant> {

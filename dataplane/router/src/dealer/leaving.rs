@@ -5,6 +5,7 @@
 
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::dealer::calls::CALLEE_LEFT;
 use crate::dealer::lost::LostCalls;
 use crate::error::RouterError;
 use crate::mesh::{Item, Owner, Terms};
@@ -43,8 +44,7 @@ impl Dealer {
         }
         let mut registrations: Vec<u64> = party.registrations.keys().copied().collect();
         invocations.iter().for_each(|caller| _ = self.foreign.remove(caller));
-        let unanswered =
-            LostCalls::Callee(invocations.into_iter(), RouterError::Canceled, "the callee has left");
+        let unanswered = LostCalls::Callee(invocations.into_iter(), RouterError::Canceled, CALLEE_LEFT);
         self.lose_calls(cx, unanswered);
         self.lose_calls(cx, LostCalls::Caller(owner, calls.into_iter()));
         self.give_up(cx, slot, &mut registrations, false);

@@ -5,15 +5,12 @@
 //! by other means meanwhile are skipped.
 
 use crate::context::{Clients, Context};
-use crate::dealer::cancel::Cancel;
+use crate::dealer::cancel::{Cancel, END_CALL_NS};
 use crate::dealer::{Call, Dealer};
 use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Owner};
 use crate::values::Route;
 use std::vec::IntoIter;
-
-/// Cost of ending a call.
-const END_NS: usize = 2_000;
 
 /// Calls that lost the same side at the same time.
 #[derive(Debug)]
@@ -55,23 +52,20 @@ impl Dealer {
     /// Returns true if no call is left.
     fn end_calls(&mut self, cx: &mut Context<impl Clients>, left: &mut LostCalls) -> bool {
         while !cx.env.budget.is_spent() {
-            if !self.end_next(cx, left) {
+            if self.end_next(cx, left).is_none() {
                 return true;
             }
-            cx.env.budget.spend(END_NS);
+            cx.env.budget.spend(END_CALL_NS);
         }
         false
     }
 
-    /// Returns false if no call was left.
-    fn end_next(&mut self, cx: &mut Context<impl Clients>, left: &mut LostCalls) -> bool {
+    /// `None` if no call was left.
+    fn end_next(&mut self, cx: &mut Context<impl Clients>, left: &mut LostCalls) -> Option<()> {
         match left {
-            LostCalls::Callee(left, error, text) => {
-                let Some(caller) = left.next() else { return false };
-                self.answer_error(cx, caller, *error, text);
-            }
+            LostCalls::Callee(left, error, text) => self.answer_error(cx, left.next()?, *error, text),
             LostCalls::Caller(owner, left) => {
-                let Some((request, call)) = left.next() else { return false };
+                let (request, call) = left.next()?;
                 self.open -= 1;
                 if let Some((at, token)) = call.deadline {
                     self.deadlines.remove(at, token);
@@ -79,12 +73,12 @@ impl Dealer {
                 self.cancel_lost(cx, call.route, Caller { owner: *owner, request });
             }
             LostCalls::Guest(owner, left) => {
-                let Some(place) = left.next() else { return false };
-                let Some((request, route)) = place else { return true };
-                self.cancel_lost(cx, route, Caller { owner: *owner, request });
+                if let Some((request, route)) = left.next()? {
+                    self.cancel_lost(cx, route, Caller { owner: *owner, request });
+                }
             }
         }
-        true
+        Some(())
     }
 
     /// Cancels a call whose caller waits for no answer.

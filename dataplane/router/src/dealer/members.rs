@@ -8,7 +8,7 @@
 mod chain;
 
 use crate::mesh::Owner;
-use chain::{Chain, Link, Linked};
+use chain::{Chain, Link};
 use fastrand::Rng;
 use model::share::{Invoke, jump};
 use std::collections::BTreeMap;
@@ -24,23 +24,6 @@ pub struct Member {
     open: u32,
     /// Likely index of its procedure, if its shard is the home shard.
     procedure: u32,
-    links: [Link; 2],
-}
-
-/// Indices into [`Member::links`].
-const ORDER: usize = 0;
-const LOAD: usize = 1;
-
-impl<const LINK: usize> Linked<LINK> for Member {
-    #[inline]
-    fn link(&self) -> Link {
-        self.links[LINK]
-    }
-
-    #[inline]
-    fn link_mut(&mut self) -> &mut Link {
-        &mut self.links[LINK]
-    }
 }
 
 impl Member {
@@ -82,9 +65,11 @@ pub(crate) struct Members {
     members: Vec<Member>,
     places: BTreeMap<u64, u32>,
     /// All members by number.
-    order: Chain<ORDER>,
+    order: Chain,
+    order_links: Vec<Link>,
     /// Members below their limit by number of open calls, longest at that load first.
-    loads: Vec<Chain<LOAD>>,
+    loads: Vec<Chain>,
+    load_links: Vec<Link>,
     /// The lowest load of such a member.
     load_min: usize,
     full: usize,
@@ -109,7 +94,9 @@ impl Members {
             members: Vec::new(),
             places: BTreeMap::new(),
             order: Chain::EMPTY,
+            order_links: Vec::new(),
             loads: Vec::new(),
+            load_links: Vec::new(),
             load_min: 0,
             full: 0,
             last: 0,
@@ -135,10 +122,11 @@ impl Members {
     pub fn insert(&mut self, number: u64, owner: Owner, concurrency: u32) {
         self.clock = number.max(self.clock + 1);
         let (stamp, place) = (self.clock, self.members.len() as u32);
-        let links = [Link::NONE; 2];
-        self.members.push(Member { number, owner, stamp, concurrency, open: 0, procedure: u32::MAX, links });
+        self.members.push(Member { number, owner, stamp, concurrency, open: 0, procedure: u32::MAX });
+        self.order_links.push(Link::NONE);
+        self.load_links.push(Link::NONE);
         self.places.insert(number, place);
-        self.order.push(&mut self.members, place);
+        self.order.push(&mut self.order_links, place);
         self.enter_load(place);
     }
 
@@ -158,14 +146,16 @@ impl Members {
         let Some(place) = self.places.remove(&number) else { return false };
         self.full -= usize::from(self.members[place as usize].is_full());
         self.leave_load(place);
-        self.order.take(&mut self.members, place);
+        self.order.take(&mut self.order_links, place);
         self.members.swap_remove(place as usize);
+        self.order_links.swap_remove(place as usize);
+        self.load_links.swap_remove(place as usize);
         if let Some(moved) = self.members.get(place as usize) {
             let (number, load, is_full) = (moved.number, moved.load(), moved.is_full());
             self.places.insert(number, place);
-            self.order.moved(&mut self.members, place);
+            self.order.moved(&mut self.order_links, place);
             if self.has_loads() && !is_full {
-                self.loads[load].moved(&mut self.members, place);
+                self.loads[load].moved(&mut self.load_links, place);
             }
         }
         true
@@ -215,7 +205,7 @@ impl Members {
         if self.loads.len() <= load {
             self.loads.resize(load + 1, Chain::EMPTY);
         }
-        self.loads[load].push(&mut self.members, place);
+        self.loads[load].push(&mut self.load_links, place);
         self.load_min = self.load_min.min(load);
     }
 
@@ -225,7 +215,7 @@ impl Members {
         if !self.has_loads() || member.is_full() {
             return;
         }
-        self.loads[member.load()].take(&mut self.members, place);
+        self.loads[member.load()].take(&mut self.load_links, place);
         while self.loads.get(self.load_min).is_some_and(|chain| chain.first().is_none()) {
             self.load_min += 1;
         }
@@ -251,17 +241,17 @@ impl Members {
     fn place(&self, key: Key, tried: &[u64], rng: &mut Rng) -> Option<u32> {
         let is_free = |place: &u32| self.is_free(*place, tried);
         match self.invoke {
-            Invoke::Single | Invoke::First => self.order.iter(&self.members).find(is_free),
-            Invoke::Last => self.order.iter_back(&self.members).find(is_free),
+            Invoke::Single | Invoke::First => self.order.iter(&self.order_links).find(is_free),
+            Invoke::Last => self.order.iter_back(&self.order_links).find(is_free),
             Invoke::RoundRobin => {
-                let after = Chain::<ORDER>::iter_from(&self.members, self.next_in_turn());
-                after.chain(self.order.iter(&self.members)).take(self.len() + 1).find(is_free)
+                let after = Chain::iter_from(&self.order_links, self.next_in_turn());
+                after.chain(self.order.iter(&self.order_links)).take(self.len() + 1).find(is_free)
             }
             Invoke::Random => self.draw(tried, rng),
             Invoke::JumpHash => self.hashed(key.hash, tried),
             Invoke::LeastLoaded => {
                 let loads = self.loads.get(self.load_min..).unwrap_or_default();
-                loads.iter().flat_map(|chain| chain.iter(&self.members)).find(is_free)
+                loads.iter().flat_map(|chain| chain.iter(&self.load_links)).find(is_free)
             }
             Invoke::LeastLoadedSample => {
                 let (first, second) = (self.draw(tried, rng)?, self.draw(tried, rng)?);
@@ -275,7 +265,7 @@ impl Members {
     #[inline]
     fn next_in_turn(&self) -> Option<u32> {
         match self.members.get(self.last_place as usize) {
-            Some(last) if last.number == self.last => last.links[ORDER].after(),
+            Some(last) if last.number == self.last => self.order_links[self.last_place as usize].after(),
             // That callee has left or moved.
             _ => self.places.range(self.last + 1..).next().map(|(_, place)| *place),
         }
@@ -354,16 +344,18 @@ mod tests {
         }
         let full = members.members.iter().filter(|member| member.is_full()).count();
         assert_eq!(members.full, full);
-        let order: Vec<u32> = members.order.iter(&members.members).collect();
+        let order: Vec<u32> = members.order.iter(&members.order_links).collect();
         assert!(order.iter().eq(members.places.values()));
-        assert!(members.order.iter_back(&members.members).eq(order.into_iter().rev()));
+        assert!(members.order.iter_back(&members.order_links).eq(order.into_iter().rev()));
         if members.has_loads() {
             let least = members.members.iter().filter(|member| !member.is_full()).map(Member::load).min();
             assert!(least.is_none_or(|least| least == members.load_min));
             let mut loads = Vec::new();
             for (load, chain) in members.loads.iter().enumerate() {
-                loads.extend(chain.iter(&members.members));
-                assert!(chain.iter(&members.members).all(|at| members.members[at as usize].load() == load));
+                loads.extend(chain.iter(&members.load_links));
+                assert!(
+                    chain.iter(&members.load_links).all(|at| members.members[at as usize].load() == load)
+                );
             }
             loads.sort_unstable();
             assert!(loads.windows(2).all(|pair| pair[0] != pair[1]));

@@ -4,26 +4,26 @@
 //! ([`Party::invocations`]). If one side leaves, the other is informed, or its answer dropped. Calls from
 //! other shards are in [`Dealer::foreign`], those from other nodes in their relay link.
 
-pub mod answers;
+mod answers;
 mod bursts;
 mod by_request;
 pub mod calls;
 pub(crate) mod cancel;
-pub mod groups;
-pub(crate) mod leaving;
+mod groups;
+mod leaving;
 pub mod lost;
-pub mod members;
-pub(crate) mod names;
-pub(crate) mod node_choice;
+mod members;
+mod names;
+mod node_choice;
 pub mod own;
-pub mod rechecks;
+mod rechecks;
 pub mod register;
-pub mod shared;
+pub(crate) mod registration;
+mod shared;
 
-use crate::context::About;
+use crate::env::IdMap;
 use crate::env::slots::Slots;
-use crate::env::{IdMap, ShardEnv};
-use crate::mesh::{Caller, Owner, Terms};
+use crate::mesh::{Caller, GrantRequest, Owner, Terms};
 use crate::rights::rechecks::Rechecks;
 use crate::routes::ids::RouteIds;
 use crate::routes::spread::RouteAcks;
@@ -31,8 +31,7 @@ use crate::values::details::KeptDetails;
 use crate::values::options::RegisterOptions;
 use crate::values::{Abilities, RealmIndex, Route};
 use base::deadlines::Deadlines;
-use base::ids::{Match, RealmId, RouteKind, ShardId};
-use base::pattern::PatternMap;
+use base::ids::ShardId;
 use by_request::ByRequest;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
@@ -40,34 +39,36 @@ use identity::Slot;
 use leaving::Leaving;
 use lost::LostCalls;
 use members::Members;
+use model::metrics::Gauge;
 use model::share::Share;
 use model::uplink::Claim;
 use names::Names;
 use own::OwnCalls;
 use rechecks::Stream;
 use register::Awaited;
+use registration::Registration;
 use shared::Shared;
 use shared::kept::CallCopy;
 use slab::Slab;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Dealer {
     parties: Slots<Party>,
-    pub procedures: Slab<Procedure>,
-    pub ids: RouteIds,
-    /// Registrations whose home is this shard, by realm.
-    homes: Vec<PatternMap<Home>>,
+    pub(crate) procedures: Slab<Procedure>,
+    pub(crate) ids: RouteIds,
+    /// Registrations whose home is this shard.
+    homes: BTreeMap<Registration, Home>,
     /// Shared registrations among them.
-    pub groups: Slab<Group>,
-    pub shared: Shared,
+    pub(crate) groups: Slab<Group>,
+    shared: Shared,
     pub own: OwnCalls,
     pub names: Names,
     /// Bytes of calls held until their callee is registered.
     held_bytes: usize,
     /// Open calls of this shard's sessions.
-    pub open: u64,
+    open: u64,
     /// Routes of calls from other shards that are open or held here.
     foreign: HashMap<Caller, Route, RandomState>,
     /// Timeouts by deadline and token: the call, and the time that a progressive result adds.
@@ -128,13 +129,10 @@ struct Invoked {
 
 /// A registration held by a session of this shard.
 #[derive(Debug)]
-pub struct Procedure {
-    id: u64,
-    pub realm: RealmIndex,
-    pub policy: Match,
-    pub uri: Box<str>,
+pub(crate) struct Procedure {
+    pub key: Registration,
     /// Milliseconds since 1970-01-01 UTC.
-    pub(crate) created_ms: u64,
+    pub created_ms: u64,
     /// No other callee was known to the home shard.
     is_first: bool,
     pub callee: Slot,
@@ -162,11 +160,8 @@ enum Home {
 
 /// A shared registration: this home shard passes each call to one of the node's callees.
 #[derive(Debug)]
-pub struct Group {
-    id: u64,
-    pub realm: RealmIndex,
-    policy: Match,
-    uri: Box<str>,
+pub(crate) struct Group {
+    key: Registration,
     members: Members,
     /// It replaced all earlier callees.
     forced: bool,
@@ -178,43 +173,19 @@ pub struct Group {
     /// Waits to learn whether other shards or nodes hold it, for the meta events.
     asks_holders: bool,
     /// Members to answer once everybody routes here, with their grants.
-    asked: Vec<(Asker, u64)>,
+    asked: Vec<(GrantRequest, u64)>,
     /// Calls that arrived before that.
     held: Vec<(Caller, CallCopy)>,
 }
 
-/// The shard that asks for a registration, and the token of its request.
+/// The shard that releases a registration, and the token of its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asker {
+pub(crate) struct Asker {
     pub shard: ShardId,
     pub token: u64,
 }
 
 impl Dealer {
-    pub fn new(env: &ShardEnv) -> Self {
-        let hasher = env.hasher.clone();
-        Self {
-            parties: Slots::default(),
-            procedures: Slab::new(),
-            ids: RouteIds::default(),
-            homes: Vec::new(),
-            groups: Slab::new(),
-            shared: Shared::default(),
-            own: OwnCalls::default(),
-            names: Names::default(),
-            held_bytes: 0,
-            open: 0,
-            foreign: HashMap::with_hasher(hasher.clone()),
-            deadlines: Deadlines::default(),
-            awaited: HashMap::with_hasher(hasher.clone()),
-            leaving: Leaving::default(),
-            lost: VecDeque::new(),
-            rechecks: Rechecks::default(),
-            streams: HashMap::with_hasher(hasher.clone()),
-            hasher,
-        }
-    }
-
     /// Adds a session. The previous session of the slot must have left all tables.
     pub fn join(&mut self, slot: Slot, session: u64, abilities: Abilities) {
         let party = Party {
@@ -224,7 +195,7 @@ impl Dealer {
             unfinished: Vec::new(),
             invocations: ByRequest::default(),
             last_invocation: 0,
-            registrations: HashMap::with_hasher(self.hasher.clone()),
+            registrations: IdMap::default(),
             pending: 0,
             has_ended: false,
             silent: false,
@@ -238,9 +209,13 @@ impl Dealer {
         }
     }
 
-    /// Bytes of calls held for a registration, or kept for rerouting.
-    pub fn kept_bytes(&self) -> usize {
-        self.held_bytes + self.shared.kept_bytes()
+    pub(crate) fn gauges(&self) -> [(Gauge, u64); 4] {
+        [
+            (Gauge::Registrations, self.procedures.len() as u64),
+            (Gauge::CallsPending, self.open),
+            (Gauge::SharedCalls, self.shared.len() as u64),
+            (Gauge::HeldCallBytes, (self.held_bytes + self.shared.kept_bytes()) as u64),
+        ]
     }
 
     /// Sizes of all tables that must be empty once all sessions have ended.
@@ -248,7 +223,7 @@ impl Dealer {
         [
             ("callers and callees", self.parties.len()),
             ("procedures", self.procedures.len()),
-            ("registrations given", self.homes.iter().map(PatternMap::len).sum()),
+            ("registrations given", self.homes.len()),
             ("groups", self.groups.len()),
             ("calls", self.open as usize),
             ("calls with progressive results", self.streams.len()),
@@ -275,21 +250,13 @@ impl Dealer {
         self.parties.get_mut(owner.slot).filter(|party| party.session == owner.session && !party.has_ended)
     }
 
-    fn home(&mut self, realm: RealmIndex) -> &mut PatternMap<Home> {
-        let realm = realm.0 as usize;
-        if self.homes.len() <= realm {
-            self.homes.resize_with(realm + 1, PatternMap::default);
-        }
-        &mut self.homes[realm]
-    }
-
     pub(crate) fn of_id(&self, realm: RealmIndex, id: u64) -> impl Iterator<Item = &Procedure> {
         self.ids.of(id).filter_map(move |index| self.listed(realm, index))
     }
 
     /// The registration at an index, if it belongs to this realm.
     pub(crate) fn listed(&self, realm: RealmIndex, index: u32) -> Option<&Procedure> {
-        self.procedures.get(index as usize).filter(|held| held.realm == realm)
+        self.procedures.get(index as usize).filter(|held| held.key.realm == realm)
     }
 
     pub fn has_calls(&self, slot: Slot) -> bool {
@@ -326,19 +293,10 @@ impl Party {
 }
 
 impl Procedure {
-    fn about(&self) -> About {
-        let (realm, id, policy, uri) = (self.realm, self.id, self.policy, self.uri.clone());
-        About { kind: RouteKind::Procedure, realm, id, policy, uri }
-    }
-
-    /// The claim for a callee that is called directly.
-    pub fn claim(&self, realm: RealmId) -> Claim {
-        let (policy, uri) = (self.policy, self.uri.to_string());
-        if !self.options.wish.force {
-            return Claim::Routed { realm, kind: RouteKind::Procedure, policy, uri };
-        }
-        let share = Share { forced: true, first: self.grant, last: self.grant, ..Share::SINGLE };
-        Claim::Shared { realm, policy, uri, share }
+    /// `None` for a shared registration, which its home shard claims.
+    pub fn claim(&self) -> Option<Claim> {
+        let forced = Share { forced: true, first: self.grant, last: self.grant, ..Share::SINGLE };
+        (!self.is_shared()).then(|| self.key.claim(self.options.wish.force.then_some(forced)))
     }
 
     /// Whether calls go through the home shard, which chooses the callee and counts.
@@ -348,9 +306,8 @@ impl Procedure {
 }
 
 impl Group {
-    pub fn claim(&self, realm: RealmId) -> Claim {
-        let (policy, uri, share) = (self.policy, self.uri.to_string(), self.share());
-        Claim::Shared { realm, policy, uri, share }
+    pub fn claim(&self) -> Claim {
+        self.key.claim(Some(self.share()))
     }
 
     /// The summary of the callees that is announced to other nodes.

@@ -105,10 +105,8 @@ impl Dealer {
             None | Some((_, None | Some(Callee::Nobody))) => (uri, callee),
             Some(found) => found,
         };
-        if let Some(route) = self.call_callee(cx, realm, uri, callee, calling)
-            && let Some(call) = self.party(calling.caller.owner.slot).calls.get_mut(&calling.caller.request)
-        {
-            call.route = route;
+        if let Some(route) = self.call_callee(cx, realm, uri, callee, calling) {
+            self.set_route(cx, calling.caller, route);
         }
     }
 }

@@ -19,8 +19,7 @@ pub(crate) struct Host {
 /// Returns the index of the chosen node, or `None` if `hosts` is empty. `turn` is the number of the call.
 pub(crate) fn choose(invoke: Invoke, key: Key, hosts: &[Host], turn: u32, rng: &mut Rng) -> Option<usize> {
     let all = || hosts.iter().enumerate();
-    let chosen = match invoke {
-        _ if key.bound => all().max_by(|a, b| score(key, a.1).total_cmp(&score(key, b.1))),
+    let chosen = match if key.bound { Invoke::JumpHash } else { invoke } {
         Invoke::JumpHash => all().max_by(|a, b| score(key, a.1).total_cmp(&score(key, b.1))),
         Invoke::Single | Invoke::First => all().min_by_key(|(_, host)| (host.share.first, host.epoch)),
         Invoke::Last => all().max_by_key(|(_, host)| (host.share.last, host.epoch)),

@@ -5,8 +5,9 @@
 
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::dealer::calls::CALLEE_LEFT;
 use crate::error::RouterError;
-use crate::mesh::CancelMode;
+use crate::mesh::{Caller, CancelMode, Owner};
 use crate::rights::{UNCHECKED, forbidden};
 use crate::values::{Calling, RealmIndex, Route};
 use base::ids::Match;
@@ -48,7 +49,7 @@ impl Dealer {
         {
             cx.env.budget.spend(CHECK_NS);
             let Some(procedure) = self.procedures.get(index as usize) else { continue };
-            let is_shadowed = self.names.is_shadowed(procedure.callee, &procedure.uri);
+            let is_shadowed = self.names.is_shadowed(procedure.callee, &procedure.key.uri);
             if !self.is_leaving(procedure.callee) && !is_shadowed && !self.may_serve(cx, index) {
                 self.forbid(cx, index);
             }
@@ -59,22 +60,22 @@ impl Dealer {
     #[cold]
     pub(super) fn may_serve(&mut self, cx: &mut Context<impl Clients>, index: u32) -> bool {
         let procedure = &mut self.procedures[index as usize];
-        let version = cx.routes.realms[procedure.realm].rights.version;
+        let version = cx.routes.realms[procedure.key.realm].rights.version;
         if procedure.checked_at == version {
             return true;
         }
-        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
+        if self.names.is_shadowed(procedure.callee, &procedure.key.uri) {
             return false;
         }
-        let pattern = (procedure.policy, &*procedure.uri);
-        let coverage = cx.coverage(procedure.callee, procedure.realm, Permission::Register, pattern);
+        let pattern = (procedure.key.policy, &*procedure.key.uri);
+        let coverage = cx.coverage(procedure.callee, procedure.key.realm, Permission::Register, pattern);
         if coverage == Coverage::Whole {
             procedure.checked_at = version;
         }
         coverage == Coverage::Whole
     }
 
-    /// Routes a call whose callee may not have it any more. Returns `None` if it was answered.
+    /// Routes a call whose callee has ended or lost its permission. Returns `None` if it was answered.
     #[cold]
     pub(super) fn call_instead(
         &mut self,
@@ -84,33 +85,25 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let procedure = &self.procedures[index as usize];
-        let realm = procedure.realm;
-        if self.names.is_shadowed(procedure.callee, &procedure.uri) {
-            self.answer_error(
-                cx,
-                calling.caller,
-                RouterError::NoSuchProcedure,
-                "the name's owner takes no calls",
-            );
-            return None;
-        }
-        if procedure.is_shared() {
+        let (slot, realm, registration) = (procedure.callee, procedure.key.realm, procedure.key.id);
+        if self.is_leaving(slot) {
+            self.party(slot).registrations.remove(&registration);
+            self.remove_procedure(cx, index, None, false);
+        } else if self.names.is_shadowed(slot, &procedure.key.uri) {
+            return self.fail(cx, calling, RouterError::NoSuchProcedure, "the name's owner takes no calls");
+        } else if procedure.is_shared() {
             // The home shard chooses another callee. The registration is revoked by a later slice.
-            self.answer_error(cx, calling.caller, RouterError::NoAvailableCallee, "the callee has left");
-            return None;
+            return self.fail(cx, calling, RouterError::NoAvailableCallee, CALLEE_LEFT);
+        } else {
+            self.forbid(cx, index);
         }
-        self.forbid(cx, index);
         self.route_again(cx, realm, uri, calling)
     }
 
     /// Whether a session may still call the procedure that sends it a progressive result. If not, the call is
     /// ended.
-    pub(super) fn may_go_on(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        slot: Slot,
-        (session, request): (u64, u64),
-    ) -> bool {
+    pub(super) fn may_go_on(&mut self, cx: &mut Context<impl Clients>, caller: Caller) -> bool {
+        let Caller { owner: Owner { slot, session, .. }, request } = caller;
         let Some(Stream { realm, procedure }) = self.streams.get(&(session, request)) else { return true };
         let coverage = cx.coverage(slot, *realm, Permission::Call, (Match::Exact, procedure));
         if coverage == Coverage::Whole {
@@ -122,7 +115,7 @@ impl Dealer {
     }
 
     fn forbid(&mut self, cx: &mut Context<impl Clients>, index: u32) {
-        let text = forbidden("register", &self.procedures[index as usize].uri);
+        let text = forbidden("register", &self.procedures[index as usize].key.uri);
         self.take_away(cx, index, RouterError::NotAuthorized, &text, false);
     }
 }

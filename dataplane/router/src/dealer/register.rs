@@ -10,17 +10,18 @@
 use crate::context::{Change, Clients, Context, Gone, Request, Tell};
 use crate::dealer::calls::is_order;
 use crate::dealer::names::{NOT_OWNER, is_of_name};
+use crate::dealer::registration::Registration;
 use crate::dealer::{Asker, Dealer, Procedure};
 use crate::env::text::shorten;
-use crate::error::RouterError;
-use crate::mesh::{Grant, Item, Lost, Owner};
+use crate::error::{Refused, RouterError, refuse};
+use crate::mesh::{Grant, GrantRequest, Item, Lost, Owner};
 use crate::rights::{UNCHECKED, forbidden};
 use crate::routes::resolve::Callee;
 use crate::routes::spread::{RouteAcks, Waiting, announce, withdraw_confirmed};
 use crate::routes::{creation_topics, endings};
 use crate::values::RealmIndex;
 use crate::values::options::RegisterOptions;
-use base::ids::{Match, RouteKind, ShardId, ShardSet, route_id};
+use base::ids::{Match, RouteKind, ShardId, ShardSet};
 use base::uri::{is_reserved, is_valid_pattern};
 use identity::Slot;
 use model::config::Outbound;
@@ -57,16 +58,11 @@ pub(super) enum Awaited {
 #[derive(Debug)]
 pub(super) struct PendingRegister {
     waiting: Waiting,
-    realm: RealmIndex,
-    policy: Match,
-    uri: Box<str>,
+    key: Registration,
     options: RegisterOptions,
     /// Another node turned out to hold it.
     lost: bool,
 }
-
-/// Realm, matching policy and URI of a registration.
-pub type Registration<'a> = (RealmIndex, Match, &'a str);
 
 impl Dealer {
     /// Handles a REGISTER (WAMP, basic profile, "Registering and Unregistering").
@@ -77,134 +73,139 @@ impl Dealer {
         request: u64,
         wanted: &Register<'_>,
     ) {
-        let Register { realm, policy, uri, mut options, is_bridge } = *wanted;
-        let refuse = |cx: &mut Context<_>, error, text: &str| {
-            cx.refuse(slot, Request::Register, request, error, text);
+        let Register { policy, uri, mut options, .. } = *wanted;
+        let key = match self.check_register(cx, slot, wanted) {
+            Ok(key) => key,
+            Err((error, text)) => return cx.refuse(slot, Request::Register, request, error, &text),
         };
+        // The route of a name's previous owner may still be known here.
+        options.wish.force |= policy == Match::Exact && is_of_name(uri);
+        let party = self.party(slot);
+        party.pending += 1;
+        let owner = Owner { shard: cx.env.me, slot, session: party.session };
+        let pending =
+            PendingRegister { waiting: Waiting { owner, request }, key: key.clone(), options, lost: false };
+        let request = GrantRequest { token: cx.env.token(), owner, wish: options.wish };
+        self.awaited.insert(request.token, Awaited::Grant(pending));
+        let home = key.home(&cx.routes);
+        if home == cx.env.me {
+            return self.grant(cx, key, request);
+        }
+        let batch = cx.env.mesh(home);
+        let route = key.put(batch);
+        batch.push(Item::RegisterAsk { route, request });
+    }
+
+    fn check_register(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        slot: Slot,
+        wanted: &Register<'_>,
+    ) -> Result<Registration, Refused> {
+        let Register { realm, policy, uri, options, is_bridge } = *wanted;
         let is_name = policy == Match::Exact && is_of_name(uri);
         if is_reserved(uri) && !is_name && !(is_bridge && uri.starts_with(Outbound::PROCEDURES))
             || is_order(cx, realm, uri)
             || !is_valid_pattern(uri, policy, cx.routes.uri_rule(realm))
         {
             let text = format!("{:?} cannot be registered as {}", shorten(uri), policy.name());
-            return refuse(cx, RouterError::InvalidUri, &text);
+            return refuse(RouterError::InvalidUri, text);
         }
         if self.names.forbid(slot, uri) {
-            return refuse(cx, RouterError::NotAuthorized, NOT_OWNER);
+            return refuse(RouterError::NotAuthorized, NOT_OWNER);
         }
         let party = self.party(slot);
-        let registrations_max = party.abilities.registrations_max;
-        if party.registrations.len() + party.pending >= registrations_max as usize {
+        let max = party.abilities.registrations_max;
+        if party.registrations.len() + party.pending >= max as usize {
             cx.env.metrics.count(Counter::LimitReached);
-            let text = format!("this session may hold {registrations_max} registrations");
-            return refuse(cx, RouterError::Unavailable, &text);
+            return refuse(RouterError::Unavailable, format!("this session may hold {max} registrations"));
         }
-        let id = route_id(cx.routes.realms[realm].id, RouteKind::Procedure, policy, uri);
-        let held_already = party.registrations.get(&id).copied();
-        if held_already.is_some_and(|index| *self.procedures[index as usize].uri == *uri)
-            && !options.wish.force
+        let key = Registration::new(&cx.routes, realm, policy, uri);
+        if !options.wish.force && self.registered_as(slot, key.id).is_some_and(|held| held.key.uri == key.uri)
         {
-            let text = format!("this session has registered {uri} already");
-            return refuse(cx, RouterError::ProcedureExists, &text);
+            return refuse(
+                RouterError::ProcedureExists,
+                format!("this session has registered {uri} already"),
+            );
         }
-        // The route of a name's previous owner may still be known here.
-        options.wish.force |= is_name;
-        let party = self.party(slot);
-        party.pending += 1;
-        let owner = Owner { shard: cx.env.me, slot, session: party.session };
-        let (wish, token, waiting) = (options.wish, cx.env.token(), Waiting { owner, request });
-        let wanted = PendingRegister { waiting, realm, policy, uri: uri.into(), options, lost: false };
-        self.awaited.insert(token, Awaited::Grant(wanted));
-        let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
-        if home == cx.env.me {
-            return self.grant(cx, (realm, policy, uri), Asker { shard: home, token }, owner, wish);
-        }
-        let realm = cx.routes.realms[realm].id;
-        let batch = cx.env.mesh(home);
-        let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
-        batch.push(Item::RegisterAsk { route, token, owner, wish });
+        Ok(key)
     }
 
-    /// Handles the home shard's answer to a REGISTER, see [`Dealer::answer_request`].
-    pub(super) fn granted(
-        &mut self,
+    /// The registration of a session that has this id.
+    fn registered_as(&self, slot: Slot, id: u64) -> Option<&Procedure> {
+        self.procedures.get(*self.parties.get(slot)?.registrations.get(&id)? as usize)
+    }
+
+    /// Handles the home shard's answer to the REGISTER of `token`.
+    pub(crate) fn granted(&mut self, cx: &mut Context<impl Clients>, token: u64, grant: Option<Grant>) {
+        let Some(Awaited::Grant(wanted)) = self.awaited.remove(&token) else { return };
+        let Waiting { owner, request } = wanted.waiting;
+        let checked = self.party_of(owner).is_some().then(|| self.check_grant(cx, &wanted, grant));
+        if let Some(Ok(grant)) = checked {
+            return self.add_procedure(cx, wanted, grant);
+        }
+        if let Some(grant) = grant {
+            self.release(cx, &wanted.key, grant.number, 0);
+        }
+        if let Some(Err((error, text))) = checked {
+            self.party(owner.slot).pending -= 1;
+            cx.refuse(owner.slot, Request::Register, request, error, &text);
+        }
+    }
+
+    /// Checks what may have changed since the REGISTER.
+    fn check_grant(
+        &self,
         cx: &mut Context<impl Clients>,
-        wanted: PendingRegister,
-        Grant { number: grant, is_first, force }: Grant,
-    ) {
-        let PendingRegister { waiting, realm, policy, uri, mut options, lost } = wanted;
-        let slot = waiting.owner.slot;
-        let lost = lost || self.names.forbid(slot, &uri);
-        let Some(party) = self.party_of(waiting.owner) else {
-            if grant != 0 {
-                self.release(cx, (realm, policy, &uri), grant, 0);
-            }
-            return;
-        };
-        if grant == 0 || lost {
-            party.pending -= 1;
-            if grant != 0 {
-                self.release(cx, (realm, policy, &uri), grant, 0);
-            }
-            return already_registered(cx, slot, waiting.request, &uri);
+        wanted: &PendingRegister,
+        grant: Option<Grant>,
+    ) -> Result<Grant, Refused> {
+        let (slot, key) = (wanted.waiting.owner.slot, &wanted.key);
+        let grant = grant.filter(|_| !wanted.lost && !self.names.forbid(slot, &key.uri));
+        let grant = grant.ok_or_else(|| already_registered(key))?;
+        if cx.coverage(slot, key.realm, Permission::Register, (key.policy, &key.uri)) != Coverage::Whole {
+            return refuse(RouterError::NotAuthorized, forbidden("register", &key.uri));
         }
-        // The permissions may have changed since the request.
-        if cx.coverage(slot, realm, Permission::Register, (policy, &uri)) != Coverage::Whole {
-            party.pending -= 1;
-            self.release(cx, (realm, policy, &uri), grant, 0);
-            let text = forbidden("register", &uri);
-            return cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, &text);
-        }
-        let detailed = policy != Match::Exact || options.disclose_caller || party.abilities.wants_trust;
-        let realm_id = cx.routes.realms[realm].id;
-        let registration = route_id(realm_id, RouteKind::Procedure, policy, &uri);
-        if let Some(other) = party.registrations.get(&registration).copied() {
-            party.pending -= 1;
-            self.release(cx, (realm, policy, &uri), grant, 0);
-            if self.procedures[other as usize].uri == uri {
-                return already_registered(cx, slot, waiting.request, &uri);
+        match self.registered_as(slot, key.id) {
+            None => Ok(grant),
+            Some(other) if other.key.uri == key.uri => Err(already_registered(key)),
+            Some(_) => {
+                cx.env.metrics.count(Counter::IdCollisions);
+                let text = "its registration id belongs to another registration of this session";
+                refuse(RouterError::Unavailable, text)
             }
-            cx.env.metrics.count(Counter::IdCollisions);
-            let text = "its registration id belongs to another registration of this session";
-            return cx.refuse(slot, Request::Register, waiting.request, RouterError::Unavailable, text);
         }
-        let is_direct = options.wish.is_direct();
-        options.wish.force |= force;
-        let missing = if is_direct { cx.env.others() } else { ShardSet::EMPTY };
-        let token = cx.env.token();
-        let procedure = Procedure {
-            id: registration,
-            realm,
-            policy,
-            uri: uri.clone(),
+    }
+
+    fn add_procedure(&mut self, cx: &mut Context<impl Clients>, wanted: PendingRegister, grant: Grant) {
+        let PendingRegister { waiting, key, mut options, .. } = wanted;
+        let (slot, token) = (waiting.owner.slot, cx.env.token());
+        let wants_trust = self.party(slot).abilities.wants_trust;
+        let version = cx.routes.realms[key.realm].rights.version;
+        options.wish.force |= grant.force;
+        let missing = if options.wish.is_direct() { cx.env.others() } else { ShardSet::EMPTY };
+        let index = self.procedures.insert(Procedure {
+            key: key.clone(),
             created_ms: cx.env.unix_ms(),
-            is_first,
+            is_first: grant.is_first,
             callee: slot,
             options,
-            grant,
-            detailed,
-            checked_at: if is_of_name(&uri) { UNCHECKED } else { cx.routes.realms[realm].rights.version },
+            grant: grant.number,
+            detailed: key.policy != Match::Exact || options.disclose_caller || wants_trust,
+            checked_at: if is_of_name(&key.uri) { UNCHECKED } else { version },
             route_acks: RouteAcks { missing, token, waiting: vec![waiting] },
             held: Vec::new(),
-        };
-        let claim = procedure.claim(realm_id);
-        let index = self.procedures.insert(procedure) as u32;
-        self.ids.insert(registration, index);
-        self.party(slot).registrations.insert(registration, index);
-        if is_direct {
-            if let Some(Callee::Local(ended)) = cx.routes.realms[realm].procedures.get(policy, &uri).copied()
-            {
+        }) as u32;
+        self.ids.insert(key.id, index);
+        self.party(slot).registrations.insert(key.id, index);
+        if let Some(claim) = self.procedures[index as usize].claim() {
+            let routed = cx.routes.realms[key.realm].procedures.get(key.policy, &key.uri);
+            if let Some(&Callee::Local(ended)) = routed {
                 // The home shard granted it to this session because the other one has ended.
                 self.take_away(cx, ended, RouterError::Unregistered, "", true);
             }
-            cx.routes.changing(realm).procedures.insert(policy, &uri, Callee::Local(index));
-            announce(
-                &mut cx.env,
-                &mut cx.relay,
-                claim,
-                (realm_id, RouteKind::Procedure, policy, &uri),
-                token,
-            );
+            cx.routes.changing(key.realm).procedures.insert(key.policy, &key.uri, Callee::Local(index));
+            announce(&mut cx.env, &mut cx.relay, claim, key.route(), token);
         }
         self.awaited.insert(token, Awaited::Procedure(index));
         self.answer_register(cx, index);
@@ -231,21 +232,21 @@ impl Dealer {
         let waiting = std::mem::take(&mut procedure.route_acks.waiting);
         let held = std::mem::take(&mut procedure.held);
         party.pending -= waiting.len();
-        let (registration, session, silent) = (procedure.id, party.session, party.silent);
+        let (registration, session, silent) = (procedure.key.id, party.session, party.silent);
         for waiting in waiting {
             cx.tell(slot, Tell::Registered { request: waiting.request, registration });
             let procedure = &self.procedures[index as usize];
-            if cx.routes.is_any_heard(procedure.realm, creation_topics(RouteKind::Procedure)) && !silent {
+            if cx.routes.is_any_heard(procedure.key.realm, creation_topics(RouteKind::Procedure)) && !silent {
                 let invoke = procedure.options.wish.invoke.name();
                 let created = procedure.is_first.then_some((procedure.created_ms, invoke));
-                cx.changes.push_back(Change::Held { about: procedure.about(), session, slot, created });
+                cx.changes.push_back(Change::Held { about: procedure.key.about(), session, slot, created });
             }
         }
-        self.release_held(cx, held, Callee::Local(index));
+        self.release_held(cx, held);
     }
 
     /// A shard has acknowledged the route for `token`, or this one has found out whether others hold it.
-    pub fn acknowledged(&mut self, cx: &mut Context<impl Clients>, token: u64, from: ShardId) {
+    pub(crate) fn acknowledged(&mut self, cx: &mut Context<impl Clients>, token: u64, from: ShardId) {
         let route_acks = match self.awaited.get(&token) {
             Some(Awaited::Procedure(index)) => &mut self.procedures[*index as usize].route_acks,
             Some(Awaited::Group(index)) => {
@@ -301,24 +302,22 @@ impl Dealer {
         waiting: Option<Waiting>,
         is_released: bool,
     ) {
-        let mut procedure = self.procedures.remove(index as usize);
-        let notify = cx.routes.is_any_heard(procedure.realm, endings(RouteKind::Procedure));
-        self.ids.remove(procedure.id, index);
-        self.awaited.remove(&procedure.route_acks.token);
-        self.fail_held(cx, std::mem::take(&mut procedure.held));
-        let withdrawal = (waiting.is_some() && !procedure.is_shared()).then(|| cx.env.token());
-        if !procedure.is_shared() {
-            cx.routes.changing(procedure.realm).procedures.remove(procedure.policy, &procedure.uri);
-            let realm = cx.routes.realms[procedure.realm].id;
-            let route = (realm, RouteKind::Procedure, procedure.policy, &*procedure.uri);
-            withdraw_confirmed(&mut cx.env, &mut cx.relay, route, withdrawal);
+        let procedure = self.procedures.remove(index as usize);
+        let sole = !procedure.is_shared();
+        let Procedure { key, callee: slot, grant, route_acks, held, .. } = procedure;
+        let notify = cx.routes.is_any_heard(key.realm, endings(RouteKind::Procedure));
+        self.ids.remove(key.id, index);
+        self.awaited.remove(&route_acks.token);
+        self.fail_held(cx, held);
+        let withdrawal = (waiting.is_some() && sole).then(|| cx.env.token());
+        if sole {
+            cx.routes.changing(key.realm).procedures.remove(key.policy, &key.uri);
+            withdraw_confirmed(&mut cx.env, &mut cx.relay, key.route(), withdrawal);
         }
-        let slot = procedure.callee;
-        let notify = notify && procedure.route_acks.missing.is_empty();
-        let party = self.parties.get(slot).filter(|party| notify && !party.silent);
-        let gone = party.map(|party| Gone { about: procedure.about(), session: party.session, slot });
+        let party = self.parties.get(slot).filter(|it| notify && route_acks.missing.is_empty() && !it.silent);
+        let gone = party.map(|party| Gone { about: key.about(), session: party.session, slot });
         if let Some(gone) = &gone {
-            cx.changes.push_back(Change::Lost { gone: gone.clone(), sole: !procedure.is_shared() });
+            cx.changes.push_back(Change::Lost { gone: gone.clone(), sole });
         }
         if is_released {
             return;
@@ -328,42 +327,34 @@ impl Dealer {
             token = withdrawal.unwrap_or_else(|| cx.env.token());
             self.awaited.insert(token, Awaited::Release(gone, waiting));
         }
-        self.release(cx, (procedure.realm, procedure.policy, &procedure.uri), procedure.grant, token);
+        self.release(cx, &key, grant, token);
     }
 
     /// Releases a registration at its home shard, which confirms it if `token` is not 0.
-    pub(super) fn release(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        registration: Registration<'_>,
-        grant: u64,
-        token: u64,
-    ) {
-        let (realm, policy, uri) = registration;
-        let home = cx.routes.home(realm, RouteKind::Procedure, policy, uri);
+    fn release(&mut self, cx: &mut Context<impl Clients>, key: &Registration, grant: u64, token: u64) {
+        let home = key.home(&cx.routes);
         // Meta events must not wait. Their queries to all nodes precede the answer instead.
         let awaits_nodes = matches!(self.awaited.get(&token), Some(Awaited::Release(None, Some(_))));
         if home == cx.env.me {
-            return self.release_for(cx, registration, grant, Asker { shard: home, token }, awaits_nodes);
+            return self.release_for(cx, key, grant, Asker { shard: home, token }, awaits_nodes);
         }
-        let realm = cx.routes.realms[realm].id;
         let batch = cx.env.mesh(home);
-        let route = batch.put_route(realm, RouteKind::Procedure, policy, uri);
+        let route = key.put(batch);
         batch.push(Item::Unregister { route, grant, token, awaits_nodes });
     }
 
     /// As the home shard, takes back `grant` and confirms that. `awaits_nodes`: if this removes a group, only
     /// once the other nodes know.
-    pub fn release_for(
+    pub(crate) fn release_for(
         &mut self,
         cx: &mut Context<impl Clients>,
-        registration: Registration<'_>,
+        key: &Registration,
         grant: u64,
         asker: Asker,
         awaits_nodes: bool,
     ) {
         let token = awaits_nodes.then(|| cx.env.token());
-        let last = self.release_grant(cx, registration, grant, token);
+        let last = self.release_grant(cx, key, grant, token);
         match token.filter(|token| !cx.relay.is_confirmed(*token)) {
             Some(token) => _ = self.awaited.insert(token, Awaited::Withdrawal { asker, last }),
             None => self.answer_release(cx, asker, last),
@@ -389,7 +380,7 @@ impl Dealer {
         is_released: bool,
     ) {
         let procedure = &mut self.procedures[index as usize];
-        let (slot, registration) = (procedure.callee, procedure.id);
+        let (slot, registration) = (procedure.callee, procedure.key.id);
         let waiting = std::mem::take(&mut procedure.route_acks.waiting);
         let party = self.parties.get_mut(slot).expect("a callee has a party");
         party.registrations.remove(&registration);
@@ -399,13 +390,11 @@ impl Dealer {
             if waiting.is_empty() {
                 cx.tell(slot, Tell::Unregistered { registration, reason, message });
             }
-            for waiting in waiting {
-                if reason == RouterError::NotAuthorized {
-                    cx.refuse(slot, Request::Register, waiting.request, RouterError::NotAuthorized, message);
-                } else {
-                    already_registered(cx, slot, waiting.request, &procedure.uri);
-                }
-            }
+            let (error, text) = match reason {
+                RouterError::NotAuthorized => (RouterError::NotAuthorized, message.to_owned()),
+                _ => already_registered(&procedure.key),
+            };
+            waiting.iter().for_each(|it| cx.refuse(slot, Request::Register, it.request, error, &text));
         }
         self.remove_procedure(cx, index, None, is_released);
     }
@@ -427,22 +416,19 @@ impl Dealer {
     pub(crate) fn lose_to_other_node(
         &mut self,
         cx: &mut Context<impl Clients>,
-        registration: Registration<'_>,
+        (realm, policy, uri): (RealmIndex, Match, &str),
     ) {
-        let (realm, policy, uri) = registration;
+        let key = Registration::new(&cx.routes, realm, policy, uri);
         match cx.routes.realms[realm].procedures.get(policy, uri).copied() {
             Some(Callee::Local(index)) => {
                 self.take_away(cx, index, RouterError::Unregistered, Lost::OtherNode.message(), false);
             }
-            Some(Callee::Group(_)) => self.evict(cx, registration, Lost::OtherNode),
+            Some(Callee::Group(_)) => self.evict(cx, &key, Lost::OtherNode),
             // The home shard may not have answered the REGISTER yet.
             _ => {
                 for awaited in self.awaited.values_mut() {
-                    if let Awaited::Grant(wanted) = awaited
-                        && (wanted.realm, wanted.policy, &*wanted.uri) == registration
-                        && wanted.options.wish.is_direct()
-                    {
-                        wanted.lost = true;
+                    if let Awaited::Grant(wanted) = awaited {
+                        wanted.lost |= wanted.key == key && wanted.options.wish.is_direct();
                     }
                 }
             }
@@ -474,7 +460,6 @@ impl Dealer {
     }
 }
 
-fn already_registered(cx: &mut Context<impl Clients>, slot: Slot, request: u64, uri: &str) {
-    let text = format!("procedure {uri} is already registered");
-    cx.refuse(slot, Request::Register, request, RouterError::ProcedureExists, &text);
+fn already_registered(key: &Registration) -> Refused {
+    (RouterError::ProcedureExists, format!("procedure {} is already registered", key.uri))
 }

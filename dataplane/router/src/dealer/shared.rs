@@ -10,6 +10,7 @@ pub(super) mod kept;
 use super::node_choice;
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
+use crate::dealer::calls::CALLEE_LEFT;
 use crate::dealer::cancel::Cancel;
 use crate::dealer::members::{Key, Picked};
 use crate::dealer::node_choice::Host;
@@ -18,20 +19,21 @@ use crate::mesh::{Caller, CancelMode, Item, Owner, Terms};
 use crate::routes::resolve::Sharer;
 use crate::values::{Answer, Answering, Calling, RealmIndex, Route};
 use codec::wamp::Payload;
+use fastrand::Rng;
 use identity::Slot;
 use kept::{CallCopies, CallCopy};
 use model::metrics::Counter;
 use slab::Slab;
 
 #[derive(Debug, Default)]
-pub struct Shared {
+pub(super) struct Shared {
     calls: Slab<SharedCall>,
     last_serial: u64,
     copies: CallCopies,
 }
 
 #[derive(Debug)]
-pub struct SharedCall {
+pub(super) struct SharedCall {
     /// The caller that the callee sees: the index of this entry, and a number that no other entry has.
     proxy: Caller,
     pub caller: Caller,
@@ -50,7 +52,7 @@ pub struct SharedCall {
     /// A callee or node refused it.
     is_refused: bool,
     /// The callee enforces the timeout.
-    pub(crate) is_timed: bool,
+    pub is_timed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -110,14 +112,6 @@ impl Shared {
         self.calls.get_mut(at as usize).filter(|call| call.caller == caller)
     }
 
-    /// Keeps a copy of a call for rerouting, if there is room.
-    #[inline]
-    fn keep(&mut self, at: u32, uri: &str, calling: &Calling<'_>) {
-        if let Some(call) = self.calls.get_mut(at as usize) {
-            call.kept = self.copies.keep(uri, calling);
-        }
-    }
-
     /// Drops the copy of a call that is not rerouted any more.
     #[inline]
     fn drop_kept(&mut self, at: u32) {
@@ -137,14 +131,12 @@ impl Dealer {
         calling: &Calling<'_>,
     ) -> Option<Route> {
         let Some(held) = self.groups.get(group as usize) else {
-            self.answer_error(cx, calling.caller, RouterError::NoSuchProcedure, "the callee has left");
-            return None;
+            return self.fail(cx, calling, RouterError::NoSuchProcedure, CALLEE_LEFT);
         };
         if !held.route_acks.missing.is_empty() {
             return self.hold_call(cx, Route::HeldByGroup(group), uri, calling);
         }
-        let (realm, registration) = (held.realm, held.id);
-        self.begin_shared(cx, (group, registration, realm), uri, calling)
+        self.begin_shared(cx, (group, held.key.id, held.key.realm), uri, calling)
     }
 
     /// Handles a call to a group, or with [`NO_GROUP`] to callees on other nodes. Returns its route, or
@@ -211,7 +203,10 @@ impl Dealer {
                 Target::Node(node) => self.call_node(cx, node, realm, uri, &proxied),
                 Target::Nobody => None,
             };
-            let Some(call) = self.shared.get(proxy) else { return false };
+            let Shared { calls, copies, .. } = &mut self.shared;
+            let Some(call) = calls.get_mut(proxy.request as usize).filter(|call| call.proxy == proxy) else {
+                return false;
+            };
             call.is_passing = false;
             let Some(route) = route else {
                 self.next_callee(cx, proxy);
@@ -219,7 +214,7 @@ impl Dealer {
             };
             call.route = route;
             if may_reroute {
-                self.shared.keep(proxy.request as u32, uri, calling);
+                call.kept = copies.keep(uri, calling);
             }
             return true;
         }
@@ -243,7 +238,7 @@ impl Dealer {
         // Without a key, all calls of a caller go to the same callee.
         let hash = if calling.terms.is(Terms::KEYED) { calling.key } else { calling.terms.session };
         let key = Key { hash, bound };
-        let group = self.groups.get(group_at as usize).filter(|group| group.id == registration);
+        let group = self.groups.get(group_at as usize).filter(|group| group.key.id == registration);
         let here = group.map(|group| (group.share(), group.prefer_local && !bound));
         let goes_on =
             |candidates: usize| candidates > tried.len() + 1 && !bound && !calling.terms.is(Terms::PROGRESS);
@@ -251,7 +246,7 @@ impl Dealer {
         let stays = calling.terms.is(Terms::STAYS) || cx.routes.folded.live.is_empty();
         if let Some((_, prefers)) = here
             && (stays || prefers)
-            && let Some(target) = self.choose_member(cx, group_at, key, &tried)
+            && let Some(target) = self.choose_member(&mut cx.env.rng, group_at, key, &tried)
         {
             return Some((target, goes_on(members) || !stays && goes_on(usize::MAX)));
         }
@@ -259,7 +254,9 @@ impl Dealer {
             return None;
         }
         let (sharers, turn) = cx.routes.sharers_of(&mut cx.env, realm, uri);
-        let mut hosts: Vec<Host> = sharers.iter().map(|sharer| self.host(cx, sharer)).collect();
+        let epoch = |node| cx.env.nodes.get(node).map_or(0, |node| node.epoch.0);
+        let host = |it: &Sharer| Host { node: Some(it.node), epoch: epoch(it.node), share: it.share };
+        let mut hosts: Vec<Host> = sharers.iter().map(host).collect();
         let invoke = here.map(|(share, _)| share).or(hosts.first().map(|host| host.share))?.invoke;
         hosts.retain(|host| host.share.invoke == invoke);
         let candidates = members + hosts.len();
@@ -274,7 +271,7 @@ impl Dealer {
             let target = match hosts[place].node {
                 Some(node) if tried.contains(&Target::Node(node).number()) => None,
                 Some(node) => Some(Target::Node(node)),
-                None => self.choose_member(cx, group_at, key, &tried),
+                None => self.choose_member(&mut cx.env.rng, group_at, key, &tried),
             };
             if target.is_some() || bound {
                 return target.map(|target| (target, goes_on(candidates)));
@@ -284,22 +281,11 @@ impl Dealer {
     }
 
     #[inline]
-    fn choose_member(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        group: u32,
-        key: Key,
-        tried: &[u64],
-    ) -> Option<Target> {
+    fn choose_member(&mut self, rng: &mut Rng, group: u32, key: Key, tried: &[u64]) -> Option<Target> {
         let members = &mut self.groups.get_mut(group as usize)?.members;
-        let picked = members.pick(key, tried, &mut cx.env.rng)?;
+        let picked = members.pick(key, tried, rng)?;
         members.take(picked);
         Some(Target::Member(picked))
-    }
-
-    fn host(&self, cx: &mut Context<impl Clients>, sharer: &Sharer) -> Host {
-        let epoch = cx.env.nodes.get(sharer.node).map_or(0, |node| node.epoch.0);
-        Host { node: Some(sharer.node), epoch, share: sharer.share }
     }
 
     fn pass_to_member(
@@ -318,32 +304,19 @@ impl Dealer {
             }
             return self.invoke_registered(cx, index, uri, calling);
         }
-        let Calling { caller, terms, key, who, ppt, from, payload } = *calling;
+        let Calling { caller, terms, .. } = *calling;
         let batch = cx.env.mesh(callee.shard);
-        let procedure = batch.put(uri.as_bytes());
-        let who = batch.put(who);
-        let ppt = batch.put_attributes(terms, key, ppt);
-        let payload = batch.put_payload(from, *payload);
-        let session = batch.put_callee(callee.slot, callee.session);
-        batch.push(Item::Invoke {
-            registration,
-            callee: session,
-            procedure,
-            caller,
-            terms,
-            who,
-            ppt,
-            payload,
-        });
+        let (call, session) = (calling.put(uri, batch), batch.put_callee(callee.slot, callee.session));
+        batch.push(Item::Invoke { registration, callee: session, caller, terms, call });
         Some(Route::Shard(callee.shard))
     }
 
     /// The index of a shared registration of a local callee; `guess` is its likely value.
     #[inline]
-    pub fn registered(&mut self, callee: Owner, registration: u64, guess: u32) -> Option<u32> {
+    pub(crate) fn registered(&mut self, callee: Owner, registration: u64, guess: u32) -> Option<u32> {
         self.party_of(callee)?;
         let held = self.procedures.get(guess as usize);
-        let index = match held.filter(|held| held.id == registration && held.callee == callee.slot) {
+        let index = match held.filter(|held| held.key.id == registration && held.callee == callee.slot) {
             Some(_) => Some(guess),
             None => self.party_of(callee)?.registrations.get(&registration).copied(),
         };
@@ -358,11 +331,11 @@ impl Dealer {
         uri: &str,
         calling: &Calling<'_>,
     ) -> Option<Route> {
-        if index.is_none() {
+        match index {
+            Some(index) => self.invoke(cx, index, uri, calling),
             // The callee never got the call, so another one may.
-            self.answer_error(cx, calling.caller, RouterError::NoAvailableCallee, "the callee has left");
+            None => self.fail(cx, calling, RouterError::NoAvailableCallee, CALLEE_LEFT),
         }
-        self.invoke(cx, index?, uri, calling)
     }
 
     /// Marks the current callee or node as tried after it refused the call.

@@ -1,5 +1,6 @@
 //! Reports sessions, topics and procedures of this shard to the control plane.
 
+use crate::dealer::{Group, Procedure};
 use crate::dispatch::Router;
 use crate::env::claims::{CLAIMS_FRAME_MAX, RESYNC_SLOTS_MAX, Resync};
 use crate::sessions::SessionTable;
@@ -74,15 +75,13 @@ impl<C: SessionTable> Router<C> {
                 }
                 Resync::Procedures(from) => {
                     let procedures = &self.dealer.procedures;
-                    // Shared ones are claimed by their home shard.
-                    let own = |at| procedures.get(at).filter(|procedure| !procedure.is_shared());
-                    let claim = |at| own(at).map(|procedure| procedure.claim(realm(procedure.realm)));
+                    let claim = |at| procedures.get(at).and_then(Procedure::claim);
                     let next = list(&mut claims, from..procedures.capacity(), claim);
                     next.map_or(Resync::Groups(0), Resync::Procedures)
                 }
                 Resync::Groups(from) => {
                     let groups = &self.dealer.groups;
-                    let claim = |at| groups.get(at).map(|group| group.claim(realm(group.realm)));
+                    let claim = |at| groups.get(at).map(Group::claim);
                     let next = list(&mut claims, from..groups.capacity(), claim);
                     if next.is_none() && claims.is_empty() {
                         self.cx.env.claims.resync = Resync::Idle;

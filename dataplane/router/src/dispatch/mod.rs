@@ -34,12 +34,12 @@ impl<C: Clients> Router<C> {
         let env = ShardEnv::new(config, now);
         Self {
             broker: Broker::new(&env),
-            dealer: Dealer::new(&env),
+            dealer: Dealer::default(),
             cx: Context {
                 coordination: Coordination::default(),
                 clients,
                 routes: Routes::new(&env),
-                relay: Relay::new(relay, env.config.memory_max, &env.hasher),
+                relay: Relay::new(relay, env.config.memory_max),
                 changes: VecDeque::new(),
                 left: Vec::new(),
                 env,
@@ -82,15 +82,11 @@ impl<C: Clients> Router<C> {
             (Gauge::RetainedBytes, broker.retained.bytes() as u64),
             (Gauge::HistoryEvents, broker.histories.events() as u64),
             (Gauge::HistoryBytes, broker.histories.bytes() as u64),
-            (Gauge::Registrations, dealer.procedures.len() as u64),
-            (Gauge::CallsPending, dealer.open),
-            (Gauge::SharedCalls, dealer.shared.len() as u64),
-            (Gauge::HeldCallBytes, dealer.kept_bytes() as u64),
             (Gauge::OverlayRoutes, overlay as u64),
             (Gauge::SnapshotRoutes, cx.routes.folded.len() as u64),
             (Gauge::MeshBacklogBytes, cx.env.neighbours.bytes_len() as u64),
         ];
-        cx.env.report(gauges.iter().chain(others));
+        cx.env.report(gauges.iter().chain(&dealer.gauges()).chain(others));
     }
 
     /// Applies a reloaded configuration, with the keys and certificates for other nodes.

@@ -2,7 +2,7 @@
 
 use crate::broker::publish::Sender;
 use crate::context::Clients;
-use crate::dealer::calls::Via;
+use crate::dealer::calls::{CALLEE_LEFT, Via};
 use crate::dealer::cancel::Cancel;
 use crate::dealer::lost::LostCalls;
 use crate::dispatch::Router;
@@ -103,27 +103,23 @@ impl<C: Clients> Router<C> {
             self.dealer.cancel_lost(&mut self.cx, route, caller);
         }
         let Some(realm) = circuit.guess.realm(frame.realm, || self.cx.routes.find(frame.realm)) else {
-            self.dealer.answer_error(
-                &mut self.cx,
-                caller,
-                RouterError::NoSuchProcedure,
-                "the callee has left",
-            );
+            self.dealer.answer_error(&mut self.cx, caller, RouterError::NoSuchProcedure, CALLEE_LEFT);
             return Ok(());
         };
         let guess = &mut circuit.guess.procedure;
         let callee = self.cx.routes.callee_near(&mut self.cx.env, realm, frame.uri, guess);
         if let Some(route) =
             self.dealer.call_from_elsewhere(&mut self.cx, callee, realm, frame.uri, &calling, Via::Node)
+            && let Some(known) = self.cx.relay.route_mut(caller)
         {
-            self.cx.relay.set_route(caller, route);
+            *known = route;
         }
         Ok(())
     }
 
     fn guest_continues(&mut self, circuit: &Frames, frame: &Frame<'_>) -> Result<(), BadFrame> {
         let calling = read_call(self.guest_caller(circuit, frame.id), frame)?;
-        if let Some(route) = self.cx.relay.route_of(calling.caller) {
+        if let Some(&mut route) = self.cx.relay.route_mut(calling.caller) {
             self.dealer.continue_on(&mut self.cx, route, &calling);
         }
         Ok(())
@@ -133,7 +129,7 @@ impl<C: Clients> Router<C> {
         let &[mode, timeout] = frame.extra else { return Err(BadFrame::Extra) };
         let mode = CancelMode::from_number(mode).ok_or(BadFrame::Extra)?;
         let caller = self.guest_caller(circuit, frame.id);
-        let Some(route) = self.cx.relay.route_of(caller) else { return Ok(()) };
+        let Some(&mut route) = self.cx.relay.route_mut(caller) else { return Ok(()) };
         if mode != CancelMode::Kill {
             self.cx.relay.forget_call(caller);
         }

@@ -5,8 +5,9 @@ use crate::context::Clients;
 use crate::dealer::Asker;
 use crate::dealer::calls::Via;
 use crate::dealer::cancel::Cancel;
+use crate::dealer::registration::Registration;
 use crate::dispatch::Router;
-use crate::mesh::{Batch, Caller, Feeder, Item, Owner, PayloadSpan, RouteSpan, Span};
+use crate::mesh::{Batch, CallSpan, Caller, Feeder, Item, Owner, PayloadSpan, RouteSpan, Span, Terms};
 use crate::routes::overlay::Source;
 use crate::values::{Answer, Answering, Calling, Published};
 use base::ids::ShardId;
@@ -26,31 +27,25 @@ impl<C: Clients> Router<C> {
                 self.broker.receive_shared(cx, realm, address, &Published::read(batch, published));
             }
             Item::Retained(ref item) => self.broker.retained_item(cx, from, batch, item),
-            Item::Call { realm, procedure, caller, terms, who, ppt, payload, forwarded } => {
-                let realm = cx.routes.realm_of(realm);
-                let (from, payload) = (payload.serializer, &batch.payload(payload));
-                let ((key, ppt), who) = (batch.attributes(terms, ppt), batch.bytes(who));
-                let calling = Calling { caller, terms, key, who, ppt, from, payload };
+            Item::Call { realm, caller, terms, call, forwarded } => {
+                let (realm, procedure) = (cx.routes.realm_of(realm), batch.text(call.procedure));
                 let via = if forwarded { Via::Forwarded } else { Via::Shard };
-                let procedure = batch.text(procedure);
                 let callee = cx.routes.callee(&mut cx.env, realm, procedure).map(|(callee, _)| callee);
-                self.dealer.call_from_elsewhere(cx, callee, realm, procedure, &calling, via);
+                with_call(batch, caller, terms, call, |calling| {
+                    self.dealer.call_from_elsewhere(cx, callee, realm, procedure, calling, via);
+                });
             }
-            Item::Invoke { registration, callee, procedure, caller, terms, who, ppt, payload } => {
+            Item::Invoke { registration, callee, caller, terms, call } => {
                 let (slot, session) = batch.callee(callee);
                 let callee = Owner { shard: cx.env.me, slot, session };
-                let (from, payload) = (payload.serializer, &batch.payload(payload));
-                let ((key, ppt), who) = (batch.attributes(terms, ppt), batch.bytes(who));
-                let calling = Calling { caller, terms, key, who, ppt, from, payload };
                 let index = self.dealer.registered(callee, registration, u32::MAX);
-                self.dealer.invoke_registered(cx, index, batch.text(procedure), &calling);
+                with_call(batch, caller, terms, call, |calling| {
+                    self.dealer.invoke_registered(cx, index, batch.text(call.procedure), calling);
+                });
             }
-            Item::CallMore { caller, terms, ppt, payload } => {
+            Item::CallMore { caller, terms, call } => {
                 if let Some(route) = self.dealer.route_of(cx, caller) {
-                    let (from, payload) = (payload.serializer, &batch.payload(payload));
-                    let (key, ppt) = batch.attributes(terms, ppt);
-                    let calling = Calling { caller, terms, key, who: &[], ppt, from, payload };
-                    self.dealer.continue_on(cx, route, &calling);
+                    with_call(batch, caller, terms, call, |it| self.dealer.continue_on(cx, route, it));
                 }
             }
             Item::Cancel { caller, mode, timeout } => {
@@ -77,29 +72,24 @@ impl<C: Clients> Router<C> {
                 self.route_from_node((from, token), source, realm, batch.bytes(update));
             }
             Item::NodeRoutesVoid { source } => self.review_provisional(Some(source)),
-            Item::RegisterAsk { route, token, owner, wish } => {
-                let realm = cx.routes.realm_of(route.realm);
-                let asker = Asker { shard: from, token };
-                self.dealer.grant(cx, (realm, route.policy, batch.text(route.uri)), asker, owner, wish);
+            Item::RegisterAsk { route, request } => {
+                let key = Registration::read(&mut cx.routes, batch, route);
+                self.dealer.grant(cx, key, request);
             }
-            Item::RegisterAnswer { token, grant } => {
-                self.dealer.answer_request(cx, Asker { shard: cx.env.me, token }, grant);
-            }
+            Item::RegisterAnswer { token, grant } => self.dealer.granted(cx, token, grant),
             Item::Evict { callee, registration, grant, lost } => {
                 self.dealer.evict_one(cx, callee, registration, grant, lost);
             }
             Item::Leaving { session, over } => self.dealer.session_leaves_elsewhere(session, over),
             Item::Unregister { route, grant, token, awaits_nodes } => {
-                let registration = (cx.routes.realm_of(route.realm), route.policy, batch.text(route.uri));
-                self.dealer.release_for(cx, registration, grant, Asker { shard: from, token }, awaits_nodes);
+                let key = Registration::read(&mut cx.routes, batch, route);
+                self.dealer.release_for(cx, &key, grant, Asker { shard: from, token }, awaits_nodes);
             }
             Item::UnregisterAck { token, last } => self.dealer.released(cx, token, last),
             Item::Succeed { lane, attempt, token } => {
                 cx.relay.succeeds(&mut cx.env, from, lane, attempt, token);
             }
-            Item::Succeeded { token, barriers } => {
-                cx.relay.succeeded(&mut cx.env, token, from, barriers);
-            }
+            Item::Succeeded { token, barriers } => cx.relay.succeeded(&mut cx.env, token, from, barriers),
             Item::Barrier { origin, token } => {
                 // All earlier messages of the sender have been handled.
                 cx.env.mesh(origin).push(Item::BarrierPassed { token });
@@ -143,4 +133,11 @@ impl<C: Clients> Router<C> {
         }
         self.cx.routes.changed(index, route.kind, route.policy, uri);
     }
+}
+
+#[inline(always)]
+fn with_call(batch: &Batch, caller: Caller, terms: Terms, call: CallSpan, handle: impl FnOnce(&Calling<'_>)) {
+    let ((key, ppt), who) = (batch.attributes(terms, call.ppt), batch.bytes(call.who));
+    let (from, payload) = (call.payload.serializer, &batch.payload(call.payload));
+    handle(&Calling { caller, terms, key, who, ppt, from, payload });
 }

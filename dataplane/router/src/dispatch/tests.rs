@@ -156,3 +156,14 @@ fn calls_are_answered_by_callees_of_another_front_end() {
         ]
     );
 }
+
+#[test]
+fn the_clock_advances_from_the_time_set() {
+    let now = Instant::now();
+    let mut env = ShardEnv::new(config(1), now);
+    env.set_now(now + Duration::from_secs(2));
+    assert_eq!(env.unix_ms(), 2_000);
+    env.set_clock(env.now, Duration::from_secs(100));
+    env.set_now(env.now + Duration::from_millis(1));
+    assert_eq!(env.unix_ms(), 100_001);
+}

@@ -2,7 +2,6 @@
 //! the queues to the other shards and the control plane.
 
 pub(crate) mod claims;
-pub(crate) mod clock;
 pub mod config;
 pub mod inbox;
 pub mod lines;
@@ -15,7 +14,6 @@ pub mod text;
 pub mod timers;
 
 use crate::env::claims::Claims;
-use crate::env::clock::Clock;
 use crate::env::config::RouterConfig;
 use crate::env::lines::Lines;
 use crate::env::neighbours::Neighbours;
@@ -70,7 +68,8 @@ pub struct ShardEnv {
     /// The shard refuses new connections and ends its sessions.
     pub draining: bool,
     start: Instant,
-    clock: Clock,
+    /// Shards read no clock: this is one reading of the time since 1970-01-01 UTC, and when it was taken.
+    clock: (Duration, Instant),
     last_token: u64,
 }
 
@@ -97,7 +96,7 @@ impl ShardEnv {
             partial_bytes: 0,
             draining: false,
             start: now,
-            clock: Clock::new(now),
+            clock: (Duration::ZERO, now),
             last_token: 0,
             config,
         }
@@ -124,13 +123,14 @@ impl ShardEnv {
 
     /// Sets the time of day as time since 1970-01-01 UTC.
     pub const fn set_clock(&mut self, now: Instant, unix: Duration) {
-        self.clock.set(now, unix);
+        self.clock = (unix, now);
     }
 
     /// Milliseconds since 1970-01-01 UTC.
     #[inline]
     pub fn unix_ms(&self) -> u64 {
-        self.clock.unix_ms(self.now)
+        let (unix, at) = self.clock;
+        (unix + self.now.saturating_duration_since(at)).as_millis() as u64
     }
 
     /// A number that this shard has not used before.

@@ -12,12 +12,13 @@
 use crate::context::{About, Change, Gone, Tell};
 use crate::dispatch::Router;
 use crate::meta::Meta;
+use crate::meta::events::publish_holder;
 use crate::meta::gather::Asker;
-use crate::meta::query::{Op, Part, Query};
+use crate::meta::procedures::route_details;
+use crate::meta::query::{Op, Part, Query, RouteInfo};
 use crate::routes::spread::Waiting;
 use crate::routes::{creation_topics, endings};
 use crate::sessions::SessionTable;
-use base::ids::RouteKind;
 use identity::Slot;
 
 /// A change that waits for the answers to its query.
@@ -45,17 +46,20 @@ impl Meta {
         while let Some(change) = router.cx.changes.pop_front() {
             match change {
                 Change::Held { about, session, slot, created } => {
-                    let held = Gone { about, session, slot };
-                    if let Some(created) = created {
-                        self.publish_first(router, &held, created);
+                    let About { kind, id, policy, .. } = about;
+                    let (held, [on_create, on_hold]) = (Gone { about, session, slot }, creation_topics(kind));
+                    if let Some((created_ms, invoke)) = created {
+                        let (uri, invoke) = (held.about.uri.to_string(), invoke.to_owned());
+                        let details = route_details(kind, id, &RouteInfo { policy, uri, created_ms, invoke });
+                        publish_holder(router, &held, on_create, details);
                     }
-                    self.publish_holder(router, &held, creation_topics(held.about.kind)[1]);
+                    publish_holder(router, &held, on_hold, id.into());
                 }
                 Change::Lost { gone, sole } => {
-                    self.publish_holder(router, &gone, endings(gone.about.kind)[0]);
+                    publish_holder(router, &gone, endings(gone.about.kind)[0], gone.about.id.into());
                     // The only callee has left: publish this before another one can register.
                     if sole && !is_elsewhere(router, &gone.about) {
-                        self.publish_holder(router, &gone, endings(gone.about.kind)[1]);
+                        publish_holder(router, &gone, endings(gone.about.kind)[1], gone.about.id.into());
                     }
                 }
                 Change::GivenUp { gone, last, waiting } => {
@@ -80,23 +84,17 @@ impl Meta {
             PendingChange::End { gone, .. } => gone.slot,
             PendingChange::Beginning { .. } => Slot(0),
         };
-        let number = self.token_for_lane_of(router, slot);
+        // The token selects the lanes. It must select those that the session's publications take.
+        let mut number = router.cx.env.token();
+        while router.cx.relay.lane_of(0, number as u32) != router.cx.relay.lane_of(0, slot.0) {
+            number = router.cx.env.token();
+        }
         if matches!(change, PendingChange::End { last: true, .. }) {
             // If several leave before the first query is answered, the last one decides.
             self.queries.endings.insert(change.about().key(), number);
         }
         self.queries.changes.insert(number, change);
         self.ask(router, Asker::Change(number), realm, Query { kind, id, ..Query::new(Op::GetRoute) });
-    }
-
-    /// A query token that maps to the same relay lanes as the publications of the session in a slot.
-    fn token_for_lane_of(&mut self, router: &mut Router<impl SessionTable>, slot: Slot) -> u64 {
-        loop {
-            let token = router.cx.env.token();
-            if router.cx.relay.lane_of(0, token as u32) == router.cx.relay.lane_of(0, slot.0) {
-                return token;
-            }
-        }
     }
 
     /// Completes a change after the answers or the time limit. Known routes replace missing answers.
@@ -117,27 +115,20 @@ impl Meta {
                 router.acknowledged(token, router.cx.env.me);
             }
             PendingChange::End { gone, waiting, .. } => {
-                if !decides || is_held || self.holds(router, &gone.about) {
+                let About { kind, realm, id, .. } = gone.about;
+                if !decides || is_held || !router.routes_of(kind, realm, id).is_empty() {
                     if let Some(Waiting { owner, request }) = waiting
                         && router.cx.clients.of_owner(owner).is_some()
                     {
-                        router.cx.tell(owner.slot, Tell::Ended { kind: gone.about.kind, request });
+                        router.cx.tell(owner.slot, Tell::Ended { kind, request });
                     }
                     return;
                 }
-                self.publish_holder(router, &gone, endings(gone.about.kind)[1]);
+                publish_holder(router, &gone, endings(gone.about.kind)[1], gone.about.id.into());
                 if waiting.is_some() {
                     self.query_holders(router, PendingChange::End { gone, last: false, waiting });
                 }
             }
-        }
-    }
-
-    /// Whether a local session holds it.
-    fn holds(&self, router: &mut Router<impl SessionTable>, about: &About) -> bool {
-        match about.kind {
-            RouteKind::Topic => router.broker.of_id(about.realm, about.id).is_some(),
-            RouteKind::Procedure => router.dealer.of_id(about.realm, about.id).next().is_some(),
         }
     }
 }

@@ -3,12 +3,9 @@
 //! Clients cannot publish to the router's topics. Without subscribers, an event costs one route look-up.
 //! [`super::changes`] decides when to publish `on_create` and `on_delete`.
 
-use crate::context::{About, Gone};
+use crate::context::{About, Clients, Gone};
 use crate::dispatch::Router;
 use crate::meta::Meta;
-use crate::meta::procedures::route_details;
-use crate::meta::query::RouteInfo;
-use crate::routes::creation_topics;
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
 use base::ids::RouteKind;
@@ -25,21 +22,6 @@ impl About {
 }
 
 impl Meta {
-    /// Publishes to a topic of the router, for sessions that may use the meta API.
-    fn announce(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        slot: Slot,
-        realm: RealmIndex,
-        topic: &str,
-        args: Vec<OwnedValue>,
-        named: Option<(&str, &str)>,
-    ) {
-        if let Some(extra) = router.cx.routes.realms[realm].rules.audience_of(topic) {
-            router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, named);
-        }
-    }
-
     /// Publishes `on_join` for a session that was just welcomed.
     pub fn joined(&mut self, router: &mut Router<impl SessionTable>, slot: Slot) {
         let topic = "wamp.session.on_join";
@@ -48,7 +30,7 @@ impl Meta {
             return;
         }
         let details = router.cx.clients.describe(slot).into();
-        self.announce(router, slot, realm, topic, vec![details], None);
+        announce(router, slot, realm, topic, vec![details]);
     }
 
     /// Publishes `on_leave` for a session that ends, before it loses its subscriptions and registrations.
@@ -64,40 +46,34 @@ impl Meta {
             return;
         }
         let args = vec![session.into(), (*identity.authid).into(), (*identity.authrole).into()];
-        self.announce(router, slot, realm, topic, args, None);
-    }
-
-    /// Publishes that a session is the first holder since `created`: the time, and the invocation policy.
-    pub(super) fn publish_first(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        held: &Gone,
-        created: (u64, &'static str),
-    ) {
-        let Gone { about, session, slot } = held;
-        let (policy, uri, invoke) = (about.policy, about.uri.to_string(), created.1.to_owned());
-        let details =
-            route_details(about.kind, about.id, &RouteInfo { policy, uri, created_ms: created.0, invoke });
-        let (args, named) = (vec![(*session).into(), details], Some((key(about.kind), &*about.uri)));
-        self.announce(router, *slot, about.realm, creation_topics(about.kind)[0], args, named);
-    }
-
-    /// Publishes to `topic` that a session holds a subscription or registration, or no longer does.
-    pub(super) fn publish_holder(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        holder: &Gone,
-        topic: &str,
-    ) {
-        let Gone { about, session, slot } = holder;
-        let args = vec![(*session).into(), about.id.into()];
-        self.announce(router, *slot, about.realm, topic, args, Some((key(about.kind), &*about.uri)));
+        announce(router, slot, realm, topic, args);
     }
 }
 
-const fn key(kind: RouteKind) -> &'static str {
-    match kind {
-        RouteKind::Topic => "topic",
-        RouteKind::Procedure => "procedure",
+/// Publishes to a topic of the router, for sessions that may use the meta API.
+fn announce(
+    router: &mut Router<impl Clients>,
+    slot: Slot,
+    realm: RealmIndex,
+    topic: &str,
+    args: Vec<OwnedValue>,
+) {
+    if let Some(extra) = router.cx.routes.realms[realm].rules.audience_of(topic) {
+        router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, None);
+    }
+}
+
+/// Publishes an event whose arguments are a session and `route`, which is the id or the details of its route.
+pub(super) fn publish_holder(
+    router: &mut Router<impl Clients>,
+    holder: &Gone,
+    topic: &str,
+    route: OwnedValue,
+) {
+    let Gone { about: About { kind, realm, ref uri, .. }, session, slot } = *holder;
+    let named = (if kind == RouteKind::Topic { "topic" } else { "procedure" }, &**uri);
+    if let Some(extra) = router.cx.routes.realms[realm].rules.audience_of(topic) {
+        let args = vec![session.into(), route];
+        router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, Some(named));
     }
 }

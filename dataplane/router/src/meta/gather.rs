@@ -3,10 +3,12 @@
 //! ```text
 //! caller's shard ─ Ask ─▶ other shards ─ Tell ─▶ caller's shard ─▶ RESULT
 //!                └ Ask ═▶ a shard of each node ─ Ask ─▶ its others ─ Tell ─▶ it ═ Tell ═▶ caller's shard
-//! ``` The answers of nodes that are down, unreachable or too slow are missing, and the RESULT says so.
+//! ```
+//! The answers of nodes that are down, unreachable or too slow are missing, and the RESULT says so.
 //! Queries of other nodes have a shorter time limit than local ones, so that a slow shard there costs only
 //! its own part.
 
+use crate::context::Context;
 use crate::dispatch::Router;
 use crate::env::IdMap;
 use crate::env::nodes::NodeSet;
@@ -23,6 +25,7 @@ use codec::wamp::OwnedValue;
 use foldhash::fast::RandomState;
 use identity::Slot;
 use model::metrics::Counter;
+use model::relay::Kind;
 use model::security::order::ADMIN_REALM;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -68,6 +71,13 @@ impl Asker {
     }
 }
 
+/// Where a part of an answer comes from.
+#[derive(Clone, Copy)]
+enum Source {
+    Shard(ShardId),
+    Node(u16),
+}
+
 #[derive(Debug)]
 struct OpenQuery {
     asker: Asker,
@@ -79,7 +89,7 @@ struct OpenQuery {
 }
 
 /// The open queries of a shard, by token.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Queries {
     open: IdMap<OpenQuery>,
     /// Number of light queries among them.
@@ -93,9 +103,7 @@ pub(crate) struct Queries {
 
 impl Queries {
     pub fn new(hasher: &RandomState) -> Self {
-        let (open, changes) = (IdMap::with_hasher(hasher.clone()), IdMap::with_hasher(hasher.clone()));
-        let endings = HashMap::with_hasher(hasher.clone());
-        Self { open, light: 0, changes, endings, deadlines: Deadlines::default() }
+        Self { endings: HashMap::with_hasher(hasher.clone()), ..Self::default() }
     }
 
     /// When to call [`Meta::end_late_queries`] next.
@@ -147,17 +155,22 @@ impl Meta {
         }
         let token = if let Asker::Change(token) = asker { token } else { router.cx.env.token() };
         let own = self.answer_here(router, realm, &query, (router.cx.env.me, token));
-        let comes_later = own.is_none();
-        let mut part = own.unwrap_or_default();
-        let settled = query.op.has_one_answer() && part.count > 0;
-        let (mut shards, mut nodes) = (ShardSet::EMPTY, NodeSet::EMPTY);
-        if !settled {
-            shards = router.cx.env.others();
-            let (expected, partial) = self.send_query(router, asker, realm, token, &query);
-            (nodes, part.partial) = (expected, part.partial || partial);
-        }
-        if comes_later {
-            shards = shards.with(router.cx.env.me);
+        let mut shards = if own.is_none() { ShardSet::one(router.cx.env.me) } else { ShardSet::EMPTY };
+        let (mut part, mut nodes) = (own.unwrap_or_default(), NodeSet::EMPTY);
+        if !query.is_settled_by(&part) {
+            let Context { env, relay, routes, .. } = &mut router.cx;
+            let (realm, packed) = (routes.realms[realm].id, query.pack());
+            for shard in env.others().iter() {
+                let batch = env.mesh(shard);
+                let query = batch.put(&packed);
+                batch.push(Item::Ask { realm, token, query });
+            }
+            shards = shards.union(env.others());
+            // A query of another node stays in this one.
+            let live = if matches!(asker, Asker::Node { .. }) { NodeSet::EMPTY } else { env.nodes.live() };
+            let reached = live.iter().filter(|node| relay.ask(env, *node, realm, token, &packed));
+            reached.for_each(|node| nodes.insert(node));
+            part.partial |= nodes != live;
         }
         if shards.is_empty() && nodes.is_empty() {
             self.finish(router, asker, &query, Some(part));
@@ -169,36 +182,6 @@ impl Meta {
         self.queries.light += usize::from(asker.is_light(&query));
         self.queries.open.insert(token, OpenQuery { asker, query, part, shards, nodes, deadline });
         Some(token)
-    }
-
-    /// Sends a query to the other shards, and to the other nodes unless it came from one. Returns the nodes
-    /// that will answer, and whether any could not be reached.
-    fn send_query(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        asker: Asker,
-        realm: RealmIndex,
-        token: u64,
-        query: &Query,
-    ) -> (NodeSet, bool) {
-        let packed = query.pack();
-        let realm = router.cx.routes.realms[realm].id;
-        for shard in router.cx.env.others().iter() {
-            let batch = router.cx.env.mesh(shard);
-            let query = batch.put(&packed);
-            batch.push(Item::Ask { realm, token, query });
-        }
-        let (mut nodes, mut partial) = (NodeSet::EMPTY, false);
-        if !matches!(asker, Asker::Node { .. }) {
-            for node in router.cx.env.nodes.live().iter() {
-                if router.cx.relay.ask(&mut router.cx.env, node, realm, token, &packed) {
-                    nodes.insert(node);
-                } else {
-                    partial = true;
-                }
-            }
-        }
-        (nodes, partial)
     }
 
     pub fn asked_by_shard(
@@ -228,7 +211,7 @@ impl Meta {
         part: Part,
     ) {
         if to == router.cx.env.me {
-            return self.receive_part(router, to, token, Some(part));
+            return self.add_part(router, Source::Shard(to), token, Some(part));
         }
         let packed = part.pack();
         let batch = router.cx.env.mesh(to);
@@ -246,9 +229,7 @@ impl Meta {
     ) -> bool {
         let Some(query) = Query::unpack(query) else { return false };
         match realm_of(router, realm, &query) {
-            Some(realm) => {
-                self.ask(router, asker, realm, query);
-            }
+            Some(realm) => _ = self.ask(router, asker, realm, query),
             None => self.finish(router, asker, &query, Some(Part::default())),
         }
         true
@@ -261,22 +242,7 @@ impl Meta {
         token: u64,
         part: &[u8],
     ) {
-        self.receive_part(router, from, token, Part::unpack(part));
-    }
-
-    fn receive_part(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        from: ShardId,
-        token: u64,
-        part: Option<Part>,
-    ) {
-        if let Some(open) = self.queries.open.get_mut(&token)
-            && open.shards.contains(from)
-        {
-            open.shards = open.shards.without(from);
-            self.add_part(router, token, part);
-        }
+        self.add_part(router, Source::Shard(from), token, Part::unpack(part));
     }
 
     /// Handles the answer of another node. Returns false if it is malformed.
@@ -288,42 +254,37 @@ impl Meta {
         part: &[u8],
     ) -> bool {
         let Some(part) = Part::unpack(part) else { return false };
-        if let Some(open) = self.queries.open.get_mut(&token)
-            && open.nodes.contains(node)
-        {
-            open.nodes.remove(node);
-            self.add_part(router, token, Some(part));
-        }
+        self.add_part(router, Source::Node(node), token, Some(part));
         true
     }
 
-    fn add_part(&mut self, router: &mut Router<impl SessionTable>, token: u64, part: Option<Part>) {
+    /// Adds the part of a shard or node, if it is waited for. `None`: the part will not come.
+    fn add_part(
+        &mut self,
+        router: &mut Router<impl SessionTable>,
+        from: Source,
+        token: u64,
+        part: Option<Part>,
+    ) {
         let Some(open) = self.queries.open.get_mut(&token) else { return };
-        open.part.partial |= part.is_none();
-        open.part.add(part.unwrap_or_default(), &open.query);
-        let settled = open.query.op.has_one_answer() && open.part.count > 0;
-        if settled || open.shards.is_empty() && open.nodes.is_empty() {
-            self.finish_query(router, token);
+        match from {
+            Source::Shard(shard) if open.shards.contains(shard) => open.shards = open.shards.without(shard),
+            Source::Node(node) if open.nodes.contains(node) => open.nodes.remove(node),
+            _ => return,
         }
-    }
-
-    fn finish_query(&mut self, router: &mut Router<impl SessionTable>, token: u64) {
-        let Some(open) = self.queries.take(token) else { return };
-        self.finish(router, open.asker, &open.query, Some(open.part));
+        open.part.add(part.unwrap_or_else(Part::missing), &open.query);
+        if (open.query.is_settled_by(&open.part) || open.shards.is_empty() && open.nodes.is_empty())
+            && let Some(open) = self.queries.take(token)
+        {
+            self.finish(router, open.asker, &open.query, Some(open.part));
+        }
     }
 
     /// Stops waiting for a node whose queries were lost with a lane.
     pub fn queries_lost(&mut self, router: &mut Router<impl SessionTable>, node: u16, lane: usize) {
         let is_of_lane = |token: &u64| router.cx.relay.lane_of(node, *token as u32) == lane;
         let tokens: Vec<u64> = self.queries.open.keys().copied().filter(is_of_lane).collect();
-        for token in tokens {
-            if let Some(open) = self.queries.open.get_mut(&token)
-                && open.nodes.contains(node)
-            {
-                open.nodes.remove(node);
-                self.add_part(router, token, None);
-            }
-        }
+        tokens.into_iter().for_each(|token| self.add_part(router, Source::Node(node), token, None));
     }
 
     pub(crate) fn cancel_query(&mut self, token: u64) {
@@ -332,11 +293,10 @@ impl Meta {
 
     /// Answers queries whose time is up with the parts that have arrived.
     pub fn end_late_queries(&mut self, router: &mut Router<impl SessionTable>) {
-        while let Some(&token) = self.queries.deadlines.peek_due(router.cx.env.now) {
-            if let Some(open) = self.queries.open.get_mut(&token) {
-                open.part.partial = true;
+        while let Some((token, ())) = self.queries.deadlines.pop_due(router.cx.env.now) {
+            if let Some(open) = self.queries.take(token) {
+                self.finish(router, open.asker, &open.query, Some(Part { partial: true, ..open.part }));
             }
-            self.finish_query(router, token);
         }
     }
 
@@ -351,18 +311,15 @@ impl Meta {
         match asker {
             Asker::Session(caller) => self.answer_query(router, caller, query, part),
             Asker::Node { slot, circuit, token } => {
-                let mut part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
+                let mut part = part.unwrap_or_else(Part::missing);
                 if query.op == Op::Survey {
                     // Release 0.1.0 takes an answer without rows for an incomplete one.
                     part.details.get_or_insert(OwnedValue::Dict(Vec::new()));
                 }
-                router.cx.relay.tell(&mut router.cx.env, slot, circuit, token, &part.pack());
+                router.cx.relay.tell(&mut router.cx.env, Kind::Tell, (slot, circuit, token), &part.pack());
             }
             Asker::Control(to) => Self::reply_to_control(router, to, query, part),
-            Asker::Change(number) => {
-                let part = part.unwrap_or_else(|| Part { partial: true, ..Part::default() });
-                self.finish_change(router, number, &part);
-            }
+            Asker::Change(number) => self.finish_change(router, number, &part.unwrap_or_else(Part::missing)),
         }
     }
 }

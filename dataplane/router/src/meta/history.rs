@@ -12,18 +12,19 @@ use crate::broker::history::event::Event;
 use crate::broker::history::log::{Filter, Selection};
 use crate::broker::history::stamp::{first_of, last_of, ms_of};
 use crate::dispatch::Router;
-use crate::env::clock::{iso_8601, rfc_3339};
-use crate::error::{Refused, RouterError};
+use crate::error::{Refused, RouterError, refuse};
 use crate::mesh::Caller;
 use crate::meta::Meta;
 use crate::meta::gather::Asker;
-use crate::meta::procedures::{Arguments, send_result};
+use crate::meta::procedures::{Arguments, no_such_route, send_result};
 use crate::meta::query::{Op, Part, Query};
+use crate::meta::tables::LocalRoute;
 use crate::sessions::{SessionInfo, SessionTable};
 use crate::values::TRUST;
 use crate::values::extra::Extra;
 use crate::values::{RealmIndex, Route};
 use base::ids::{Match, RouteKind};
+use base::time::{iso_8601, rfc_3339};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Serializer, transcode};
 use identity::Slot;
@@ -211,138 +212,97 @@ impl Meta {
         Ok(Query { kind: RouteKind::Topic, id, limit, details: wanted.pack(), ..Query::new(op) })
     }
 
-    /// Starts a search if this shard has the subscription. `count` is 1 if it keeps the history.
-    pub(crate) fn start_event_search(
-        router: &mut Router<impl SessionTable>,
-        realm: RealmIndex,
-        query: &Query,
-    ) -> (Part, Option<Selection>) {
-        let mut part = Part::default();
-        let Some(topic) = router.broker.of_id(realm, query.id) else { return (part, None) };
-        part.add_route(topic.into());
-        let Some(wanted) = Wanted::unpack(&query.details) else { return (part, None) };
-        if !topic.kept {
-            return (part, None);
-        }
-        part.count = 1;
-        let mut selection = None;
-        if query.op == Op::FindEvents {
-            let log = router.broker.log_of(realm, query.id);
-            let ids = wanted.bookmarks.into_iter().flatten();
-            part.events = ids.filter_map(|publication| log?.find(publication)).collect();
-        } else {
-            let bounds = (query.limit.min(EVENTS_MAX), EVENTS_BYTES_MAX);
-            selection = router.broker.select_events(&router.cx.env, (realm, query.id), wanted.filter, bounds);
-        }
-        (part, selection)
-    }
-
-    /// Handles the collected answers: sends the second query if one is needed, else answers the call.
-    pub(crate) fn finish_events(
+    /// Handles the collected answers: sends the next query if one is needed, else answers the call.
+    pub(super) fn finish_events(
         &mut self,
         router: &mut Router<impl SessionTable>,
         caller: Caller,
-        realm: RealmIndex,
         query: &Query,
-        part: &Part,
-    ) {
+        mut part: Part,
+    ) -> Result<(), Refused> {
         let slot = caller.owner.slot;
-        let route = part.routes.first().map(|route| (route.policy, &*route.uri));
-        let subscribe = Permission::Subscribe;
-        let is_forbidden =
-            route.is_some_and(|route| router.cx.coverage(slot, realm, subscribe, route) == Coverage::None);
-        if is_forbidden {
+        let SessionInfo { realm, off, .. } = router.cx.clients.joined(slot);
+        let mut coverage =
+            |route: (Match, &str)| router.cx.coverage(slot, realm, Permission::Subscribe, route);
+        match part.routes.first().map(|route| (route.policy, &*route.uri)) {
             // The answer is the same whether it exists or not.
-            let text = format!("there is no subscription {}", query.id);
-            return router.dealer.answer_error(
-                &mut router.cx,
-                caller,
-                RouterError::NoSuchSubscription,
-                &text,
-            );
-        }
-        if part.count == 0 && part.partial {
-            let text = "whoever keeps the history has not answered in time, or has too much to look for";
-            return router.dealer.answer_error(&mut router.cx, caller, RouterError::Unavailable, text);
-        }
-        if part.count == 0 {
-            let (error, text) = match part.routes.first() {
-                Some(_) => (RouterError::HistoryUnavailable, "no history is kept of subscription"),
-                None => (RouterError::NoSuchSubscription, "there is no subscription"),
-            };
-            return router.dealer.answer_error(
-                &mut router.cx,
-                caller,
-                error,
-                &format!("{text} {}", query.id),
-            );
-        }
-        let is_pattern = part.routes.first().is_some_and(|route| route.policy != Match::Exact);
-        if is_pattern
-            && router.cx.clients.joined(caller.owner.slot).off.has(Feature::PatternBasedSubscription)
-        {
-            let text = "pattern_based_subscription is switched off for this session";
-            return router.dealer.answer_error(&mut router.cx, caller, RouterError::NotAuthorized, text);
-        }
-        let Some(mut wanted) = Wanted::unpack(&query.details) else { return };
-        if query.op == Op::GetEvents {
-            let mut allowed = part.clone();
-            allowed.events.retain(|event| {
-                let topic = (Match::Exact, &*event.topic);
-                router.cx.coverage(slot, realm, subscribe, topic) == Coverage::Whole
-            });
-            match part.events.last() {
-                Some(last) if allowed.events.is_empty() && part.more => wanted.skip_to(last.key()),
-                _ => return Self::answer_events(router, caller, query, &allowed, &[]),
+            Some(route) if coverage(route) == Coverage::None => return Err(no_such_route(query)),
+            _ if part.count == 0 && part.partial => {
+                let text = "whoever keeps the history has not answered in time, or has too much to look for";
+                return refuse(RouterError::Unavailable, text);
             }
-            // The caller could not ask for the events after these, since it knows none of them.
-            return self.ask_events(router, caller, realm, query, &wanted);
+            None if part.count == 0 => return Err(no_such_route(query)),
+            _ if part.count == 0 => {
+                let text = format!("no history is kept of subscription {}", query.id);
+                return refuse(RouterError::HistoryUnavailable, text);
+            }
+            Some((Match::Prefix | Match::Wildcard, _)) if off.has(Feature::PatternBasedSubscription) => {
+                let text = "pattern_based_subscription is switched off for this session";
+                return refuse(RouterError::NotAuthorized, text);
+            }
+            _ => {}
         }
-        let unknown = wanted.place(&part.events);
-        if !unknown.is_empty() {
-            // Without their positions, it is unknown which events come before or after them.
-            let nothing = Part { events: Vec::new(), ..part.clone() };
-            return Self::answer_events(router, caller, query, &nothing, &unknown);
-        }
-        self.ask_events(router, caller, realm, query, &wanted);
-    }
-
-    fn ask_events(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        caller: Caller,
-        realm: RealmIndex,
-        query: &Query,
-        wanted: &Wanted,
-    ) {
-        let query = Query { op: Op::GetEvents, details: wanted.pack(), ..query.clone() };
-        if let Some(token) = self.ask(router, Asker::Session(caller), realm, query) {
+        let Some(mut wanted) = Wanted::unpack(&query.details) else { return Ok(()) };
+        let mut unknown = Vec::new();
+        let asks_again = if query.op == Op::GetEvents {
+            let last = part.events.last().map(Event::key);
+            part.events.retain(|event| coverage((Match::Exact, &event.topic)) == Coverage::Whole);
+            // The caller could not ask for the events after these if it gets none of them.
+            last.filter(|_| part.events.is_empty() && part.more)
+                .inspect(|last| wanted.skip_to(*last))
+                .is_some()
+        } else {
+            // Without the position of an event, it is unknown which ones come before or after it.
+            unknown = wanted.place(&std::mem::take(&mut part.events));
+            unknown.is_empty()
+        };
+        let next = Query { op: Op::GetEvents, details: wanted.pack(), ..query.clone() };
+        if !asks_again {
+            answer_events(router, caller, query.id, &part, &unknown);
+        } else if let Some(token) = self.ask(router, Asker::Session(caller), realm, next) {
             router.dealer.set_route(&mut router.cx, caller, Route::Asked(token));
         }
+        Ok(())
     }
+}
 
-    fn answer_events(
-        router: &mut Router<impl SessionTable>,
-        caller: Caller,
-        query: &Query,
-        part: &Part,
-        unknown: &[u64],
-    ) {
-        let SessionInfo { serializer: to, wants_trust_level, .. } =
-            router.cx.clients.joined(caller.owner.slot);
-        let is_exact = part.routes.first().is_some_and(|route| route.policy == Match::Exact);
-        let events: Vec<AnswerEvent> = part
-            .events
-            .iter()
-            .filter_map(|event| answer_event(event, to, wants_trust_level, is_exact))
-            .collect();
-        router.cx.env.metrics.add(Counter::DroppedTranscode, (part.events.len() - events.len()) as u64);
-        let mut args = Vec::new();
-        let fields: Vec<_> = events.iter().map(|event| event.fields(query.id)).collect();
-        encode::list_of_dicts(to, &mut args, &fields);
-        let unknown = (!unknown.is_empty()).then(|| OwnedValue::list(unknown.iter().copied()));
-        send_result(router, caller, to, Some(args), part, unknown);
+/// Starts a search if this shard has the subscription. `count` is 1 if it keeps the history.
+pub(super) fn start_event_search(
+    router: &mut Router<impl SessionTable>,
+    realm: RealmIndex,
+    query: &Query,
+) -> (Part, Option<Selection>) {
+    let mut part = Part::default();
+    let Some(topic) = router.broker.of_id(realm, query.id) else { return (part, None) };
+    part.add_route(LocalRoute::of_topic(topic).info());
+    let Some(wanted) = Wanted::unpack(&query.details).filter(|_| topic.kept) else { return (part, None) };
+    part.count = 1;
+    if query.op == Op::GetEvents {
+        let bounds = (query.limit.min(EVENTS_MAX), EVENTS_BYTES_MAX);
+        return (part, router.broker.select_events(&router.cx.env, (realm, query.id), wanted.filter, bounds));
     }
+    let log = router.broker.log_of(realm, query.id);
+    part.events = wanted.bookmarks.into_iter().flatten().filter_map(|id| log?.find(id)).collect();
+    (part, None)
+}
+
+fn answer_events(
+    router: &mut Router<impl SessionTable>,
+    caller: Caller,
+    subscription: u64,
+    part: &Part,
+    unknown: &[u64],
+) {
+    let SessionInfo { serializer: to, wants_trust_level, .. } = router.cx.clients.joined(caller.owner.slot);
+    let is_exact = part.routes.first().is_some_and(|route| route.policy == Match::Exact);
+    let convert = |event| answer_event(event, to, wants_trust_level, is_exact);
+    let events: Vec<AnswerEvent> = part.events.iter().filter_map(convert).collect();
+    router.cx.env.metrics.add(Counter::DroppedTranscode, (part.events.len() - events.len()) as u64);
+    let mut args = Vec::new();
+    let fields: Vec<_> = events.iter().map(|event| event.fields(subscription)).collect();
+    encode::list_of_dicts(to, &mut args, &fields);
+    let unknown = (!unknown.is_empty()).then(|| OwnedValue::list(unknown.iter().copied()));
+    send_result(router, caller, to, Some(args), part, unknown);
 }
 
 /// An event of the answer, in the caller's serializer.

@@ -7,17 +7,18 @@
 //! ```
 //! Each shard answers from its own tables, so there is no global table of sessions that could be stale.
 
-pub(crate) mod changes;
+mod changes;
 mod control;
 pub mod endings;
-pub(crate) mod events;
+mod events;
 pub mod gather;
-pub(crate) mod history;
-pub(crate) mod look;
+mod history;
+mod look;
 pub mod procedures;
 pub mod query;
 pub(crate) mod searches;
 mod survey;
+mod tables;
 mod traces;
 
 pub(crate) use endings::Ending;
@@ -28,7 +29,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 use traces::Traces;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Meta {
     queries: Queries,
     /// Searches that continue in later turns, in the order of their next slices.
@@ -39,12 +40,7 @@ pub struct Meta {
 
 impl Meta {
     pub fn new(hasher: &RandomState) -> Self {
-        Self {
-            queries: Queries::new(hasher),
-            searches: VecDeque::new(),
-            endings: Vec::new(),
-            traces: Traces::default(),
-        }
+        Self { queries: Queries::new(hasher), ..Self::default() }
     }
 
     /// When to call [`Meta::end_late_queries`] next.

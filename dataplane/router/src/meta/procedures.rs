@@ -5,7 +5,6 @@
 //! `more` means that a list was truncated, and `partial` that a node or shard did not answer in time.
 
 use crate::dispatch::Router;
-use crate::env::clock::iso_8601;
 use crate::error::{Refused, RouterError, refuse};
 use crate::mesh::Caller;
 use crate::meta::Meta;
@@ -15,6 +14,7 @@ use crate::routes::precedence::precedence;
 use crate::sessions::SessionTable;
 use crate::values::{Answer, Answering};
 use base::ids::{ID_MAX, Match, RealmId, RouteKind, route_id};
+use base::time::iso_8601;
 use base::uri::{UriRule, is_valid, is_valid_pattern, wamp};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 
@@ -58,12 +58,8 @@ impl Arguments {
     }
 
     pub fn named(&self, key: &str) -> Option<&OwnedValue> {
-        self.kwargs
-            .iter()
-            .rev()
-            .find(|(name, _)| name == key)
-            .map(|(_, value)| value)
-            .filter(|v| !v.is_null())
+        let (_, value) = self.kwargs.iter().rfind(|(name, _)| name == key)?;
+        (!value.is_null()).then_some(value)
     }
 
     /// A named argument that `read` takes, if it is there.
@@ -126,15 +122,10 @@ impl Arguments {
 
     /// The matching policy in the options of a look-up.
     fn policy(&self) -> Result<Match, Refused> {
-        match self.at(1).and_then(|options| options.get("match")) {
-            None | Some(OwnedValue::Null) => Ok(Match::Exact),
-            Some(name) => [Match::Exact, Match::Prefix, Match::Wildcard]
-                .into_iter()
-                .find(|policy| name.as_str() == Some(policy.name()))
-                .ok_or_else(|| {
-                    (RouterError::InvalidArgument, "options.match is no matching policy".to_owned())
-                }),
-        }
+        let name = self.at(1).and_then(|options| options.get("match")).filter(|name| !name.is_null());
+        let Some(name) = name else { return Ok(Match::Exact) };
+        let policy = Match::ALL.into_iter().find(|policy| name.as_str() == Some(policy.name()));
+        policy.ok_or_else(|| (RouterError::InvalidArgument, "options.match is no matching policy".to_owned()))
     }
 }
 
@@ -164,11 +155,8 @@ pub fn question(
             if !is_valid_pattern(uri, policy, UriRule::Loose) {
                 return refuse(RouterError::InvalidUri, "argument 0 is no valid URI");
             }
-            Query {
-                id: route_id(realm, kind, policy, uri),
-                texts: vec!["lookup".into()],
-                ..ask(Op::GetRoute)
-            }
+            let id = route_id(realm, kind, policy, uri);
+            Query { id, texts: vec!["lookup".into()], ..ask(Op::GetRoute) }
         }
         ("match", _) => Query { texts: vec![given.text(0, "a URI")?.to_owned()], ..ask(Op::MatchRoutes) },
         ("get", _) => about(Op::GetRoute)?,
@@ -227,23 +215,13 @@ fn session_query(name: &str, me: u64, given: &Arguments) -> Result<Option<Query>
 /// Translates an answer into the positional argument of the RESULT, if it has one.
 pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Option<OwnedValue>, Refused> {
     let no_session = || refuse(RouterError::NoSuchSession, format!("there is no session {}", query.session));
-    let no_route = || match query.kind {
-        RouteKind::Topic => {
-            refuse(RouterError::NoSuchSubscription, format!("there is no subscription {}", query.id))
-        }
-        RouteKind::Procedure => {
-            refuse(RouterError::NoSuchRegistration, format!("there is no registration {}", query.id))
-        }
-    };
+    let no_route = || Err(no_such_route(query));
     let ids = |at: usize| OwnedValue::list(part.ids[at].iter().copied());
     let found = part.count > 0;
     Ok(Some(match query.op {
         Op::CountSessions | Op::KillByAuthrole | Op::KillAll => part.count.into(),
         Op::ListSessions | Op::KillByAuthid => ids(0),
-        Op::GetSession => match &part.details {
-            Some(details) => details.clone(),
-            None => return no_session(),
-        },
+        Op::GetSession => return part.details.clone().map_or_else(no_session, |details| Ok(Some(details))),
         Op::Kill | Op::ModifyDetails if !found => return no_session(),
         Op::ModifyDetails if part.more => {
             return refuse(RouterError::InvalidArgument, "the session's details would be too long");
@@ -251,20 +229,15 @@ pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Optio
         Op::Kill | Op::ModifyDetails => return Ok(None),
         Op::ListRoutes => OwnedValue::dict([("exact", ids(0)), ("prefix", ids(1)), ("wildcard", ids(2))]),
         Op::MatchRoutes if query.kind == RouteKind::Procedure => {
-            match part.routes.iter().max_by_key(|route| precedence(route.policy, &route.uri)) {
-                Some(route) => route_id(realm, query.kind, route.policy, &route.uri).into(),
-                None => OwnedValue::Null,
-            }
+            let best = part.routes.iter().max_by_key(|route| precedence(route.policy, &route.uri));
+            best.map_or(OwnedValue::Null, |route| {
+                route_id(realm, query.kind, route.policy, &route.uri).into()
+            })
         }
         Op::MatchRoutes if part.ids[0].is_empty() => OwnedValue::Null,
         Op::MatchRoutes => ids(0),
-        Op::GetRoute if !query.texts.is_empty() => {
-            if found {
-                query.id.into()
-            } else {
-                OwnedValue::Null
-            }
-        }
+        Op::GetRoute if !query.texts.is_empty() && found => query.id.into(),
+        Op::GetRoute if !query.texts.is_empty() => OwnedValue::Null,
         Op::GetRoute => match part.routes.first() {
             Some(route) => route_details(query.kind, query.id, route),
             None => return no_route(),
@@ -282,17 +255,23 @@ pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Optio
     }))
 }
 
-pub(crate) fn route_details(kind: RouteKind, id: u64, route: &RouteInfo) -> OwnedValue {
-    let mut details = vec![
-        ("id".to_owned(), id.into()),
-        ("created".to_owned(), iso_8601(route.created_ms).into()),
-        ("uri".to_owned(), route.uri.as_str().into()),
-        ("match".to_owned(), route.policy.name().into()),
+pub(super) fn no_such_route(query: &Query) -> Refused {
+    let (error, what) = match query.kind {
+        RouteKind::Topic => (RouterError::NoSuchSubscription, "subscription"),
+        RouteKind::Procedure => (RouterError::NoSuchRegistration, "registration"),
+    };
+    (error, format!("there is no {what} {}", query.id))
+}
+
+pub(super) fn route_details(kind: RouteKind, id: u64, route: &RouteInfo) -> OwnedValue {
+    let details = [
+        ("id", OwnedValue::from(id)),
+        ("created", iso_8601(route.created_ms).into()),
+        ("uri", route.uri.as_str().into()),
+        ("match", route.policy.name().into()),
     ];
-    if kind == RouteKind::Procedure {
-        details.push(("invoke".to_owned(), route.invoke.as_str().into()));
-    }
-    OwnedValue::Dict(details)
+    let invoke = (kind == RouteKind::Procedure).then(|| ("invoke", route.invoke.as_str().into()));
+    OwnedValue::dict(details.into_iter().chain(invoke))
 }
 
 impl Meta {
@@ -305,18 +284,16 @@ impl Meta {
         part: Option<Part>,
     ) {
         let Some(session) = router.cx.clients.of_owner(caller.owner) else { return };
-        let index = session.realm;
-        let realm = router.cx.routes.realms[index].id;
-        let Some(part) = part else {
-            let text = "too many questions to the router are under way";
-            return router.dealer.answer_error(&mut router.cx, caller, RouterError::Unavailable, text);
+        let realm = router.cx.routes.realms[session.realm].id;
+        let answered = match part {
+            None => refuse(RouterError::Unavailable, "too many questions to the router are under way"),
+            Some(part) if query.op.is_about_events() => self.finish_events(router, caller, query, part),
+            Some(part) => {
+                result(query, realm, &part).map(|it| Self::answer_value(router, caller, it.as_ref(), &part))
+            }
         };
-        if query.op.is_about_events() {
-            return self.finish_events(router, caller, index, query, &part);
-        }
-        match result(query, realm, &part) {
-            Ok(value) => Self::answer_value(router, caller, value.as_ref(), &part),
-            Err((error, text)) => router.dealer.answer_error(&mut router.cx, caller, error, &text),
+        if let Err((error, text)) = answered {
+            router.dealer.answer_error(&mut router.cx, caller, error, &text);
         }
     }
 

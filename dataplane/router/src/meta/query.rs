@@ -77,11 +77,6 @@ impl Op {
         matches!(self, Self::FindEvents | Self::GetEvents)
     }
 
-    /// Whether at most one shard can answer.
-    pub(crate) const fn has_one_answer(self) -> bool {
-        matches!(self, Self::GetSession | Self::Kill | Self::ModifyDetails)
-    }
-
     /// Whether it may end many sessions, which takes longer.
     pub(crate) const fn ends_many(self) -> bool {
         matches!(self, Self::KillByAuthid | Self::KillByAuthrole | Self::KillAll)
@@ -117,6 +112,11 @@ impl Query {
         }
     }
 
+    /// Whether `part` is from the one shard that can answer.
+    pub(super) const fn is_settled_by(&self, part: &Part) -> bool {
+        matches!(self.op, Op::GetSession | Op::Kill | Op::ModifyDetails) && part.count > 0
+    }
+
     pub fn pack(&self) -> Vec<u8> {
         let op = if self.op == Op::Survey { Op::CountPeers } else { self.op };
         OwnedValue::List(vec![
@@ -136,13 +136,9 @@ impl Query {
     pub fn unpack(bytes: &[u8]) -> Option<Self> {
         let whole = unpack(bytes)?;
         let [op, kind, id, session, after, limit, texts, details] = whole.as_list()? else { return None };
-        let kind = match kind.as_u64()? {
-            0 => RouteKind::Topic,
-            1 => RouteKind::Procedure,
-            _ => return None,
-        };
+        let kind = numbered(&[RouteKind::Topic, RouteKind::Procedure], kind)?;
         let texts = texts.as_list().filter(|texts| texts.len() <= TEXTS_MAX)?;
-        let op = *Op::ALL.get(usize::try_from(op.as_u64()?).ok()?)?;
+        let op = numbered(&Op::ALL, op)?;
         Some(Self {
             op: if op == Op::CountPeers && details.as_list().is_some() { Op::Survey } else { op },
             kind,
@@ -159,6 +155,11 @@ impl Query {
 /// A string of at most [`TEXT_BYTES_MAX`] bytes.
 pub(super) fn text(value: &OwnedValue) -> Option<String> {
     value.as_str().filter(|text| text.len() <= TEXT_BYTES_MAX).map(str::to_owned)
+}
+
+/// The variant with this number.
+fn numbered<T: Copy>(all: &[T], number: &OwnedValue) -> Option<T> {
+    all.get(usize::try_from(number.as_u64()?).ok()?).copied()
 }
 
 fn unpack(bytes: &[u8]) -> Option<OwnedValue> {
@@ -195,6 +196,11 @@ pub struct Part {
 }
 
 impl Part {
+    /// Stands for a shard or node that has not answered.
+    pub(super) fn missing() -> Self {
+        Self { partial: true, ..Self::default() }
+    }
+
     pub fn pack(&self) -> Vec<u8> {
         let ids = self.ids.iter().map(|ids| OwnedValue::list(ids.iter().copied()));
         let route = |route: &RouteInfo| {
@@ -228,15 +234,8 @@ impl Part {
         };
         let route = |route: &OwnedValue| {
             let [policy, uri, created_ms, invoke] = route.as_list()? else { return None };
-            let policy = [Match::Exact, Match::Prefix, Match::Wildcard]
-                .get(usize::try_from(policy.as_u64()?).ok()?)
-                .copied()?;
-            Some(RouteInfo {
-                policy,
-                uri: text(uri)?,
-                created_ms: created_ms.as_u64()?,
-                invoke: text(invoke)?,
-            })
+            let (policy, created_ms) = (numbered(&Match::ALL, policy)?, created_ms.as_u64()?);
+            Some(RouteInfo { policy, uri: text(uri)?, created_ms, invoke: text(invoke)? })
         };
         let routes = routes.as_list().filter(|routes| routes.len() <= ROUTES_MAX)?;
         let events = events.as_list().filter(|events| events.len() <= EVENTS_MAX)?;

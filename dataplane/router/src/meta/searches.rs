@@ -23,10 +23,10 @@ const CHECK_NS: usize = 200;
 /// Limit on waiting searches of a shard; beyond it a search ends after its first slice.
 const SEARCHES_MAX: usize = 64;
 /// Time limit of a search. After it nobody waits for the result.
-const SEARCH_TIME: Duration = Duration::from_secs(2);
+pub(super) const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(super) enum Place {
     /// After the session with this id.
     Sessions(u64),
     /// After the route with this id and index.
@@ -37,39 +37,33 @@ pub(crate) enum Place {
 /// A query, and the progress of its search.
 #[derive(Debug)]
 pub struct Search {
-    realm: RealmIndex,
-    query: Query,
+    pub(super) realm: RealmIndex,
+    pub(super) query: Query,
     /// The asking shard and its query token.
-    asker: (ShardId, u64),
-    until: Instant,
-    place: Place,
-    part: Part,
+    pub(super) asker: (ShardId, u64),
+    pub(super) until: Instant,
+    pub(super) place: Place,
+    pub(super) part: Part,
 }
 
 impl Meta {
-    /// Starts a search; `part` is what is known already. Returns `None` if it continues in later turns: the
-    /// asking shard gets the part later.
-    pub(crate) fn search(
+    /// Starts a search. `None` if it continues in later turns: the asking shard gets the part then.
+    pub(super) fn search(
         &mut self,
         router: &mut Router<impl SessionTable>,
-        realm: RealmIndex,
-        query: &Query,
-        asker: (ShardId, u64),
-        (place, part): (Place, Part),
+        mut search: Search,
     ) -> Option<Part> {
-        let until = router.cx.env.now + SEARCH_TIME;
-        let mut search = Search { realm, query: query.clone(), asker, until, place, part };
-        if self.searches.is_empty() && self.search_slice(router, &mut search) {
+        if self.searches.is_empty() && search.slice(router) {
             return Some(search.part);
         }
         if self.searches.len() >= SEARCHES_MAX {
             router.cx.env.metrics.count(Counter::LimitReached);
             search.part.partial = true;
-            if query.op == Op::GetEvents {
+            if search.query.op == Op::GetEvents {
                 // It is unknown whether this shard keeps the history.
                 search.part.count = 0;
             }
-            search.part.bound(query.limit);
+            search.part.bound(search.query.limit);
             return Some(search.part);
         }
         self.searches.push_back(search);
@@ -86,25 +80,27 @@ impl Meta {
             {
                 continue;
             }
-            if self.search_slice(router, &mut search) {
+            if search.slice(router) {
                 self.answer_shard(router, shard, token, search.part);
             } else {
                 self.searches.push_back(search);
             }
         }
     }
+}
 
+impl Search {
     /// Runs one slice. Returns whether the search is finished.
-    fn search_slice(&mut self, router: &mut Router<impl SessionTable>, search: &mut Search) -> bool {
+    fn slice(&mut self, router: &mut Router<impl SessionTable>) -> bool {
         let steps = router.cx.env.budget.steps(CHECK_NS);
         let mut checks = steps;
-        let done = match search.place {
-            Place::Sessions(_) => self.search_sessions(router, search, &mut checks),
-            Place::Routes(..) => self.search_routes(router, search, &mut checks),
-            Place::Events(_) => self.search_events(router, search, &mut checks),
+        let done = match self.place {
+            Place::Sessions(_) => self.search_sessions(router, &mut checks),
+            Place::Routes(..) => self.search_routes(router, &mut checks),
+            Place::Events(_) => self.search_events(router, &mut checks),
         };
-        if search.query.op == Op::Survey {
-            search.part.count += (steps - checks) as u64;
+        if self.query.op == Op::Survey {
+            self.part.count += (steps - checks) as u64;
         }
         // A slice without anything to check has a cost too.
         router.cx.env.budget.spend((steps - checks + 1) * CHECK_NS);
@@ -112,13 +108,8 @@ impl Meta {
     }
 
     /// Sessions with certain roles, or that hold a route, by ascending id.
-    fn search_sessions(
-        &self,
-        router: &mut Router<impl SessionTable>,
-        search: &mut Search,
-        checks: &mut usize,
-    ) -> bool {
-        let Search { realm, query, place: Place::Sessions(after), part, .. } = search else { return true };
+    fn search_sessions(&mut self, router: &Router<impl SessionTable>, checks: &mut usize) -> bool {
+        let Self { realm, query, place: Place::Sessions(after), part, .. } = self else { return true };
         let survey = Survey::of(query);
         for (&id, &slot) in router.cx.clients.ids().range(after.saturating_add(1)..) {
             if *checks == 0 {
@@ -134,13 +125,10 @@ impl Meta {
                 }
                 continue;
             }
-            let is_meant = match (query.op, query.kind) {
-                (Op::ListPeers, RouteKind::Topic) => router.broker.is_subscribed(slot, query.id),
-                (Op::ListPeers, RouteKind::Procedure) => router.dealer.is_callee(slot, query.id),
-                _ => {
-                    query.texts.is_empty()
-                        || query.texts.iter().any(|role| session.identity.authrole == **role)
-                }
+            let has_role = |role: &String| session.identity.authrole == **role;
+            let is_meant = match query.op {
+                Op::ListPeers => router.is_holder(query.kind, slot, query.id),
+                _ => query.texts.is_empty() || query.texts.iter().any(has_role),
             };
             if !is_meant {
                 continue;
@@ -160,32 +148,22 @@ impl Meta {
     }
 
     /// Routes held by local sessions, by ascending id, in a list for each policy.
-    fn search_routes(
-        &self,
-        router: &mut Router<impl SessionTable>,
-        search: &mut Search,
-        checks: &mut usize,
-    ) -> bool {
-        let Search { realm, query, place: Place::Routes(id, index), part, .. } = search else { return true };
-        let Router { broker, dealer, .. } = &*router;
+    fn search_routes(&mut self, router: &Router<impl SessionTable>, checks: &mut usize) -> bool {
+        let Self { realm, query, place: Place::Routes(id, index), part, .. } = self else { return true };
         let survey = Survey::of(query);
-        let ids = if query.kind == RouteKind::Topic { broker.ids() } else { &dealer.ids };
+        let ids = if query.kind == RouteKind::Topic { router.broker.ids() } else { &router.dealer.ids };
         for (next, at) in ids.after((*id, *index)) {
             if *checks == 0 {
                 return false;
             }
             *checks -= 1;
             (*id, *index) = (next, at);
+            let Some(route) = router.route_at(query.kind, *realm, at) else { continue };
             if let Some(survey) = survey {
-                survey.check_route(router, *realm, (next, at), part);
+                survey.check_route(router, next, &route, part);
                 continue;
             }
-            let policy = match query.kind {
-                RouteKind::Topic => broker.listed(*realm, at).map(|topic| topic.policy),
-                RouteKind::Procedure => dealer.listed(*realm, at).map(|procedure| procedure.policy),
-            };
-            let Some(policy) = policy else { continue };
-            let ids = &mut part.ids[policy as usize];
+            let ids = &mut part.ids[route.policy as usize];
             // One id above the limit shows that there are more.
             if ids.len() <= query.limit {
                 ids.push(next);
@@ -198,13 +176,8 @@ impl Meta {
     }
 
     /// Events of a history. If the history is removed meanwhile, the search ends with what it has found.
-    fn search_events(
-        &self,
-        router: &mut Router<impl SessionTable>,
-        search: &mut Search,
-        checks: &mut usize,
-    ) -> bool {
-        let Search { realm, query, place: Place::Events(selection), part, .. } = search else { return true };
+    fn search_events(&mut self, router: &Router<impl SessionTable>, checks: &mut usize) -> bool {
+        let Self { realm, query, place: Place::Events(selection), part, .. } = self else { return true };
         let log = router.broker.log_of(*realm, query.id);
         let more = log.map_or(Some(false), |log| log.continue_search(selection, checks));
         let Some(more) = more else { return false };

@@ -8,9 +8,9 @@ use crate::dispatch::Router;
 use crate::error::{Refused, RouterError, refuse};
 use crate::meta::procedures::Arguments;
 use crate::meta::query::{IDS_MAX, Op, Part, Query, text};
+use crate::meta::tables::LocalRoute;
 use crate::meta::traces::SECONDS_MAX;
 use crate::sessions::{SessionInfo, SessionTable};
-use crate::values::RealmIndex;
 use base::ids::{Match, RouteKind};
 use base::pattern::overlap;
 use codec::wamp::OwnedValue;
@@ -108,7 +108,7 @@ impl<'a> Survey<'a> {
         part: &mut Part,
     ) {
         let identity = session.identity;
-        let is_wanted = (self.query.id == 0 || self.holds(router, slot, self.query.id))
+        let is_wanted = (self.query.id == 0 || router.is_holder(self.query.kind, slot, self.query.id))
             && (self.is_in_name(&identity.authid)
                 || identity.authrole.contains(self.search)
                 || session.client_id.is_some_and(|id| id.contains(self.search))
@@ -126,28 +126,18 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Adds the route with this id and index if its URI has the text, or its pattern matches it.
-    pub(crate) fn check_route(
+    /// Adds the route with this id if its URI has the text, or its pattern matches it.
+    pub(super) fn check_route(
         self,
         router: &Router<impl SessionTable>,
-        realm: RealmIndex,
-        (id, at): (u64, u32),
+        id: u64,
+        route: &LocalRoute<'_>,
         part: &mut Part,
     ) {
-        let found: Option<(&str, Match, usize, &str)> = match self.query.kind {
-            RouteKind::Topic => router
-                .broker
-                .listed(realm, at)
-                .map(|topic| (&*topic.uri, topic.policy, topic.subscribers.len(), "")),
-            RouteKind::Procedure => router
-                .dealer
-                .listed(realm, at)
-                .map(|held| (&*held.uri, held.policy, 1, held.options.wish.invoke.name())),
-        };
-        let Some((uri, policy, holders, invoke)) = found else { return };
+        let LocalRoute { policy, uri, invoke, holders, .. } = *route;
         let is_held = || {
             let slot = router.cx.clients.ids().get(&self.query.session);
-            slot.is_some_and(|slot| self.holds(router, *slot, id))
+            slot.is_some_and(|slot| router.is_holder(self.query.kind, *slot, id))
         };
         // Most routes of a long table lie outside the page, and cost no allocation.
         let is_before = uri < self.cursor && !self.cursor.starts_with(uri);
@@ -158,7 +148,7 @@ impl<'a> Survey<'a> {
             && (self.query.session == 0 || is_held());
         if is_wanted {
             let row = OwnedValue::dict([
-                ("holders", OwnedValue::from(holders)),
+                ("holders", OwnedValue::from(holders.len())),
                 ("id", id.into()),
                 ("uri", uri.into()),
                 ("match", policy.name().into()),
@@ -183,11 +173,8 @@ impl<'a> Survey<'a> {
                     ("authid", claimed.authid.as_str().into()),
                     ("reason", refusal.reason.as_str().into()),
                 ]);
-                self.offer(
-                    format!("{:016x}-{shard}-{:016x}", !refusal.at_ms, !refusal.number),
-                    row,
-                    &mut part,
-                );
+                let key = format!("{:016x}-{shard}-{:016x}", !refusal.at_ms, !refusal.number);
+                self.offer(key, row, &mut part);
             }
         }
         part
@@ -212,13 +199,6 @@ impl<'a> Survey<'a> {
 
     fn may_be_address(self) -> bool {
         self.search.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:".contains(&byte))
-    }
-
-    fn holds(self, router: &Router<impl SessionTable>, slot: Slot, route: u64) -> bool {
-        match self.query.kind {
-            RouteKind::Topic => router.broker.is_subscribed(slot, route),
-            RouteKind::Procedure => router.dealer.is_callee(slot, route),
-        }
     }
 
     fn offer(self, key: String, row: OwnedValue, part: &mut Part) {

@@ -132,7 +132,7 @@ impl Relay {
 
     /// The caller of an open call that was sent over this lane.
     pub(crate) fn caller_of(&self, at: usize, id: u64) -> Option<Caller> {
-        self.lanes.get(at).and_then(Option::as_ref)?.calls.get(id)
+        self.lanes.get(at)?.as_ref()?.calls.get(id)
     }
 
     pub fn cancel(&mut self, env: &mut ShardEnv, at: usize, id: u64, mode: CancelMode, timeout: bool) {
@@ -160,7 +160,7 @@ impl Relay {
 
     /// Tells a guest whether the callee enforces the timeout of its call, if the call asks for that.
     pub(crate) fn cede_time(&mut self, env: &mut ShardEnv, caller: Caller, to_callee: bool) {
-        if self.route_of(caller).is_some() {
+        if self.route_mut(caller).is_some() {
             self.circuit_reply(env, caller.owner.slot, |out| {
                 put_with_extra(out, Kind::TimeCeded, caller.request, &[to_callee.into()]);
             });
@@ -185,15 +185,10 @@ impl Relay {
         }
     }
 
-    pub(crate) fn route_of(&self, caller: Caller) -> Option<Route> {
-        let circuit = self.circuits.get(caller.owner.slot)?;
-        (circuit.id == caller.owner.session).then(|| circuit.calls.get(caller.request)).flatten()
-    }
-
-    pub fn set_route(&mut self, caller: Caller, route: Route) {
-        if let Some(guest) = self.guest(caller.owner) {
-            guest.calls.set(caller.request, route);
-        }
+    /// The route of a guest's call, while it is open.
+    #[inline]
+    pub(crate) fn route_mut(&mut self, caller: Caller) -> Option<&mut Route> {
+        self.guest(caller.owner)?.calls.get_mut(caller.request)
     }
 
     /// Sends an answer to the guest that called, if it is still there.
@@ -202,7 +197,7 @@ impl Relay {
         let Some(guest) = self.guest(caller.owner) else { return };
         let progress = answering.kind == Answer::Progress;
         let open = if progress {
-            guest.calls.get(caller.request).is_some()
+            guest.calls.get_mut(caller.request).is_some()
         } else {
             guest.calls.remove(caller.request)
         };

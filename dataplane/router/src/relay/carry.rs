@@ -7,7 +7,7 @@
 use crate::env::ShardEnv;
 use crate::mesh::{ToPort, ToSession};
 use crate::relay::Relay;
-use crate::relay::circuit::Phase;
+use crate::relay::circuit::Circuit;
 use crate::relay::frames::BadFrame;
 use crate::relay::lanes::{LaneState, Queued};
 use base::ids::RealmId;
@@ -18,6 +18,9 @@ use model::relay::{BARE_BYTES, Content, Frame, Kind, put_with_extra};
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
 /// are closed, and the clients reconnect when there is room.
 const CARRIED_QUEUE_PART: usize = 2;
+
+/// A request of another node: the slot and the id of its circuit, and its own number of the request.
+pub type GuestRequest = (Slot, u64, u64);
 
 pub(super) fn put(kind: Kind, (realm, id): (RealmId, u64), extra: &[u8], bytes: &[u8], out: &mut Vec<u8>) {
     let payload = Payload { args: Some(bytes), kwargs: None };
@@ -38,56 +41,41 @@ impl Relay {
             == Queued::Yes
     }
 
-    /// Answers a query of another node if its circuit still exists.
-    pub fn tell(&mut self, env: &mut ShardEnv, slot: Slot, circuit: u64, token: u64, packed: &[u8]) {
+    /// Answers a request of another node if its circuit still exists.
+    pub(crate) fn tell(&mut self, env: &mut ShardEnv, kind: Kind, to: GuestRequest, packed: &[u8]) {
+        let (slot, circuit, token) = to;
         if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
-            self.circuit_reply(env, slot, |out| put(Kind::Tell, (RealmId(0), token), &[], packed, out));
+            self.circuit_reply(env, slot, |out| put(kind, (RealmId(0), token), &[], packed, out));
         }
     }
 
-    /// The frame version of a lane's circuit, if it has an open one.
-    pub(super) fn open_version(&self, lane: usize) -> Option<u16> {
+    /// The circuit of a lane and its slot, if it has an open one.
+    pub(super) fn open_circuit(&self, lane: usize) -> Option<(Slot, &Circuit)> {
         let LaneState::Linked { slot, open: true } = self.lanes.get(lane)?.as_ref()?.state else {
             return None;
         };
-        let circuit = self.circuits.get(slot).filter(|circuit| matches!(circuit.phase, Phase::Open))?;
-        Some(circuit.version)
+        Some((slot, self.circuits.get(slot).filter(|circuit| circuit.is_open())?))
     }
 
     /// Sends client ids to a node, if it is connected now.
     pub fn send_client_ids(&mut self, env: &mut ShardEnv, node: u16, token: u64, packed: &[u8]) -> Queued {
         let at = self.lane_of(node, 0);
-        if self.open_version(at).is_none() {
+        if self.open_circuit(at).is_none() {
             return Queued::Down;
         }
         let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
         self.lane_send(env, at, BARE_BYTES + packed.len(), 0, put)
     }
 
-    /// Answers the client ids of another node if its circuit still exists.
-    pub fn answer_client_ids(
-        &mut self,
-        env: &mut ShardEnv,
-        (slot, circuit, token): (Slot, u64, u64),
-        packed: &[u8],
-    ) {
-        if self.circuits.get(slot).is_some_and(|guest| guest.id == circuit) {
-            self.circuit_reply(env, slot, |out| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out));
-        }
+    pub fn answer_client_ids(&mut self, env: &mut ShardEnv, to: GuestRequest, packed: &[u8]) {
+        self.tell(env, Kind::ClientIds, to, packed);
     }
 
     /// Asks another node to hold a connection back or release it.
     pub fn hold(&mut self, env: &mut ShardEnv, lane: u32, name: u64, on: bool) {
-        let Some(Some(lane)) = self.lanes.get(lane as usize) else { return };
-        let LaneState::Linked { slot, open: true } = lane.state else { return };
-        let Some(circuit) = self.circuits.get_mut(slot) else { return };
-        if !matches!(circuit.phase, Phase::Open) {
-            return;
+        if let Some((slot, _)) = self.open_circuit(lane as usize) {
+            self.queue(env, slot, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
         }
-        let bytes =
-            circuit.out.append(&mut env.pool, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
-        self.queued_bytes += bytes;
-        self.mark_dirty(slot);
     }
 
     /// Sends an operation to a session of another node. Returns false if that is impossible.

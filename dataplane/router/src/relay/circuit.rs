@@ -18,7 +18,7 @@ pub enum Role {
 }
 
 #[derive(Debug)]
-pub enum Phase {
+pub(super) enum Phase {
     Securing,
     /// The cluster's own handshake.
     Greeting(Box<Handshake>),
@@ -28,7 +28,7 @@ pub enum Phase {
 }
 
 #[derive(Debug)]
-pub struct Circuit {
+pub(super) struct Circuit {
     pub generation: u32,
     /// Unique among all circuits of this shard.
     pub id: u64,
@@ -41,9 +41,9 @@ pub struct Circuit {
     /// On a lane: the frame version that the other end supports.
     pub version: u16,
     /// On a guest: the id of its last frame about a route, or 0.
-    pub(crate) last_route: u64,
+    pub last_route: u64,
     /// The handshake is complete.
-    pub(crate) greeted: bool,
+    pub greeted: bool,
     /// Listed in `Relay::dirty`.
     pub dirty: bool,
     /// The driver is sending a `SendBuf`.
@@ -54,14 +54,14 @@ pub struct Circuit {
     /// Length of `input` as counted in the shard's total.
     pub partial_bytes: usize,
     /// Events in `out`.
-    pub(crate) events_queued: u64,
+    pub events_queued: u64,
     /// Events that were sent but may not have arrived, and their number plus queued ones at the last ping.
-    pub(crate) events_sent: u64,
-    pub(crate) events_pinged: u64,
+    pub events_sent: u64,
+    pub events_pinged: u64,
     pub out: SendQueue,
     pub input: Vec<u8>,
     pub guess: Guess,
-    pub(crate) received_at: Instant,
+    pub received_at: Instant,
     /// The unanswered ping, and when it was sent.
     pub pinged: Option<(u64, Instant)>,
     pub ping_at: Instant,
@@ -110,9 +110,14 @@ impl Circuit {
     }
 
     /// On a guest: the shard at the other end, and its last frame about a route.
-    pub(crate) fn route_source(&self) -> Option<RouteSource> {
+    pub fn route_source(&self) -> Option<RouteSource> {
         let (LaneName { epoch, shard, .. }, _) = self.lane?;
         (self.last_route > 0).then_some(RouteSource { epoch, shard, id: self.last_route })
+    }
+
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        matches!(self.phase, Phase::Open)
     }
 
     /// Whether there are bytes to send.

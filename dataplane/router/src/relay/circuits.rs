@@ -1,74 +1,48 @@
-//! The circuits of a shard by slot, with quick look-up and iteration.
-//!
-//! Invariant: `places` has for each slot the index of its circuit in `list`, or [`NOWHERE`].
+//! The circuits of a shard by slot. Few slots are circuits, so they are also listed.
 
+use crate::env::slots::Slots;
 use crate::relay::circuit::Circuit;
 use identity::Slot;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
-pub(crate) struct Circuits {
-    /// Indexed by slots of all connections of the shard, few of which are circuits.
-    places: Vec<u32>,
-    list: Vec<(Slot, Box<Circuit>)>,
+pub(super) struct Circuits {
+    by_slot: Slots<Circuit>,
+    slots: BTreeSet<Slot>,
 }
-
-const NOWHERE: u32 = u32::MAX;
 
 impl Circuits {
     #[inline]
-    fn place(&self, slot: Slot) -> usize {
-        self.places.get(slot.index()).map_or(NOWHERE, |place| *place) as usize
-    }
-
-    #[inline]
     pub fn get(&self, slot: Slot) -> Option<&Circuit> {
-        self.list.get(self.place(slot)).map(|(_, circuit)| &**circuit)
+        self.by_slot.get(slot)
     }
 
     #[inline]
     pub fn get_mut(&mut self, slot: Slot) -> Option<&mut Circuit> {
-        let place = self.place(slot);
-        self.list.get_mut(place).map(|(_, circuit)| &mut **circuit)
+        self.by_slot.get_mut(slot)
     }
 
-    /// Adds a circuit. The slot must have none.
+    /// Adds a circuit. The driver reuses a slot only after `Output::Close`.
     pub fn insert(&mut self, slot: Slot, circuit: Circuit) {
-        assert!(self.get(slot).is_none(), "the driver reuses a slot only after Output::Close");
-        if self.places.len() <= slot.index() {
-            self.places.resize(slot.index() + 1, NOWHERE);
-        }
-        self.places[slot.index()] = self.list.len() as u32;
-        self.list.push((slot, Box::new(circuit)));
+        self.by_slot.insert(slot, circuit);
+        self.slots.insert(slot);
     }
 
     pub fn remove(&mut self, slot: Slot) -> Option<Box<Circuit>> {
-        let place = self.place(slot);
-        if place >= self.list.len() {
-            return None;
-        }
-        let (_, circuit) = self.list.swap_remove(place);
-        self.places[slot.index()] = NOWHERE;
-        if let Some((moved, _)) = self.list.get(place) {
-            self.places[moved.index()] = place as u32;
-        }
-        Some(circuit)
+        self.slots.remove(&slot);
+        self.by_slot.remove(slot)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.slots.is_empty()
     }
 
-    /// In no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, &Circuit)> {
-        self.list.iter().map(|(slot, circuit)| (*slot, &**circuit))
-    }
-
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Circuit> {
-        self.list.iter_mut().map(|(_, circuit)| &mut **circuit)
+        self.slots.iter().filter_map(|slot| Some((*slot, self.get(*slot)?)))
     }
 
     pub fn slots(&self) -> Vec<Slot> {
-        self.list.iter().map(|(slot, _)| *slot).collect()
+        self.slots.iter().copied().collect()
     }
 }
 

@@ -15,7 +15,7 @@ const FAULT_TIME: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub struct Fault {
+pub(super) struct Fault {
     /// The reason for which the current attempt fails.
     current: Option<String>,
     /// The reason of the last failed attempt; empty while a circuit is open.
@@ -32,8 +32,8 @@ impl Relay {
         match circuit.role {
             Role::Lane(at) => self.lane_fault(at, reason),
             Role::Guest => {
-                if let Some(untold) = self.refusals.admit(env.now, 0) {
-                    let untold = Some(untold).filter(|untold| *untold > 0);
+                if let Some(suppressed) = self.refusals.admit(env.now, 0) {
+                    let untold = (suppressed > 0).then_some(suppressed);
                     let (from, reason) = (from.to_string(), shown(&reason.to_string()));
                     tracing::warn!(from, %reason, untold, "refused a relay connection");
                 }

@@ -2,7 +2,7 @@
 
 use crate::env::ShardEnv;
 use crate::relay::Relay;
-use crate::relay::circuit::{Phase, Role};
+use crate::relay::circuit::Role;
 use crate::values::RealmIndex;
 use base::ids::RealmId;
 use identity::Slot;
@@ -141,17 +141,25 @@ impl Relay {
         let queue_max = self.config.as_ref().map_or(0, |config| config.queue_max + FRAME_BYTES_MAX);
         let queue_max = queue_max.max(self.memory_max / 2);
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
-        if !matches!(circuit.phase, Phase::Open) {
+        if !circuit.is_open() {
             return;
         }
         if circuit.queued_bytes() > queue_max {
             env.metrics.count(Counter::RelaySlow);
-            let now = env.now;
             self.queued_bytes -= circuit.out.clear(&mut env.pool);
-            return self.close(slot, now);
+            return self.close(slot, env.now);
         }
-        self.queued_bytes += circuit.out.append(&mut env.pool, write);
         env.metrics.count(Counter::RelayFramesSent);
-        self.mark_dirty(slot);
+        self.queue(env, slot, write);
+    }
+
+    /// Queues bytes for a circuit, whatever its state and its limits.
+    #[inline]
+    pub(super) fn queue(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        self.queued_bytes += circuit.out.append(&mut env.pool, write);
+        if !std::mem::replace(&mut circuit.dirty, true) {
+            self.dirty.push(slot);
+        }
     }
 }

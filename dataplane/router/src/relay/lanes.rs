@@ -4,7 +4,7 @@ use crate::env::ShardEnv;
 use crate::env::pool::Pool;
 use crate::env::queue::SendQueue;
 use crate::error::RouterError;
-use crate::relay::circuit::{Circuit, Phase, Role};
+use crate::relay::circuit::Role;
 use crate::relay::faults::Fault;
 use crate::relay::open::Callers;
 use crate::relay::output::{Dial, Output};
@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LaneState {
+pub(super) enum LaneState {
     /// It connects at this time.
     Waiting { until: Instant },
     /// The driver connects it.
@@ -32,7 +32,7 @@ pub enum LaneState {
 
 /// One of the connections to a node.
 #[derive(Debug)]
-pub struct Lane {
+pub(super) struct Lane {
     pub node: u16,
     pub address: SocketAddr,
     pub epoch: BootEpoch,
@@ -42,7 +42,7 @@ pub struct Lane {
     /// Failed attempts since a circuit was last open.
     failures: u32,
     /// When the last open circuit was lost.
-    pub(crate) down_since: Instant,
+    pub down_since: Instant,
     /// Until then new frames are queued until a circuit opens.
     holds_until: Instant,
     /// No circuit was open yet.
@@ -53,7 +53,7 @@ pub struct Lane {
     /// Requests may be sent to the node; otherwise it is only watched.
     pub is_used: bool,
     /// The data plane counts as reachable: see [`crate::relay::reach`].
-    pub(crate) is_reachable: bool,
+    pub is_reachable: bool,
     /// Frames that wait for a circuit.
     held: SendQueue,
     held_events: u64,
@@ -161,12 +161,9 @@ impl Relay {
         let Some(lane) = self.lanes[at].as_mut() else { return false };
         lane.state = LaneState::Linked { slot: conn.slot, open: false };
         lane.attempt = dial.0;
-        let deadline = env.now + HANDSHAKE_TIME_MAX;
-        let role = (Role::Lane(at), lane.address.ip().into());
-        let id = self.circuit_id();
-        self.circuits.insert(conn.slot, Circuit::new(conn.generation, id, role, env.now, deadline));
-        self.schedule(deadline);
-        self.begin(env, conn.slot)
+        let origin = lane.address.ip().into();
+        self.begin(env, conn, (Role::Lane(at), origin), HANDSHAKE_TIME_MAX);
+        true
     }
 
     pub fn lane_dial_failed(&mut self, env: &mut ShardEnv, dial: Dial, error: &io::Error) {
@@ -222,7 +219,7 @@ impl Relay {
     pub(crate) fn lane_lost(&mut self, env: &mut ShardEnv, at: usize) {
         let now = env.now;
         let Some(lane) = self.lanes[at].as_mut() else { return };
-        let was_open = matches!(lane.state, LaneState::Linked { open: true, .. });
+        let was_open = lane.is_open();
         if was_open {
             (lane.down_since, lane.holds_until) = (now, now + HOLD_TIME);
             self.schedule(now + HOLD_TIME);
@@ -300,11 +297,9 @@ impl Relay {
             if is_crowded { self.crowded(bytes_max) } else { (self.lane_queue_max, true) };
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return Queued::Down };
         let circuit = match lane.state {
-            LaneState::Linked { slot, open: true } => self
-                .circuits
-                .get_mut(slot)
-                .filter(|circuit| matches!(circuit.phase, Phase::Open))
-                .map(|circuit| (slot, circuit)),
+            LaneState::Linked { slot, open: true } => {
+                self.circuits.get_mut(slot).filter(|circuit| circuit.is_open()).map(|circuit| (slot, circuit))
+            }
             _ => None,
         };
         let (out, count, queued, flush) = match circuit {
@@ -346,7 +341,7 @@ impl Relay {
     pub(crate) fn lane_timeout(&mut self, env: &mut ShardEnv, at: usize) -> Option<Instant> {
         let now = env.now;
         let lane = self.lanes[at].as_ref()?;
-        let open = matches!(lane.state, LaneState::Linked { open: true, .. });
+        let open = lane.is_open();
         let idle = lane.held.is_empty() && lane.calls.is_empty() && !lane.is_reachable;
         if !open && !idle && !lane.holds(now) {
             // It has held its frames for too long.

@@ -12,43 +12,38 @@
 //! is sent once and answered once, by its callee or the loss of its circuit; a closed circuit has no frame
 //! under way.
 
-pub mod calls;
+pub(crate) mod calls;
 pub mod carry;
 pub mod circuit;
-pub(crate) mod circuits;
-pub(crate) mod events;
-pub(crate) mod faults;
+mod circuits;
+mod events;
+mod faults;
 pub mod frames;
-pub(crate) mod greeting;
+mod greeting;
 pub mod lanes;
-pub(crate) mod open;
+mod open;
 pub mod output;
-pub(crate) mod reach;
+mod reach;
 mod routes;
-pub(crate) mod succession;
-pub mod timers;
+mod succession;
+mod timers;
 pub mod tls;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::env::IdMap;
-use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
 use crate::env::pool::{Segment, SendBuf};
+use crate::env::{IdMap, ShardEnv};
 use crate::error::RouterError;
 use crate::mesh::{Caller, RouteSource};
 use crate::relay::output::Output;
 use crate::relay::tls::TlsConfig;
 use crate::values::Route;
-use base::ids::ID_MAX;
 use base::log_limiter::LogLimiter;
 use circuit::{Circuit, Phase, Role};
 use circuits::Circuits;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
-use identity::Origin;
-use identity::{ConnId, Slot};
+use identity::{ConnId, Origin, Slot};
 use lanes::Lane;
 use model::keys::ClusterKeys;
 use model::metrics::{Counter, Gauge};
@@ -75,7 +70,7 @@ pub struct RelayConfig {
     pub entropy: Entropy,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Relay {
     /// `None` on a single node.
     config: Option<RelayConfig>,
@@ -92,7 +87,7 @@ pub struct Relay {
     guests: usize,
     /// Limits log lines about refused guests.
     refusals: LogLimiter<1>,
-    last_circuit: u64,
+    circuits_made: u64,
     last_dial: u64,
     last_ping: u64,
     /// The control plane must be told which data planes are reachable.
@@ -143,7 +138,6 @@ const FIRST_HOLD_TIME: Duration = Duration::from_secs(3);
 const FIRST_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Pause before a lane connects again. It doubles with each failure, plus a random part of up to half of it.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// If a timer is later than this, the process was suspended, so the silence of others means nothing.
 const SUSPENSION_MIN: Duration = Duration::from_millis(1_500);
@@ -166,32 +160,11 @@ const _: () = assert!(SILENCE_MAX.as_millis() > 2 * SUSPENSION_MIN.as_millis());
 
 impl Relay {
     /// `memory_max` is the shard's share of `memory.max`, in bytes.
-    pub fn new(config: Option<RelayConfig>, memory_max: u64, hasher: &RandomState) -> Self {
-        Self {
-            lane_queue_max: config.as_ref().map_or(0, |config| config.queue_max / config.connections),
-            config,
-            circuits: Circuits::default(),
-            lanes: Vec::new(),
-            successions: HashMap::with_hasher(hasher.clone()),
-            routes: RouteExchange::default(),
-            unauthenticated: 0,
-            guests: 0,
-            refusals: LogLimiter::default(),
-            last_circuit: ID_MAX,
-            last_dial: 0,
-            last_ping: 0,
-            reach_changed: false,
-            dirty: Vec::new(),
-            outputs: VecDeque::new(),
-            queued_bytes: 0,
-            memory_max: usize::try_from(memory_max / MEMORY_PART).unwrap_or(usize::MAX),
-            scratch: Vec::new(),
-            next: None,
-            stall: None,
-            finishing: false,
-            losses: Vec::new(),
-            uninformed: NodeSet::EMPTY,
-        }
+    pub(crate) fn new(config: Option<RelayConfig>, memory_max: u64) -> Self {
+        let lane_queue_max = config.as_ref().map_or(0, |config| config.queue_max / config.connections);
+        let mut relay = Self { config, lane_queue_max, ..Self::default() };
+        relay.renew(None, memory_max);
+        relay
     }
 
     /// Applies a new configuration. Open circuits stay; new ones use the new keys and certificates.
@@ -235,12 +208,6 @@ impl Relay {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
 
-    /// A new circuit id. It exceeds all session ids, so it can stand in [`crate::mesh::Owner::session`].
-    fn circuit_id(&mut self) -> u64 {
-        self.last_circuit += 1;
-        self.last_circuit
-    }
-
     fn circuit_mut(&mut self, conn: ConnId) -> Option<&mut Circuit> {
         self.circuits.get_mut(conn.slot).filter(|circuit| circuit.generation == conn.generation)
     }
@@ -257,7 +224,7 @@ impl Relay {
     /// The limits once lanes have used the half that is available to any of them: the queue limit of each
     /// lane, and whether a frame of `bytes` fits at all. With nothing queued, a frame of any length fits.
     #[cold]
-    pub fn crowded(&self, bytes: usize) -> (usize, bool) {
+    fn crowded(&self, bytes: usize) -> (usize, bool) {
         let share = self.memory_max / 2 / self.lanes.len().max(1);
         let fits = self.queued_bytes == 0 || self.queued_bytes + bytes <= self.memory_max;
         (share.min(self.lane_queue_max), fits)
@@ -295,14 +262,10 @@ impl Relay {
             env.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
-        let deadline = env.now + env.config.login_timeout;
-        let id = self.circuit_id();
-        self.circuits
-            .insert(conn.slot, Circuit::new(conn.generation, id, (Role::Guest, from), env.now, deadline));
         self.unauthenticated += 1;
         self.guests += 1;
-        self.schedule(deadline);
-        self.begin(env, conn.slot)
+        self.begin(env, conn, (Role::Guest, from), env.config.login_timeout);
+        true
     }
 
     /// Handles bytes of a connection to another node. Returns those that are frames.
@@ -320,8 +283,7 @@ impl Relay {
         match self.circuits.get(conn.slot).map(|circuit| &circuit.phase) {
             Some(Phase::Open) => plain,
             Some(Phase::Greeting(_)) if !plain.is_empty() => {
-                let frames = self.greet(env, conn.slot, &plain);
-                Cow::Owned(plain[plain.len() - frames..].to_vec())
+                self.greet(env, conn.slot, &plain).to_vec().into()
             }
             _ => Cow::Borrowed(&[]),
         }
@@ -362,8 +324,7 @@ impl Relay {
             env.pool.recycle(buf);
             buf = SendBuf { segments: vec![Segment::Owned(tls.take())] };
         }
-        let bytes: usize = buf.segments.iter().map(|segment| segment.as_slice().len()).sum();
-        env.metrics.add(Counter::RelayBytesSent, bytes as u64);
+        env.metrics.add(Counter::RelayBytesSent, buf.bytes() as u64);
         buf
     }
 
@@ -451,7 +412,7 @@ impl Relay {
     }
 
     pub fn report(&self, env: &mut ShardEnv) {
-        let open = self.circuits.iter().filter(|(_, circuit)| matches!(circuit.phase, Phase::Open)).count();
+        let open = self.circuits.iter().filter(|(_, circuit)| circuit.is_open()).count();
         let missing = self.lanes.iter().flatten().filter(|lane| lane.is_used && !lane.is_open()).count();
         let [(_, calls), (_, of_guests), ..] = self.remains();
         env.metrics.set(Gauge::RelayConnections, open as u64);

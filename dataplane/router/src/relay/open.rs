@@ -19,7 +19,7 @@ const fn place_of(id: u64) -> usize {
 
 /// Open calls at the calling end.
 #[derive(Debug, Default)]
-pub struct Callers {
+pub(super) struct Callers {
     places: Vec<Waiting>,
     free: Vec<u32>,
 }
@@ -90,7 +90,7 @@ impl Callers {
 
 /// Open calls at the called end, with their routes.
 #[derive(Debug, Default)]
-pub struct Routes {
+pub(super) struct Routes {
     places: Vec<Option<(u64, Route)>>,
     len: usize,
 }
@@ -117,22 +117,9 @@ impl Routes {
     }
 
     #[inline]
-    pub fn get(&self, id: u64) -> Option<Route> {
-        self.places
-            .get(place_of(id))
-            .copied()
-            .flatten()
-            .filter(|(open, _)| *open == id)
-            .map(|(_, route)| route)
-    }
-
-    #[inline]
-    pub fn set(&mut self, id: u64, route: Route) {
-        if let Some(Some((open, way))) = self.places.get_mut(place_of(id))
-            && *open == id
-        {
-            *way = route;
-        }
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut Route> {
+        let (open, route) = self.places.get_mut(place_of(id))?.as_mut()?;
+        (*open == id).then_some(route)
     }
 
     /// Returns false if the call is not open.
@@ -197,13 +184,13 @@ mod tests {
         let mut routes = Routes::default();
         let (old, new) = (5, 5 + (1 << PLACE_BITS));
         assert_eq!(routes.insert(old), None);
-        routes.set(old, Route::Asked(7));
-        routes.set(new, Route::Asked(8));
+        *routes.get_mut(old).expect("open") = Route::Asked(7);
+        assert_eq!(routes.get_mut(new), None);
         assert_eq!(routes.insert(new), Some((old, Route::Asked(7))));
-        assert!(!routes.remove(old) && routes.get(old).is_none());
-        routes.set(new, Route::Asked(9));
+        assert!(!routes.remove(old) && routes.get_mut(old).is_none());
+        *routes.get_mut(new).expect("open") = Route::Asked(9);
         assert_eq!(routes.insert(new), Some((new, Route::Asked(9))));
-        assert_eq!(routes.get(new), Some(Route::Asked(9)));
+        assert_eq!(routes.get_mut(new), Some(&mut Route::Asked(9)));
         assert_eq!(routes.len(), 1);
         assert!(routes.remove(new) && !routes.remove(new));
         assert_eq!((routes.len(), routes.into_open().flatten().count()), (0, 0));

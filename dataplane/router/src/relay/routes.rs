@@ -91,7 +91,7 @@ impl Relay {
 
     fn send_route_to(&mut self, env: &mut ShardEnv, node: u16, head: (RealmId, u64), packed: &[u8]) -> bool {
         let at = self.lane_of(node, 0);
-        if self.open_version(at).is_none_or(|version| version < ROUTES_VERSION) {
+        if self.open_circuit(at).is_none_or(|(_, circuit)| circuit.version < ROUTES_VERSION) {
             return false;
         }
         let write = |out: &mut Vec<u8>| put(Kind::Route, head, &[], packed, out);

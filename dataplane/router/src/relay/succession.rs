@@ -19,7 +19,7 @@ use model::relay::Hello;
 
 /// A guest whose handshake waits for the other shards.
 #[derive(Debug)]
-pub(crate) struct Succession {
+pub(super) struct Succession {
     slot: Slot,
     circuit: u64,
     answer: Hello,
@@ -70,38 +70,28 @@ impl Relay {
         token: u64,
     ) {
         let had = self.give_up(env, lane, attempt);
-        let mut barriers = 0;
-        if had {
-            for shard in env.others().without(from).iter() {
-                env.mesh(shard).push(Item::Barrier { origin: from, token });
-                barriers += 1;
-            }
-        }
-        env.mesh(from).push(Item::Succeeded { token, barriers });
+        let barriers = if had { env.others().without(from) } else { ShardSet::EMPTY };
+        barriers.iter().for_each(|shard| env.mesh(shard).push(Item::Barrier { origin: from, token }));
+        env.mesh(from).push(Item::Succeeded { token, barriers: barriers.len() as u8 });
     }
 
     pub(crate) fn succeeded(&mut self, env: &mut ShardEnv, token: u64, from: ShardId, barriers: u8) {
-        if let Some(waits) = self.successions.get_mut(&token) {
-            waits.missing = waits.missing.without(from);
-            waits.barriers += i32::from(barriers);
-            self.succession_ends(env, token);
-        }
+        self.count_answer(env, token, ShardSet::one(from), barriers.into());
     }
 
     pub(crate) fn barrier_passed(&mut self, env: &mut ShardEnv, token: u64) {
-        if let Some(waits) = self.successions.get_mut(&token) {
-            waits.barriers -= 1;
-            self.succession_ends(env, token);
-        }
+        self.count_answer(env, token, ShardSet::EMPTY, -1);
     }
 
-    fn succession_ends(&mut self, env: &mut ShardEnv, token: u64) {
-        let ready = |waits: &Succession| waits.missing.is_empty() && waits.barriers == 0;
-        if !self.successions.get(&token).is_some_and(ready) {
-            return;
-        }
-        let Some(waits) = self.successions.remove(&token) else { return };
-        if self.circuits.get(waits.slot).is_some_and(|circuit| circuit.id == waits.circuit) {
+    fn count_answer(&mut self, env: &mut ShardEnv, token: u64, from: ShardSet, barriers: i32) {
+        let Some(waits) = self.successions.get_mut(&token) else { return };
+        waits.missing = waits.missing.minus(from);
+        waits.barriers += barriers;
+        if waits.missing.is_empty()
+            && waits.barriers == 0
+            && let Some(waits) = self.successions.remove(&token)
+            && self.circuits.get(waits.slot).is_some_and(|circuit| circuit.id == waits.circuit)
+        {
             self.guest_answer(env, waits.slot, &waits.answer);
         }
     }

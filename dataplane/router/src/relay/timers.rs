@@ -3,13 +3,12 @@
 //! They are few, and pings are sent every second, so all of them are checked at the earliest deadline of any.
 
 use crate::env::ShardEnv;
-use crate::relay::STALL_MIN;
 use crate::relay::circuit::{Phase, Role};
-use crate::relay::{PING_INTERVAL, Relay, SILENCE_MAX, SUSPENSION_MIN};
+use crate::relay::{PING_INTERVAL, Relay, SILENCE_MAX, STALL_MIN, SUSPENSION_MIN};
 use identity::Slot;
 use model::metrics::Counter;
 use model::relay::{Kind, put_bare};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 impl Relay {
     pub fn timeout(&mut self, env: &mut ShardEnv) {
@@ -18,26 +17,14 @@ impl Relay {
         if late > STALL_MIN {
             self.stall = self.stalled_since(env.now).map(|since| (since, env.now));
         }
-        if late > SUSPENSION_MIN {
-            // The process was suspended, so it could not receive from its peers.
-            for circuit in self.circuits.values_mut() {
-                circuit.received_at += late;
-                circuit.deadline += late;
-            }
-        }
         self.next = None;
-        let mut next: Option<Instant> = None;
-        let mut earliest = |at: Option<Instant>| next = [next, at].into_iter().flatten().min();
         for at in 0..self.lanes.len() {
-            earliest(self.lane_timeout(env, at));
+            self.lane_timeout(env, at).into_iter().for_each(|next| self.schedule(next));
         }
         for slot in self.circuits.slots() {
-            earliest(self.circuit_timeout(env, slot));
+            self.circuit_timeout(env, slot, late).into_iter().for_each(|next| self.schedule(next));
         }
-        earliest(self.routes_timeout(env));
-        if let Some(next) = next {
-            self.schedule(next);
-        }
+        self.routes_timeout(env).into_iter().for_each(|next| self.schedule(next));
     }
 
     /// The earliest start of a stall that has just ended, so that input may be that old. Pings set a timer
@@ -49,11 +36,16 @@ impl Relay {
     }
 
     /// Handles the expired timers of a circuit. Returns when to call this again.
-    fn circuit_timeout(&mut self, env: &mut ShardEnv, slot: Slot) -> Option<Instant> {
+    fn circuit_timeout(&mut self, env: &mut ShardEnv, slot: Slot, late: Duration) -> Option<Instant> {
         let now = env.now;
         let circuit = self.circuits.get_mut(slot)?;
+        if late > SUSPENSION_MIN {
+            // The process was suspended, so it could not receive from its peers.
+            circuit.received_at += late;
+            circuit.deadline += late;
+        }
         let silent_at = if circuit.paused { now + SILENCE_MAX } else { circuit.received_at + SILENCE_MAX };
-        let ends_at = if matches!(circuit.phase, Phase::Open) { silent_at } else { circuit.deadline };
+        let ends_at = if circuit.is_open() { silent_at } else { circuit.deadline };
         if ends_at <= now {
             // Events that were sent but not acknowledged by a pong are lost too.
             circuit.events_queued += circuit.events_sent;
@@ -67,33 +59,23 @@ impl Relay {
             self.drop_circuit(env, slot);
             return None;
         }
-        if !matches!(circuit.phase, Phase::Open) {
+        if !circuit.is_open() {
             return Some(ends_at);
         }
-        if circuit.ping_at <= now {
-            circuit.ping_at = now + PING_INTERVAL;
-            let ping_at = circuit.ping_at;
-            self.circuit_ping(env, slot);
-            return Some(ends_at.min(ping_at));
+        if now < circuit.ping_at {
+            return Some(ends_at.min(circuit.ping_at));
         }
-        Some(ends_at.min(circuit.ping_at))
-    }
-
-    /// Pings the other end, and so measures the round trip. Only one ping is under way at a time.
-    fn circuit_ping(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let now = env.now;
-        let Some(circuit) = self.circuits.get_mut(slot) else { return };
-        if circuit.sending {
-            // Queued bytes will show the other end that this node is alive.
-            return;
+        circuit.ping_at = now + PING_INTERVAL;
+        // Only one ping is under way at a time. During a send, its bytes show that this node is alive.
+        if !circuit.sending {
+            self.last_ping += 1;
+            let id = self.last_ping;
+            circuit.pinged = Some((id, now));
+            circuit.events_pinged = circuit.events_sent + circuit.events_queued;
+            env.metrics.count(Counter::RelayFramesSent);
+            self.queue(env, slot, |out| put_bare(out, Kind::Ping, id));
         }
-        self.last_ping += 1;
-        let id = self.last_ping;
-        circuit.pinged = Some((id, now));
-        circuit.events_pinged = circuit.events_sent + circuit.events_queued;
-        self.queued_bytes += circuit.out.append(&mut env.pool, |out| put_bare(out, Kind::Ping, id));
-        env.metrics.count(Counter::RelayFramesSent);
-        self.mark_dirty(slot);
+        Some(ends_at.min(now + PING_INTERVAL))
     }
 
     pub(crate) fn circuit_ponged(&mut self, env: &mut ShardEnv, slot: Slot, id: u64) {

@@ -16,8 +16,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, ServerConnection, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, ClientConfig, Connection, DigitallySignedStruct, DistinguishedName, RootCertStore,
-    ServerConfig, SignatureScheme, version,
+    CertificateError, ClientConfig, Connection, DigitallySignedStruct, DistinguishedName, PeerIncompatible,
+    RootCertStore, ServerConfig, SignatureScheme, version,
 };
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -94,31 +94,23 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 
 /// One end of a TLS connection.
 #[derive(Debug)]
-pub struct Tls(Connection);
+pub(super) struct Tls(Connection);
 
 impl Tls {
-    /// Creates the end that opened the connection.
+    /// Creates the end that accepted the connection, or the one that opened it.
     ///
     /// # Errors
     /// rustls rejects the configuration.
-    pub fn client(config: &TlsConfig) -> Result<Self, rustls::Error> {
-        let name = ServerName::try_from("node").expect("the name is valid");
-        let connection = ClientConnection::new(config.client.clone(), name)?;
-        Ok(Self::new(Connection::Client(connection)))
-    }
-
-    /// Creates the end that accepted the connection.
-    ///
-    /// # Errors
-    /// rustls rejects the configuration.
-    pub fn server(config: &TlsConfig) -> Result<Self, rustls::Error> {
-        Ok(Self::new(Connection::Server(ServerConnection::new(config.server.clone())?)))
-    }
-
-    fn new(mut connection: Connection) -> Self {
+    pub fn new(config: &TlsConfig, has_accepted: bool) -> Result<Self, rustls::Error> {
+        let mut connection = if has_accepted {
+            Connection::Server(ServerConnection::new(config.server.clone())?)
+        } else {
+            let name = ServerName::try_from("node").expect("the name is valid");
+            Connection::Client(ClientConnection::new(config.client.clone(), name)?)
+        };
         // Written data is sent immediately, and the queue before it is bounded.
         connection.set_buffer_limit(None);
-        Self(connection)
+        Ok(Self(connection))
     }
 
     /// Whether the handshake is still in progress.
@@ -182,60 +174,38 @@ struct AnyNode {
     clients: Arc<dyn ClientCertVerifier>,
 }
 
+type Der<'a> = CertificateDer<'a>;
+type Checked<T = HandshakeSignatureValid> = Result<T, rustls::Error>;
+
 impl AnyNode {
-    fn check(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
+    fn check(&self, own: &Der<'_>, chain: &[Der<'_>], now: UnixTime) -> Checked<()> {
+        let parsed = ParsedCertificate::try_from(own)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        match verify_server_cert_signed_by_trust_anchor(
-            &certificate,
-            &self.roots,
-            intermediates,
-            now,
-            algorithms,
-        ) {
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, algorithms) {
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
-            )) => self.clients.verify_client_cert(end_entity, intermediates, now).map(drop),
+            )) => self.clients.verify_client_cert(own, chain, now).map(drop),
             checked => checked,
         }
     }
 }
 
+// rustls has one trait for each end, and both require the methods for signatures.
 impl ClientCertVerifier for AnyNode {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.clients.root_hint_subjects()
     }
 
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        self.check(end_entity, intermediates, now).map(|()| ClientCertVerified::assertion())
+    fn verify_client_cert(&self, own: &Der, chain: &[Der], now: UnixTime) -> Checked<ClientCertVerified> {
+        self.check(own, chain, now).map(|()| ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.clients.verify_tls12_signature(message, certificate, signature)
+    fn verify_tls12_signature(&self, _: &[u8], _: &Der<'_>, _: &DigitallySignedStruct) -> Checked {
+        Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.clients.verify_tls13_signature(message, certificate, signature)
+    fn verify_tls13_signature(&self, message: &[u8], own: &Der<'_>, sig: &DigitallySignedStruct) -> Checked {
+        self.clients.verify_tls13_signature(message, own, sig)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -246,31 +216,21 @@ impl ClientCertVerifier for AnyNode {
 impl ServerCertVerifier for AnyNode {
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        own: &Der<'_>,
+        chain: &[Der<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        self.check(end_entity, intermediates, now).map(|()| ServerCertVerified::assertion())
+    ) -> Checked<ServerCertVerified> {
+        self.check(own, chain, now).map(|()| ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.clients.verify_tls12_signature(message, certificate, signature)
+    fn verify_tls12_signature(&self, _: &[u8], _: &Der<'_>, _: &DigitallySignedStruct) -> Checked {
+        Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.clients.verify_tls13_signature(message, certificate, signature)
+    fn verify_tls13_signature(&self, message: &[u8], own: &Der<'_>, sig: &DigitallySignedStruct) -> Checked {
+        self.clients.verify_tls13_signature(message, own, sig)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! the realm's policy ─▶ RealmRights ─▶ Rights, one for all sessions with equal roles ─▶ session
-//! ``` Sessions notice a new policy by its version and get new rights before they do anything else. Their
-//! subscriptions and registrations are rechecked in slices ([`rechecks`]); until then, each event and call is
+//! ```
+//! Sessions notice a new policy by its version and get new rights before they do anything else. Their
+//! subscriptions and registrations are rechecked in slices ([`rechecks`]). Until then, each event and call is
 //! checked.
 
 pub mod approvals;

@@ -1,6 +1,6 @@
-//! Doubly linked lists through the elements of a vector, which can leave their list in constant time.
+//! Doubly linked lists of indexes, which an index can leave in constant time.
 //!
-//! Elements are identified by index. An element can be in one list for each of its links.
+//! The links are in a slice of their own, one for each index. Disjoint lists may share it.
 
 /// The neighbours of an entry in a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,88 +11,84 @@ pub struct Link {
 
 const END: u32 = u32::MAX;
 
+#[inline]
+fn index(place: u32) -> Option<u32> {
+    (place != END).then_some(place)
+}
+
 impl Link {
     pub(crate) const NONE: Self = Self { before: END, after: END };
 
     #[inline]
     pub fn after(self) -> Option<u32> {
-        (self.after != END).then_some(self.after)
+        index(self.after)
     }
 }
 
-/// An entry that can be in lists of kind `LINK`.
-pub trait Linked<const LINK: usize> {
-    fn link(&self) -> Link;
-    fn link_mut(&mut self) -> &mut Link;
-}
-
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chain<const LINK: usize> {
+pub(crate) struct Chain {
     first: u32,
     last: u32,
 }
 
-impl<const LINK: usize> Chain<LINK> {
+impl Chain {
     pub const EMPTY: Self = Self { first: END, last: END };
 
     #[inline]
     pub fn first(&self) -> Option<u32> {
-        (self.first != END).then_some(self.first)
+        index(self.first)
     }
 
     #[inline]
     pub fn last(&self) -> Option<u32> {
-        (self.last != END).then_some(self.last)
+        index(self.last)
     }
 
-    /// Appends an entry that is in no list of this kind.
+    /// Appends an entry that is in no list.
     #[inline]
-    pub fn push<T: Linked<LINK>>(&mut self, entries: &mut [T], place: u32) {
-        *entries[place as usize].link_mut() = Link { before: self.last, after: END };
+    pub fn push(&mut self, entries: &mut [Link], place: u32) {
+        entries[place as usize] = Link { before: self.last, after: END };
         self.point(entries, Link { before: self.last, after: END }, (place, place));
     }
 
     #[inline]
-    pub fn take<T: Linked<LINK>>(&mut self, entries: &mut [T], place: u32) {
-        let link = entries[place as usize].link();
+    pub fn take(&mut self, entries: &mut [Link], place: u32) {
+        let link = entries[place as usize];
         self.point(entries, link, (link.after, link.before));
     }
 
     /// Updates the list after an entry has moved to another index.
-    pub fn moved<T: Linked<LINK>>(&mut self, entries: &mut [T], to: u32) {
-        let link = entries[to as usize].link();
+    pub fn moved(&mut self, entries: &mut [Link], to: u32) {
+        let link = entries[to as usize];
         self.point(entries, link, (to, to));
     }
 
     /// Sets the references to an entry in its neighbours, or in the ends of the list.
     #[inline]
-    fn point<T: Linked<LINK>>(&mut self, entries: &mut [T], link: Link, (after, before): (u32, u32)) {
+    fn point(&mut self, entries: &mut [Link], link: Link, (after, before): (u32, u32)) {
         match link.before {
             END => self.first = after,
-            place => entries[place as usize].link_mut().after = after,
+            place => entries[place as usize].after = after,
         }
         match link.after {
             END => self.last = before,
-            place => entries[place as usize].link_mut().before = before,
+            place => entries[place as usize].before = before,
         }
     }
 
     #[inline]
-    pub fn iter<T: Linked<LINK>>(&self, entries: &[T]) -> impl Iterator<Item = u32> {
+    pub fn iter(&self, entries: &[Link]) -> impl Iterator<Item = u32> {
         Self::iter_from(entries, self.first())
     }
 
     #[inline]
-    pub fn iter_from<T: Linked<LINK>>(entries: &[T], place: Option<u32>) -> impl Iterator<Item = u32> {
-        std::iter::successors(place, |place| entries[*place as usize].link().after())
+    pub fn iter_from(entries: &[Link], place: Option<u32>) -> impl Iterator<Item = u32> {
+        std::iter::successors(place, |place| entries[*place as usize].after())
     }
 
     #[inline]
-    pub fn iter_back<T: Linked<LINK>>(&self, entries: &[T]) -> impl Iterator<Item = u32> {
-        std::iter::successors(self.last(), |place| {
-            let before = entries[*place as usize].link().before;
-            (before != END).then_some(before)
-        })
+    pub fn iter_back(&self, entries: &[Link]) -> impl Iterator<Item = u32> {
+        std::iter::successors(self.last(), |place| index(entries[*place as usize].before))
     }
 }
 
@@ -100,17 +96,7 @@ impl<const LINK: usize> Chain<LINK> {
 mod tests {
     use super::*;
 
-    impl Linked<0> for Link {
-        fn link(&self) -> Link {
-            *self
-        }
-
-        fn link_mut(&mut self) -> &mut Link {
-            self
-        }
-    }
-
-    fn list(chain: &Chain<0>, entries: &[Link]) -> Vec<u32> {
+    fn list(chain: &Chain, entries: &[Link]) -> Vec<u32> {
         let there: Vec<u32> = chain.iter(entries).collect();
         let mut back: Vec<u32> = chain.iter_back(entries).collect();
         back.reverse();
@@ -120,7 +106,7 @@ mod tests {
 
     #[test]
     fn entries_can_be_removed_and_moved() {
-        let (mut chain, mut entries) = (Chain::<0>::EMPTY, [Link::NONE; 6]);
+        let (mut chain, mut entries) = (Chain::EMPTY, [Link::NONE; 6]);
         for place in [3, 0, 4, 1] {
             chain.push(&mut entries, place);
         }

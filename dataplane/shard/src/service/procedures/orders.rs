@@ -13,7 +13,6 @@ use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
 use apispec::SPEC_BYTES_MAX;
 use base::ids::RealmId;
-use base::uri::wamp;
 use codec::wamp::{OwnedValue, Payload, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
