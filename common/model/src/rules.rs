@@ -5,13 +5,10 @@
 
 mod packed;
 
-pub use packed::RULES_BYTES_MAX;
-
 use crate::features::{Feature, FeatureSet};
 use base::labels;
 use base::limits::URI_BYTES_MAX;
 use codec::topics::Space;
-use packed::MQTT_ROLE;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Most roles that a realm has rules for.
@@ -20,6 +17,12 @@ pub const ROLES_MAX: usize = 32;
 pub const ROLE_BYTES_MAX: usize = 128;
 /// The role of sessions without credentials.
 pub const ANONYMOUS: &str = "anonymous";
+/// Most bytes of packed rules.
+pub const RULES_BYTES_MAX: usize = RULE_BYTES + 1 + ROLES_MAX * (2 + ROLE_BYTES_MAX + RULE_BYTES);
+
+/// Names of roles that the packed form reserves begin with this.
+const MQTT_ROLE: &str = "#mqtt ";
+const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
 
 labels! {
     /// The clients that may join a realm without credentials.

@@ -7,16 +7,10 @@
 //! Empty input means the default rules. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
 //! nothing, so releases without MQTT can use the realm. `SETTING` is `off`, `prefix:URI` or a payload rule.
 
-use super::{BOUNDS, Bounds, ROLE_BYTES_MAX, ROLES_MAX, RoleRules, Rules, RulesError};
+use super::{Bounds, MQTT_ROLE, ROLE_BYTES_MAX, ROLES_MAX, RULES_BYTES_MAX, RoleRules, Rules, RulesError};
 use crate::features::FeatureSet;
 use base::binary::Reader;
 use codec::topics::{PREFIX_BYTES_MAX, Space};
-
-/// Most bytes of packed rules.
-pub const RULES_BYTES_MAX: usize = RULE_BYTES + 1 + ROLES_MAX * (2 + ROLE_BYTES_MAX + RULE_BYTES);
-
-pub(super) const MQTT_ROLE: &str = "#mqtt ";
-const RULE_BYTES: usize = 8 + 4 * BOUNDS.len();
 
 impl Rules {
     /// At most [`RULES_BYTES_MAX`] bytes.
