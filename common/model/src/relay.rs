@@ -51,9 +51,9 @@ pub enum Kind {
     /// The answer of the receiving node to a question of the same id.
     Tell = 11,
     /// From a connection, by its id at the sender, to the session of the receiving node that it carries.
-    ToSession = 12,
+    ToHolder = 12,
     /// Back to the connection.
-    ToPort = 13,
+    ToTunnel = 13,
     /// Tells the caller's node whether the callee itself enforces the timeout of a call, as the extra says.
     /// Sent only for calls that ask for it.
     TimeCeded = 14,

@@ -13,7 +13,7 @@ pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
 use identity::Slot;
-pub use kinds::{CancelMode, ToPort, ToSession, TransportAnswer, TransportRequest};
+pub use kinds::{CancelMode, ToHolder, ToTunnel, TransportAnswer, TransportRequest};
 use model::share::Invoke;
 
 /// A session somewhere in the node. It is stale if the connection in that slot now carries another session,
@@ -274,11 +274,11 @@ pub enum Item {
     Tell { token: u64, part: Span },
     /// Client ids that MQTT connections hold, or the answer to them.
     ClientIds { token: u64, is_answer: bool, id_claims: Span },
-    /// From a connection to the session it carries or asks for. `port` is the sender's number of the
+    /// From a connection to the session it carries or asks for. `tunnel` is the sender's number of the
     /// connection.
-    ToSession { port: u64, op: ToSession, bytes: Span },
+    ToHolder { tunnel: u64, op: ToHolder, bytes: Span },
     /// From a session to its connection.
-    ToPort { port: u64, op: ToPort, bytes: Span },
+    ToTunnel { tunnel: u64, op: ToTunnel, bytes: Span },
     /// An event for subscribers of the receiver.
     Publish { realm: RealmId, published: PublishedSpan },
     /// A group's copy of a publication, for a member on the receiver.

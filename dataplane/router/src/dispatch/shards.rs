@@ -100,8 +100,8 @@ impl<C: Clients> Router<C> {
             | Item::Ask { .. }
             | Item::Tell { .. }
             | Item::ClientIds { .. }
-            | Item::ToSession { .. }
-            | Item::ToPort { .. }
+            | Item::ToHolder { .. }
+            | Item::ToTunnel { .. }
             | Item::TransportRequest { .. }
             | Item::TransportAnswer { .. } => {}
             Item::Memory { short } => {

@@ -32,7 +32,7 @@ impl CancelMode {
 /// From a connection to the session it carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum ToSession {
+pub enum ToHolder {
     /// The client asks for the session; the bytes are a packed `Ask`.
     Ask = 0,
     Message = 1,
@@ -49,7 +49,7 @@ pub enum ToSession {
 /// From a session to the connection that carries it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum ToPort {
+pub enum ToTunnel {
     Accepted = 0,
     Refused = 1,
     /// Frames in the format of RawSocket.
@@ -60,14 +60,14 @@ pub enum ToPort {
     End = 4,
 }
 
-impl ToSession {
+impl ToHolder {
     pub fn from_number(number: u8) -> Option<Self> {
         let all = [Self::Ask, Self::Message, Self::Taken, Self::Gone, Self::Broken];
         all.into_iter().find(|op| *op as u8 == number)
     }
 }
 
-impl ToPort {
+impl ToTunnel {
     pub fn from_number(number: u8) -> Option<Self> {
         let all = [Self::Accepted, Self::Refused, Self::Frames, Self::Handled, Self::End];
         all.into_iter().find(|op| *op as u8 == number)

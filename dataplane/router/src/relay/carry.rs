@@ -1,11 +1,11 @@
 //! Frames that carry something for other parts of the shard: queries of the meta API, sessions on connections
 //! of other nodes, MQTT's client ids, and back-pressure.
 //!
-//! For a session, the id of a frame is the port number of the connection at its node; the extra is one byte,
+//! For a session, the id of a frame is the number of the tunnel at its node; the extra is one byte,
 //! the operation.
 
 use crate::env::ShardEnv;
-use crate::mesh::{ToPort, ToSession};
+use crate::mesh::{ToHolder, ToTunnel};
 use crate::relay::Relay;
 use crate::relay::circuit::Circuit;
 use crate::relay::frames::BadFrame;
@@ -79,35 +79,37 @@ impl Relay {
     }
 
     /// Sends an operation to a session of another node. Returns false if that is impossible.
-    pub fn send_to_session(
+    pub fn send_to_holder(
         &mut self,
         env: &mut ShardEnv,
         at: usize,
-        port: u64,
-        op: ToSession,
+        tunnel: u64,
+        op: ToHolder,
         bytes: &[u8],
     ) -> bool {
         // `Gone` is never refused: its session must learn that the connection is lost.
-        let bytes_max = if op == ToSession::Gone { 0 } else { BARE_BYTES + 1 + bytes.len() };
-        let put = |out: &mut Vec<u8>| put(Kind::ToSession, (RealmId(0), port), &[op as u8], bytes, out);
+        let bytes_max = if op == ToHolder::Gone { 0 } else { BARE_BYTES + 1 + bytes.len() };
+        let put = |out: &mut Vec<u8>| put(Kind::ToHolder, (RealmId(0), tunnel), &[op as u8], bytes, out);
         self.lane_send(env, at, bytes_max, 0, put) == Queued::Yes
     }
 
-    /// Sends an operation to a connection of another node, by circuit and port. False: that is impossible.
-    pub fn send_to_port(
+    /// Sends an operation to a connection of another node, by circuit and tunnel. False: that is impossible.
+    pub fn send_to_tunnel(
         &mut self,
         env: &mut ShardEnv,
-        (slot, circuit, port): (Slot, u64, u64),
-        op: ToPort,
+        (slot, circuit, tunnel): (Slot, u64, u64),
+        op: ToTunnel,
         bytes: &[u8],
     ) -> bool {
         let queue_max = self.config.as_ref().map_or(0, |config| config.queue_max);
         let Some(guest) = self.circuits.get(slot).filter(|guest| guest.id == circuit) else { return false };
         let waits = guest.queued_bytes();
-        if op == ToPort::Frames && waits > 0 && waits + bytes.len() > queue_max / CARRIED_QUEUE_PART {
+        if op == ToTunnel::Frames && waits > 0 && waits + bytes.len() > queue_max / CARRIED_QUEUE_PART {
             return false;
         }
-        self.circuit_reply(env, slot, |out| put(Kind::ToPort, (RealmId(0), port), &[op as u8], bytes, out));
+        self.circuit_reply(env, slot, |out| {
+            put(Kind::ToTunnel, (RealmId(0), tunnel), &[op as u8], bytes, out)
+        });
         true
     }
 }

@@ -10,7 +10,7 @@ use identity::ConnId;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
 use router::dealer::lost::LostCalls;
-use router::mesh::{Batch, Feeder, Item, ToPort, ToSession};
+use router::mesh::{Batch, Feeder, Item, ToHolder, ToTunnel};
 use router::meta::gather::Asker;
 use router::relay::Loss;
 use router::relay::carry::unpack;
@@ -53,16 +53,16 @@ impl Shard {
                 let node = router.cx.relay.node_of(at);
                 known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
             }
-            (Kind::ToSession, Role::Guest) => {
-                let (op, bytes) = unpack(&frame, ToSession::from_number)?;
+            (Kind::ToHolder, Role::Guest) => {
+                let (op, bytes) = unpack(&frame, ToHolder::from_number)?;
                 let from = (circuit.slot, circuit.id, frame.id);
                 let is_known = self.resumption.guest_to_holder(&mut self.sessions, from, op, bytes);
                 // The next frame has another sender.
                 self.cx().env.feeder = Feeder::Nobody;
                 known(is_known)?;
             }
-            (Kind::ToPort, Role::Lane(at)) => {
-                let (op, bytes) = unpack(&frame, ToPort::from_number)?;
+            (Kind::ToTunnel, Role::Lane(at)) => {
+                let (op, bytes) = unpack(&frame, ToTunnel::from_number)?;
                 self.resumption.handle_tunnel_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
             }
             (Kind::ClientIds, _) => mqtt::takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
@@ -125,12 +125,12 @@ impl Shard {
                     batch.bytes(claims),
                 );
             }
-            Item::ToSession { port: tunnel, op, bytes } => {
+            Item::ToHolder { tunnel, op, bytes } => {
                 let carrier = Carrier { shard: from, tunnel };
                 self.resumption.handle_for_holder(&mut self.sessions, carrier, op, batch.bytes(bytes));
                 self.cx().env.feeder = Feeder::Nobody;
             }
-            Item::ToPort { port: tunnel, op, bytes } => {
+            Item::ToTunnel { tunnel, op, bytes } => {
                 let bytes = batch.bytes(bytes);
                 self.resumption.handle_tunnel_message(
                     &mut self.sessions,

@@ -15,7 +15,7 @@ use identity::{ConnId, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
 use router::env::timers::{TICK, Tick, ticks};
-use router::mesh::{Feeder, ToPort, ToSession};
+use router::mesh::{Feeder, ToHolder, ToTunnel};
 use std::time::Duration;
 
 /// Timer interval of carried sessions. Nothing is due here: the shard of the tunnel watches the connection.
@@ -98,21 +98,21 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
-        op: ToSession,
+        op: ToHolder,
         bytes: &[u8],
     ) {
-        if op == ToSession::Ask {
+        if op == ToHolder::Ask {
             let slot = Ask::unpack(bytes).and_then(|ask| Some((self.resumable_slot(sessions, &ask)?, ask)));
             return match slot {
                 Some((slot, ask)) => self.take_holder(sessions, slot, carrier, &ask),
-                None => self.send_to_tunnel(sessions, carrier, ToPort::Refused, &[]),
+                None => self.send_to_tunnel(sessions, carrier, ToTunnel::Refused, &[]),
             };
         }
         let Some(slot) = self.holders.get(&carrier).copied() else { return };
         match op {
-            ToSession::Ask => {}
-            ToSession::Message => self.holder_message(sessions, slot, carrier, bytes),
-            ToSession::TooLarge => {
+            ToHolder::Ask => {}
+            ToHolder::Message => self.holder_message(sessions, slot, carrier, bytes),
+            ToHolder::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
                 refused::refuse_too_large(
                     sessions,
@@ -121,13 +121,13 @@ impl Resumption {
                     u32::from_le_bytes(*message_max) as usize,
                 );
             }
-            ToSession::Taken => {
+            ToHolder::Taken => {
                 if let Some(away) = &mut sessions.conn(slot).away {
                     away.in_flight = false;
                 }
                 sessions.router.cx.clients.mark_dirty(slot);
             }
-            ToSession::Gone => {
+            ToHolder::Gone => {
                 self.holders.remove(&carrier);
                 if !self.detach(sessions, slot, Outbound::default()) {
                     if let Some(away) = &mut sessions.conn(slot).away {
@@ -136,7 +136,7 @@ impl Resumption {
                     self.forget(sessions, slot);
                 }
             }
-            ToSession::Broken => {
+            ToHolder::Broken => {
                 let Some((code, text)) = bytes.split_first_chunk::<2>() else { return };
                 if sessions.conn(slot).phase == Phase::Open {
                     sessions.violation(slot, &String::from_utf8_lossy(text));
@@ -201,7 +201,7 @@ impl Resumption {
         self.holders.insert(carrier, slot);
         if let Some(before) = before {
             self.holders.remove(&before);
-            self.send_to_tunnel(sessions, before, ToPort::End, &TAKEN_OVER_CODE.to_le_bytes());
+            self.send_to_tunnel(sessions, before, ToTunnel::End, &TAKEN_OVER_CODE.to_le_bytes());
         }
         let cx = &mut sessions.router.cx;
         cx.env.metrics.count(Counter::SessionsResumed);
@@ -215,7 +215,7 @@ impl Resumption {
         cx.clients.mark_dirty(slot);
         cx.clients.set_deadline(&cx.env, slot, CARRIED_INTERVAL);
         // The queued events follow.
-        self.send_to_tunnel(sessions, carrier, ToPort::Accepted, &[]);
+        self.send_to_tunnel(sessions, carrier, ToTunnel::Accepted, &[]);
         coordination::interrupt_streams(&mut sessions.router, slot);
     }
 
@@ -244,7 +244,7 @@ impl Resumption {
         }
         if !is_short {
             let handled = (bytes.len() as u32).to_le_bytes();
-            return self.send_to_tunnel(sessions, carrier, ToPort::Handled, &handled);
+            return self.send_to_tunnel(sessions, carrier, ToTunnel::Handled, &handled);
         }
         if away.unacked == 0 {
             self.unacked_holders.push(holder);
@@ -263,7 +263,7 @@ impl Resumption {
             let Some(away) = conn.and_then(|conn| conn.away.as_mut()) else { continue };
             let handled = (std::mem::take(&mut away.unacked) as u32).to_le_bytes();
             if let Some(carrier) = away.carrier {
-                self.send_to_tunnel(sessions, carrier, ToPort::Handled, &handled);
+                self.send_to_tunnel(sessions, carrier, ToTunnel::Handled, &handled);
             }
         }
     }
@@ -288,7 +288,7 @@ impl Resumption {
         let frames = conn.out.take_front(&mut cx.env.pool, framing, FRAMES_WINDOW);
         cx.clients.queued_bytes -= frames.len();
         sessions.pushback.relieve(cx, slot);
-        self.send_to_tunnel(sessions, carrier, ToPort::Frames, &frames);
+        self.send_to_tunnel(sessions, carrier, ToTunnel::Frames, &frames);
     }
 
     /// Tells the tunnel that carries a session that the session's slot is about to be freed.
@@ -300,7 +300,7 @@ impl Resumption {
         cx.clients.queued_bytes -= away.last.clear(&mut cx.env.pool);
         if let Some(carrier) = carrier {
             self.holders.remove(&carrier);
-            self.send_to_tunnel(sessions, carrier, ToPort::End, &code.to_le_bytes());
+            self.send_to_tunnel(sessions, carrier, ToTunnel::End, &code.to_le_bytes());
         }
     }
 

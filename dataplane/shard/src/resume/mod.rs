@@ -2,11 +2,11 @@
 //!
 //! A session stays in the shard and slot where it began, so routes remain valid and pending calls still reach
 //! it when its client reconnects elsewhere. The new connection then *carries* the session through a
-//! *tunnel* to that slot, the *holder*. Between shards and nodes their messages are `ToSession` and `ToPort`:
+//! *tunnel* to that slot, the *holder*. They exchange these messages:
 //!
 //! ```text
-//! client ══ tunnel ─ ToSeat ▶ (mesh, relay) ▶ holder
-//!                  ◀ ToPort ─               ◀
+//! client ══ tunnel ─ ToHolder ▶ (mesh, relay) ▶ holder
+//!                  ◀ ToTunnel ─               ◀
 //! ```
 //! The tunnel sends the client's messages to the holder, and the holder sends frames back. Each direction has
 //! a window; further bytes wait at the sender. A session without any connection is *detached*: its slot is
@@ -63,9 +63,9 @@ impl Resumption {
     /// Table sizes for the leak check.
     pub fn remains(&self) -> [(&'static str, usize); 3] {
         [
-            ("seats", self.holders.len()),
-            ("ports", self.tunnels.len()),
-            ("ports of other nodes", self.guests.len()),
+            ("holders", self.holders.len()),
+            ("tunnels", self.tunnels.len()),
+            ("tunnels of other nodes", self.guests.len()),
         ]
     }
 }
@@ -88,7 +88,7 @@ mod tests {
     use model::resume::{ResumeToken, TOKEN_BYTES};
     use model::snapshot::{Anonymous, Realm, Snapshot, Source, build};
     use model::uplink::Peer;
-    use router::mesh::{ToPort, ToSession};
+    use router::mesh::{ToHolder, ToTunnel};
     use std::net::Ipv4Addr;
     use std::sync::Arc;
     use std::time::Instant;
@@ -173,8 +173,8 @@ mod tests {
                     };
                     bytes = ask.pack();
                 }
-                let to_holder = ToSession::from_number(rng.u8(..5)).expect("a kind");
-                let to_tunnel = ToPort::from_number(rng.u8(..5)).expect("a kind");
+                let to_holder = ToHolder::from_number(rng.u8(..5)).expect("a kind");
+                let to_tunnel = ToTunnel::from_number(rng.u8(..5)).expect("a kind");
                 match rng.u8(..5) {
                     0 | 1 => {
                         shard.resumption.handle_for_holder(&mut shard.sessions, carrier, to_holder, &bytes)
@@ -211,7 +211,7 @@ mod tests {
                 shard.resumption.handle_for_holder(
                     &mut shard.sessions,
                     Carrier { shard: ShardId(0), tunnel },
-                    ToSession::Gone,
+                    ToHolder::Gone,
                     &[],
                 )
             });
@@ -263,7 +263,7 @@ mod tests {
             shard.resumption.handle_for_holder(
                 &mut shard.sessions,
                 Carrier { shard: ShardId(0), tunnel: 1 },
-                ToSession::Ask,
+                ToHolder::Ask,
                 &wrong.pack(),
             );
             assert_eq!(shard.sessions.router.cx.env.metrics.get(Counter::SessionsResumed), 0, "{wrong:?}");
@@ -271,7 +271,7 @@ mod tests {
         shard.resumption.handle_for_holder(
             &mut shard.sessions,
             Carrier { shard: ShardId(0), tunnel: 1 },
-            ToSession::Ask,
+            ToHolder::Ask,
             &right.pack(),
         );
         assert_eq!(shard.sessions.router.cx.env.metrics.get(Counter::SessionsResumed), 1);
@@ -294,7 +294,7 @@ mod tests {
         assert!(shard.resumption.guest_to_holder(
             &mut shard.sessions,
             (Slot(9), 1 << 60, 1),
-            ToSession::Ask,
+            ToHolder::Ask,
             &ask.pack()
         ));
         assert!(shard.resumption.guests.is_empty() && shard.resumption.tunnels.is_empty());

@@ -14,7 +14,7 @@ use codec::transport::{FrameError, Framing, walk_own_frame, write_message};
 use identity::Slot;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
-use router::mesh::{Item, ToPort, ToSession};
+use router::mesh::{Item, ToHolder, ToTunnel};
 
 /// Estimated cost of closing a tunnel.
 const GIVE_UP_NS: usize = 2_000;
@@ -82,7 +82,7 @@ impl Resumption {
         let realm = cx.routes.realms[joining.realm].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
         let ask = Ask { session, token, realm, peer_message_max, serializer, framing, origin, who };
-        self.send_to_holder(sessions, number, ToSession::Ask, &ask.pack());
+        self.send_to_holder(sessions, number, ToHolder::Ask, &ask.pack());
         true
     }
 
@@ -108,7 +108,7 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         number: u64,
-        op: ToSession,
+        op: ToHolder,
         bytes: &[u8],
     ) {
         let Some(tunnel) = self.tunnels.get(&number) else { return };
@@ -120,7 +120,7 @@ impl Resumption {
         sessions: &mut Sessions<impl Frontends>,
         far: Far,
         number: u64,
-        op: ToSession,
+        op: ToHolder,
         bytes: &[u8],
     ) {
         match far {
@@ -130,11 +130,11 @@ impl Resumption {
             Far::Shard(shard) => {
                 let batch = sessions.router.cx.env.mesh(shard);
                 let bytes = batch.put(bytes);
-                batch.push(Item::ToSession { port: number, op, bytes });
+                batch.push(Item::ToHolder { tunnel: number, op, bytes });
             }
             Far::Lane(at) => {
                 let cx = &mut sessions.router.cx;
-                if !cx.relay.send_to_session(&mut cx.env, at, number, op, bytes) {
+                if !cx.relay.send_to_holder(&mut cx.env, at, number, op, bytes) {
                     self.broken.push(number);
                 }
             }
@@ -146,7 +146,7 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         carrier: Carrier,
-        op: ToPort,
+        op: ToTunnel,
         bytes: &[u8],
     ) {
         if carrier.shard == sessions.router.cx.env.me {
@@ -160,7 +160,7 @@ impl Resumption {
         }
         let batch = sessions.router.cx.env.mesh(carrier.shard);
         let bytes = batch.put(bytes);
-        batch.push(Item::ToPort { port: carrier.tunnel, op, bytes });
+        batch.push(Item::ToTunnel { tunnel: carrier.tunnel, op, bytes });
     }
 
     /// Handles a message from a holder to a tunnel of this shard.
@@ -169,44 +169,46 @@ impl Resumption {
         sessions: &mut Sessions<impl Frontends>,
         from: Far,
         number: u64,
-        op: ToPort,
+        op: ToTunnel,
         bytes: &[u8],
     ) {
         let Some(tunnel) = self.tunnels.get_mut(&number).filter(|tunnel| tunnel.far == from) else {
             // The connection has ended. A session just resumed for it must be detached again.
-            if op == ToPort::Accepted {
-                self.send_to_holder_at(sessions, from, number, ToSession::Gone, &[]);
+            if op == ToTunnel::Accepted {
+                self.send_to_holder_at(sessions, from, number, ToHolder::Gone, &[]);
             }
             return;
         };
         match (tunnel.near, op) {
             (Near::Guest { slot, circuit, id }, _) => {
                 let cx = &mut sessions.router.cx;
-                let reached = cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), op, bytes);
-                if matches!(op, ToPort::Refused | ToPort::End) {
+                let reached = cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), op, bytes);
+                if matches!(op, ToTunnel::Refused | ToTunnel::End) {
                     self.remove_tunnel(number);
                 } else if !reached {
                     self.broken.push(number);
                 }
             }
-            (Near::Asking { slot }, ToPort::Accepted) => {
+            (Near::Asking { slot }, ToTunnel::Accepted) => {
                 (tunnel.near, tunnel.joining) = (Near::Conn { slot }, None);
                 let cx = &mut sessions.router.cx;
                 cx.clients.logged_in(&cx.env, slot, Phase::Carrying);
             }
             (Near::Asking { .. }, _) => self.close_tunnel(sessions, number),
-            (Near::Conn { slot }, ToPort::Frames) => self.receive_frames(sessions, slot, number, bytes),
-            (Near::Conn { .. }, ToPort::Handled) => {
+            (Near::Conn { slot }, ToTunnel::Frames) => self.receive_frames(sessions, slot, number, bytes),
+            (Near::Conn { .. }, ToTunnel::Handled) => {
                 let handled = bytes.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
                 tunnel.unhandled = tunnel.unhandled.saturating_sub(handled as usize);
             }
-            (Near::Conn { slot }, ToPort::End) => {
+            (Near::Conn { slot }, ToTunnel::End) => {
                 let code = bytes.first_chunk::<2>().map_or(1_000, |bytes| u16::from_le_bytes(*bytes));
                 self.remove_tunnel(number);
                 sessions.conn(slot).tunnel = 0;
                 sessions.hang_up(slot, code);
             }
-            (Near::Conn { .. }, ToPort::Accepted | ToPort::Refused) => self.close_tunnel(sessions, number),
+            (Near::Conn { .. }, ToTunnel::Accepted | ToTunnel::Refused) => {
+                self.close_tunnel(sessions, number)
+            }
         }
     }
 
@@ -219,7 +221,7 @@ impl Resumption {
         mut frames: &[u8],
     ) {
         let cx = &mut sessions.router.cx;
-        let conn = cx.clients.slots[slot.index()].as_mut().expect("a port has its connection");
+        let conn = cx.clients.slots[slot.index()].as_mut().expect("a tunnel has its connection");
         let (framing, serializer, message_max) = (conn.framing, conn.serializer, conn.peer_message_max);
         let pool = &mut cx.env.pool;
         while let Some((bytes, payload)) = walk_own_frame(Framing::RawSocket, frames) {
@@ -251,7 +253,7 @@ impl Resumption {
         let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
         let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
         if tunnel.is_some_and(|tunnel| std::mem::take(&mut tunnel.frames_unacked)) {
-            self.send_to_holder(sessions, number, ToSession::Taken, &[]);
+            self.send_to_holder(sessions, number, ToHolder::Taken, &[]);
         }
     }
 
@@ -275,7 +277,7 @@ impl Resumption {
         if tunnel.unhandled > MESSAGES_WINDOW {
             self.stalled = true;
         }
-        self.send_to_holder(sessions, number, ToSession::Message, bytes);
+        self.send_to_holder(sessions, number, ToHolder::Message, bytes);
     }
 
     /// Reports a message that exceeds the length limit to the holder.
@@ -293,7 +295,7 @@ impl Resumption {
         }
         let number = sessions.conn(slot).tunnel;
         let bytes = [&(message_max as u32).to_le_bytes(), beginning].concat();
-        self.send_to_holder(sessions, number, ToSession::TooLarge, &bytes);
+        self.send_to_holder(sessions, number, ToHolder::TooLarge, &bytes);
     }
 
     /// Whether the holder has too many unhandled messages.
@@ -310,7 +312,7 @@ impl Resumption {
     ) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
         let number = sessions.conn(slot).tunnel;
-        self.send_to_holder(sessions, number, ToSession::Broken, &bytes);
+        self.send_to_holder(sessions, number, ToHolder::Broken, &bytes);
     }
 
     /// Removes the tunnel, if any, of a connection that is about to end.
@@ -319,7 +321,7 @@ impl Resumption {
         if number != 0
             && let Some(tunnel) = self.remove_tunnel(number)
         {
-            self.send_to_holder_at(sessions, tunnel.far, number, ToSession::Gone, &[]);
+            self.send_to_holder_at(sessions, tunnel.far, number, ToHolder::Gone, &[]);
         }
     }
 
@@ -349,7 +351,7 @@ impl Resumption {
             Near::Asking { slot } => {
                 sessions.conn(slot).tunnel = 0;
                 sessions.count(Counter::ResumptionsRefused);
-                let joining = tunnel.joining.expect("a port that asks knows the new session");
+                let joining = tunnel.joining.expect("a tunnel that asks knows the new session");
                 sessions.welcome_new_session(slot, *joining);
             }
             Near::Conn { slot } => {
@@ -358,10 +360,10 @@ impl Resumption {
             }
             Near::Guest { slot, circuit, id } => {
                 let (cx, code) = (&mut sessions.router.cx, RESTART_CODE.to_le_bytes());
-                cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), ToPort::End, &code);
+                cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::End, &code);
             }
         }
-        self.send_to_holder_at(sessions, tunnel.far, number, ToSession::Gone, &[]);
+        self.send_to_holder_at(sessions, tunnel.far, number, ToHolder::Gone, &[]);
     }
 
     /// Closes tunnels with an unreachable end.
@@ -401,14 +403,14 @@ impl Resumption {
         &mut self,
         sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (Slot, u64, u64),
-        op: ToSession,
+        op: ToHolder,
         bytes: &[u8],
     ) -> bool {
-        if op == ToSession::Ask {
+        if op == ToHolder::Ask {
             return self.guest_asks_for_session(sessions, (slot, circuit, id), bytes);
         }
         let Some(number) = self.guests.get(&(circuit, id)).copied() else { return true };
-        if op == ToSession::Gone {
+        if op == ToHolder::Gone {
             if let Some(tunnel) = self.remove_tunnel(number) {
                 self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
             }
@@ -432,14 +434,14 @@ impl Resumption {
             self.holder_of(sessions, ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
         let Some(far) = far.filter(|_| !is_known && !is_full) else {
             let cx = &mut sessions.router.cx;
-            cx.relay.send_to_port(&mut cx.env, (slot, circuit, id), ToPort::Refused, &[]);
+            cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::Refused, &[]);
             return !is_known;
         };
         let number = sessions.router.cx.env.token();
         let near = Near::Guest { slot, circuit, id };
         self.tunnels.insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
         self.guests.insert((circuit, id), number);
-        self.send_to_holder(sessions, number, ToSession::Ask, bytes);
+        self.send_to_holder(sessions, number, ToHolder::Ask, bytes);
         true
     }
 
