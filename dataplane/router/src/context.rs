@@ -260,7 +260,7 @@ impl<C: Clients> Context<C> {
     }
 
     /// Answers a request with an error.
-    pub fn refuse(&mut self, slot: Slot, what: Request, request: u64, error: RouterError, text: &str) {
+    pub fn refuse(&mut self, slot: Slot, what: Request, request: u64, error: RouterError<&str>, text: &str) {
         self.tell(slot, Tell::Refused { what, request, error, text });
     }
 

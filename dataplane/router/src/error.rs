@@ -20,6 +20,8 @@ pub enum RouterError<U = &'static str> {
     Unavailable,
     /// The event was delivered, but a limit keeps it from being retained. Repeating it changes nothing.
     RetainLimit,
+    /// The session's address, user or realm sends too many requests a second.
+    RateLimited,
     /// The chosen callee did not take the call, so another one may get it.
     NoAvailableCallee,
     /// The callee has lost its connection and may resume its session.
@@ -48,7 +50,7 @@ pub fn refuse<T, E>(error: E, text: impl Into<String>) -> Result<T, Refused<E>> 
 
 impl<U> RouterError<U> {
     /// Every variant but [`Self::Custom`], in the order of declaration. A URI is read as its first row.
-    const URIS: [(Self, &'static str); 22] = [
+    const URIS: [(Self, &'static str); 23] = [
         (Self::InvalidUri, wamp::INVALID_URI),
         (Self::InvalidArgument, wamp::INVALID_ARGUMENT),
         (Self::PayloadTooLarge, wamp::PAYLOAD_SIZE_EXCEEDED),
@@ -59,6 +61,7 @@ impl<U> RouterError<U> {
         (Self::AuthenticationFailed, wamp::AUTHENTICATION_FAILED),
         (Self::Unavailable, wamp::UNAVAILABLE),
         (Self::RetainLimit, wamp::UNAVAILABLE),
+        (Self::RateLimited, wamp::UNAVAILABLE),
         (Self::NoAvailableCallee, wamp::NO_AVAILABLE_CALLEE),
         (Self::SessionUnattached, wamp::SESSION_UNATTACHED),
         (Self::Canceled, wamp::CANCELED),
@@ -97,6 +100,13 @@ impl<U: AsRef<str>> RouterError<U> {
         row.map_or(Self::Custom(uri), |(error, _)| error)
     }
 
+    pub fn borrowed(&self) -> RouterError<&str> {
+        match self {
+            Self::Custom(uri) => RouterError::Custom(uri.as_ref()),
+            own => own.row().0,
+        }
+    }
+
     #[cold]
     pub fn uri(&self) -> &str {
         match self {
@@ -124,7 +134,7 @@ mod tests {
     fn any_uri_is_passed_on_unchanged() {
         for (error, uri) in RouterError::<&str>::URIS {
             assert_eq!((error.uri(), error.map(str::to_owned).uri()), (uri, uri));
-            let read = if error == RouterError::RetainLimit { RouterError::Unavailable } else { error };
+            let read = if uri == wamp::UNAVAILABLE { RouterError::Unavailable } else { error };
             assert_eq!(RouterError::from_uri(uri), read);
         }
         for uri in ["com.example.error", "wamp.error.timeout.x", wamp::KILLED, ""] {

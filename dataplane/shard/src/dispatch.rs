@@ -8,11 +8,11 @@ use crate::conn::http_side::Http;
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
 use crate::service::Sessions;
+use crate::session::errors::Cause;
 use crate::{Shard, mqtt};
 use arrayvec::ArrayVec;
 use base::ids::ShardSet;
 use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
-use base::uri::wamp;
 use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, deflate};
 use codec::wamp::BURST_MAX;
 use identity::{ConnId, Slot};
@@ -366,7 +366,7 @@ impl Shard {
         match cx.clients.at(slot).phase {
             Phase::Open | Phase::Login => {
                 let text = "the node has no memory left for messages that come in pieces";
-                self.sessions.abort(slot, wamp::UNAVAILABLE, text);
+                self.sessions.abort(slot, Cause::Unavailable, text);
             }
             Phase::Http if is_gateway => self.gateway.refuse_request(&mut self.sessions, slot),
             Phase::Http => self.transports.refuse_request(&mut self.sessions, slot),
@@ -408,9 +408,9 @@ impl Shard {
     /// Output was queued to a connection that is sending or has no socket.
     #[inline(never)]
     pub(super) fn queued_http(&mut self, slot: Slot) {
-        match self.cx().clients.at(slot).http {
-            Some(Http::Hosted { host, .. }) => self.gateway.go_on(&mut self.sessions, host),
-            _ => self.transports.ready(&mut self.sessions, slot),
+        match self.cx().clients.at(slot).hosted.as_ref().map(|hosted| hosted.host) {
+            Some(host) => self.gateway.go_on(&mut self.sessions, host),
+            None => self.transports.ready(&mut self.sessions, slot),
         }
         self.end_input();
     }

@@ -7,7 +7,7 @@ use crate::http::Transports;
 use crate::mqtt::{self, WithMqtt};
 use crate::resume::Resumption;
 use crate::service::Sessions;
-use base::uri::wamp;
+use crate::session::errors::Cause;
 use identity::Slot;
 use router::env::ShardEnv;
 use router::env::timers::{TICK, Tick, ticks};
@@ -87,7 +87,7 @@ fn end(
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
             if sessions.session(slot).strict {
-                sessions.leave(slot, wamp::SYSTEM_SHUTDOWN, "the node is shutting down");
+                sessions.leave(slot, Cause::ShuttingDown, "the node is shutting down");
                 if sessions.conn(slot).transport_kind().is_some() {
                     sessions.hang_up(slot, GOING_AWAY);
                 }

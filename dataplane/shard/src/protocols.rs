@@ -1,16 +1,15 @@
 //! Hands the calls of the session service and of the router to the front end of each connection.
-//!
-//! A hosted session has a queue and held requests in WAMP's encoding, which the gateway reads and writes.
 
-use crate::conn::Conn;
 use crate::conn::bursts::Size;
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::outbox;
 use crate::conn::pipelines::Outcome;
+use crate::conn::{Conn, Protocol};
+use crate::gateway::hosted;
 use crate::mqtt::{self, Mqtt, WithMqtt};
 use crate::service::Sessions;
 use crate::service::frontends::{End, Frontends};
-use crate::service::held::{Held, Verdict};
+use crate::service::held::{Fate, Verdict};
 use crate::session::joining::Joining;
 use crate::wamp::{self, clients};
 use base::ids::Match;
@@ -39,39 +38,46 @@ impl WithMqtt for Protocols {
 
 impl Frontends for Protocols {
     fn challenge(sessions: &mut Sessions<Self>, slot: Slot, method: &str, extra: &OwnedValue) {
-        wamp::authenticating::challenge(&mut sessions.router.cx, slot, method, extra);
+        match sessions.conn(slot).protocol() {
+            Protocol::Wamp => wamp::authenticating::challenge(&mut sessions.router.cx, slot, method, extra),
+            // A request cannot answer a challenge, and MQTT takes the answers of its logins itself.
+            Protocol::Gateway | Protocol::Mqtt => sessions.hang_up(slot, 1000),
+        }
     }
 
     fn welcome(sessions: &mut Sessions<Self>, slot: Slot, joining: &Joining) {
-        wamp::login::push_welcome(
-            &mut sessions.router.cx,
-            slot,
-            joining.resumable.map(|_| false),
-            &joining.authextra,
-        );
+        let cx = &mut sessions.router.cx;
+        match cx.clients.at(slot).is_hosted() {
+            true => hosted::welcome(cx, slot, joining),
+            false => {
+                wamp::login::push_welcome(cx, slot, joining.resumable.map(|_| false), &joining.authextra)
+            }
+        }
     }
 
     fn release(
         sessions: &mut Sessions<Self>,
         slot: Slot,
-        held: Held,
+        input: (&[u8], Fate),
         verdict: Option<Verdict>,
     ) -> Result<(), Violation> {
         if !sessions.router.cx.clients.is_mqtt(slot) {
-            return wamp::messages::release_held(sessions, slot, held, verdict);
+            return wamp::messages::release_held(sessions, slot, input);
         }
-        mqtt::screening::release_held(sessions, slot, &held.bytes, verdict);
+        mqtt::screening::release_held(sessions, slot, input.0, verdict);
         Ok(())
     }
 
     fn finish_held(sessions: &mut Sessions<Self>, slot: Slot) -> bool {
-        !sessions.router.cx.clients.is_mqtt(slot) && wamp::sequence::finish_held(sessions, slot)
+        matches!(sessions.conn(slot).protocol(), Protocol::Wamp)
+            && wamp::sequence::finish_held(sessions, slot)
     }
 
     fn end(sessions: &mut Sessions<Self>, slot: Slot, end: End<'_>) {
-        match sessions.router.cx.clients.is_mqtt(slot) {
-            true => mqtt::ending::end(sessions, slot, end),
-            false => wamp::ending::end(sessions, slot, end),
+        match sessions.conn(slot).protocol() {
+            Protocol::Wamp => wamp::ending::end(sessions, slot, end),
+            Protocol::Mqtt => mqtt::ending::end(sessions, slot, end),
+            Protocol::Gateway => hosted::end(sessions, slot, end),
         }
     }
 
@@ -138,7 +144,7 @@ impl Clients for Conns {
 
     fn takes_burst(&mut self, env: &ShardEnv, slot: Slot, from: Serializer, burst: &[Plain<'_>]) -> bool {
         let conn = self.at(slot);
-        conn.mqtt.is_none() && conn.takes_burst(env, from, Size::of(burst))
+        matches!(conn.protocol(), Protocol::Wamp) && conn.takes_burst(env, from, Size::of(burst))
     }
 
     fn defers(&mut self, slot: Slot, request: u64, handle: u64) -> bool {
@@ -165,9 +171,10 @@ impl Clients for Conns {
 
     #[inline]
     fn answer(&mut self, env: &mut ShardEnv, slot: Slot, request: u64, answering: &Answering<'_>) -> Sent {
-        match self.is_mqtt(slot) {
-            true => mqtt::requests::answer(self, slot, request, answering),
-            false => clients::answer(self, env, slot, request, answering),
+        match self.at(slot).protocol() {
+            Protocol::Mqtt => mqtt::requests::answer(self, slot, request, answering),
+            Protocol::Gateway => hosted::answer(self, env, slot, request, answering),
+            Protocol::Wamp => clients::answer(self, env, slot, request, answering),
         }
     }
 
@@ -182,9 +189,10 @@ impl Clients for Conns {
     }
 
     fn tell(&mut self, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
-        match self.is_mqtt(slot) {
-            true => mqtt::traffic::tell(self, env, slot, message),
-            false => clients::tell(self, env, slot, message),
+        match self.at(slot).protocol() {
+            Protocol::Mqtt => mqtt::traffic::tell(self, env, slot, message),
+            Protocol::Gateway => hosted::tell(self, env, slot, message),
+            Protocol::Wamp => clients::tell(self, env, slot, message),
         }
     }
 }

@@ -9,6 +9,13 @@ use super::serializer::Serializer;
 use super::value::{Dict, List, Payload, Text, Value};
 
 impl<'a> Dict<'a> {
+    /// Checks options that came in no WAMP message as those of a CALL or PUBLISH are checked. No bytes stand
+    /// for no entries, as in [`Dict::bytes`].
+    pub fn check(serializer: Serializer, bytes: &'a [u8]) -> Option<Self> {
+        let bytes = if bytes.is_empty() { None } else { container(serializer, bytes, true)? };
+        Some(Self::checked(serializer, bytes.unwrap_or_default()))
+    }
+
     /// The same with `key` set to true, written to `out`.
     pub fn with_flag<'b>(&self, key: &str, out: &'b mut Vec<u8>) -> Dict<'b> {
         let others = self.iter().filter(|(name, _)| **name != *key);
@@ -61,19 +68,31 @@ impl<'a> Payload<'a> {
         Dict::checked(serializer, self.kwargs.unwrap_or_default()).iter().next().is_some()
     }
 
-    /// Checks parts that came in no WAMP message as those of a PUBLISH are checked.
+    /// Checks parts that came in no WAMP message as those of a CALL or PUBLISH are checked. Returns them as
+    /// [`decode`](super::decode) would: a part that is null is absent.
+    pub fn check(&self, serializer: Serializer) -> Option<Self> {
+        let part =
+            |bytes: Option<&'a [u8]>, dict| bytes.map_or(Some(None), |it| container(serializer, it, dict));
+        Some(Self { args: part(self.args, false)?, kwargs: part(self.kwargs, true)? })
+    }
+
+    /// Whether the parts pass [`Payload::check`] and none is null.
     pub fn is_well_formed(&self, serializer: Serializer) -> bool {
-        fn check<'a, R: Reader<'a>>(bytes: &'a [u8], dict: bool) -> bool {
-            R::new(bytes).is_ok_and(|mut reader| {
-                matches!(reader.container(dict, OPEN_IN_REQUEST), Ok(Some(_))) && reader.finish().is_ok()
-            })
-        }
-        let check = match serializer {
-            Serializer::Json => check::<JsonReader<'a>>,
-            Serializer::MsgPack => check::<MsgPackReader<'a>>,
-            Serializer::Cbor => check::<CborReader<'a>>,
-        };
-        self.args.is_none_or(|args| check(args, false)) && self.kwargs.is_none_or(|dict| check(dict, true))
+        let present = |payload: &Self| (payload.args.is_some(), payload.kwargs.is_some());
+        self.check(serializer).is_some_and(|checked| present(&checked) == present(self))
+    }
+}
+
+/// The list or dictionary that fills `bytes`; `Some(None)` for null, `None` for anything else.
+fn container<'a>(serializer: Serializer, bytes: &'a [u8], dict: bool) -> Option<Option<&'a [u8]>> {
+    fn read<'a, R: Reader<'a>>(bytes: &'a [u8], dict: bool) -> Option<Option<&'a [u8]>> {
+        let mut reader = R::new(bytes).ok()?;
+        reader.container(dict, OPEN_IN_REQUEST).ok().filter(|_| reader.finish().is_ok())
+    }
+    match serializer {
+        Serializer::Json => read::<JsonReader<'a>>(bytes, dict),
+        Serializer::MsgPack => read::<MsgPackReader<'a>>(bytes, dict),
+        Serializer::Cbor => read::<CborReader<'a>>(bytes, dict),
     }
 }
 
@@ -145,5 +164,32 @@ impl<'a> Iterator for Entries<'a> {
             self.items = Items::Done;
         }
         next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{decode, encode};
+    use super::*;
+    use base::limits::REQUEST_DEPTH_MAX;
+
+    #[test]
+    fn a_payload_is_checked_as_inside_a_call() {
+        let nested = |depth| (1..depth).fold(OwnedValue::list([1_u64]), |inner, _| OwnedValue::list([inner]));
+        let mut values = vec![OwnedValue::Null, "text".into(), OwnedValue::dict([("a", true)])];
+        values.extend((REQUEST_DEPTH_MAX - 2..=REQUEST_DEPTH_MAX + 1).map(nested));
+        for serializer in Serializer::ALL {
+            let empty = OwnedValue::List(Vec::new()).to_bytes(serializer);
+            for whole in values.iter().map(|value| value.to_bytes(serializer)) {
+                for bytes in [&whole[..], &whole[..whole.len() - 1], &[&whole[..], b"1"].concat()] {
+                    for (args, kwargs) in [(Some(bytes), None), (Some(&empty[..]), Some(bytes))] {
+                        let (payload, mut call) = (Payload { args, kwargs }, Vec::new());
+                        encode::call(serializer, &mut call, 1, &[], "a.b", payload);
+                        let decoded = decode(serializer, &call).ok().map(|message| message.payload());
+                        assert_eq!(payload.check(serializer), decoded, "{serializer:?} {bytes:?}");
+                    }
+                }
+            }
+        }
     }
 }

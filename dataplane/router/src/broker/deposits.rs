@@ -5,9 +5,10 @@
 
 use crate::broker::Broker;
 use crate::broker::publish::Publish;
-use crate::context::{self, Clients, Context, RouterError};
+use crate::context::{self, Clients, Context};
 use crate::env::ShardEnv;
 use crate::env::lines::Continuation;
+use crate::error::RouterError;
 use crate::values::Published;
 use crate::values::delivery::{Delivery, Qos, Source};
 use crate::values::extra::with_delivery;

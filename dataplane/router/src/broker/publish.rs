@@ -9,9 +9,10 @@
 use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
 use crate::broker::retained::Retention;
-use crate::context::{Clients, Context, Request, RouterError};
+use crate::context::{Clients, Context, Request};
 use crate::env::nodes::NodeSet;
 use crate::env::text::shorten;
+use crate::error::RouterError;
 use crate::mesh::Item;
 use crate::routes::resolve::Resolved;
 use crate::values::delivery::{Qos, Run};

@@ -9,7 +9,7 @@ use crate::meta::survey::ROWS_MAX;
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
 use base::ids::RealmId;
-use codec::wamp::{Message, OwnedValue};
+use codec::wamp::OwnedValue;
 use identity::Slot;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -58,26 +58,6 @@ impl Traces {
     }
 
     /// Notes a message of the session in `slot` if it is traced.
-    #[inline]
-    pub fn record(
-        &mut self,
-        router: &mut Router<impl SessionTable>,
-        slot: Slot,
-        message: &Message<'_>,
-        bytes: usize,
-    ) {
-        let uri = match message {
-            Message::Publish { topic: uri, .. }
-            | Message::Subscribe { topic: uri, .. }
-            | Message::Call { procedure: uri, .. }
-            | Message::Register { procedure: uri, .. }
-            | Message::Error { error: uri, .. } => Some(&**uri),
-            _ => None,
-        };
-        self.record_named(router, slot, (message.name(), uri), bytes);
-    }
-
-    /// As [`Traces::record`], for a message of any protocol.
     #[inline]
     pub fn record_named(
         &mut self,

@@ -19,7 +19,7 @@ use apispec::Table;
 use auth::values::Request;
 use base::ids::ShardId;
 use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
-use codec::wamp::{OwnedValue, Payload, Serializer, encode};
+use codec::wamp::Serializer;
 use identity::{ConnId, Slot};
 use model::config::Listener;
 use model::metrics::Counter;
@@ -250,30 +250,10 @@ impl Conns {
         self.mark_dirty(slot);
     }
 
-    /// Queues an ERROR for a request, with `message` as its argument unless that is too long for the client.
-    pub fn error(
-        &mut self,
-        env: &mut ShardEnv,
-        slot: Slot,
-        kind: u64,
-        request: u64,
-        uri: &str,
-        message: &str,
-    ) {
-        if self.pipelines.keeps_refusal(slot, (kind, request), uri, message) {
-            return;
-        }
-        let queued = self.push(env, slot, Class::Reply, |serializer, out| {
-            let mut args = Vec::new();
-            OwnedValue::List(vec![OwnedValue::Str(message.to_owned())]).encode(serializer, &mut args);
-            let payload = Payload { args: Some(&args), kwargs: None };
-            encode::error(serializer, out, kind, request, &[], uri, payload);
-        });
-        if queued == Queued::TooLarge {
-            self.reply(env, slot, |serializer, out| {
-                encode::error(serializer, out, kind, request, &[], uri, Payload::default());
-            });
-        }
+    /// Discards everything that is queued to a connection and not yet with the driver.
+    pub fn discard_queue(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let conn = self.at(slot);
+        self.queued_bytes -= conn.out.clear(&mut env.pool) + conn.hosted.as_mut().map_or(0, |it| it.clear());
     }
 
     /// The connection exists and its input is still handled.

@@ -17,9 +17,8 @@ use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::env::pool::Pool;
-use router::values::Event;
-use router::values::TRUST;
 use router::values::extra::Extra;
+use router::values::{Event, TRUST};
 
 /// Events of at least this length are shared by their receivers instead of copied
 /// (docs/operating/measurements.md).
@@ -54,7 +53,7 @@ struct FrameVariant {
 /// An event has two forms: without and with the trust level.
 const FORMS: usize = 2;
 /// Estimated cost of transcoding a byte and of queuing an event to one receiver.
-const TRANSCODE_NS: usize = 10;
+pub(crate) const TRANSCODE_NS: usize = 10;
 pub(super) const RECEIVER_NS: usize = 50;
 
 /// Capacity that each buffer keeps from message to message.

@@ -5,7 +5,7 @@ use crate::conn::conns::Conns;
 use codec::http::{Kind, is_transport_path, requested_path};
 use codec::mqtt::upgrade::offers_mqtt;
 use codec::transport::upgrade::MQTT_PATH;
-use identity::{ConnId, Slot};
+use identity::ConnId;
 use model::config::Listener;
 
 /// The paths that the gateway serves without a specification.
@@ -21,9 +21,8 @@ pub(crate) enum Http {
     Transport { kind: Kind, violated: bool, close_code: u16 },
     /// Receives requests for the gateway.
     Gateway,
-    /// Has no socket: the front end of the connection in slot `host` speaks for the session. `is_limited`:
-    /// its last request or login exceeded a limit.
-    Hosted { host: Slot, is_limited: bool },
+    /// Has no socket: a connection of the gateway speaks for the session.
+    Hosted,
 }
 
 /// The end of an HTTP connection or transport, for those that wait for it.
@@ -53,19 +52,7 @@ impl Conn {
     }
 
     pub const fn is_hosted(&self) -> bool {
-        matches!(self.http, Some(Http::Hosted { .. }))
-    }
-
-    /// Records that a limit causes the next refusal, which WAMP's error URIs do not tell.
-    pub const fn note_limited(&mut self) {
-        if let Some(Http::Hosted { is_limited, .. }) = &mut self.http {
-            *is_limited = true;
-        }
-    }
-
-    pub fn take_limited(&mut self) -> bool {
-        let Some(Http::Hosted { is_limited, .. }) = &mut self.http else { return false };
-        std::mem::take(is_limited)
+        self.hosted.is_some()
     }
 
     /// Records a protocol violation, to be reported in the answer to the current request.
@@ -93,7 +80,7 @@ impl Conn {
     pub fn http_end(&self, keeps_slot: bool) -> Option<Ended> {
         let close_code = match self.http? {
             Http::Transport { close_code, .. } => close_code,
-            Http::Requests { .. } | Http::Gateway | Http::Hosted { .. } => 0,
+            Http::Requests { .. } | Http::Gateway | Http::Hosted => 0,
         };
         let is_with_driver = self.sending && self.out.is_empty();
         Some(Ended { id: self.id, close_code, is_with_driver, keeps_slot })

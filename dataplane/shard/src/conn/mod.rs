@@ -12,6 +12,7 @@ pub(crate) mod echo;
 pub(crate) mod encryption;
 mod forwarded;
 pub(crate) mod handshake;
+pub(crate) mod hosted;
 pub(crate) mod http_side;
 mod long_batches;
 pub(crate) mod mqtt;
@@ -27,16 +28,17 @@ pub(crate) mod waiting;
 use crate::conn::away::Away;
 use crate::conn::compression::ConnDeflate;
 use crate::conn::dropping::Dropped;
+use crate::conn::hosted::Hosted;
 use crate::conn::http_side::Http;
 use crate::conn::mqtt::MqttConn;
 use crate::conn::outbound::Outbound;
 use crate::session::Session;
 use crate::session::joining::LoggingIn;
 use crate::tls::client::ClientTls;
-use codec::transport::{FrameKind, Framer, Framing, write_header};
+use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use codec::transport::{FrameKind, Framer, Framing, Role, write_header};
 use codec::wamp::Serializer;
-use identity::ConnId;
-use identity::Origin;
+use identity::{ConnId, Origin, Slot};
 use router::env::timers::Tick;
 
 /// Where a connection is in its life.
@@ -132,6 +134,18 @@ pub(crate) struct Conn {
     pub tunnel: u64,
     /// Set if the client speaks MQTT.
     pub mqtt: Option<Box<MqttConn>>,
+    /// Set for a session of the gateway.
+    pub hosted: Option<Box<Hosted>>,
+}
+
+/// Idle connections are many.
+const _: () = assert!(size_of::<Conn>() <= 320);
+
+/// The front end that serves a connection.
+pub(crate) enum Protocol {
+    Wamp,
+    Mqtt,
+    Gateway,
 }
 
 impl Phase {
@@ -180,7 +194,45 @@ impl Conn {
             login: None,
             tunnel: 0,
             mqtt: None,
+            hosted: None,
         }
+    }
+
+    /// Makes a new connection one without a socket. It always counts as sending, so the driver never sees it.
+    pub fn without_socket(self, serializer: Serializer, http: Http) -> Self {
+        Self {
+            phase: Phase::Login,
+            serializer,
+            sending: true,
+            peer_message_max: MESSAGE_BYTES_MAX as u32,
+            // It receives no bytes and only stores the message limit.
+            framer: Some(Framer::new(Framing::RawSocket, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX)),
+            http: Some(http),
+            ..self
+        }
+    }
+
+    /// As [`Conn::without_socket`], for a session of the connection in slot `host`. It has no timer.
+    pub fn hosted_by(self, host: Slot, serializer: Serializer) -> Self {
+        Self {
+            hosted: Some(Hosted::new(host)),
+            scheduled: 0,
+            ..self.without_socket(serializer, Http::Hosted)
+        }
+    }
+
+    #[inline]
+    pub const fn protocol(&self) -> Protocol {
+        match (&self.mqtt, &self.hosted) {
+            (None, None) => Protocol::Wamp,
+            (Some(_), _) => Protocol::Mqtt,
+            (None, Some(_)) => Protocol::Gateway,
+        }
+    }
+
+    /// Bytes that wait for the client, in any form.
+    pub fn queued_bytes(&self) -> usize {
+        self.out.bytes() + self.backlog_bytes() + self.hosted.as_ref().map_or(0, |it| it.queued_bytes())
     }
 
     /// Drops the oldest events until at most `bytes_max` bytes remain. The next event reports the losses.

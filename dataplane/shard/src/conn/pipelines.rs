@@ -6,21 +6,22 @@
 //! Invariants: the requests of a pipeline either all begin or all end something. A slot whose oldest request
 //! was answered is listed in [`Pipelines::advanced`].
 
-use codec::wamp::message::code;
+use crate::session::request::Verb;
 use identity::Slot;
+use router::error::RouterError;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(crate) struct Pipelines {
     by_slot: BTreeMap<Slot, Pipeline>,
-    pub advanced: Vec<Slot>,
+    advanced: Vec<Slot>,
 }
 
 #[derive(Debug, Default)]
 struct Pipeline {
     order: VecDeque<u64>,
-    /// By request id: the message code, and the outcome if it has come before its turn.
-    requests: BTreeMap<u64, (u64, Option<Outcome>)>,
+    /// By request id: the verb, and the outcome if it has come before its turn.
+    requests: BTreeMap<u64, (Verb, Option<Outcome>)>,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -28,16 +29,21 @@ pub(crate) enum Outcome {
     /// The broker or dealer completes the request when it gets this handle back.
     Deferred(u64),
     Ended,
-    Refused {
-        uri: Box<str>,
-        text: Box<str>,
-    },
+    Refused(RouterError<Box<str>>, Box<str>),
+}
+
+/// A message, as far as its place behind open requests depends on it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    /// With its id.
+    Request(Verb, u64),
+    Other,
 }
 
 /// A request and its outcome.
 #[derive(Debug)]
 pub(crate) struct Decided {
-    pub code: u64,
+    pub verb: Verb,
     pub request: u64,
     pub outcome: Outcome,
 }
@@ -52,18 +58,25 @@ impl Pipelines {
     }
 
     /// Whether a message may be handled now.
-    pub fn admits(&self, slot: Slot, code: u64, request: u64) -> bool {
+    pub fn admits(&self, slot: Slot, kind: Kind) -> bool {
         self.by_slot.get(&slot).is_none_or(|Pipeline { order, requests }| {
-            requests.values().next().is_some_and(|(other, _)| begins(*other) == begins(code))
+            let Kind::Request(verb, request) = kind else { return false };
+            requests.values().next().is_some_and(|(other, _)| begins(*other) == begins(verb))
                 && order.len() < REQUESTS_MAX
                 && !requests.contains_key(&request)
         })
     }
 
+    /// Takes a slot whose oldest request was answered.
+    #[inline]
+    pub fn take_advanced(&mut self) -> Option<Slot> {
+        self.advanced.pop()
+    }
+
     /// Adds a request that was admitted.
-    pub fn push(&mut self, slot: Slot, code: u64, request: u64) {
+    pub fn push(&mut self, slot: Slot, verb: Verb, request: u64) {
         let pipeline = self.by_slot.entry(slot).or_default();
-        if pipeline.requests.insert(request, (code, None)).is_none() {
+        if pipeline.requests.insert(request, (verb, None)).is_none() {
             pipeline.order.push_back(request);
         }
     }
@@ -76,12 +89,18 @@ impl Pipelines {
     }
 
     /// As [`Pipelines::keeps`], for an error. A request that fails the checks is not in the pipeline yet.
-    pub fn keeps_refusal(&mut self, slot: Slot, (code, request): (u64, u64), uri: &str, text: &str) -> bool {
-        let Some(pipeline) = self.by_slot.get(&slot).filter(|_| begins(code).is_some()) else { return false };
+    pub fn keeps_refusal(
+        &mut self,
+        slot: Slot,
+        (verb, request): (Verb, u64),
+        error: RouterError<&str>,
+        text: &str,
+    ) -> bool {
+        let Some(pipeline) = self.by_slot.get(&slot).filter(|_| begins(verb).is_some()) else { return false };
         if !pipeline.requests.contains_key(&request) {
-            self.push(slot, code, request);
+            self.push(slot, verb, request);
         }
-        let is_kept = self.keeps(slot, request, || Outcome::Refused { uri: uri.into(), text: text.into() });
+        let is_kept = self.keeps(slot, request, || Outcome::Refused(error.map(Box::from), text.into()));
         if !is_kept {
             self.answered(slot, request);
         }
@@ -108,23 +127,23 @@ impl Pipelines {
     pub fn take_due(&mut self, slot: Slot) -> Option<Decided> {
         let pipeline = self.by_slot.get_mut(&slot)?;
         let request = *pipeline.order.front()?;
-        let (code, outcome) = pipeline.requests.get_mut(&request)?;
-        Some(Decided { code: *code, request, outcome: outcome.take()? })
+        let (verb, outcome) = pipeline.requests.get_mut(&request)?;
+        Some(Decided { verb: *verb, request, outcome: outcome.take()? })
     }
 
     /// Removes a pipeline. Returns the outcomes that it has kept.
     pub fn remove(&mut self, slot: Slot) -> impl Iterator<Item = Decided> + use<> {
         let requests = self.by_slot.remove(&slot).unwrap_or_default().requests.into_iter();
-        requests.filter_map(|(request, (code, outcome))| Some(Decided { code, request, outcome: outcome? }))
+        requests.filter_map(|(request, (verb, outcome))| Some(Decided { verb, request, outcome: outcome? }))
     }
 }
 
-/// Whether a message begins or ends a subscription or registration; `None` for all others.
-pub(crate) const fn begins(code: u64) -> Option<bool> {
-    match code {
-        code::SUBSCRIBE | code::REGISTER => Some(true),
-        code::UNSUBSCRIBE | code::UNREGISTER => Some(false),
-        _ => None,
+/// Whether a request begins or ends a subscription or registration; `None` for all others.
+pub(crate) const fn begins(verb: Verb) -> Option<bool> {
+    match verb {
+        Verb::Subscribe | Verb::Register => Some(true),
+        Verb::Unsubscribe | Verb::Unregister => Some(false),
+        Verb::Publish | Verb::Call => None,
     }
 }
 

@@ -214,6 +214,7 @@ impl Conns {
     pub fn remove(&mut self, env: &mut ShardEnv, slot: Slot) {
         self.login_failed(env, slot);
         let conn = self.slots[slot.index()].take().expect("the slot is occupied");
+        self.queued_bytes -= conn.hosted.as_ref().map_or(0, |hosted| hosted.queued_bytes());
         self.len -= 1;
         self.watches.remove(&slot);
         _ = self.end_long_batch(env, slot);

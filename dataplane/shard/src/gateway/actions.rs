@@ -234,7 +234,7 @@ impl<F: Frontends> Exchange<'_, F> {
 }
 
 /// The text of a WAMP error, which by convention is its first argument.
-pub(super) fn error_text(error: &OwnedValue) -> &str {
+fn error_text(error: &OwnedValue) -> &str {
     let first = || error.get("args")?.as_list()?.first()?.as_str();
     first().or_else(|| error.get("kwargs")?.get("message")?.as_str()).unwrap_or("the request has failed")
 }

@@ -1,34 +1,34 @@
 //! The session that a connection of the gateway (the *host*) keeps in a slot of its own.
 //!
-//! The host submits [`Submission`]s and takes [`Reply`]s. Both pass the checks and the queue of any session,
-//! so rights, limits, dynamic authorizers and back-pressure have one implementation.
+//! The host submits [`Submission`]s and takes [`Reply`]s, as values. The service checks them like the requests
+//! of any session, so rights, limits, dynamic authorizers and back-pressure have one implementation.
 //!
 //! Invariants: a hosted connection always counts as sending, so the driver never sees it; it has no timer of
 //! its own, and its host closes it.
 
-use crate::conn::http_side::Http;
-use crate::conn::table::transport_details;
+use crate::conn::conns::Conns;
+use crate::conn::delivery::TRANSCODE_NS;
+use crate::conn::hosted::{Body, Reply};
 use crate::conn::{Conn, Phase};
 use crate::service::Sessions;
-use crate::service::frontends::Frontends;
-use crate::service::joining::Refused;
+use crate::service::frontends::{End, Frontends};
 use crate::service::joining::check_anonymous;
-use crate::service::logins::{admits_anonymous, client};
-use crate::session::joining::{Joining, LoggingIn};
+use crate::session::errors::{Cause, JoinError};
+use crate::session::joining::Joining;
 use crate::session::request::{Request, Verb};
 use crate::tls::client::TlsIdentity;
-use auth::values::{Client, Hello, Presented, Step};
+use auth::values::{Presented, Refusal, Step};
 use base::ids::ID_MAX;
-use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use base::uri::wamp;
-use codec::transport::{Framer, Framing, Role};
+use base::limits::MESSAGE_BYTES_MAX;
 use codec::wamp::encode::{self, Fields};
-use codec::wamp::{Dict, Message, OwnedValue, Payload, Serializer, Text, Value, decode};
+use codec::wamp::{Dict, OwnedValue, Payload, Serializer, transcode};
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use model::security::opaque;
-use router::env::text::shorten;
-use router::sessions::Claimed;
+use router::context::{Context, Sent, Tell};
+use router::env::ShardEnv;
+use router::error::RouterError;
+use router::values::{Answer, Answering};
 
 /// The client of a hosted session.
 pub(crate) struct Visitor<'a> {
@@ -50,119 +50,164 @@ pub(crate) struct Submission<'a> {
     pub payload: Payload<'a>,
 }
 
-/// A message of the router to a hosted session.
-pub enum Reply<'a> {
-    Joined {
-        details: Dict<'a>,
-    },
-    Result {
-        request: u64,
-        details: Dict<'a>,
-        payload: Payload<'a>,
-    },
-    Published {
-        request: u64,
-        publication: u64,
-    },
-    Error {
-        details: Dict<'a>,
-        uri: Text<'a>,
-        payload: Payload<'a>,
-    },
-    /// The login was refused, or the session has ended.
-    Ended {
-        reason: Text<'a>,
-        message: Text<'a>,
-    },
-}
-
 /// Begins a login in the free slot of `id`. [`Reply::Joined`] or [`Reply::Ended`] follows.
 pub(super) fn open(sessions: &mut Sessions<impl Frontends>, id: ConnId, visitor: Visitor<'_>) {
     let Visitor { host, realm, serializer, presented, tls, is_foreign_page } = visitor;
     let cx = &mut sessions.router.cx;
     let socket = cx.clients.at(host);
-    let conn = Conn {
-        phase: Phase::Login,
-        serializer,
-        sending: true,
-        peer_message_max: MESSAGE_BYTES_MAX as u32,
-        // It receives no bytes and only stores the message limit.
-        framer: Some(Framer::new(Framing::RawSocket, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX)),
-        http: Some(Http::Hosted { host, is_limited: false }),
-        scheduled: 0,
-        ..Conn::new(id, socket.listener, socket.origin.for_page(is_foreign_page), cx.env.tick)
-    };
-    cx.clients.insert(&cx.env, conn);
+    let conn = Conn::new(id, socket.listener, socket.origin.for_page(is_foreign_page), cx.env.tick);
+    cx.clients.insert(&cx.env, conn.hosted_by(host, serializer));
     match admit(sessions, id.slot, realm) {
         Ok(joining) if sessions.needs_login(joining.realm) => {
-            begin_login(sessions, id.slot, realm, joining, presented, tls)
+            let session = (joining.realm, joining.id);
+            sessions.begin_login(id.slot, joining, None, &claimed_user(&presented));
+            sessions.request_login(id.slot, Step::Request(sessions.hello(id.slot, session, tls), presented));
         }
         Ok(joining) => sessions.join(id.slot, joining, None),
-        Err((reason, text)) => sessions.abort(id.slot, reason, &text),
+        Err((cause, text)) => sessions.abort(id.slot, cause, &text),
     }
 }
 
-/// Hands a request of an established session to dealer or broker. Returns false, and does nothing, if its
-/// payload is malformed.
+/// Hands a request of an established session to the service. Returns false, and does nothing, if its payload
+/// or its options are malformed.
 pub(super) fn submit(sessions: &mut Sessions<impl Frontends>, slot: Slot, request: &Submission<'_>) -> bool {
-    let cx = &mut sessions.router.cx;
-    let serializer = cx.clients.at(slot).serializer;
-    let id = cx.clients.session(slot).last_request % ID_MAX + 1;
-    let write = if request.verb == Verb::Call { encode::call } else { encode::publish };
-    // The codec checks a payload only as part of a message. A held request waits in this form too.
-    let mut bytes = cx.env.pool.buffer();
-    write(serializer, &mut bytes, id, request.options, request.uri, request.payload);
-    // In JSON, text after the positional arguments could pass for keyword arguments.
-    let is_same = |read: &Message<'_>| read.payload().kwargs.is_none() || request.payload.kwargs.is_some();
-    let message = decode(serializer, &bytes).ok().filter(is_same);
-    if let Some(checked) = message.as_ref().and_then(Request::of) {
-        cx.env.metrics.count(Counter::MessagesReceived);
-        let session = cx.clients.session(slot);
+    let serializer = sessions.conn(slot).serializer;
+    let mut bytes = sessions.router.cx.env.pool.buffer();
+    if !request.options.is_empty() {
+        encode::dict(serializer, &mut bytes, request.options);
+    }
+    let checked = Dict::check(serializer, &bytes).zip(request.payload.check(serializer));
+    if let Some((options, mut payload)) = checked {
+        // As in a WAMP message, keyword arguments follow positional ones.
+        if request.payload.args.is_none() && request.payload.kwargs.is_some() {
+            payload.args = Some(empty_list(serializer));
+        }
+        sessions.count(Counter::MessagesReceived);
+        let session = sessions.session(slot);
+        let id = session.last_request % ID_MAX + 1;
         // A strict realm counts the requests itself.
         if !session.strict {
             session.last_request = id;
         }
-        let outcome = sessions.submit(slot, &bytes, &checked);
+        let outcome = sessions.submit(slot, &Request::new(request.verb, id, &options, request.uri, &payload));
         sessions.end_request(slot, outcome);
     }
-    let is_submitted = message.is_some();
+    let is_submitted = checked.is_some();
     sessions.router.cx.env.pool.put_back(bytes);
     is_submitted
 }
 
-/// Takes the oldest reply to a hosted session. It borrows from `frame`, a buffer of the pool.
-pub(super) fn take_reply<'f>(
-    sessions: &mut Sessions<impl Frontends>,
-    id: ConnId,
-    frame: &'f mut Vec<u8>,
-) -> Option<Reply<'f>> {
-    let ended = || Reply::Ended { reason: wamp::UNAVAILABLE.into(), message: "try again later".into() };
+const fn empty_list(serializer: Serializer) -> &'static [u8] {
+    match serializer {
+        Serializer::Json => b"[]",
+        Serializer::MsgPack => &[0x90],
+        Serializer::Cbor => &[0x80],
+    }
+}
+
+/// Takes the oldest reply to a hosted session.
+pub(super) fn take_reply(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> Option<Reply> {
     let cx = &mut sessions.router.cx;
-    let Some(conn) = cx.clients.get(id) else { return Some(ended()) };
-    if conn.out.is_empty() {
-        return (!matches!(conn.phase, Phase::Login | Phase::Open)).then(ended);
+    if let Some(reply) = cx.clients.take_reply(id) {
+        sessions.pushback.relieve(cx, id.slot);
+        return Some(reply);
     }
-    let serializer = conn.serializer;
-    *frame = conn.out.take_front(&mut cx.env.pool, Framing::RawSocket, 0);
-    if conn.out.is_empty() {
-        conn.out.clear(&mut cx.env.pool);
-    }
-    cx.clients.queued_bytes -= frame.len();
-    sessions.pushback.relieve(cx, id.slot);
-    Some(match decode(serializer, &frame[FRAME_HEADER_BYTES..]) {
-        Ok(Message::Welcome { details, .. }) => Reply::Joined { details },
-        Ok(Message::Result { request, details, payload }) => Reply::Result { request, details, payload },
-        Ok(Message::Published { request, publication }) => Reply::Published { request, publication },
-        Ok(Message::Error { details, error, payload, .. }) => Reply::Error { details, uri: error, payload },
-        Ok(Message::Abort { details, reason, .. } | Message::Goodbye { details, reason }) => {
-            let message = match details.get("message") {
-                Some(Value::Str(message)) => message,
-                _ => "the session has ended".into(),
-            };
-            Reply::Ended { reason, message }
+    let is_open = cx.clients.get(id).is_some_and(|conn| matches!(conn.phase, Phase::Login | Phase::Open));
+    (!is_open).then(|| ended(Cause::Unavailable, TRY_LATER))
+}
+
+pub(crate) fn welcome(cx: &mut Context<Conns>, slot: Slot, joining: &Joining) {
+    let authextra = OwnedValue::Dict(joining.authextra.clone());
+    cx.clients.push_reply(&mut cx.env, slot, Reply::Joined { authextra });
+}
+
+/// Queues the answer to a call.
+#[inline(never)]
+pub(crate) fn answer(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    slot: Slot,
+    request: u64,
+    answering: &Answering<'_>,
+) -> Sent {
+    let Answering { kind, ppt, from, payload } = *answering;
+    let conn = conns.at(slot);
+    // A buffer of the pool may be far larger than the reply, so a long queue must not hold many.
+    let mut bytes = if conn.queued_bytes() == 0 { env.pool.buffer() } else { Vec::new() };
+    let mut put = |part: Option<&[u8]>| {
+        match part {
+            Some(part) if from == conn.serializer => bytes.extend_from_slice(part),
+            Some(part) => transcode::value(from, part, conn.serializer, &mut bytes).ok()?,
+            None => {}
         }
-        _ => ended(),
-    })
+        Some(bytes.len())
+    };
+    let ends = put(payload.args).zip(put(payload.kwargs));
+    env.budget.spend(if from == conn.serializer { 0 } else { bytes.len() * TRANSCODE_NS });
+    let body = match ends {
+        None => return Sent::Untranslatable,
+        Some((_, end)) if end > MESSAGE_BYTES_MAX => return Sent::TooLong(MESSAGE_BYTES_MAX as u32),
+        Some((kwargs_at, _)) => Body { bytes, kwargs_at, ppt: ppt.to_vec() },
+    };
+    let reply = match kind {
+        Answer::Progress | Answer::Result => Reply::Result { request, more: kind == Answer::Progress, body },
+        Answer::Error(error) => Reply::Error { uri: error.uri().to_owned(), body },
+    };
+    if conns.push_reply(env, slot, reply) { Sent::Yes } else { Sent::Full }
+}
+
+/// Queues an acknowledgement or an error. A hosted session holds no subscriptions and no registrations.
+#[inline(never)]
+pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
+    let reply = match message {
+        Tell::Published { request, publication } => Reply::Published { request, publication },
+        Tell::Refused { error: RouterError::RateLimited, text, .. } => {
+            Reply::RateLimited { text: text.into() }
+        }
+        Tell::Refused { error, text, .. } => Reply::Refused { uri: error.uri().into(), text: text.into() },
+        _ => return,
+    };
+    conns.push_reply(env, slot, reply);
+}
+
+/// Ends a session or a login for a reason of the service, and tells the host.
+pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<'_>) {
+    let reply = match end {
+        End::LoginRefused { refusal, message } => {
+            sessions.close_login(slot, refusal, message);
+            if refusal != Refusal::Limited {
+                return;
+            }
+            ended(Cause::SessionLimit, TRY_LATER)
+        }
+        End::Abort { cause, message, logged } => {
+            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &logged);
+            ended(cause, message)
+        }
+        End::Leave { cause, message } => ended(cause, message),
+        End::Expired(message) | End::Revoked(message) | End::Slow(message) => ended(Cause::KILLED, message),
+    };
+    sessions.end_session(slot);
+    let cx = &mut sessions.router.cx;
+    if matches!(end, End::Slow(_)) {
+        cx.clients.discard_queue(&mut cx.env, slot);
+    }
+    cx.clients.push_reply(&mut cx.env, slot, reply);
+    cx.clients.close(&mut cx.env, slot, 1000);
+}
+
+/// The reply for a refused login, or for a session that ends during a request.
+fn ended(cause: Cause<'_>, text: &str) -> Reply {
+    let status = match cause {
+        Cause::InvalidRealmName | Cause::Violation => 400,
+        Cause::LoginFailed | Cause::NoMethod => 401,
+        Cause::NotAuthorized | Cause::NoSuchRole => 403,
+        Cause::SessionLimit => 429,
+        Cause::NoSuchRealm => apispec::status_of(cause.uri()),
+        Cause::ShuttingDown | Cause::Unavailable | Cause::Other(_) => 503,
+    };
+    let text = if text.is_empty() { "the session has ended" } else { text };
+    Reply::Ended { status, uri: cause.uri().to_owned(), text: text.to_owned() }
 }
 
 /// Ends a hosted session and cancels its calls. Returns true if its slot is free now; otherwise the host
@@ -174,7 +219,7 @@ pub(super) fn close(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> bool
     sessions.router.cx.clients.ended_transports.pop_if(|ended| ended.id == id && !ended.keeps_slot).is_some()
 }
 
-fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Result<Joining, Refused> {
+fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Result<Joining, JoinError> {
     sessions.check_realm_name(realm)?;
     let (index, settings) = sessions.find_realm(realm)?;
     if sessions.is_anonymous_in(slot, index) {
@@ -183,36 +228,15 @@ fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Re
     Ok(sessions.new_joining(slot, index))
 }
 
-/// Asks whether the client of a hosted session may log in with the credentials that it has sent.
-fn begin_login(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    realm: &str,
-    joining: Joining,
-    presented: Presented,
-    tls: Option<TlsIdentity>,
-) {
-    let cx = &mut sessions.router.cx;
-    let conn = cx.clients.at(slot);
-    let mut hello = Hello {
-        realm: realm.to_owned(),
-        session: joining.id,
-        authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
-        client: Client { transport: transport_details(conn), ..client(conn.origin, tls) },
-        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm], conn.origin),
-        ..Hello::default()
-    };
-    let authid = match &presented {
+/// The user that credentials name, for the log.
+fn claimed_user(presented: &Presented) -> String {
+    match presented {
         Presented::Basic { user, .. } => user.clone(),
         Presented::Bearer(key) | Presented::ApiKey(key) => {
             opaque::split(opaque::API_KEY, key).map(|(user, _)| user).unwrap_or_default()
         }
         Presented::Nothing | Presented::Cookie(_) => String::new(),
-    };
-    let [realm, authid] = [realm, &authid].map(|name| shorten(name).to_owned());
-    let login = conn.login.insert(LoggingIn::new(joining, None, Claimed { realm, authid }));
-    hello.client.presence = Some(login.presence());
-    sessions.request_login(slot, Step::Request(Box::new(hello), presented));
+    }
 }
 
-const FRAME_HEADER_BYTES: usize = 4;
+const TRY_LATER: &str = "try again later";

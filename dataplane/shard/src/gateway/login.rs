@@ -9,7 +9,7 @@ use apispec::Security;
 use auth::values::Presented;
 use base::uri::wamp;
 use codec::http::Request;
-use codec::wamp::{Dict, OwnedValue, Serializer};
+use codec::wamp::{OwnedValue, Serializer};
 use identity::{ConnId, Identity, Origin, Slot};
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
@@ -197,14 +197,14 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// Completes the login, unless its session has ended already.
-    pub fn joined(&mut self, details: &Dict<'_>) {
+    pub fn joined(&mut self, authextra: OwnedValue) {
         let cx = &mut self.sessions.router.cx;
         let Some(login) = &mut self.state.login else { return };
         let Some(session) = &cx.clients.at(login.session.slot).session else { return };
         login.member = Some(Rc::new(Member {
             session: session.id,
             identity: session.identity.clone(),
-            authextra: details.get("authextra").map_or(OwnedValue::Null, |extra| extra.to_owned()),
+            authextra,
             policy: cx.routes.realms[session.realm].rights.version,
         }));
         self.state.step = Step::LoggedIn;

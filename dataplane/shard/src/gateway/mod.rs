@@ -12,7 +12,7 @@ mod connection;
 mod direct;
 pub(crate) mod endpoints;
 pub(crate) mod forward;
-mod hosted;
+pub(crate) mod hosted;
 mod incoming;
 mod login;
 pub(crate) mod outcome;

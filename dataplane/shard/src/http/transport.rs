@@ -8,9 +8,9 @@ use crate::output::Flow;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::wamp::messages;
-use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
-use codec::transport::{Framer, Framing, Role, batch};
+use codec::transport::{Framing, batch};
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::timers::{Tick, ticks};
@@ -81,16 +81,8 @@ impl Transports {
         let http = cx.clients.config.http.as_mut().expect("transports exist only if HTTP is configured");
         let secret = *http.entropy.draw().first_chunk().expect("the entropy source returns 32 bytes");
         let serializer = opening.subprotocol.serializer;
-        let mut conn = Conn::new(id, listener, origin, cx.env.tick);
-        conn.proxy_header_read = true;
-        conn.phase = Phase::Login;
-        conn.serializer = serializer;
-        conn.sending = true;
-        conn.peer_message_max = MESSAGE_BYTES_MAX as u32;
-        // The framer receives no bytes; it only stores the message limit, as for other connections.
-        conn.framer =
-            Some(Framer::new(Framing::RawSocket, Role::Server, serializer, LOGIN_MESSAGE_BYTES_MAX));
-        conn.http = Some(Http::Transport { kind, violated: false, close_code: EXPIRED });
+        let role = Http::Transport { kind, violated: false, close_code: EXPIRED };
+        let conn = Conn::new(id, listener, origin, cx.env.tick).without_socket(serializer, role);
         let transport = Transport {
             kind,
             secret,

@@ -2,23 +2,19 @@
 //! authenticates again (MQTT 5, 4.12).
 
 use crate::conn::mqtt::{AuthMethod, Stage};
-use crate::conn::table::transport_details;
 use crate::mqtt::{WithMqtt, client_of, connect, ending, input};
 use crate::service::joining::check_anonymous;
-use crate::service::logins::{LATER_CODE, admits_anonymous, client};
 use crate::service::users::{self, revoking};
 use crate::service::{Sessions, questions};
-use crate::session::joining::{Joining, LoggingIn};
+use crate::session::joining::Joining;
 use auth::sasl::{self, ClientFirst};
-use auth::values::{Admitted, Client, Hello, Outcome, Password, Proof, Refusal, Step};
+use auth::values::{Admitted, Outcome, Password, Proof, Refusal, Step};
 use codec::mqtt::{Connect, Error, Notice, Packet, Properties, Reason};
-use codec::wamp::{OwnedValue, Serializer};
+use codec::wamp::OwnedValue;
 use identity::{Identity, NAME_BYTES_MAX, Slot};
 use model::metrics::Counter;
 use model::security::Method;
 use model::security::token::TOKEN_BYTES_MAX;
-use router::env::text::shorten;
-use router::sessions::Claimed;
 use router::values::RealmIndex;
 use std::rc::Rc;
 
@@ -51,10 +47,9 @@ pub(super) fn log_in(
     let (realm, _) = sessions.find_realm(&name).map_err(|(_, words)| refused(words))?;
     let cx = &mut sessions.router.cx;
     cx.clients.mqtt(slot).auth_method = method;
-    let (id, conn, state) = (cx.env.global_id(), cx.clients.at(slot), &cx.routes.realms[realm]);
-    let claimed = Claimed { realm: shorten(&name).to_owned(), authid: shorten(user).to_owned() };
-    let joining = Joining { id, realm, ..Joining::default() };
-    conn.login = Some(LoggingIn::new(joining, None, claimed));
+    let id = cx.env.global_id();
+    sessions.begin_login(slot, Joining { id, realm, ..Joining::default() }, None, user);
+    let (conn, state) = (sessions.router.cx.clients.peek(slot), &sessions.router.cx.routes.realms[realm]);
     let Some(settings) = state.settings.as_ref().filter(|_| !state.needs_login) else {
         return check_offer(sessions, slot, (realm, id), user, offer);
     };
@@ -97,21 +92,9 @@ fn check_offer(
             format!("a user name may have {NAME_BYTES_MAX} bytes"),
         ));
     }
-    let cx = &mut sessions.router.cx;
-    let (conn, realm) = (cx.clients.at(slot), &cx.routes.realms[realm]);
-    let mut hello = Box::new(Hello {
-        realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
-        session,
-        authid: (!user.is_empty() && !matches!(offer, Offer::Bearer(_))).then(|| user.to_owned()),
-        authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
-        client: Client {
-            transport: transport_details(conn),
-            presence: conn.login.as_ref().map(|login| login.presence()),
-            ..client(conn.origin, conn.tls_identity())
-        },
-        admits_anonymous: admits_anonymous(realm, conn.origin),
-        ..Hello::default()
-    });
+    let tls = sessions.conn(slot).tls_identity();
+    let mut hello = sessions.hello(slot, (realm, session), tls);
+    hello.authid = (!user.is_empty() && !matches!(offer, Offer::Bearer(_))).then(|| user.to_owned());
     let step = match offer {
         Offer::Nothing => {
             hello.methods = vec![Method::Tls, Method::Trust, Method::Anonymous];
@@ -230,8 +213,7 @@ pub(super) fn refuse_login(
     let mqtt = client_of(sessions, slot);
     // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
     if refusal == Refusal::Busy && mqtt.stage == Stage::Login {
-        sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &words);
-        return sessions.hang_up(slot, LATER_CODE);
+        return sessions.close_login(slot, refusal, words);
     }
     let (reason, words) = match refusal {
         Refusal::Limited => (Reason::CONNECTION_RATE_EXCEEDED, words),

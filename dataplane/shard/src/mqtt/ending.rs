@@ -7,7 +7,7 @@ use crate::mqtt::{WithMqtt, authenticating, client_of, connect, outranked, takeo
 use crate::service::Sessions;
 use crate::service::frontends::End;
 use crate::service::joining::SHUTTING_DOWN;
-use base::uri::wamp;
+use crate::session::errors::Cause;
 use codec::mqtt::{Connack, Error, Notice, Packet, Reason};
 use identity::Slot;
 use router::context::Context;
@@ -117,20 +117,20 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) 
 /// Ends a connection for a reason of the session service.
 pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, end: End<'_>) {
     match end {
-        End::Abort { reason, message, cause } => {
-            queue_farewell(sessions, slot, Notice::new(reason_of(reason), message), cause);
+        End::Abort { cause, message, logged } => {
+            queue_farewell(sessions, slot, Notice::new(reason_of(cause), message), logged);
         }
-        End::Leave { reason, message } => {
-            close(sessions, slot, reason_of(reason), if message.is_empty() { reason } else { message });
+        End::Leave { cause, message } => {
+            close(sessions, slot, reason_of(cause), if message.is_empty() { cause.uri() } else { message });
         }
-        End::LoginRefused { refusal, message, .. } => {
+        End::LoginRefused { refusal, message } => {
             authenticating::refuse_login(sessions, slot, refusal, message)
         }
         End::Expired(message) => close(sessions, slot, Reason::MAXIMUM_CONNECT_TIME, message),
         End::Revoked(message) => close(sessions, slot, Reason::NOT_AUTHORIZED, message),
         End::Slow(message) => {
             let cx = &mut sessions.router.cx;
-            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.env.pool);
+            cx.clients.discard_queue(&mut cx.env, slot);
             close(sessions, slot, Reason::QUOTA_EXCEEDED, message);
         }
     }
@@ -146,13 +146,12 @@ fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     }
 }
 
-/// The reason code for an error URI of the router.
-fn reason_of(uri: &str) -> Reason {
-    match uri {
-        wamp::PROTOCOL_VIOLATION => Reason::PROTOCOL_ERROR,
-        wamp::UNAVAILABLE => Reason::QUOTA_EXCEEDED,
-        wamp::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
-        wamp::SYSTEM_SHUTDOWN => Reason::SERVER_SHUTTING_DOWN,
+const fn reason_of(cause: Cause<'_>) -> Reason {
+    match cause {
+        Cause::Violation => Reason::PROTOCOL_ERROR,
+        Cause::Unavailable | Cause::SessionLimit => Reason::QUOTA_EXCEEDED,
+        Cause::NotAuthorized => Reason::NOT_AUTHORIZED,
+        Cause::ShuttingDown => Reason::SERVER_SHUTTING_DOWN,
         _ => Reason::ADMINISTRATIVE_ACTION,
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn screen(
     let verdict = match turn {
         Turn::First => {
             let bytes = frame.map_or(uri.len(), |frame| frame.body.len());
-            sessions.meta.traces.record_named(&mut sessions.router, slot, (name, Some(uri)), bytes);
+            sessions.trace(slot, (name, Some(uri)), bytes);
             sessions.renew_rules(slot);
             if let Some(words) = sessions.spend_request(slot) {
                 return Err(Error::new(Reason::QUOTA_EXCEEDED, words));
@@ -82,7 +82,7 @@ pub(super) fn screen(
         true => Fate::Unchecked,
         false => match authorizer::rule_on(sessions, slot, action, frame.is_none(), verdict) {
             Ruling::Allowed { disclose } => return Ok(Passage::Approved { disclose }),
-            Ruling::Refused(error, text) => return Err(traffic::error_of(what, error, &text)),
+            Ruling::Refused((error, text)) => return Err(traffic::error_of(what, error, &text)),
             Ruling::Asked => Fate::Asked,
         },
     };

@@ -10,8 +10,9 @@ use crate::service::Sessions;
 use codec::mqtt::{Ack, Error, Frame, Kind, Reason};
 use identity::Slot;
 use model::metrics::Counter;
-use router::context::{Context, Request, RouterError, Tell};
+use router::context::{Context, Request, Tell};
 use router::env::ShardEnv;
+use router::error::RouterError;
 
 /// Handles a packet and those at the start of `bytes` behind it that are like it. `bytes` begins with the
 /// packet, which has `length` bytes. Returns the bytes that it has used.
@@ -157,9 +158,10 @@ pub(super) fn error_of(what: Request, error: RouterError<&str>, text: &str) -> E
         RouterError::InvalidUri => Reason::TOPIC_FILTER_INVALID,
         RouterError::FeatureNotSupported if what == Request::Publish => Reason::RETAIN_NOT_SUPPORTED,
         RouterError::FeatureNotSupported => Reason::WILDCARDS_NOT_SUPPORTED,
-        RouterError::Unavailable | RouterError::RetainLimit | RouterError::PayloadTooLarge => {
-            Reason::QUOTA_EXCEEDED
-        }
+        RouterError::Unavailable
+        | RouterError::RetainLimit
+        | RouterError::RateLimited
+        | RouterError::PayloadTooLarge => Reason::QUOTA_EXCEEDED,
         _ => Reason::UNSPECIFIED_ERROR,
     };
     Error::new(reason, text.to_owned())

@@ -146,8 +146,7 @@ impl Pushback {
     /// The connection of a client or node in a slot, the bytes queued for it and its limit.
     fn queue_state(&self, cx: &Context<Conns>, slot: Slot) -> Option<(ConnId, usize, usize)> {
         if let Some(Some(conn)) = cx.clients.slots.get(slot.index()) {
-            return (!conn.has_no_client())
-                .then(|| (conn.id, conn.out.bytes() + conn.backlog_bytes(), cx.env.replies_max()));
+            return (!conn.has_no_client()).then(|| (conn.id, conn.queued_bytes(), cx.env.replies_max()));
         }
         let (generation, bytes, bytes_max) = cx.relay.queue_state(slot)?;
         Some((ConnId { slot, generation }, bytes, bytes_max))

@@ -9,17 +9,15 @@
 //! not, since the authorizer may need them.
 
 use crate::conn::conns::Conns;
+use crate::conn::pipelines::Kind;
 use crate::service::frontends::Frontends;
 use crate::service::held::{Fate, Held, HoldQueue, Verdict};
 use crate::service::procedures::testaments;
 use crate::service::{Sessions, questions};
-use crate::session::options::policy;
-use crate::session::request::{Request, Verb};
-use crate::session::rules::is_set;
+use crate::session::errors::Cause;
+use crate::session::request::{OwnedRequest, Request, Verb};
 use auth::values::{Decision, Question};
 use base::ids::{Match, RouteKind, route_id};
-use base::uri::wamp;
-use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
@@ -28,7 +26,7 @@ use model::security::{AuthCallback, Permission, PermissionSet};
 use router::Router;
 use router::context::{Context, Violation};
 use router::dealer::calls::CallState;
-use router::error::RouterError;
+use router::error::{Refused, RouterError};
 use router::meta::procedures::Arguments;
 use router::rights::approvals::Action;
 use router::rights::forbidden;
@@ -41,35 +39,32 @@ pub(crate) enum Ruling {
     Allowed {
         disclose: bool,
     },
-    /// With error and text.
-    Refused(RouterError, String),
+    Refused(Refused),
     /// The request must wait in its hold queue.
     Asked,
 }
 
-/// Passes a request to `handle`, or has it wait. `fresh`: the verdict that it has waited for.
-pub(crate) fn authorize<F: Frontends>(
-    sessions: &mut Sessions<F>,
+/// Routes a request, or has it wait. `fresh`: the verdict that it has waited for.
+pub(super) fn authorize(
+    sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
-    bytes: &[u8],
     request: &Request<'_>,
     fresh: Option<Verdict>,
-    handle: impl FnOnce(&mut Sessions<F>, Slot, &Request<'_>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
     let Some((action, is_kept)) = undecided(&mut sessions.router, slot, request) else {
-        return handle(sessions, slot, request);
+        return sessions.route(slot, request);
     };
     let bytes_max = if is_kept { HELD_OPTIONS_BYTES_MAX } else { OPTIONS_BYTES_MAX };
     if action.options.len() > bytes_max {
         let text = format!("the authoriser takes options of at most {bytes_max} bytes");
-        return sessions.refuse_any(slot, request, RouterError::InvalidArgument, &text);
+        return sessions.refuse(slot, request, (RouterError::InvalidArgument, text));
     }
     let permission = action.permission;
     match rule_on(sessions, slot, action, is_kept, fresh) {
-        Ruling::Allowed { disclose } => pass(sessions, slot, request, permission, disclose, handle),
-        Ruling::Refused(error, text) => sessions.refuse_any(slot, request, error, &text),
+        Ruling::Allowed { disclose } => pass(sessions, slot, request, permission, disclose),
+        Ruling::Refused(refusal) => sessions.refuse(slot, request, refusal),
         Ruling::Asked => {
-            hold_back(sessions, slot, bytes, Fate::Asked);
+            hold(sessions, slot, Held::Request { request: OwnedRequest::of(request), is_asked: true });
             Ok(())
         }
     }
@@ -91,7 +86,7 @@ pub(crate) fn rule_on(
         queue_of(sessions, slot).cache(action.clone(), verdict, now + time);
     }
     let (name, counter) = describe(action.permission);
-    let (error, text) = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
+    let refusal = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
         None => {
             ask_authorizer(sessions, slot, &action);
             return Ruling::Asked;
@@ -112,7 +107,7 @@ pub(crate) fn rule_on(
         Some(Verdict::Failed) => (RouterError::AuthorizationFailed, "the authoriser has failed".to_owned()),
     };
     sessions.count(counter);
-    Ruling::Refused(error, text)
+    Ruling::Refused(refusal)
 }
 
 /// The action to ask the authorizer about, unless there is none or grants and denials decide.
@@ -131,34 +126,34 @@ pub(crate) fn undecided_action(
     is_open.then(|| Action { permission, policy, uri: uri.to_owned(), options: options.to_vec() })
 }
 
-/// Handles a request that the authorizer has allowed. `disclose`: its receivers learn who sent it.
-fn pass<F: Frontends>(
-    sessions: &mut Sessions<F>,
+/// Routes a request that the authorizer has allowed. `disclose`: its receivers learn who sent it.
+fn pass(
+    sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
     request: &Request<'_>,
     permission: Permission,
     disclose: bool,
-    handle: impl FnOnce(&mut Sessions<F>, Slot, &Request<'_>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
-    let (mut bytes, mut request) = (Vec::new(), *request);
     let disclosure = match (request.verb, permission) {
         (Verb::Publish, _) => Permission::DisclosePublisher,
         (Verb::Call, Permission::Call) => Permission::DiscloseCaller,
         (Verb::Call, _) if disclose => {
             let count = sessions.session(slot).testaments.len();
-            return handle(sessions, slot, &request)
-                .map(|()| testaments::disclose_testament(&mut sessions.router.cx, slot, count));
+            sessions.route(slot, request)?;
+            testaments::disclose_testament(&mut sessions.router.cx, slot, count);
+            return Ok(());
         }
-        _ => return handle(sessions, slot, &request),
+        _ => return sessions.route(slot, request),
     };
-    if disclose {
-        request.options = request.options.with_flag("disclose_me", &mut bytes);
-    }
     let rights = sessions.session(slot).rights.clone();
     let set_passing =
         |passing| rights.iter().flat_map(|it| &it.approvals).for_each(|it| it.borrow_mut().passing = passing);
     set_passing(PermissionSet::of([permission, disclosure]));
-    let outcome = handle(sessions, slot, &request);
+    let outcome = if disclose {
+        request.disclosed(|it| sessions.route(slot, it))
+    } else {
+        sessions.route(slot, request)
+    };
     set_passing(PermissionSet::default());
     outcome
 }
@@ -251,13 +246,17 @@ pub(super) fn take_verdict(sessions: &mut Sessions<impl Frontends>, slot: Slot, 
     sessions.holds.ready.push_back(slot);
 }
 
-/// Keeps a message until its turn. A client that is far ahead is read no further.
+/// Keeps input until its turn, which is [`Frontends::release`].
 pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8], fate: Fate) {
-    let held = Held { bytes: bytes.to_vec(), fate };
+    hold(sessions, slot, Held::Input(bytes.to_vec(), fate));
+}
+
+/// A client that is far ahead is read no further.
+fn hold(sessions: &mut Sessions<impl Frontends>, slot: Slot, held: Held) {
     let (size, queue) = (held.size(), queue_of(sessions, slot));
     queue.held_bytes += size;
-    let (held_bytes, is_first) = (queue.held_bytes, matches!(held.fate, Fate::Asked));
-    if is_first {
+    let held_bytes = queue.held_bytes;
+    if matches!(held, Held::Input(_, Fate::Asked) | Held::Request { is_asked: true, .. }) {
         queue.held.push_front(held)
     } else {
         queue.held.push_back(held)
@@ -266,7 +265,7 @@ pub(crate) fn hold_back(sessions: &mut Sessions<impl Frontends>, slot: Slot, byt
     env.partial_bytes += size;
     if held_bytes > env.replies_max() || env.partial_bytes as u64 > env.config.memory_max / 2 {
         env.metrics.count(Counter::LimitReached);
-        sessions.abort(slot, wamp::UNAVAILABLE, "too many requests wait for earlier ones");
+        sessions.abort(slot, Cause::Unavailable, "too many requests wait for earlier ones");
     } else if held_bytes > PAUSE_BYTES + queue_of(sessions, slot).held.front().map_or(0, Held::size) {
         set_paused(sessions, slot, true);
     }
@@ -357,7 +356,13 @@ fn release<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot) {
     cx.env.partial_bytes -= held.size();
     cx.env.budget.spend(held.size());
     sessions.holds.releasing = Some(slot);
-    let outcome = F::release(sessions, slot, held, verdict);
+    let outcome = match held {
+        Held::Input(bytes, fate) => F::release(sessions, slot, (&bytes, fate), verdict),
+        Held::Request { request, is_asked: true } => {
+            request.borrowed(|it| authorize(sessions, slot, it, verdict))
+        }
+        Held::Request { request, .. } => request.borrowed(|it| sessions.screen(slot, it)),
+    };
     sessions.holds.releasing = None;
     sessions.end_request(slot, outcome);
 }
@@ -377,27 +382,22 @@ pub(super) fn close_queue(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
 pub(crate) fn holds_back(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
-    (code, request): (u64, u64),
-    bytes: &[u8],
-    fate: impl FnOnce() -> Fate,
+    kind: Kind,
+    held: impl FnOnce() -> Held,
 ) -> bool {
     let is_first = !sessions.holds.is_busy(slot);
-    if is_first && sessions.router.cx.clients.pipelines.admits(slot, code, request) {
+    if is_first && sessions.router.cx.clients.pipelines.admits(slot, kind) {
         return false;
     }
-    // The authorizer may need this answer.
-    if matches!(code, code::YIELD | code::ERROR) && has_authorizer(&mut sessions.router.cx, slot) {
-        return false;
-    }
-    hold_back(sessions, slot, bytes, fate());
+    hold(sessions, slot, held());
     if let Some(queue) = sessions.holds.get(slot).filter(|_| is_first) {
         queue.held.rotate_right(1);
-        queue.next_in_line = Some((code, request));
+        queue.next_in_line = Some(kind);
     }
     true
 }
 
-pub(super) fn has_authorizer(cx: &mut Context<Conns>, slot: Slot) -> bool {
+pub(crate) fn has_authorizer(cx: &mut Context<Conns>, slot: Slot) -> bool {
     cx.clients.session(slot).approvals().is_some()
 }
 
@@ -419,7 +419,7 @@ fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
 /// Goes on with the held messages of a session after an earlier request was answered.
 pub(crate) fn pipeline_advanced(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let pipelines = &sessions.router.cx.clients.pipelines;
-    let is_admitted = |&mut (code, request): &mut _| pipelines.admits(slot, code, request);
+    let is_admitted = |kind: &mut Kind| pipelines.admits(slot, *kind);
     if sessions.holds.get(slot).is_some_and(|queue| queue.next_in_line.take_if(is_admitted).is_some()) {
         sessions.holds.ready.push_back(slot);
         release_ready(sessions);
@@ -446,16 +446,16 @@ pub(crate) fn has_ready_queues(sessions: &Sessions<impl Frontends>) -> bool {
 
 /// The action to ask the authorizer about, and whether the request has effects that last.
 fn undecided(router: &mut Router<Conns>, slot: Slot, request: &Request<'_>) -> Option<(Action, bool)> {
-    let Request { verb, id, ref options, uri, payload } = *request;
+    let (Request { verb, id, uri, payload, .. }, options) = (*request, request.original_options());
     let session = router.cx.clients.session(slot);
     let strict = session.approvals().map(|_| session.strict)?;
     let (permission, policy, is_kept) = match verb {
-        Verb::Subscribe => (Permission::Subscribe, policy(options, "", strict).ok()?, true),
-        Verb::Register => (Permission::Register, policy(options, "", strict).ok()?, true),
+        Verb::Subscribe => (Permission::Subscribe, request.policy(strict).ok()?, true),
+        Verb::Register => (Permission::Register, request.policy(strict).ok()?, true),
         Verb::Publish => (Permission::Publish, Match::Exact, false),
         Verb::Call if router.dealer.state_of(slot, id) != CallState::New => return None,
         Verb::Call if uri == "wamp.session.add_testament" => {
-            let given = Arguments::read(options.serializer(), payload).ok()?;
+            let given = Arguments::read(options.serializer(), *payload).ok()?;
             let options = given.named("publish_options").map(|it| it.to_bytes(options.serializer()));
             let (topic, options) = (given.at(0)?.as_str()?, options.unwrap_or_default());
             return Some((
@@ -463,11 +463,8 @@ fn undecided(router: &mut Router<Conns>, slot: Slot, request: &Request<'_>) -> O
                 true,
             ));
         }
-        Verb::Call => (
-            Permission::Call,
-            Match::Exact,
-            is_set(options, "progress") || is_set(options, "receive_progress"),
-        ),
+        Verb::Call => (Permission::Call, Match::Exact, request.is_progressive()),
+        Verb::Unsubscribe | Verb::Unregister => return None,
     };
     Some((undecided_action(&router.cx, slot, permission, policy, uri, options.bytes())?, is_kept))
 }

@@ -8,6 +8,7 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
 use crate::session::Session;
+use crate::session::errors::Cause;
 use identity::Slot;
 use model::metrics::Counter;
 use router::meta::endings::{Ending, SessionFilter};
@@ -128,7 +129,7 @@ fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, ending: &End
     if let Some(counter) = ending.counter {
         sessions.count(counter);
     }
-    sessions.leave(slot, &ending.reason, &ending.message);
+    sessions.leave(slot, Cause::named(&ending.reason), &ending.message);
     sessions.set_deadline(slot, GOODBYE_TIME);
 }
 

@@ -2,7 +2,8 @@
 
 use crate::conn::Conn;
 use crate::service::Sessions;
-use crate::service::held::{Held, Verdict};
+use crate::service::held::{Fate, Verdict};
+use crate::session::errors::Cause;
 use crate::session::joining::Joining;
 use auth::values::Refusal;
 use codec::wamp::OwnedValue;
@@ -18,11 +19,11 @@ pub(crate) trait Frontends: Sized {
     /// Tells a client that has joined through [`Sessions::join`] about its new session.
     fn welcome(sessions: &mut Sessions<Self>, slot: Slot, joining: &Joining);
 
-    /// Handles a held message whose turn has come. `verdict`: the authorizer's, if it was asked.
+    /// Handles held input whose turn has come. `verdict`: the authorizer's, if it was asked.
     fn release(
         sessions: &mut Sessions<Self>,
         slot: Slot,
-        held: Held,
+        input: (&[u8], Fate),
         verdict: Option<Verdict>,
     ) -> Result<(), Violation>;
 
@@ -48,15 +49,15 @@ pub(crate) trait Frontends: Sized {
     fn maps_topics(conn: &Conn) -> bool;
 }
 
-/// Why the service ends a session or a login. Reasons are the router's error URIs.
+/// Why the service ends a session or a login.
 #[derive(Clone, Copy)]
 pub(crate) enum End<'a> {
-    /// A fault. The service closes the connection afterwards. `cause` is for the log alone.
-    Abort { reason: &'a str, message: &'a str, cause: &'a str },
+    /// A fault. The service closes the connection afterwards. `logged` is the text for the log.
+    Abort { cause: Cause<'a>, message: &'a str, logged: &'a str },
     /// An orderly end, which the client may acknowledge.
-    Leave { reason: &'a str, message: &'a str },
-    /// `reason` is empty if the client should try again later.
-    LoginRefused { refusal: Refusal, reason: &'a str, message: &'a str },
+    Leave { cause: Cause<'a>, message: &'a str },
+    /// The front end closes the connection, for example with [`Sessions::close_login`].
+    LoginRefused { refusal: Refusal, message: &'a str },
     /// The credentials of the session have expired.
     Expired(&'a str),
     /// Its login would be refused now.

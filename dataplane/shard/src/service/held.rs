@@ -4,9 +4,11 @@
 //! Invariants: messages leave a hold queue in the order in which they came. A hold queue that holds any
 //! either waits or is listed as ready.
 
+use crate::conn::pipelines::Kind;
+use crate::session::request::OwnedRequest;
 use codec::wamp::OwnedValue;
 use identity::Slot;
-use router::error::RouterError;
+use router::error::Refused;
 use router::rights::approvals::Action;
 use router::values::RealmIndex;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,8 +31,8 @@ pub(super) struct HoldQueue {
     /// Approvals to ask about again, before any message.
     pub reviews: Vec<Action>,
     pub is_asking: bool,
-    /// Code and request id of the oldest message, while it waits for the answers to earlier requests.
-    pub next_in_line: Option<(u64, u64)>,
+    /// The oldest message, while it waits for the answers to earlier requests.
+    pub next_in_line: Option<Kind>,
     /// The verdict on the last review, or without one on the oldest message.
     pub verdict: Option<Verdict>,
     /// The authorizer or the session's identity has changed since the last verdict.
@@ -46,9 +48,11 @@ pub(super) struct HoldQueue {
 }
 
 #[derive(Debug)]
-pub(crate) struct Held {
-    pub bytes: Vec<u8>,
-    pub fate: Fate,
+pub(crate) enum Held {
+    /// Bytes that only their front end can read.
+    Input(Vec<u8>, Fate),
+    /// `is_asked`: see [`Fate::Asked`].
+    Request { request: Box<OwnedRequest>, is_asked: bool },
 }
 
 /// The next step for a held message.
@@ -59,7 +63,7 @@ pub(crate) enum Fate {
     /// It has been counted against the limits, and needs the verdict.
     Asked,
     /// It cannot be read and gets this error in its turn.
-    Refused(RouterError, String),
+    Refused(Refused),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -158,7 +162,11 @@ impl HoldQueue {
 
 impl Held {
     pub fn size(&self) -> usize {
-        self.bytes.len() + size_of::<Self>()
+        size_of::<Self>()
+            + match self {
+                Self::Input(bytes, _) => bytes.len(),
+                Self::Request { request, .. } => request.bytes_len(),
+            }
     }
 }
 

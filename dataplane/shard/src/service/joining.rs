@@ -5,11 +5,12 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::{self, revoking};
 use crate::session::Session;
+use crate::session::errors::{Cause, JoinError};
 use crate::session::features::Features;
 use crate::session::joining::{Former, Joining};
 use auth::values::Refusal;
 use base::ids::{RealmId, is_wamp_id};
-use base::uri::{UriRule, is_valid, wamp};
+use base::uri::{UriRule, is_valid};
 use identity::{Identity, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
@@ -18,13 +19,9 @@ use model::rules::Bound;
 use model::snapshot::Anonymous;
 use model::uplink::Claim;
 use router::env::text::shorten;
-use router::error::refuse;
 use router::routes::realm::Settings;
 use router::values::RealmIndex;
 use std::rc::Rc;
-
-/// Why a client may not join: the reason of its ABORT, and a text.
-pub(crate) type Refused = router::error::Refused<&'static str>;
 
 pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 
@@ -39,22 +36,25 @@ pub(crate) struct Wanted {
 
 impl<F: Frontends> Sessions<F> {
     /// Checks that the node takes new sessions, and that a realm could have this name.
-    pub(crate) fn check_realm_name(&self, name: &str) -> Result<(), Refused> {
+    pub(crate) fn check_realm_name(&self, name: &str) -> Result<(), JoinError> {
         if self.router.cx.env.draining {
-            return refuse(wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
+            return Err((Cause::ShuttingDown, SHUTTING_DOWN.to_owned()));
         }
         if !is_valid(name, UriRule::Loose) {
-            return refuse(wamp::INVALID_URI, format!("HELLO.Realm {:?} is not a valid URI", shorten(name)));
+            return Err((
+                Cause::InvalidRealmName,
+                format!("HELLO.Realm {:?} is not a valid URI", shorten(name)),
+            ));
         }
         Ok(())
     }
 
     /// The index and the settings of an open realm.
-    pub(crate) fn find_realm(&self, name: &str) -> Result<(RealmIndex, &Settings), Refused> {
+    pub(crate) fn find_realm(&self, name: &str) -> Result<(RealmIndex, &Settings), JoinError> {
         let routes = &self.router.cx.routes;
         let open = |index: RealmIndex| Some((index, routes.realms[index].settings.as_ref()?));
         let found = routes.find(RealmId::of(name)).and_then(open).filter(|(_, it)| *it.name == *name);
-        found.ok_or_else(|| (wamp::NO_SUCH_REALM, format!("there is no realm {:?} here", shorten(name))))
+        found.ok_or_else(|| (Cause::NoSuchRealm, format!("there is no realm {:?} here", shorten(name))))
     }
 
     pub(crate) fn needs_login(&self, realm: RealmIndex) -> bool {
@@ -100,9 +100,9 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn welcome_new_session(&mut self, slot: Slot, joining: Joining) {
         self.conn(slot).phase = Phase::Login;
         if self.router.cx.env.draining {
-            self.abort(slot, wamp::SYSTEM_SHUTDOWN, SHUTTING_DOWN);
+            self.abort(slot, Cause::ShuttingDown, SHUTTING_DOWN);
         } else if self.router.cx.routes.realms[joining.realm].settings.is_none() {
-            self.abort(slot, wamp::NO_SUCH_REALM, "the realm was removed");
+            self.abort(slot, Cause::NoSuchRealm, "the realm was removed");
         } else if revoking::is_barred(self, slot, &joining) {
             self.refuse_login(slot, Refusal::Failed);
         } else {
@@ -154,19 +154,19 @@ impl<F: Frontends> Sessions<F> {
 }
 
 /// Checks that a realm without users admits a client.
-pub(crate) fn check_anonymous(settings: &Settings, loopback: bool) -> Result<(), Refused> {
+pub(crate) fn check_anonymous(settings: &Settings, loopback: bool) -> Result<(), JoinError> {
     let name = &settings.name;
     match settings.anonymous {
         Anonymous::Nobody => {
             let text = format!("realm {name} admits no anonymous sessions");
-            refuse(wamp::NO_MATCHING_AUTH_METHOD, text)
+            Err((Cause::NoMethod, text))
         }
         Anonymous::Loopback if !loopback => {
             let text = format!(
                 "realm {name} admits anonymous sessions from loopback addresses only, and web pages only \
                  from localhost or listener.origins"
             );
-            refuse(wamp::NOT_AUTHORIZED, text)
+            Err((Cause::NotAuthorized, text))
         }
         _ => Ok(()),
     }

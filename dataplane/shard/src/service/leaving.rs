@@ -5,7 +5,7 @@ use crate::conn::Phase;
 use crate::service::frontends::{End, Frontends};
 use crate::service::procedures::testaments;
 use crate::service::{Sessions, authorizer, questions, users};
-use base::uri::wamp;
+use crate::session::errors::Cause;
 use codec::transport::FrameError;
 use identity::Slot;
 use model::metrics::Counter;
@@ -38,8 +38,8 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Ends the session in an orderly way. The caller sets the deadline for the client's answer.
-    pub(crate) fn leave(&mut self, slot: Slot, reason: &str, message: &str) {
-        F::end(self, slot, End::Leave { reason, message });
+    pub(crate) fn leave(&mut self, slot: Slot, cause: Cause<'_>, message: &str) {
+        F::end(self, slot, End::Leave { cause, message });
     }
 
     /// Disconnects a client that reads too slowly.
@@ -48,8 +48,7 @@ impl<F: Frontends> Sessions<F> {
         if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
             return;
         }
-        let text =
-            format!("receiver too slow: {} bytes were queued", conn.out.bytes() + conn.backlog_bytes());
+        let text = format!("receiver too slow: {} bytes were queued", conn.queued_bytes());
         self.count(Counter::KilledSlow);
         F::end(self, slot, End::Slow(&text));
     }
@@ -61,16 +60,16 @@ impl<F: Frontends> Sessions<F> {
             self.count(Counter::ProtocolViolations);
             self.conn(slot).note_violation();
             let text = error.to_string();
-            F::end(self, slot, End::Abort { reason: wamp::PROTOCOL_VIOLATION, message: &text, cause: &text });
+            F::end(self, slot, End::Abort { cause: Cause::Violation, message: &text, logged: &text });
         }
         self.hang_up(slot, error.close_code());
     }
 
-    /// Aborts the session with `wamp.error.protocol_violation`.
+    /// Aborts the session of a client that breaks its protocol.
     pub(crate) fn violation(&mut self, slot: Slot, text: &str) {
         self.count(Counter::ProtocolViolations);
         self.conn(slot).note_violation();
-        self.abort(slot, wamp::PROTOCOL_VIOLATION, text);
+        self.abort(slot, Cause::Violation, text);
     }
 
     pub(super) fn report_violation(&mut self, slot: Slot, Violation { text, is_tolerated }: Violation) {
@@ -80,13 +79,13 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Tells the client of a fault, then closes the connection.
-    pub(crate) fn abort(&mut self, slot: Slot, reason: &str, message: &str) {
-        self.abort_for(slot, reason, message, message);
+    pub(crate) fn abort(&mut self, slot: Slot, cause: Cause<'_>, message: &str) {
+        self.abort_for(slot, cause, message, message);
     }
 
-    /// Like [`Self::abort`], but logs a cause that the client must not learn.
-    pub(crate) fn abort_for(&mut self, slot: Slot, reason: &str, message: &str, cause: &str) {
-        F::end(self, slot, End::Abort { reason, message, cause });
+    /// Like [`Self::abort`], but logs a text that the client must not learn.
+    pub(super) fn abort_for(&mut self, slot: Slot, cause: Cause<'_>, message: &str, logged: &str) {
+        F::end(self, slot, End::Abort { cause, message, logged });
         self.hang_up(slot, 1002);
     }
 
@@ -172,8 +171,8 @@ impl<F: Frontends> Sessions<F> {
         let conn = cx.clients.slots[slot.index()].as_mut().expect("the slot is occupied");
         conn.gone = true;
         cx.clients.ended_transports.extend(conn.http_end(true));
-        cx.clients.queued_bytes -= conn.out.clear(&mut cx.env.pool);
         conn.phase = Phase::Lingering;
+        cx.clients.discard_queue(&mut cx.env, slot);
     }
 
     /// Has the front end handle held messages at once. Returns whether that has ended the session.

@@ -2,9 +2,9 @@
 
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::session::errors::Cause;
 use crate::session::request::{Request, Verb};
 use crate::usage::{Place, Subject};
-use base::uri::wamp;
 use identity::{Identity, Slot};
 use model::metrics::Counter;
 use router::context::Violation;
@@ -83,10 +83,9 @@ impl<F: Frontends> Sessions<F> {
         let Some((_, max, counter, subject)) = exceeded else { return true };
         self.limited.forget(slot);
         self.count(counter);
-        self.conn(slot).note_limited();
         self.abort(
             slot,
-            wamp::UNAVAILABLE,
+            Cause::SessionLimit,
             &format!("this {subject} has reached its limit of sessions ({max})"),
         );
         false
@@ -117,7 +116,7 @@ impl<F: Frontends> Sessions<F> {
             return Ok(true);
         }
         let Some(text) = self.spend_request(slot) else { return Ok(true) };
-        self.refuse_any(slot, request, RouterError::Unavailable, text).map(|()| false)
+        self.refuse(slot, request, (RouterError::RateLimited, text.to_owned())).map(|()| false)
     }
 
     /// Counts a request against the rates of its session. Returns the words for one too many.
@@ -133,7 +132,6 @@ impl<F: Frontends> Sessions<F> {
         }
         let (counter, text) = TOO_MANY[at];
         env.metrics.count(counter);
-        self.conn(slot).note_limited();
         Some(text)
     }
 

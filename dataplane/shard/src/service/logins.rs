@@ -1,24 +1,59 @@
 //! Logins of users. [`auth`] decides; a connection keeps the challenge that it must give back.
 
 use crate::conn::Phase;
+use crate::conn::table::transport_details;
 use crate::service::frontends::{End, Frontends};
 use crate::service::users::{self, revoking};
 use crate::service::{Sessions, questions};
-use crate::session::joining::LoggingIn;
+use crate::session::errors::Cause;
+use crate::session::joining::{Former, Joining, LoggingIn};
 use crate::tls::client::TlsIdentity;
-use auth::values::{Admitted, Answer, Client, Outcome, Refusal, Request, Step};
-use base::uri::wamp;
+use auth::values::{Admitted, Answer, Client, Hello, Outcome, Refusal, Request, Step};
+use codec::wamp::{OwnedValue, Serializer};
 use identity::{Identity, Origin, Slot};
 use model::metrics::Counter;
 use model::snapshot::Anonymous;
+use router::env::text::shorten;
 use router::routes::realm::Realm;
+use router::sessions::Claimed;
+use router::values::RealmIndex;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 /// Close code 1013, "try again later". Clients take ABORT for final.
-pub(crate) const LATER_CODE: u16 = 1_013;
+const LATER_CODE: u16 = 1_013;
 
 impl<F: Frontends> Sessions<F> {
+    /// Notes that a client logs in as `authid`, which is kept for the log.
+    pub(crate) fn begin_login(&mut self, slot: Slot, joining: Joining, former: Former, authid: &str) {
+        let settings = self.router.cx.routes.realms[joining.realm].settings.as_ref();
+        let [realm, authid] =
+            [settings.map_or("", |it| &it.name), authid].map(|name| shorten(name).to_owned());
+        self.conn(slot).login = Some(LoggingIn::new(joining, former, Claimed { realm, authid }));
+    }
+
+    /// The parts of a login request that follow from its realm and its connection.
+    pub(crate) fn hello(
+        &self,
+        slot: Slot,
+        (realm, session): (RealmIndex, u64),
+        tls: Option<TlsIdentity>,
+    ) -> Box<Hello> {
+        let (conn, realm) = (self.router.cx.clients.peek(slot), &self.router.cx.routes.realms[realm]);
+        Box::new(Hello {
+            realm: realm.settings.as_ref().map_or_else(String::new, |settings| settings.name.to_string()),
+            session,
+            authextra: Some(OwnedValue::Dict(Vec::new()).to_bytes(Serializer::MsgPack)),
+            client: Client {
+                transport: transport_details(conn),
+                presence: conn.login.as_ref().map(|login| login.presence()),
+                ..client(conn.origin, tls)
+            },
+            admits_anonymous: admits_anonymous(realm, conn.origin),
+            ..Hello::default()
+        })
+    }
+
     pub(crate) fn request_login(&mut self, slot: Slot, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.env.me, cx.clients.at(slot).id);
@@ -69,29 +104,39 @@ impl<F: Frontends> Sessions<F> {
     }
 
     pub(crate) fn refuse_login(&mut self, slot: Slot, refusal: Refusal) {
-        let (counter, reason, text) = match refusal {
+        let (counter, message) = match refusal {
             Refusal::Failed | Refusal::Disallowed(_) => {
-                let text = "the login failed: there is no such user, or the proof is wrong";
-                (Counter::LoginsFailed, wamp::AUTHENTICATION_FAILED, text)
+                (Counter::LoginsFailed, "the login failed: there is no such user, or the proof is wrong")
             }
             Refusal::NoMethod => {
                 let text = "the realm offers this client none of these methods of authentication";
-                (Counter::LoginsWithoutMethod, wamp::NO_MATCHING_AUTH_METHOD, text)
+                (Counter::LoginsWithoutMethod, text)
             }
             Refusal::NoRole => {
-                let text = "HELLO.Details.authrole is no group of this user";
-                (Counter::LoginsWithoutRole, wamp::NO_SUCH_ROLE, text)
+                (Counter::LoginsWithoutRole, "HELLO.Details.authrole is no group of this user")
             }
-            Refusal::Closed => (Counter::LoginsClosed, wamp::NOT_AUTHORIZED, "the realm admits nobody"),
-            Refusal::Limited => (Counter::LoginsLimited, "", "too many logins have failed"),
-            Refusal::Undecided => (Counter::LoginsBusy, "", "the authenticator gave no answer"),
-            Refusal::Busy => (Counter::LoginsBusy, "", "too many logins wait"),
+            Refusal::Closed => (Counter::LoginsClosed, "the realm admits nobody"),
+            Refusal::Limited => (Counter::LoginsLimited, "too many logins have failed"),
+            Refusal::Undecided => (Counter::LoginsBusy, "the authenticator gave no answer"),
+            Refusal::Busy => (Counter::LoginsBusy, "too many logins wait"),
         };
         self.count(counter);
-        if refusal == Refusal::Limited {
-            self.conn(slot).note_limited();
+        F::end(self, slot, End::LoginRefused { refusal, message });
+    }
+
+    /// Aborts a refused login. If the client should try again later, its connection just closes.
+    pub(crate) fn close_login(&mut self, slot: Slot, refusal: Refusal, message: &str) {
+        match refusal {
+            Refusal::Disallowed(ban) => self.abort_for(slot, Cause::LoginFailed, message, &ban.to_string()),
+            Refusal::Failed => self.abort(slot, Cause::LoginFailed, message),
+            Refusal::NoMethod => self.abort(slot, Cause::NoMethod, message),
+            Refusal::NoRole => self.abort(slot, Cause::NoSuchRole, message),
+            Refusal::Closed => self.abort(slot, Cause::NotAuthorized, message),
+            Refusal::Limited | Refusal::Undecided | Refusal::Busy => {
+                self.router.cx.clients.refused(&self.router.cx.env, slot, &message);
+                self.hang_up(slot, LATER_CODE);
+            }
         }
-        F::end(self, slot, End::LoginRefused { refusal, reason, message: text });
     }
 }
 
@@ -107,7 +152,7 @@ pub(crate) fn client(origin: Origin, tls: Option<TlsIdentity>) -> Client {
     Client { ip, exporter, certificate: certificates.into_iter().next(), ..Client::default() }
 }
 
-pub(crate) fn admits_anonymous(realm: &Realm, origin: Origin) -> bool {
+pub(super) fn admits_anonymous(realm: &Realm, origin: Origin) -> bool {
     match realm.settings.as_ref().map(|settings| settings.anonymous) {
         Some(Anonymous::Anybody) => true,
         Some(Anonymous::Loopback) => origin.is_local(),

@@ -4,17 +4,14 @@ use crate::conn::outbound::Outbound;
 use crate::feed::RealmPolicy;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use crate::session::rules::is_set;
+use crate::session::request::{Request, Verb};
 use base::ids::{Match, RouteKind};
-use codec::wamp::message::code;
-use codec::wamp::{Dict, OwnedValue};
+use codec::wamp::OwnedValue;
 use identity::Slot;
 use model::metrics::Counter;
 use model::names::is_name_procedure;
 use model::security::{Coverage, Permission};
-use router::context::{Request, RouterError, Violation};
-use router::dealer::calls::CallState;
-use router::error::{Refused, refuse};
+use router::error::{Refused, RouterError, refuse};
 use router::meta::procedures::Arguments;
 use router::rights::forbidden;
 
@@ -92,112 +89,31 @@ impl<F: Frontends> Sessions<F> {
         }
     }
 
-    /// Whether a session may publish like this. If not, it has been answered where it wants an answer.
+    /// Checks that a session may publish or call like this.
     #[inline]
-    pub(super) fn permits_publish(
+    pub(super) fn permit(
         &mut self,
         slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        topic: &str,
-    ) -> bool {
-        if !self.may_use(slot, RouteKind::Topic, topic) {
-            self.refuse_publish(
-                slot,
-                request,
-                options,
-                RouterError::NotAuthorized,
-                &forbidden("publish to", topic),
-            );
-            return false;
-        }
-        if !options.is_empty()
-            && is_set(options, "disclose_me")
-            && !self.may_disclose(slot, Permission::DisclosePublisher, topic)
-        {
-            let (error, text) = undisclosed(topic);
-            self.refuse_publish(slot, request, options, error, &text);
-            return false;
-        }
-        true
-    }
-
-    #[cold]
-    fn refuse_publish(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        error: RouterError,
-        text: &str,
-    ) {
-        self.count(Counter::ForbiddenPublishes);
-        if is_set(options, "acknowledge") {
-            self.router.cx.clients.error(
-                &mut self.router.cx.env,
-                slot,
-                code::PUBLISH,
-                request,
-                error.uri(),
-                text,
-            );
-        }
-    }
-
-    /// Whether a session may call a procedure like this. If not, the call has been answered.
-    ///
-    /// # Errors
-    /// The client breaks the protocol.
-    #[inline]
-    pub(super) fn permits_call(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        procedure: &str,
-    ) -> Result<bool, Violation> {
+        kind: RouteKind,
+        request: &Request<'_>,
+    ) -> Result<(), Refused> {
+        let uri = request.uri;
+        let (action, disclosure) = match kind {
+            RouteKind::Topic => ("publish to", Permission::DisclosePublisher),
+            RouteKind::Procedure => ("call", Permission::DiscloseCaller),
+        };
         // The router checks calls of its own procedures when it has read their arguments.
-        if !self.may_use(slot, RouteKind::Procedure, procedure)
-            && (!procedure.starts_with("wamp.") || is_name_procedure(procedure))
+        let is_checked_later =
+            || kind == RouteKind::Procedure && uri.starts_with("wamp.") && !is_name_procedure(uri);
+        if !self.may_use(slot, kind, uri) && !is_checked_later() {
+            return Err((RouterError::NotAuthorized, forbidden(action, uri)));
+        }
+        if request.discloses()
+            && self.session(slot).rights.as_ref().is_some_and(|it| !it.allows(disclosure, uri))
         {
-            return self.refuse_forbidden_call(
-                slot,
-                request,
-                options,
-                RouterError::NotAuthorized,
-                &forbidden("call", procedure),
-            );
+            return Err((RouterError::DisclosureRefused, forbidden("disclose itself to", uri)));
         }
-        if !options.is_empty()
-            && is_set(options, "disclose_me")
-            && !self.may_disclose(slot, Permission::DiscloseCaller, procedure)
-        {
-            let (error, text) = undisclosed(procedure);
-            return self.refuse_forbidden_call(slot, request, options, error, &text);
-        }
-        Ok(true)
-    }
-
-    #[cold]
-    fn refuse_forbidden_call(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        error: RouterError,
-        text: &str,
-    ) -> Result<bool, Violation> {
-        if self.router.dealer.state_of(slot, request) != CallState::Unfinished {
-            self.count(Counter::ForbiddenCalls);
-        }
-        self.refuse_call(slot, (request, is_set(options, "progress")), error, text)?;
-        Ok(false)
-    }
-
-    #[cold]
-    fn may_disclose(&mut self, slot: Slot, permission: Permission, uri: &str) -> bool {
-        let rights = &self.session(slot).rights;
-        rights.as_ref().is_none_or(|rights| rights.allows(permission, uri))
+        Ok(())
     }
 
     /// Checks a call of one of the router's procedures. Each session may ask about itself.
@@ -256,26 +172,23 @@ impl<F: Frontends> Sessions<F> {
     ) -> bool {
         let cx = &mut self.router.cx;
         let realm = cx.clients.session(slot).realm;
-        let (permission, least, action) = match kind {
-            RouteKind::Topic => (Permission::Subscribe, Coverage::Part, "subscribe to"),
-            RouteKind::Procedure => (Permission::Register, Coverage::Whole, "register"),
+        let (verb, permission, least, action) = match kind {
+            RouteKind::Topic => (Verb::Subscribe, Permission::Subscribe, Coverage::Part, "subscribe to"),
+            RouteKind::Procedure => (Verb::Register, Permission::Register, Coverage::Whole, "register"),
         };
         let coverage = cx.coverage(slot, realm, permission, (policy, uri));
         if coverage == Coverage::Whole || coverage == least {
             return true;
         }
-        let (what, counter) = match kind {
-            RouteKind::Topic => (Request::Subscribe, Counter::ForbiddenSubscribes),
-            RouteKind::Procedure => (Request::Register, Counter::ForbiddenRegisters),
-        };
-        cx.env.metrics.count(counter);
-        cx.refuse(slot, what, request, RouterError::NotAuthorized, &forbidden(action, uri));
+        let is_topic = kind == RouteKind::Topic;
+        cx.env.metrics.count(if is_topic {
+            Counter::ForbiddenSubscribes
+        } else {
+            Counter::ForbiddenRegisters
+        });
+        cx.refuse(slot, verb, request, RouterError::NotAuthorized, &forbidden(action, uri));
         false
     }
-}
-
-fn undisclosed(uri: &str) -> Refused {
-    (RouterError::DisclosureRefused, forbidden("disclose itself to", uri))
 }
 
 #[cfg(test)]

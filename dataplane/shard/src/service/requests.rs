@@ -1,66 +1,104 @@
-//! Publishes and calls in the name of a session.
+//! Publishes, calls, subscribes and registers in the name of a session.
 
+use crate::conn::pipelines::Kind;
 use crate::service::frontends::Frontends;
-use crate::service::held::Fate;
+use crate::service::held::Held;
 use crate::service::{Sessions, authorizer, procedures};
-use crate::session::delivery;
-use crate::session::features::Features;
-use crate::session::options::{call_key, call_terms};
-use crate::session::request::{Request, Verb};
+use crate::session::request::{OwnedRequest, Request, Verb, name_of};
 use base::ids::RouteKind;
-use base::limits::AUDIENCE_ENTRIES_MAX;
-use base::uri::wamp;
-use codec::wamp::message::{self, code};
-use codec::wamp::{Dict, Payload, Plain};
+use codec::wamp::Plain;
 use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::{Batch, Publish};
 use router::broker::retained::Retention;
+use router::broker::subscribe::Subscribe;
 use router::context::Violation;
 use router::dealer::calls::{CallState, Called};
+use router::dealer::register::Register;
+use router::error::RouterError;
 use router::mesh::{Caller, Terms};
 use router::values::Calling;
-use router::values::extra::{self, Extra, PublishOptions, Refused};
-use router::values::options::{idempotency_key, passthru};
-
-/// In a strict realm, using an unannounced feature is a violation.
-pub(crate) fn unannounced(message: &str, feature: &str) -> Violation {
-    Violation::new(format!("{message} asks for {feature}, which this client did not announce"))
-}
+use router::values::extra::PublishOptions;
 
 impl<F: Frontends> Sessions<F> {
-    /// Takes a publication or a call through all checks. `held` is its form for [`Frontends::release`].
-    pub(crate) fn submit(&mut self, slot: Slot, held: &[u8], request: &Request<'_>) -> Result<(), Violation> {
+    /// Takes a request through all checks, for a front end that holds back no input of its own.
+    pub(crate) fn submit(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
         if !self.needs_check(slot) {
             return self.route(slot, request);
         }
-        let code = request.verb.code();
-        self.meta.traces.record_named(
-            &mut self.router,
-            slot,
-            (message::name(code), Some(request.uri)),
-            held.len(),
-        );
+        self.trace(slot, (name_of(request.verb), Some(request.uri)), request.bytes_len());
         self.renew_rules(slot);
-        if authorizer::holds_back(self, slot, (code, 0), held, || Fate::Unchecked)
-            || !self.admit_request(slot, request)?
-        {
+        let held = || Held::Request { request: OwnedRequest::of(request), is_asked: false };
+        if authorizer::holds_back(self, slot, Kind::Request(request.verb, request.id), held) {
             return Ok(());
         }
-        authorizer::authorize(self, slot, held, request, None, Self::route)
+        self.screen(slot, request)
     }
 
-    /// Publishes or calls if the rules of the session allow it.
-    #[inline]
+    /// Notes a message, by its name and URI, if its session is traced.
+    pub(crate) fn trace(&mut self, slot: Slot, message: (&'static str, Option<&str>), bytes: usize) {
+        self.meta.traces.record_named(&mut self.router, slot, message, bytes);
+    }
+
+    /// Applies limits and the authorizer to a request whose turn has come, and routes it.
+    pub(crate) fn screen(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
+        if self.admit_request(slot, request)? {
+            authorizer::authorize(self, slot, request, None)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Hands a request to broker or dealer if the rules of the session allow it.
     pub(crate) fn route(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
-        let Request { verb, id, options, uri, payload } = request;
-        if self.needs_check(slot) && !self.allows(slot, request)? {
+        let is_plain = matches!(request.verb, Verb::Publish | Verb::Call) && !self.needs_check(slot);
+        match request.verb {
+            _ if !is_plain && !self.allows(slot, request)? => Ok(()),
+            Verb::Publish => self.handle_publish(slot, request),
+            Verb::Call => self.handle_call(slot, request),
+            verb => self.pipelined(slot, (verb, request.id), |it| it.hold_route(slot, request)),
+        }
+    }
+
+    /// Handles a request that begins or ends a subscription or registration. A session with such requests open
+    /// is off the fast path, so that its other messages wait for them.
+    pub(crate) fn pipelined(
+        &mut self,
+        slot: Slot,
+        (verb, request): (Verb, u64),
+        handle: impl FnOnce(&mut Self) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        self.in_sequence(slot, verb, request)?;
+        self.router.cx.clients.pipelines.push(slot, verb, request);
+        handle(self)?;
+        if self.router.cx.clients.pipelines.has(slot) {
+            self.session(slot).unrestricted_at = 0;
+        }
+        Ok(())
+    }
+
+    /// Subscribes or registers.
+    fn hold_route(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
+        let session = self.session(slot);
+        let (realm, strict, is_bridge) = (session.realm, session.strict, session.identity.is_bridge());
+        let (policy, is_register) = (request.policy(strict)?, request.verb == Verb::Register);
+        let of_name = if is_register { self.router.dealer.names.unalias(slot, request.uri) } else { None };
+        let uri = of_name.as_deref().unwrap_or(request.uri);
+        let kind = if is_register { RouteKind::Procedure } else { RouteKind::Topic };
+        if !self.permits_holding(slot, request.id, kind, (policy, uri)) {
             return Ok(());
         }
-        match verb {
-            Verb::Publish => self.handle_publish(slot, *id, options, uri, payload),
-            _ => self.handle_call(slot, *id, options, uri, payload),
+        if is_register {
+            let wanted =
+                Register { realm, policy, uri, options: request.register_options(strict)?, is_bridge };
+            self.router.dealer.register(&mut self.router.cx, slot, request.id, &wanted);
+        } else {
+            let (get_retained, node_key) = request.subscribe_options(strict)?;
+            let wanted =
+                Subscribe { realm, policy, uri, get_retained, node_key, shared: None, options: None };
+            self.router.broker.subscribe(&mut self.router.cx, slot, request.id, &wanted);
         }
+        Ok(())
     }
 
     #[inline(always)]
@@ -72,37 +110,30 @@ impl<F: Frontends> Sessions<F> {
     }
 
     #[inline(always)]
-    pub(crate) fn handle_publish(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        topic: &str,
-        payload: &Payload<'_>,
-    ) -> Result<(), Violation> {
-        self.in_sequence(slot, "PUBLISH", request)?;
-        self.publish(slot, request, options, topic, payload)
+    pub(crate) fn handle_publish(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
+        self.in_sequence(slot, Verb::Publish, request.id)?;
+        self.publish(slot, request)
     }
 
     #[inline(always)]
-    pub(super) fn publish(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        topic: &str,
-        payload: &Payload<'_>,
-    ) -> Result<(), Violation> {
+    pub(super) fn publish(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
+        let Request { id, uri: topic, payload, .. } = *request;
         let is_guarded = self.is_guarded(slot);
-        if is_guarded && !self.permits_publish(slot, request, options, topic) {
+        if is_guarded && let Err(refusal) = self.permit(slot, RouteKind::Topic, request) {
+            self.count(Counter::ForbiddenPublishes);
+            self.send_refusal(slot, *request, refusal);
             return Ok(());
         }
-        let mut asked = PublishOptions::read(options, self.session(slot).strict)?;
+        let mut asked = request.publish_options(self.session(slot).strict)?;
         let mut extra = Vec::new();
         if !asked.is_plain {
-            match self.pack_extra(slot, request, &mut asked, options)? {
-                Some(packed) => extra = packed,
-                None => return Ok(()),
+            let cx = &mut self.router.cx;
+            match request.publish_extra(cx.clients.session(slot), &mut cx.env, &mut asked)? {
+                Ok(packed) => extra = packed,
+                Err(text) => {
+                    self.send_refusal(slot, *request, (RouterError::InvalidArgument, text));
+                    return Ok(());
+                }
             }
         }
         let cx = &mut self.router.cx;
@@ -110,7 +141,7 @@ impl<F: Frontends> Sessions<F> {
         let session = cx.clients.session(slot);
         let (realm, guess) = (session.realm, session.last_topic);
         let PublishOptions { acknowledge, exclude_me, retain, .. } = asked;
-        let (request, mut near) = (acknowledge.then_some(request), guess);
+        let (request, mut near) = (acknowledge.then_some(id), guess);
         let Some(route) = cx.routes.topic_near(&mut cx.env, realm, topic, &mut near) else {
             Publish::refuse_topic(cx, slot, request, topic);
             return Ok(());
@@ -131,72 +162,27 @@ impl<F: Frontends> Sessions<F> {
         Ok(())
     }
 
-    /// Packs the less common options of PUBLISH. `None` if the publication has been refused.
-    #[cold]
-    fn pack_extra(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        asked: &mut PublishOptions,
-        options: &Dict<'_>,
-    ) -> Result<Option<Vec<u8>>, Violation> {
-        let session = self.session(slot);
-        let strict = session.strict;
-        let may_pass_through = !strict || session.features.has(Features::PASSTHRU);
-        let packed = extra::pack(options, &session.identity.disclosed(session.id), strict);
-        let packed = match packed {
-            Ok(packed) => packed,
-            Err(Refused::BadOption(bad)) => return Err(bad.into()),
-            Err(Refused::TooLong) => {
-                self.count(Counter::LimitReached);
-                if asked.acknowledge {
-                    let text = format!("the lists of receivers may have {AUDIENCE_ENTRIES_MAX} entries");
-                    let cx = &mut self.router.cx;
-                    cx.clients.error(
-                        &mut cx.env,
-                        slot,
-                        code::PUBLISH,
-                        request,
-                        wamp::INVALID_ARGUMENT,
-                        &text,
-                    );
-                }
-                return Ok(None);
-            }
-        };
-        if !may_pass_through && Extra::parse(&packed).is_some_and(|extra| !extra.ppt.is_empty()) {
-            return Err(unannounced("PUBLISH", "payload_passthru_mode"));
-        }
-        if asked.retain.is_some() {
-            asked.retain = Some(extra::retained_ttl(options, strict)?);
-        }
-        let packed = delivery::pack(packed, asked, options, self.router.cx.env.unix_ms());
-        if let (Err(text), true) = (&packed, asked.acknowledge) {
-            let cx = &mut self.router.cx;
-            cx.clients.error(&mut cx.env, slot, code::PUBLISH, request, wamp::INVALID_ARGUMENT, text);
-        }
-        Ok(packed.ok())
-    }
-
     #[inline]
-    pub(crate) fn handle_call(
-        &mut self,
-        slot: Slot,
-        request: u64,
-        options: &Dict<'_>,
-        procedure: &str,
-        payload: &Payload<'_>,
-    ) -> Result<(), Violation> {
+    pub(crate) fn handle_call(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
+        let Request { id, uri: procedure, payload, .. } = *request;
         let is_guarded = self.is_guarded(slot);
-        if is_guarded && !self.permits_call(slot, request, options, procedure)? {
-            return Ok(());
+        if is_guarded && let Err(refusal) = self.permit(slot, RouteKind::Procedure, request) {
+            if self.router.dealer.state_of(slot, id) != CallState::Unfinished {
+                self.count(Counter::ForbiddenCalls);
+            }
+            return self.refuse_call(slot, (id, request.has_more_parts()), refusal);
         }
-        if !self.continues(slot, request) {
-            self.in_sequence(slot, "CALL", request)?;
+        if !self.continues(slot, id) {
+            self.in_sequence(slot, Verb::Call, id)?;
         }
-        let from = self.conn(slot).serializer;
-        let (mut terms, key, ppt) = self.read_call_options(slot, options)?;
         let cx = &mut self.router.cx;
+        let from = cx.clients.at(slot).serializer;
+        let (mut terms, key, ppt) = if request.has_options() {
+            let is_hosted = cx.clients.at(slot).is_hosted();
+            request.call_options(cx.clients.session(slot), &cx.env, is_hosted)?
+        } else {
+            (Terms::default(), 0, Vec::new())
+        };
         let owner = cx.clients.owner(cx.env.me, slot);
         terms.session = owner.session;
         let session = cx.clients.session(slot);
@@ -206,7 +192,7 @@ impl<F: Frontends> Sessions<F> {
         if !session.identity.is_anonymous() {
             session.identity.disclosed(terms.session).pack(&mut who);
         }
-        let caller = Caller { owner, request };
+        let caller = Caller { owner, request: id };
         let calling = Calling { caller, terms, key, who: &who, ppt: &ppt, from, payload };
         let mut near = guess;
         let called = self.router.dealer.call(cx, realm, procedure, &calling, &mut near);
@@ -224,39 +210,6 @@ impl<F: Frontends> Sessions<F> {
         Ok(())
     }
 
-    /// Reads the options of CALL.
-    #[inline]
-    fn read_call_options(
-        &mut self,
-        slot: Slot,
-        options: &Dict<'_>,
-    ) -> Result<(Terms, u64, Vec<u8>), Violation> {
-        if options.is_empty() {
-            return Ok((Terms::default(), 0, Vec::new()));
-        }
-        let session = self.session(slot);
-        let (strict, features) = (session.strict, session.features);
-        let mut terms = call_terms(options, strict)?;
-        if terms.timeout_ms > 0 {
-            let time_max = self.router.cx.env.config.limits.call_timeout_max.as_millis();
-            terms.timeout_ms = terms.timeout_ms.min(u32::try_from(time_max).unwrap_or(u32::MAX).max(1));
-            terms.flags |= Terms::CEDES_TIME;
-        }
-        let (flags, key) = call_key(options, strict)?;
-        terms.flags |= flags;
-        let ppt = passthru(options, "CALL", strict)?;
-        if strict && terms.is(Terms::PROGRESS) && !features.has(Features::CALLER_PROGRESSIVE_INVOCATIONS) {
-            return Err(unannounced("CALL", "progressive_call_invocations"));
-        }
-        if strict && !ppt.is_empty() && !features.has(Features::PASSTHRU) {
-            return Err(unannounced("CALL", "payload_passthru_mode"));
-        }
-        if ppt.is_empty() && self.conn(slot).is_hosted() {
-            return Ok((terms, key, idempotency_key(options)));
-        }
-        Ok((terms, key, ppt))
-    }
-
     /// Whether a CALL continues a call in progress, in which case it repeats that call's id.
     #[inline]
     fn continues(&mut self, slot: Slot, request: u64) -> bool {
@@ -270,7 +223,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Checks that request ids in a strict realm are 1, 2, 3 ... 2^53, 1 (WAMP, basic profile, "IDs").
     #[inline]
-    pub(crate) fn in_sequence(&mut self, slot: Slot, message: &str, request: u64) -> Result<(), Violation> {
+    pub(crate) fn in_sequence(&mut self, slot: Slot, verb: Verb, request: u64) -> Result<(), Violation> {
         let session = self.session(slot);
         if !session.strict {
             return Ok(());
@@ -281,7 +234,8 @@ impl<F: Frontends> Sessions<F> {
             session.last_request = request;
             return Ok(());
         }
-        let text = format!("{message}.Request is {request}, but the next id in sequence is {expected}");
+        let text =
+            format!("{}.Request is {request}, but the next id in sequence is {expected}", name_of(verb));
         Err(Violation::new(text))
     }
 }

@@ -5,15 +5,14 @@ use crate::service::frontends::Frontends;
 use crate::session::Session;
 use crate::session::features::Features;
 use crate::session::request::{Request, Verb};
-use crate::session::rules::{call_features, is_set, publish_features, register_features, subscribe_features};
 use base::ids::RouteKind;
-use codec::wamp::message;
 use identity::Slot;
 use model::metrics::Counter;
 use model::rules::{Bound, Bounds};
+use router::Router;
 use router::context::Violation;
 use router::dealer::calls::{CallState, repeated_call};
-use router::error::RouterError;
+use router::error::{Refused, RouterError};
 use router::mesh::CancelMode;
 use router::rules::SessionRules;
 use router::values::RealmIndex;
@@ -72,45 +71,58 @@ impl<F: Frontends> Sessions<F> {
     }
 
     /// Answers a request with an error if its client expects an answer. It has still used its id.
-    pub(crate) fn refuse_request(
+    pub(super) fn refuse(
         &mut self,
         slot: Slot,
-        (code, request): (u64, u64),
-        is_answered: bool,
-        error: RouterError,
-        text: &str,
+        request: &Request<'_>,
+        refusal: Refused,
     ) -> Result<(), Violation> {
-        self.in_sequence(slot, message::name(code), request)?;
-        if is_answered {
-            self.router.cx.clients.error(&mut self.router.cx.env, slot, code, request, error.uri(), text);
+        if request.verb == Verb::Call {
+            return self.refuse_call(slot, (request.id, request.has_more_parts()), refusal);
         }
+        self.in_sequence(slot, request.verb, request.id)?;
+        self.send_refusal(slot, *request, refusal);
         Ok(())
     }
 
-    /// Refuses a new CALL, or ends the call that it continues. `more`: further parts follow.
+    #[cold]
+    pub(super) fn send_refusal(&mut self, slot: Slot, request: Request<'_>, (error, text): Refused) {
+        if request.wants_answer() {
+            self.router.cx.refuse(slot, request.verb, request.id, error, &text);
+        }
+    }
+
+    /// Refuses a new call, or ends the call that it continues. `more`: further parts follow.
+    #[cold]
     pub(crate) fn refuse_call(
         &mut self,
         slot: Slot,
         (request, more): (u64, bool),
-        error: RouterError,
-        text: &str,
+        (error, text): Refused,
     ) -> Result<(), Violation> {
-        match self.router.dealer.state_of(slot, request) {
+        let state = self.router.dealer.state_of(slot, request);
+        if state == CallState::New {
+            self.in_sequence(slot, Verb::Call, request)?;
+        }
+        let Router { cx, dealer, .. } = &mut self.router;
+        match state {
+            // The dealer has to drop the other parts.
+            CallState::New if more => dealer.refuse_new_call(cx, slot, (request, more), error, &text),
             CallState::New => {
-                self.in_sequence(slot, "CALL", request)?;
-                self.router.dealer.refuse_new_call(&mut self.router.cx, slot, (request, more), error, text);
+                cx.env.metrics.count(Counter::CallsFailed);
+                cx.refuse(slot, Verb::Call, request, error, &text);
             }
             CallState::InParts => {
-                let (cx, mode) = (&mut self.router.cx, CancelMode::KillNoWait);
-                self.router.dealer.give_up_call(cx, slot, request, mode, error, text);
+                dealer.give_up_call(cx, slot, request, CancelMode::KillNoWait, error, &text)
             }
             // Its caller has an error already.
-            CallState::Unfinished => self.router.dealer.drop_continuation(slot, request, more),
+            CallState::Unfinished => dealer.drop_continuation(slot, request, more),
             CallState::Whole => return Err(repeated_call(request)),
         }
         Ok(())
     }
 
+    /// Counts a refusal by the rules of a session.
     pub(crate) fn count_refusal(&mut self, error: RouterError) {
         self.count(match error {
             RouterError::PayloadTooLarge | RouterError::InvalidUri => Counter::LimitReached,
@@ -120,20 +132,15 @@ impl<F: Frontends> Sessions<F> {
 
     /// Whether the session's rules allow a request. If not, it has been answered where possible.
     #[cold]
-    pub(crate) fn allows(&mut self, slot: Slot, request: &Request<'_>) -> Result<bool, Violation> {
+    pub(super) fn allows(&mut self, slot: Slot, request: &Request<'_>) -> Result<bool, Violation> {
         self.renew_rules(slot);
-        let Request { verb, id, ref options, uri, payload } = *request;
+        let Request { verb, id, uri, payload, .. } = *request;
         let rules = &self.session(slot).rules;
-        let refusal = match verb {
-            Verb::Publish => rules.refusal(publish_features(options), uri, payload),
-            Verb::Call => rules.refusal(call_features(options), uri, payload),
-            // Patterns that also match other topics are accepted, but bring no events of a closed API.
-            Verb::Subscribe => rules
-                .api_refusal(uri, RouteKind::Topic)
-                .or_else(|| rules.refusal(subscribe_features(options), uri, payload)),
-            Verb::Register => rules.refusal(register_features(options), uri, payload),
+        // Patterns that also match other topics are accepted, but bring no events of a closed API.
+        let closed = if verb == Verb::Subscribe { rules.api_refusal(uri, RouteKind::Topic) } else { None };
+        let Some((error, text)) = closed.or_else(|| rules.refusal(request.features(), uri, *payload)) else {
+            return Ok(true);
         };
-        let Some((error, text)) = refusal else { return Ok(true) };
         let is_allowed = verb == Verb::Call
             && match self.router.dealer.state_of(slot, id) {
                 CallState::New => false,
@@ -143,23 +150,8 @@ impl<F: Frontends> Sessions<F> {
             };
         if !is_allowed {
             self.count_refusal(error);
-            self.refuse_any(slot, request, error, &text)?;
+            self.refuse(slot, request, (error, text))?;
         }
         Ok(is_allowed)
-    }
-
-    pub(super) fn refuse_any(
-        &mut self,
-        slot: Slot,
-        request: &Request<'_>,
-        error: RouterError,
-        text: &str,
-    ) -> Result<(), Violation> {
-        let Request { verb, id, ref options, .. } = *request;
-        if verb == Verb::Call {
-            return self.refuse_call(slot, (id, is_set(options, "progress")), error, text);
-        }
-        let is_answered = verb != Verb::Publish || is_set(options, "acknowledge");
-        self.refuse_request(slot, (verb.code(), id), is_answered, error, text)
     }
 }

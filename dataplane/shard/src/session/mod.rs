@@ -6,6 +6,7 @@ use identity::Identity;
 use model::features::Feature;
 use model::resume::ResumeToken;
 use model::rules::Bound;
+use router::context::Violation;
 use router::rights::approvals::Approvals;
 use router::rights::{RealmRights, Rights};
 use router::rules::SessionRules;
@@ -13,7 +14,8 @@ use router::values::{Abilities, RealmIndex};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-pub(crate) mod delivery;
+mod delivery;
+pub(crate) mod errors;
 pub(crate) mod features;
 pub(crate) mod joining;
 pub(crate) mod options;
@@ -132,6 +134,16 @@ impl Session {
         if !realm.are_current(self.rights.as_deref()) {
             self.set_rights(realm.of(&self.identity));
         }
+    }
+
+    /// In a strict realm, using a feature that the client has not announced is a violation.
+    pub fn check_announced(&self, message: &str, feature: Features, name: &str) -> Result<(), Violation> {
+        if self.strict && !self.features.has(feature) {
+            return Err(Violation::new(format!(
+                "{message} asks for {name}, which this client did not announce"
+            )));
+        }
+        Ok(())
     }
 
     pub fn set_rights(&mut self, rights: Option<Rc<Rights>>) {

@@ -40,7 +40,7 @@ impl Options<'_> {
 
 /// Reads the options of CALL except for routing keys and passthru attributes.
 #[inline]
-pub(crate) fn call_terms(dict: &Dict<'_>, strict: bool) -> Result<Terms, BadOption> {
+pub(super) fn call_terms(dict: &Dict<'_>, strict: bool) -> Result<Terms, BadOption> {
     if dict.is_empty() {
         return Ok(Terms::default());
     }
@@ -54,7 +54,7 @@ pub(crate) fn call_terms(dict: &Dict<'_>, strict: bool) -> Result<Terms, BadOpti
 
 /// Reads the routing key of a CALL, which selects a callee of a shared registration, and whether only that
 /// callee may get the call (WAMP, advanced profile, "Sharded Registration"): flags of [`Terms`] and a hash.
-pub(crate) fn call_key(dict: &Dict<'_>, strict: bool) -> Result<(u8, u64), BadOption> {
+pub(super) fn call_key(dict: &Dict<'_>, strict: bool) -> Result<(u8, u64), BadOption> {
     let options = Options { message: "CALL", dict, strict };
     let (mut flags, mut hash) = (0, 0);
     for (key, value) in dict.iter() {
@@ -81,7 +81,7 @@ pub(crate) fn is_progress(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOpti
 }
 
 /// Reads the options of REGISTER except for the matching policy.
-pub(crate) fn register_options(dict: &Dict<'_>, strict: bool) -> Result<RegisterOptions, BadOption> {
+pub(super) fn register_options(dict: &Dict<'_>, strict: bool) -> Result<RegisterOptions, BadOption> {
     if dict.is_empty() {
         return Ok(RegisterOptions::default());
     }
@@ -115,12 +115,12 @@ fn invoke(options: Options<'_>) -> Result<Invoke, BadOption> {
 }
 
 /// Whether SUBSCRIBE requests the retained events of its topic.
-pub(crate) fn get_retained(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOption> {
+pub(super) fn get_retained(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOption> {
     Options { message: "SUBSCRIBE", dict, strict }.flag("get_retained", false)
 }
 
 /// The hash of the node key in SUBSCRIBE, if there is one.
-pub(crate) fn node_key(dict: &Dict<'_>, strict: bool) -> Result<Option<u64>, BadOption> {
+pub(super) fn node_key(dict: &Dict<'_>, strict: bool) -> Result<Option<u64>, BadOption> {
     match dict.get("nkey") {
         Some(Value::Str(text)) => Ok(Some(key_number(text.as_bytes()))),
         Some(_) if strict => Options { message: "SUBSCRIBE", dict, strict }.bad("nkey", "a string"),
@@ -129,7 +129,7 @@ pub(crate) fn node_key(dict: &Dict<'_>, strict: bool) -> Result<Option<u64>, Bad
 }
 
 /// The matching policy of SUBSCRIBE or REGISTER.
-pub(crate) fn policy(options: &Dict<'_>, message: &str, strict: bool) -> Result<Match, BadOption> {
+pub(super) fn policy(options: &Dict<'_>, message: &str, strict: bool) -> Result<Match, BadOption> {
     match options.get("match") {
         Some(Value::Str(name)) if *name == *"exact" => Ok(Match::Exact),
         Some(Value::Str(name)) if *name == *"prefix" => Ok(Match::Prefix),

@@ -6,7 +6,7 @@ use model::features::{Feature, FeatureSet};
 use router::values::extra;
 use router::values::options::is_text;
 
-pub(crate) fn is_set(options: &Dict<'_>, key: &str) -> bool {
+pub(super) fn is_set(options: &Dict<'_>, key: &str) -> bool {
     matches!(options.get(key), Some(Value::Bool(true)))
 }
 
@@ -25,7 +25,7 @@ fn has_any(options: &Dict<'_>, keys: &[&str]) -> bool {
     options.iter().any(|(key, value)| !value.is_null() && keys.contains(&&*key))
 }
 
-pub(crate) fn publish_features(options: &Dict<'_>) -> FeatureSet {
+pub(super) fn publish_features(options: &Dict<'_>) -> FeatureSet {
     features_where([
         (is_set(options, "retain"), Feature::EventRetention),
         (is_set(options, "disclose_me"), Feature::PublisherIdentification),
@@ -36,7 +36,7 @@ pub(crate) fn publish_features(options: &Dict<'_>) -> FeatureSet {
     ])
 }
 
-pub(crate) fn call_features(options: &Dict<'_>) -> FeatureSet {
+pub(super) fn call_features(options: &Dict<'_>) -> FeatureSet {
     features_where([
         (is_set(options, "progress"), Feature::ProgressiveCallInvocations),
         (is_set(options, "receive_progress"), Feature::ProgressiveCallResults),
@@ -55,7 +55,7 @@ fn is_pattern(options: &Dict<'_>) -> bool {
     options.get("match").is_some_and(|policy| is_text(&policy, "prefix") || is_text(&policy, "wildcard"))
 }
 
-pub(crate) fn subscribe_features(options: &Dict<'_>) -> FeatureSet {
+pub(super) fn subscribe_features(options: &Dict<'_>) -> FeatureSet {
     features_where([
         (is_pattern(options), Feature::PatternBasedSubscription),
         (is_set(options, "get_retained"), Feature::EventRetention),
@@ -63,7 +63,7 @@ pub(crate) fn subscribe_features(options: &Dict<'_>) -> FeatureSet {
     ])
 }
 
-pub(crate) fn register_features(options: &Dict<'_>) -> FeatureSet {
+pub(super) fn register_features(options: &Dict<'_>) -> FeatureSet {
     let is_shared = options.get("invoke").is_some_and(|policy| !is_text(&policy, "single"));
     features_where([
         (is_pattern(options), Feature::PatternBasedRegistration),

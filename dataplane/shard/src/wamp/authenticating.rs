@@ -1,22 +1,18 @@
 //! Reads the credentials in HELLO and AUTHENTICATE, and sends CHALLENGE.
 
 use crate::conn::conns::Conns;
-use crate::conn::table::transport_details;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use crate::service::logins::{admits_anonymous, client};
-use crate::session::joining::{Former, Joining, LoggingIn};
+use crate::session::errors::Cause;
+use crate::session::joining::{Former, Joining};
 use auth::cryptosign::unhex;
-use auth::values::{Client, Hello, Proof, Refusal, Step};
-use base::uri::wamp;
+use auth::values::{Hello, Proof, Refusal, Step};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Serializer, Value};
 use identity::{NAME_BYTES_MAX, Slot};
 use model::security::Method;
 use router::context::Context;
-use router::env::text::shorten;
-use router::sessions::Claimed;
 
 /// Methods that a client can offer; more are ignored.
 const METHODS_MAX: usize = 32;
@@ -29,15 +25,10 @@ const ALL_ROLES: [&str; 3] = ["", "all", "default"];
 pub(super) fn begin_login(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
-    realm: &str,
     details: &Dict<'_>,
     joining: Joining,
     former: Former,
 ) {
-    let text = |dict: &Dict<'_>, key: &str| match dict.get(key) {
-        Some(Value::Str(text)) => Some(text.to_string()),
-        _ => None,
-    };
     let methods = match details.get("authmethods") {
         Some(Value::List(methods)) => {
             let named = |method: Value<'_>| method.as_str().and_then(Method::named);
@@ -72,35 +63,23 @@ pub(super) fn begin_login(
     let is_long = |text: &Option<String>| text.as_ref().is_some_and(|text| text.len() > NAME_BYTES_MAX);
     if let Some((key, _)) = texts.iter().find(|(_, text)| is_long(text)) {
         let text = format!("HELLO.Details.{key} may have {NAME_BYTES_MAX} bytes");
-        return sessions.abort(slot, wamp::PROTOCOL_VIOLATION, &text);
+        return sessions.abort(slot, Cause::Violation, &text);
     }
     let [authid, authrole, nonce, channel_binding] = texts.map(|(_, text)| text);
-    let cx = &mut sessions.router.cx;
-    let credentials = cx.clients.credentials.remove(&slot);
-    let conn = cx.clients.at(slot);
+    let (session, tls) = ((joining.realm, joining.id), sessions.conn(slot).tls_identity());
+    sessions.begin_login(slot, joining, former, authid.as_deref().unwrap_or_default());
     let mut hello = Hello {
-        realm: realm.to_owned(),
-        session: joining.id,
         authid: authid.filter(|authid| !authid.is_empty()),
         authrole: authrole.filter(|role| !ALL_ROLES.contains(&role.as_str())),
         methods,
         pubkey: text(&extra, "pubkey").and_then(|key| unhex(&key)?.try_into().ok()),
         nonce,
         channel_binding,
-        sasl: None,
         authextra: (extra.bytes().len() <= AUTHEXTRA_BYTES_MAX)
             .then(|| extra.to_owned().to_bytes(Serializer::MsgPack)),
-        client: Client {
-            credentials,
-            transport: transport_details(conn),
-            ..client(conn.origin, conn.tls_identity())
-        },
-        admits_anonymous: admits_anonymous(&cx.routes.realms[joining.realm], conn.origin),
+        ..*sessions.hello(slot, session, tls)
     };
-    let [realm, authid] =
-        [realm, hello.authid.as_deref().unwrap_or_default()].map(|name| shorten(name).to_owned());
-    let login = conn.login.insert(LoggingIn::new(joining, former, Claimed { realm, authid }));
-    hello.client.presence = Some(login.presence());
+    hello.client.credentials = sessions.router.cx.clients.credentials.remove(&slot);
     sessions.request_login(slot, Step::Hello(Box::new(hello)));
 }
 
@@ -115,17 +94,17 @@ pub(super) fn authenticate(
     let Some(challenge) = login.and_then(|login| login.challenge.take()) else {
         return sessions.violation(slot, "AUTHENTICATE without a CHALLENGE");
     };
-    let text = |key: &str| match extra.get(key) {
-        Some(Value::Str(text)) => Some(text.to_string()),
-        _ => None,
-    };
     let proof = Proof {
         signature: signature.to_owned(),
-        nonce: text("nonce"),
-        channel_binding: text("channel_binding"),
-        cbind_data: text("cbind_data"),
+        nonce: text(extra, "nonce"),
+        channel_binding: text(extra, "channel_binding"),
+        cbind_data: text(extra, "cbind_data"),
     };
     sessions.request_login(slot, Step::Authenticate(challenge, proof));
+}
+
+fn text(dict: &Dict<'_>, key: &str) -> Option<String> {
+    dict.get(key)?.as_str().map(str::to_owned)
 }
 
 pub(crate) fn challenge(cx: &mut Context<Conns>, slot: Slot, method: &str, extra: &OwnedValue) {

@@ -5,6 +5,7 @@
 
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::session::request::{Request, Verb};
 use crate::wamp::requests;
 use base::ids::RouteKind;
 use codec::wamp::message::code;
@@ -34,8 +35,10 @@ pub(super) fn handle_burst(
             return;
         }
         let outcome = match code {
-            code::PUBLISH => sessions.handle_publish(slot, *id, options, uri, payload),
-            code::CALL => sessions.handle_call(slot, *id, options, uri, payload),
+            code::PUBLISH => {
+                sessions.handle_publish(slot, &Request::new(Verb::Publish, *id, options, uri, payload))
+            }
+            code::CALL => sessions.handle_call(slot, &Request::new(Verb::Call, *id, options, uri, payload)),
             _ => requests::handle_yield(&mut sessions.router, slot, *id, options, payload),
         };
         sessions.end_request(slot, outcome);

@@ -8,7 +8,7 @@ use base::ids::RouteKind;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
-use codec::wamp::{Burst, Payload, Plain, Serializer};
+use codec::wamp::{Burst, OwnedValue, Payload, Plain, Serializer};
 use identity::{Disclosed, Slot};
 use router::context::{Invocation, Request, Sent, Tell};
 use router::env::ShardEnv;
@@ -87,7 +87,9 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
         Tell::Ended { kind: RouteKind::Topic, request } => ids(code::UNSUBSCRIBED, &[request]),
         Tell::Ended { kind: RouteKind::Procedure, request } => ids(code::UNREGISTERED, &[request]),
         Tell::Refused { what, request, error, text } => {
-            conns.error(env, slot, code_of(what), request, error.uri(), text);
+            if !conns.pipelines.keeps_refusal(slot, (what, request), error, text) {
+                push_error(conns, env, slot, (what, request), error.uri(), text);
+            }
         }
         Tell::Unsubscribed { subscription, reason } => {
             if conns.session(slot).features.has(Features::SUBSCRIBER_REVOCATION) {
@@ -158,6 +160,26 @@ fn pass_payload(
     }
 }
 
+/// Queues an ERROR for a request, with `text` as its argument unless that is too long for the client.
+fn push_error(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    slot: Slot,
+    (what, request): (Request, u64),
+    uri: &str,
+    text: &str,
+) {
+    let args = OwnedValue::list([text]).to_bytes(conns.at(slot).serializer);
+    for args in [Some(&args[..]), None] {
+        let queued = conns.push(env, slot, Class::Reply, |serializer, out| {
+            encode::error(serializer, out, code_of(what), request, &[], uri, Payload { args, kwargs: None });
+        });
+        if queued != Queued::TooLarge {
+            return;
+        }
+    }
+}
+
 const fn code_of(request: Request) -> u64 {
     match request {
         Request::Publish => code::PUBLISH,
@@ -167,6 +189,12 @@ const fn code_of(request: Request) -> u64 {
         Request::Unregister => code::UNREGISTER,
         Request::Call => code::CALL,
     }
+}
+
+/// The request that has this message code.
+pub(super) fn request_of(code: u64) -> Option<Request> {
+    use Request::*;
+    [Publish, Call, Subscribe, Unsubscribe, Register, Unregister].into_iter().find(|it| code_of(*it) == code)
 }
 
 /// Calls `send` with INVOCATION.Details. `more`: further parts follow.

@@ -5,8 +5,6 @@ use crate::conn::conns::Conns;
 use crate::service::Sessions;
 use crate::service::endings::GOODBYE_TIME;
 use crate::service::frontends::{End, Frontends};
-use crate::service::logins::LATER_CODE;
-use auth::values::Refusal;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
@@ -15,30 +13,28 @@ use router::context::Context;
 
 pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<'_>) {
     match end {
-        End::Abort { reason, message, cause } => {
-            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &cause);
+        End::Abort { cause, message, logged } => {
+            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &logged);
             sessions.end_session(slot);
             sessions.router.cx.clients.reply(&mut sessions.router.cx.env, slot, |serializer, out| {
-                encode::dict_uri(serializer, out, code::ABORT, &[("message", Field::Str(message))], reason);
+                encode::dict_uri(
+                    serializer,
+                    out,
+                    code::ABORT,
+                    &[("message", Field::Str(message))],
+                    cause.uri(),
+                );
             });
         }
-        End::Leave { reason, message } => say_goodbye(sessions, slot, reason, message),
-        End::LoginRefused { reason: "", message, .. } => {
-            sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &message);
-            sessions.hang_up(slot, LATER_CODE);
-        }
-        End::LoginRefused { refusal: Refusal::Disallowed(ban), reason, message } => {
-            sessions.abort_for(slot, reason, message, &ban.to_string());
-        }
-        End::LoginRefused { reason, message, .. } => sessions.abort(slot, reason, message),
+        End::Leave { cause, message } => say_goodbye(sessions, slot, cause.uri(), message),
+        End::LoginRefused { refusal, message } => sessions.close_login(slot, refusal, message),
         End::Expired(message) | End::Revoked(message) => {
             say_goodbye(sessions, slot, wamp::KILLED, message);
             sessions.set_deadline(slot, GOODBYE_TIME);
         }
         End::Slow(message) => {
             sessions.end_session(slot);
-            let cx = &mut sessions.router.cx;
-            cx.clients.queued_bytes -= cx.clients.at(slot).out.clear(&mut cx.env.pool);
+            sessions.router.cx.clients.discard_queue(&mut sessions.router.cx.env, slot);
             push_goodbye(&mut sessions.router.cx, slot, wamp::KILLED, message);
             sessions.hang_up(slot, 1008);
         }

@@ -5,13 +5,12 @@ use crate::conn::conns::Conns;
 use crate::conn::queues::{Class, Queued};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use crate::service::joining::Refused;
 use crate::service::joining::check_anonymous;
+use crate::session::errors::{Cause, JoinError};
 use crate::session::features::Features;
 use crate::session::joining::{Former, Joining};
 use crate::wamp::{authenticating, roles};
 use base::ids::is_wamp_id;
-use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, OwnedValue, Value};
@@ -19,7 +18,6 @@ use identity::Slot;
 use model::resume::ResumeToken;
 use router::context::Context;
 use router::env::text::shorten;
-use router::error::refuse;
 use router::routes::realm::Settings;
 use router::values::options::is_text;
 use std::time::Duration;
@@ -40,10 +38,10 @@ pub(super) fn handle_hello(
     sessions.finish_leaving(slot);
     match admit(sessions, slot, realm, details) {
         Ok((joining, former)) => match sessions.needs_login(joining.realm) && joining.user.is_none() {
-            true => authenticating::begin_login(sessions, slot, realm, details, joining, former),
+            true => authenticating::begin_login(sessions, slot, details, joining, former),
             false => sessions.join(slot, joining, former),
         },
-        Err((reason, text)) => sessions.abort(slot, reason, &text),
+        Err((cause, text)) => sessions.abort(slot, cause, &text),
     }
 }
 
@@ -118,7 +116,7 @@ fn admit(
     slot: Slot,
     realm: &str,
     details: &Dict<'_>,
-) -> Result<(Joining, Former), Refused> {
+) -> Result<(Joining, Former), JoinError> {
     sessions.check_realm_name(realm)?;
     check_roles(details)?;
     let (index, settings) = sessions.find_realm(realm)?;
@@ -133,31 +131,31 @@ fn admit(
     Ok((Joining { features, resumable, ..sessions.new_joining(slot, index) }, former))
 }
 
-fn bad_detail<T>(key: &str, allowed: &str) -> Result<T, Refused> {
-    refuse(wamp::PROTOCOL_VIOLATION, format!("HELLO.Details.{key} must be {allowed}"))
+fn bad_detail<T>(key: &str, allowed: &str) -> Result<T, JoinError> {
+    Err((Cause::Violation, format!("HELLO.Details.{key} must be {allowed}")))
 }
 
 /// Checks that HELLO announces at least one client role.
-fn check_roles(details: &Dict<'_>) -> Result<(), Refused> {
+fn check_roles(details: &Dict<'_>) -> Result<(), JoinError> {
     const CLIENT_ROLES: [&str; 4] = ["publisher", "subscriber", "caller", "callee"];
     let roles = match details.get("roles") {
         Some(Value::Dict(roles)) => roles,
         Some(_) => return bad_detail("roles", "a dictionary"),
-        None => return refuse(wamp::PROTOCOL_VIOLATION, "HELLO.Details.roles is missing"),
+        None => return Err((Cause::Violation, "HELLO.Details.roles is missing".to_owned())),
     };
     if !roles.iter().any(|(role, _)| CLIENT_ROLES.contains(&&*role)) {
         let text = "HELLO.Details.roles must name at least one of publisher, subscriber, caller, callee";
-        return refuse(wamp::PROTOCOL_VIOLATION, text);
+        return Err((Cause::Violation, text.to_owned()));
     }
     if roles.iter().any(|(_, value)| !matches!(value, Value::Dict(_) | Value::Null)) {
         let text = "every role in HELLO.Details.roles must be a dictionary";
-        return refuse(wamp::PROTOCOL_VIOLATION, text);
+        return Err((Cause::Violation, text.to_owned()));
     }
     Ok(())
 }
 
 /// Checks the types of HELLO's details in a strict realm. Compatible realms ignore details of the wrong type.
-fn check_types(details: &Dict<'_>) -> Result<(), Refused> {
+fn check_types(details: &Dict<'_>) -> Result<(), JoinError> {
     for key in ["agent", "authid", "authrole"] {
         if !matches!(details.get(key), None | Some(Value::Str(_))) {
             return bad_detail(key, "a string");
@@ -185,7 +183,7 @@ fn check_types(details: &Dict<'_>) -> Result<(), Refused> {
 }
 
 /// Checks that client and realm accept anonymous authentication, the only method of realms without users.
-fn check_auth(settings: &Settings, details: &Dict<'_>, loopback: bool) -> Result<(), Refused> {
+fn check_auth(settings: &Settings, details: &Dict<'_>, loopback: bool) -> Result<(), JoinError> {
     let offered = match details.get("authmethods") {
         Some(Value::List(methods)) => {
             let mut methods = methods.iter().peekable();
@@ -197,7 +195,7 @@ fn check_auth(settings: &Settings, details: &Dict<'_>, loopback: bool) -> Result
     let name = &settings.name;
     if !offered {
         let text = format!("realm {name} offers the authentication method anonymous only");
-        return refuse(wamp::NO_MATCHING_AUTH_METHOD, text);
+        return Err((Cause::NoMethod, text));
     }
     check_anonymous(settings, loopback)
 }
@@ -205,7 +203,7 @@ fn check_auth(settings: &Settings, details: &Dict<'_>, loopback: bool) -> Result
 /// The wishes for resumption in HELLO: whether the client wants a resumable session, `None` if it does not
 /// mention resumption, and the session to resume. Accepts keys with a hyphen, as in the specification, and
 /// with an underscore, as sent by clients.
-fn resumption(details: &Dict<'_>, strict: bool) -> Result<(Option<bool>, Former), Refused> {
+fn resumption(details: &Dict<'_>, strict: bool) -> Result<(Option<bool>, Former), JoinError> {
     let either = |names: [&str; 2]| names.into_iter().find_map(|name| details.get(name));
     let resumable = match details.get("resumable") {
         Some(Value::Bool(resumable)) => Some(resumable),

@@ -1,9 +1,9 @@
 //! Dispatches the messages of a client.
 
 use crate::conn::Phase;
+use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use crate::service::held::{Fate, Held, Verdict};
-use crate::service::{Sessions, authorizer};
+use crate::service::held::Fate;
 use crate::session::request::{Request, Verb};
 use crate::wamp::{authenticating, bursts, ending, login, refused, requests, sequence};
 use base::uri::wamp;
@@ -53,7 +53,7 @@ fn other_message(
         Phase::Open => {
             let outcome = match sessions.needs_check(slot) {
                 true => {
-                    sessions.meta.traces.record(&mut sessions.router, slot, &message, bytes.len());
+                    sessions.trace(slot, (message.name(), traced_uri(&message)), bytes.len());
                     screened_message(sessions, slot, bytes, &message)
                 }
                 false => session_message(sessions, slot, &message),
@@ -65,6 +65,13 @@ fn other_message(
         // After the router's GOODBYE everything but the client's is ignored.
         Phase::Leaving if matches!(message, Message::Goodbye { .. }) => sessions.hang_up(slot, 1000),
         _ => {}
+    }
+}
+
+fn traced_uri<'a>(message: &'a Message<'a>) -> Option<&'a str> {
+    match message {
+        Message::Error { error, .. } => Some(error),
+        other => Request::of(other).map(|request| request.uri),
     }
 }
 
@@ -100,8 +107,7 @@ fn screened_message(
         return Ok(());
     }
     match Request::of(message) {
-        Some(request) if !sessions.admit_request(slot, &request)? => Ok(()),
-        Some(request) => authorizer::authorize(sessions, slot, bytes, &request, None, named_request),
+        Some(request) => sessions.screen(slot, &request),
         None => session_message(sessions, slot, message),
     }
 }
@@ -110,21 +116,16 @@ fn screened_message(
 pub(crate) fn release_held(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
-    Held { bytes, fate }: Held,
-    verdict: Option<Verdict>,
+    (bytes, fate): (&[u8], Fate),
 ) -> Result<(), Violation> {
-    match (fate, decode(sessions.conn(slot).serializer, &bytes)) {
-        (Fate::Refused(error, text), _) => {
-            match refused::refuse_message(sessions, slot, &bytes, error, &text) {
-                Ok(false) => Err(Violation::new(text)),
-                refused => refused.map(drop),
+    match (fate, decode(sessions.conn(slot).serializer, bytes)) {
+        (Fate::Refused((error, text)), _) => {
+            match refused::refuse_message(sessions, slot, bytes, error, &text)? {
+                true => Ok(()),
+                false => Err(Violation::new(text)),
             }
         }
-        (Fate::Unchecked, Ok(message)) => screened_message(sessions, slot, &bytes, &message),
-        (Fate::Asked, Ok(message)) => match Request::of(&message) {
-            Some(request) => authorizer::authorize(sessions, slot, &bytes, &request, verdict, named_request),
-            None => session_message(sessions, slot, &message),
-        },
+        (_, Ok(message)) => screened_message(sessions, slot, bytes, &message),
         (_, Err(error)) => Err(Violation::new(error.to_string())),
     }
 }
@@ -136,7 +137,7 @@ pub(super) fn session_message(
     message: &Message<'_>,
 ) -> Result<(), Violation> {
     if let Some(request) = Request::of(message) {
-        return named_request(sessions, slot, &request);
+        return sessions.route(slot, &request);
     }
     match message {
         Message::Yield { .. } | Message::Error { .. }
@@ -154,24 +155,6 @@ pub(super) fn session_message(
     }
 }
 
-fn named_request(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    request: &Request<'_>,
-) -> Result<(), Violation> {
-    let Request { verb, id, ref options, uri, .. } = *request;
-    match verb {
-        Verb::Publish | Verb::Call => sessions.route(slot, request),
-        _ if !sessions.allows(slot, request)? => Ok(()),
-        Verb::Subscribe => sequence::pipelined(sessions, slot, (verb.code(), id), |it| {
-            requests::subscribe(it, slot, id, options, uri)
-        }),
-        Verb::Register => sequence::pipelined(sessions, slot, (verb.code(), id), |it| {
-            requests::register(it, slot, id, options, uri)
-        }),
-    }
-}
-
 fn rare_request(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
@@ -180,14 +163,13 @@ fn rare_request(
     sessions.renew_rules(slot);
     match message {
         Message::Unsubscribe { request, subscription } => {
-            sequence::pipelined(sessions, slot, (message.code(), *request), |it| {
+            sessions.pipelined(slot, (Verb::Unsubscribe, *request), |it| {
                 it.router.broker.unsubscribe(&mut it.router.cx, slot, *request, *subscription);
                 Ok(())
             })?
         }
-
         Message::Unregister { request, registration } => {
-            sequence::pipelined(sessions, slot, (message.code(), *request), |it| {
+            sessions.pipelined(slot, (Verb::Unregister, *request), |it| {
                 it.router.dealer.unregister(&mut it.router.cx, slot, *request, *registration);
                 Ok(())
             })?
@@ -225,7 +207,8 @@ impl<F: Frontends> Traffic for Unrestricted<'_, F> {
     fn publish(self, request: u64, options: &Dict<'_>, topic: &str, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;
         sessions.count(Counter::MessagesReceived);
-        let outcome = sessions.handle_publish(slot, request, options, topic, payload);
+        let outcome =
+            sessions.handle_publish(slot, &Request::new(Verb::Publish, request, options, topic, payload));
         sessions.end_request(slot, outcome);
     }
 
@@ -233,7 +216,8 @@ impl<F: Frontends> Traffic for Unrestricted<'_, F> {
     fn call(self, request: u64, options: &Dict<'_>, procedure: &str, payload: &Payload<'_>) {
         let Self { sessions, slot } = self;
         sessions.count(Counter::MessagesReceived);
-        let outcome = sessions.handle_call(slot, request, options, procedure, payload);
+        let outcome =
+            sessions.handle_call(slot, &Request::new(Verb::Call, request, options, procedure, payload));
         sessions.end_request(slot, outcome);
     }
 

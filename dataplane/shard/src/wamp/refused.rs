@@ -2,10 +2,11 @@
 //! is too long or nested too deeply, only the request that it contains fails, not the session.
 
 use crate::conn::Phase;
+use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::held::Fate;
-use crate::service::{Sessions, authorizer};
-use crate::wamp::{messages, requests};
+use crate::session::request::Verb;
+use crate::wamp::{clients, messages, requests, sequence};
 use codec::transport::FrameError;
 use codec::wamp::message::{self, code};
 use codec::wamp::{Head, Value, WireError, decode, transcode};
@@ -76,8 +77,8 @@ pub(super) fn refuse_message(
     let Some(Head { code, request, options }) = Head::read(serializer, beginning) else {
         return Ok(false);
     };
-    if authorizer::holds_back(sessions, slot, (code, request), beginning, || {
-        Fate::Refused(error, text.to_owned())
+    if sequence::holds_back(sessions, slot, (code, request), beginning, || {
+        Fate::Refused((error, text.to_owned()))
     }) {
         return Ok(true);
     }
@@ -94,12 +95,17 @@ pub(super) fn refuse_message(
     };
     let Some(is_answered) = is_answered else { return Ok(false) };
     sessions.count(Counter::LimitReached);
-    match code {
-        code::CALL => sessions.refuse_call(slot, (request, more), error, text)?,
-        code::YIELD | code::ERROR => {
+    match clients::request_of(code) {
+        Some(Verb::Call) => sessions.refuse_call(slot, (request, more), (error, text.to_owned()))?,
+        Some(verb) => {
+            sessions.in_sequence(slot, verb, request)?;
+            if is_answered {
+                sessions.router.cx.refuse(slot, verb, request, error, text);
+            }
+        }
+        None => {
             requests::refuse_answer(&mut sessions.router, slot, message::name(code), request, error, text)?
         }
-        _ => sessions.refuse_request(slot, (code, request), is_answered, error, text)?,
     }
     Ok(true)
 }

@@ -1,13 +1,11 @@
-//! Converts the requests of WAMP sessions for broker and dealer.
+//! Hands CANCEL and the answers of callees to the dealer.
 
 use crate::conn::conns::Conns;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use crate::service::requests::unannounced;
 use crate::session::features::Features;
-use crate::session::options::{self, cancel_mode, is_progress, register_options};
+use crate::session::options::{cancel_mode, is_progress};
 use crate::session::rules::answer_features;
-use base::ids::RouteKind;
 use base::uri::{UriRule, is_valid};
 use codec::wamp::message::code;
 use codec::wamp::{Dict, Message, Payload};
@@ -15,60 +13,11 @@ use identity::Slot;
 use model::features::Feature;
 use model::metrics::Counter;
 use router::Router;
-use router::broker::subscribe::Subscribe;
 use router::context::{Context, Violation};
-use router::dealer::register::Register;
 use router::error::RouterError;
 use router::mesh::Caller;
 use router::values::options::passthru;
 use router::values::{Answer, Answering};
-
-pub(super) fn subscribe(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    request: u64,
-    options: &Dict<'_>,
-    uri: &str,
-) -> Result<(), Violation> {
-    let session = sessions.session(slot);
-    let (realm, strict) = (session.realm, session.strict);
-    let policy = options::policy(options, "SUBSCRIBE", strict)?;
-    if !sessions.permits_holding(slot, request, RouteKind::Topic, (policy, uri)) {
-        return Ok(());
-    }
-    let wanted = Subscribe {
-        realm,
-        policy,
-        uri,
-        get_retained: options::get_retained(options, strict)?,
-        node_key: options::node_key(options, strict)?,
-        shared: None,
-        options: None,
-    };
-    sessions.router.broker.subscribe(&mut sessions.router.cx, slot, request, &wanted);
-    Ok(())
-}
-
-pub(super) fn register(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    request: u64,
-    options: &Dict<'_>,
-    uri: &str,
-) -> Result<(), Violation> {
-    let session = sessions.session(slot);
-    let (realm, strict) = (session.realm, session.strict);
-    let policy = options::policy(options, "REGISTER", strict)?;
-    let of_name = sessions.router.dealer.names.unalias(slot, uri);
-    let uri = of_name.as_deref().unwrap_or(uri);
-    if !sessions.permits_holding(slot, request, RouteKind::Procedure, (policy, uri)) {
-        return Ok(());
-    }
-    let is_bridge = sessions.session(slot).identity.is_bridge();
-    let wanted = Register { realm, policy, uri, options: register_options(options, strict)?, is_bridge };
-    sessions.router.dealer.register(&mut sessions.router.cx, slot, request, &wanted);
-    Ok(())
-}
 
 /// Ignored if the call has ended; in a strict realm a violation if there never was such a call.
 pub(super) fn cancel(
@@ -104,8 +53,8 @@ pub(super) fn handle_yield(
     if !options.is_empty() {
         let session = router.cx.clients.session(slot);
         ppt = passthru(options, "YIELD", session.strict)?;
-        if session.strict && !ppt.is_empty() && !session.features.has(Features::PASSTHRU) {
-            return Err(unannounced("YIELD", "payload_passthru_mode"));
+        if !ppt.is_empty() {
+            session.check_announced("YIELD", Features::PASSTHRU, "payload_passthru_mode")?;
         }
         if is_progress(options, session.strict)? {
             kind = Answer::Progress;

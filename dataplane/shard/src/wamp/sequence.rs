@@ -8,36 +8,20 @@
 //! A session with open requests is off the quick path, so other sessions pay nothing for this.
 
 use crate::conn::conns::Conns;
-use crate::conn::pipelines::{Decided, Outcome, begins};
+use crate::conn::pipelines::{Decided, Kind, Outcome, begins};
 use crate::service::frontends::Frontends;
 use crate::service::held::{Fate, Held};
 use crate::service::{Sessions, authorizer};
-use crate::session::request::Request;
-use crate::wamp::messages;
+use crate::session::request::{Request, Verb};
+use crate::wamp::{clients, messages};
 use base::ids::RouteKind;
-use codec::wamp::message::{self, code};
+use codec::wamp::message::code;
 use codec::wamp::{Message, decode};
 use identity::Slot;
 use router::Router;
-use router::context::{Tell, Violation};
+use router::context::Tell;
 use router::mesh::Owner;
 use router::routes::spread::Waiting;
-
-/// Handles a request that begins or ends a subscription or registration.
-pub(super) fn pipelined<F: Frontends>(
-    sessions: &mut Sessions<F>,
-    slot: Slot,
-    (code, request): (u64, u64),
-    handle: impl FnOnce(&mut Sessions<F>) -> Result<(), Violation>,
-) -> Result<(), Violation> {
-    sessions.in_sequence(slot, message::name(code), request)?;
-    sessions.router.cx.clients.pipelines.push(slot, code, request);
-    handle(sessions)?;
-    if sessions.router.cx.clients.pipelines.has(slot) {
-        sessions.session(slot).unrestricted_at = 0;
-    }
-    Ok(())
-}
 
 /// Holds a message back if it must wait for earlier ones. Returns whether it did.
 pub(super) fn waits_its_turn(
@@ -58,43 +42,56 @@ pub(super) fn waits_its_turn(
         }
         _ => 0,
     };
-    authorizer::holds_back(sessions, slot, (message.code(), request), bytes, || Fate::Unchecked)
+    holds_back(sessions, slot, (message.code(), request), bytes, || Fate::Unchecked)
+}
+
+/// As [`waits_its_turn`], for a message of which only code and request id are known.
+pub(super) fn holds_back(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: Slot,
+    (code, request): (u64, u64),
+    bytes: &[u8],
+    fate: impl FnOnce() -> Fate,
+) -> bool {
+    // The authorizer may need this answer.
+    if matches!(code, code::YIELD | code::ERROR) && authorizer::has_authorizer(&mut sessions.router.cx, slot)
+    {
+        return false;
+    }
+    let kind = clients::request_of(code).map_or(Kind::Other, |verb| Kind::Request(verb, request));
+    authorizer::holds_back(sessions, slot, kind, || Held::Input(bytes.to_vec(), fate()))
 }
 
 /// Sends the answers whose turn has come, and handles the messages that have waited for them.
 #[inline]
 pub(crate) fn advance_requests(sessions: &mut Sessions<impl Frontends>) {
-    if !sessions.router.cx.clients.pipelines.advanced.is_empty() {
-        advance_pipelines(sessions);
+    while let Some(slot) = sessions.router.cx.clients.pipelines.take_advanced() {
+        advance_pipeline(sessions, slot);
     }
 }
 
 #[cold]
-fn advance_pipelines(sessions: &mut Sessions<impl Frontends>) {
-    while let Some(slot) = sessions.router.cx.clients.pipelines.advanced.pop() {
-        while let Some(due) = sessions.router.cx.clients.pipelines.take_due(slot) {
-            let owner = sessions.router.cx.clients.owner(sessions.router.cx.env.me, slot);
-            answer_due(&mut sessions.router, owner, due);
-            sessions.settle();
-        }
-        authorizer::pipeline_advanced(sessions, slot);
+fn advance_pipeline(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
+    while let Some(due) = sessions.router.cx.clients.pipelines.take_due(slot) {
+        let owner = sessions.router.cx.clients.owner(sessions.router.cx.env.me, slot);
+        answer_due(&mut sessions.router, owner, due);
+        sessions.settle();
     }
+    authorizer::pipeline_advanced(sessions, slot);
 }
 
-fn answer_due(router: &mut Router<Conns>, owner: Owner, Decided { code, request, outcome }: Decided) {
+fn answer_due(router: &mut Router<Conns>, owner: Owner, Decided { verb, request, outcome }: Decided) {
     let cx = &mut router.cx;
     match outcome {
-        Outcome::Deferred(handle) if code == code::SUBSCRIBE => {
+        Outcome::Deferred(handle) if verb == Verb::Subscribe => {
             router.broker.resume_subscribe(cx, handle, Waiting { owner, request });
         }
         Outcome::Deferred(token) => router.dealer.confirmed(cx, token),
         Outcome::Ended => {
-            let kind = if code == code::UNSUBSCRIBE { RouteKind::Topic } else { RouteKind::Procedure };
+            let kind = if verb == Verb::Unsubscribe { RouteKind::Topic } else { RouteKind::Procedure };
             cx.tell(owner.slot, Tell::Ended { kind, request });
         }
-        Outcome::Refused { uri, text } => {
-            cx.clients.error(&mut cx.env, owner.slot, code, request, &uri, &text)
-        }
+        Outcome::Refused(error, text) => cx.refuse(owner.slot, verb, request, error.borrowed(), &text),
     }
 }
 
@@ -112,9 +109,13 @@ pub(crate) fn drop_pipeline(router: &mut Router<Conns>, owner: Owner) {
 pub(crate) fn finish_held(sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
     let held = authorizer::take_held(sessions, slot);
     let serializer = sessions.conn(slot).serializer;
-    for Held { bytes, fate } in held {
-        let outcome = match (fate, decode(serializer, &bytes)) {
-            (Fate::Unchecked, Ok(message)) if begins(message.code()).is_none() => {
+    for held in held {
+        let message = match &held {
+            Held::Input(bytes, Fate::Unchecked) => decode(serializer, bytes).ok(),
+            _ => None,
+        };
+        let outcome = match message {
+            Some(message) if clients::request_of(message.code()).and_then(begins).is_none() => {
                 let admitted = Request::of(&message).map_or(Ok(true), |it| sessions.admit_request(slot, &it));
                 admitted.and_then(|is| {
                     if is { messages::session_message(sessions, slot, &message) } else { Ok(()) }

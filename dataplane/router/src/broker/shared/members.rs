@@ -4,7 +4,8 @@
 use crate::broker::shared::Shared;
 use crate::broker::subscribe::Subscribe;
 use crate::broker::{Broker, Table, Topic, routing};
-use crate::context::{Clients, Context, Request, RouterError};
+use crate::context::{Clients, Context, Request};
+use crate::error::RouterError;
 use crate::routes::groups::{Entry, GroupId, Member};
 use crate::routes::overlay::Source;
 use crate::routes::released::{PATTERN_BYTES_MAX, TopicRoute};

@@ -146,7 +146,7 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     if let Some(uri) = session.rights.as_ref().and_then(|rights| stream?.forbidden(rights)) {
         return give_up(router, caller, RouterError::NotAuthorized, &forbidden("call", &uri));
     }
-    let queued = cx.clients.at(slot).out.bytes();
+    let queued = cx.clients.at(slot).queued_bytes();
     if queued > 0 && queued + json.len() > cx.env.config.slow_receiver.queue_max as usize {
         return give_up(
             router,

@@ -48,9 +48,9 @@ fn serve(
         return orders::place_order(sessions, slot, name, calling);
     }
     let session = sessions.session(slot);
-    if let Some(refused) = session.rules.api_refusal(procedure, RouteKind::Procedure) {
+    if let Some((error, text)) = session.rules.api_refusal(procedure, RouteKind::Procedure) {
         sessions.count(Counter::FeaturesRefused);
-        return Err(refused);
+        return refuse(error, text);
     }
     let given = Arguments::read(calling.from, *calling.payload)?;
     sessions.permit_router_call(slot, procedure, &given)?;

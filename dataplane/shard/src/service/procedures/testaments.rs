@@ -8,10 +8,10 @@ use crate::conn::conns::Conns;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::features::Features;
-use crate::session::rules::publish_features;
+use crate::session::request::Request;
 use base::uri::{is_reserved, is_valid};
 use codec::wamp::message::code;
-use codec::wamp::{Message, OwnedValue, decode};
+use codec::wamp::{OwnedValue, decode};
 use identity::Slot;
 use model::metrics::Counter;
 use model::security::Permission;
@@ -20,7 +20,7 @@ use router::env::text::shorten;
 use router::error::{Refused, RouterError, refuse};
 use router::meta::procedures::Arguments;
 use router::rights::forbidden;
-use router::values::extra::{self, PublishOptions, Refused as Unpublishable};
+use router::values::extra::{self, Refused as Unpublishable};
 
 /// Maximum number of testaments of a session.
 const TESTAMENTS_MAX: usize = 64;
@@ -112,36 +112,28 @@ fn check_testament(
     publish: &[u8],
 ) -> Result<(), Refused> {
     let serializer = sessions.conn(slot).serializer;
-    let session = sessions.session(slot);
-    match decode(serializer, publish) {
-        Ok(Message::Publish { options, topic, payload, .. }) => {
-            if session.rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, &topic)) {
-                sessions.count(Counter::ForbiddenPublishes);
-                return refuse(RouterError::NotAuthorized, forbidden("publish to", &topic));
-            }
-            if let Some(refused) = session.rules.refusal(publish_features(&options), &topic, payload) {
-                sessions.count_refusal(refused.0);
-                return Err(refused);
-            }
-            if session.strict
-                && !session.features.has(Features::PASSTHRU)
-                && options.get("ppt_scheme").is_some()
-            {
-                let text = "this client did not announce payload_passthru_mode";
-                return refuse(RouterError::InvalidArgument, text);
-            }
-            let disclosed = session.identity.disclosed(session.id);
-            let bad = PublishOptions::read(&options, true).err().map(Unpublishable::BadOption);
-            match bad.or_else(|| extra::pack(&options, &disclosed, true).err()) {
-                None => Ok(()),
-                Some(Unpublishable::BadOption(bad)) => refuse(RouterError::InvalidArgument, bad.0),
-                Some(Unpublishable::TooLong) => {
-                    refuse(RouterError::InvalidArgument, "publish_options has too long lists of receivers")
-                }
-            }
+    let message =
+        decode(serializer, publish).map_err(|error| (RouterError::InvalidArgument, error.to_string()))?;
+    let request = Request::of(&message).expect("a testament is a PUBLISH");
+    let (session, options) = (sessions.session(slot), request.original_options());
+    if session.rights.as_ref().is_some_and(|rights| !rights.allows(Permission::Publish, request.uri)) {
+        sessions.count(Counter::ForbiddenPublishes);
+        return refuse(RouterError::NotAuthorized, forbidden("publish to", request.uri));
+    }
+    if let Some((error, text)) = session.rules.refusal(request.features(), request.uri, *request.payload) {
+        sessions.count_refusal(error);
+        return refuse(error, text);
+    }
+    if session.strict && !session.features.has(Features::PASSTHRU) && options.get("ppt_scheme").is_some() {
+        return refuse(RouterError::InvalidArgument, "this client did not announce payload_passthru_mode");
+    }
+    let bad = request.publish_options(true).err().map(Unpublishable::BadOption);
+    match bad.or_else(|| extra::pack(options, &session.identity.disclosed(session.id), true).err()) {
+        None => Ok(()),
+        Some(Unpublishable::BadOption(bad)) => refuse(RouterError::InvalidArgument, bad.0),
+        Some(Unpublishable::TooLong) => {
+            refuse(RouterError::InvalidArgument, "publish_options has too long lists of receivers")
         }
-        Ok(_) => refuse(RouterError::InvalidArgument, "the testament is no publication"),
-        Err(error) => refuse(RouterError::InvalidArgument, error.to_string()),
     }
 }
 
@@ -163,8 +155,9 @@ pub(crate) fn publish_testaments(sessions: &mut Sessions<impl Frontends>, slot: 
         if sessions.conn(slot).session.is_none() {
             return;
         }
-        if let Ok(Message::Publish { request, options, topic, payload }) = decode(serializer, &publish)
-            && let Err(violation) = sessions.publish(slot, request, &options, &topic, &payload)
+        if let Ok(message) = decode(serializer, &publish)
+            && let Some(request) = Request::of(&message)
+            && let Err(violation) = sessions.publish(slot, &request)
         {
             sessions.report_violation(slot, violation);
         }
