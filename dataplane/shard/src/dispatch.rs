@@ -2,12 +2,11 @@
 
 mod remote;
 
-use crate::conn::Phase;
 use crate::conn::handshake::Opened;
 use crate::conn::http_side::Http;
+use crate::conn::{Phase, echo, encryption, handshake, long_batches, vitals};
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
-use crate::service::Sessions;
 use crate::session::errors::Cause;
 use crate::{Shard, mqtt};
 use arrayvec::ArrayVec;
@@ -17,7 +16,6 @@ use codec::transport::{BatchPart, Frame, FrameError, FrameKind, Framing, batch, 
 use codec::wamp::BURST_MAX;
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
-use router::env::timers::Tick;
 use router::mesh::Feeder;
 
 /// Estimated cost of checking a connection whose timer has expired.
@@ -47,7 +45,7 @@ impl Shard {
             return self.flow(conn);
         }
         let mut plain = cx.env.pool.buffer();
-        let goes_on = cx.clients.decrypt(&mut cx.env, conn, bytes, &mut plain);
+        let goes_on = encryption::decrypt(&mut cx.clients, &mut cx.env, conn, bytes, &mut plain);
         let mut flow = Flow::Continue;
         if !plain.is_empty() {
             flow = self.receive_from_client(conn, &mut plain);
@@ -57,7 +55,7 @@ impl Shard {
         let held =
             cx.clients.get(conn).and_then(|state| state.tls.as_ref()).map_or(0, |tls| tls.held_bytes());
         if !goes_on && cx.clients.get(conn).is_some() {
-            self.resumption.lose(&mut self.sessions, conn.slot);
+            self.resumption().lose(conn.slot);
         } else if held > 0 {
             self.hold_partial_beside(conn, held);
         }
@@ -68,11 +66,11 @@ impl Shard {
     fn take_bytes(&mut self, slot: Slot, bytes: &mut [u8]) {
         let cx = &mut self.sessions.router.cx;
         match cx.clients.at(slot).phase {
-            Phase::Opening => match cx.clients.open(&mut cx.env, slot, bytes) {
+            Phase::Opening => match handshake::open(&mut cx.clients, &mut cx.env, slot, bytes) {
                 Opened::Nothing => {}
                 Opened::Rest(rest) => self.take_bytes(slot, rest),
                 Opened::Http(requests) => {
-                    self.transports.begin_http(&mut self.sessions, slot);
+                    self.transports().begin_http(slot);
                     self.receive_http(slot, &requests);
                 }
                 Opened::Gateway(requests) => self.gateway.begin(&mut self.sessions, slot, &requests),
@@ -80,7 +78,7 @@ impl Shard {
             Phase::Login | Phase::Resuming | Phase::Open | Phase::Carrying | Phase::Leaving => {
                 self.frames(slot, bytes);
             }
-            Phase::Echo => cx.clients.echo(&mut cx.env, slot, bytes),
+            Phase::Echo => echo::echo(&mut cx.clients, &mut cx.env, slot, bytes),
             Phase::Http => self.receive_http(slot, bytes),
             Phase::Flushing | Phase::Lingering => {}
         }
@@ -119,7 +117,8 @@ impl Shard {
                     self.compressed(slot, framing, bytes);
                     let cx = self.cx();
                     if !chunk.is_empty() && cx.env.budget.is_spent() && cx.clients.is_read(id) {
-                        cx.clients.put_back(slot, framer);
+                        cx.clients.update_framer(&mut framer);
+                        cx.clients.at(slot).framer = Some(framer);
                         return cx.clients.postpone(&mut cx.env, slot, chunk);
                     }
                 }
@@ -127,7 +126,7 @@ impl Shard {
                     self.long_batch(id, piece);
                     let cx = self.cx();
                     if !framer.is_inside_message()
-                        && let Err(error) = cx.clients.end_long_batch(&mut cx.env, slot)
+                        && let Err(error) = long_batches::end_long_batch(&mut cx.clients, &mut cx.env, slot)
                         && cx.clients.is_read(id)
                     {
                         return self.bad_frame(slot, &error);
@@ -141,7 +140,7 @@ impl Shard {
                 Ok(Some(Frame::Pong(_))) => {}
                 Ok(Some(Frame::Close { code })) => {
                     let code = if code == 1005 { 1000 } else { code };
-                    return self.resumption.handle_close(&mut self.sessions, slot, code);
+                    return self.resumption().handle_close(slot, code);
                 }
                 Ok(None) => break,
                 Err(error) => return self.bad_frame(slot, &error),
@@ -150,9 +149,7 @@ impl Shard {
             if !clients.is_read(id) {
                 return;
             }
-            if let Some(bound) = clients.new_bound.take() {
-                bound.hold(&mut framer);
-            }
+            clients.update_framer(&mut framer);
             if chunk.is_empty() && !whole.is_empty() {
                 break;
             }
@@ -195,10 +192,10 @@ impl Shard {
     fn long_batch(&mut self, id: ConnId, mut piece: &[u8]) {
         while self.cx().clients.is_read(id) {
             let cx = self.cx();
-            match cx.clients.split_long_batch(&mut cx.env, id.slot, &mut piece) {
+            match long_batches::split_long_batch(&mut cx.clients, &mut cx.env, id.slot, &mut piece) {
                 Some(BatchPart::Message(bytes)) => self.message(id.slot, &bytes),
                 Some(BatchPart::TooLarge(beginning)) => self.too_large(id.slot, &beginning),
-                None if cx.clients.long_batch_fits(&cx.env, id.slot) => return,
+                None if long_batches::long_batch_fits(&cx.clients, &cx.env, id.slot) => return,
                 None => return self.refuse_partial(id.slot),
             }
         }
@@ -235,9 +232,9 @@ impl Shard {
     #[cold]
     fn rare_message(&mut self, slot: Slot, bytes: &[u8]) {
         match self.cx().clients.at(slot).phase {
-            Phase::Carrying => return self.resumption.carry_message(&mut self.sessions, slot, bytes),
+            Phase::Carrying => return self.resumption().carry_message(slot, bytes),
             // It may not say anything now, and is closed.
-            Phase::Resuming => self.resumption.leave_tunnel(&mut self.sessions, slot),
+            Phase::Resuming => self.resumption().leave_tunnel(slot),
             _ => {}
         }
         crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
@@ -247,7 +244,7 @@ impl Shard {
     /// Looks for the session that the current client wants to resume.
     pub(super) fn look_for_session(&mut self) {
         if let Some(wanted) = self.sessions.take_wanted() {
-            self.resumption.request_session(&mut self.sessions, &wanted);
+            self.resumption().request_session(&wanted);
         }
     }
 
@@ -306,7 +303,7 @@ impl Shard {
                 crate::wamp::refused::refuse_too_large(&mut self.sessions, slot, beginning, message_max)
             }
             Phase::Carrying => {
-                self.resumption.carry_too_large(&mut self.sessions, slot, beginning, message_max);
+                self.resumption().carry_too_large(slot, beginning, message_max);
             }
             _ => {}
         }
@@ -316,15 +313,15 @@ impl Shard {
     #[cold]
     fn bad_frame(&mut self, slot: Slot, error: &FrameError) {
         if self.cx().clients.at(slot).phase == Phase::Carrying {
-            return self.resumption.carry_broken(&mut self.sessions, slot, error);
+            return self.resumption().carry_broken(slot, error);
         }
-        self.resumption.leave_tunnel(&mut self.sessions, slot);
+        self.resumption().leave_tunnel(slot);
         self.sessions.bad_frame(slot, error);
     }
 
     /// Takes what was put off, as far as this turn's budget goes.
     pub(super) fn handle_postponed(&mut self) {
-        for _ in 0..self.cx().clients.waiting.len() {
+        for _ in 0..self.cx().clients.postponed.len() {
             let cx = self.cx();
             if cx.env.budget.is_spent() {
                 return;
@@ -337,7 +334,7 @@ impl Shard {
             };
             let cx = self.cx();
             if flow == Flow::Continue && cx.clients.get(id).is_some() {
-                cx.clients.outputs.push_back(Output::ResumeReads(id));
+                cx.clients.ask_driver(Output::ResumeReads(id));
             }
         }
     }
@@ -369,14 +366,11 @@ impl Shard {
                 self.sessions.abort(slot, Cause::Unavailable, text);
             }
             Phase::Http if is_gateway => self.gateway.refuse_request(&mut self.sessions, slot),
-            Phase::Http => self.transports.refuse_request(&mut self.sessions, slot),
-            _ => self.resumption.hang_up(&mut self.sessions, slot, 1008),
+            Phase::Http => self.transports().refuse_request(slot),
+            _ => self.resumption().hang_up(slot, 1008),
         }
         let cx = self.cx();
-        let conn = cx.clients.at(slot);
-        conn.framer = None;
-        cx.env.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
-        cx.clients.login_places -= u32::from(std::mem::take(&mut cx.clients.at(slot).login_places));
+        cx.clients.drop_partial(&mut cx.env, slot);
     }
 }
 
@@ -389,7 +383,7 @@ impl Shard {
     #[inline(never)]
     fn receive_http(&mut self, slot: Slot, bytes: &[u8]) {
         if !self.is_gateway(slot) {
-            self.transports.http(&mut self.sessions, slot, bytes);
+            self.transports().http(slot, bytes);
             self.pass_to_gateway(slot);
         } else if let Some(mut unread) = self.gateway.receive(&mut self.sessions, slot, bytes) {
             self.take_bytes(slot, &mut unread);
@@ -401,7 +395,7 @@ impl Shard {
         if self.is_gateway(slot) {
             return self.gateway.go_on(&mut self.sessions, slot);
         }
-        self.transports.sent_http(&mut self.sessions, slot);
+        self.transports().sent_http(slot);
         self.pass_to_gateway(slot);
     }
 
@@ -410,7 +404,7 @@ impl Shard {
     pub(super) fn queued_http(&mut self, slot: Slot) {
         match self.cx().clients.at(slot).hosted.as_ref().map(|hosted| hosted.host) {
             Some(host) => self.gateway.go_on(&mut self.sessions, host),
-            None => self.transports.ready(&mut self.sessions, slot),
+            None => self.transports().ready(slot),
         }
         self.end_input();
     }
@@ -432,22 +426,20 @@ impl Shard {
             self.handle_losses();
         }
         crate::wamp::sequence::advance_requests(&mut self.sessions);
-        self.resumption.drop_broken_tunnels(&mut self.sessions);
+        self.resumption().drop_broken_tunnels();
         mqtt::traffic::take_notices(&mut self.sessions);
-        if !self.cx().env.crowded.is_empty() || !self.cx().clients.post.crowded.is_empty() {
-            self.sessions.pushback.pause_senders(&mut self.sessions.router.cx);
-        }
-        while let Some(id) = self.cx().clients.overflowed.pop() {
+        self.sessions.pause_senders();
+        while let Some(id) = self.cx().clients.take_overflowed() {
             if self.cx().clients.get(id).is_some() {
-                self.resumption.leave_tunnel(&mut self.sessions, id.slot);
+                self.resumption().leave_tunnel(id.slot);
                 self.sessions.end_slow(id.slot);
             }
         }
-        while let Some(ended) = self.cx().clients.ended_transports.pop() {
-            self.transports.ended(&mut self.sessions, &ended);
+        while let Some(ended) = self.cx().clients.take_ended(|_| true) {
+            self.transports().ended(&ended);
             self.gateway.ended(&mut self.sessions, &ended);
         }
-        let has_clients = self.cx().clients.len > 0;
+        let has_clients = !self.cx().clients.is_empty();
         self.sessions.router.finish_drain(has_clients);
         self.resume();
     }
@@ -455,48 +447,23 @@ impl Shard {
     /// Whether a connection may be read further, after an input of it was handled.
     #[inline]
     fn flow(&mut self, conn: ConnId) -> Flow {
-        let Sessions { router, pushback, .. } = &mut self.sessions;
-        if std::mem::take(&mut router.cx.clients.is_put_off) {
-            return Flow::Pause;
-        }
-        pushback.flow(&mut router.cx, conn, self.resumption.stalled)
+        let stalled = self.resumption.take_stall();
+        if self.cx().clients.postponed.take_pause() { Flow::Pause } else { self.sessions.flow(conn, stalled) }
     }
 
     /// Resumes the paused connections once there is room again.
     pub(super) fn resume(&mut self) {
         self.cx().report_memory();
-        if !self.resumption.unacked_holders.is_empty() && !self.cx().is_short_of_memory() {
-            self.resumption.send_delayed_acks(&mut self.sessions);
-        }
+        self.resumption().send_delayed_acks();
+        self.sessions.resume_paused(|tunnel| self.resumption.is_stalled(tunnel));
         self.wake_transports();
-        if self.cx().clients.paused.is_empty() || !self.cx().has_room() {
-            return;
-        }
-        for id in std::mem::take(&mut self.cx().clients.paused) {
-            let cx = self.cx();
-            if let Some(conn) = cx.clients.get(id) {
-                let tunnel = conn.tunnel;
-                if tunnel != 0 && self.resumption.is_stalled(tunnel) {
-                    self.cx().clients.paused.push(id);
-                    continue;
-                }
-                let conn = self.cx().clients.at(id.slot);
-                conn.paused = false;
-                match conn.transport_kind() {
-                    None => self.cx().clients.outputs.push_back(Output::ResumeReads(id)),
-                    Some(_) => self.transports.resume(&mut self.sessions, id.slot),
-                }
-            } else if cx.relay.unpause(id, cx.env.now) {
-                cx.clients.outputs.push_back(Output::ResumeReads(id));
-            }
-        }
     }
 
     /// Answers requests of transports that are held back no more.
     #[inline]
     pub(super) fn wake_transports(&mut self) {
-        while let Some(id) = self.cx().clients.resumed_transports.pop() {
-            self.transports.resume(&mut self.sessions, id.slot);
+        while let Some(id) = self.sessions.take_resumed_transport() {
+            self.transports().resume(id.slot);
         }
     }
 
@@ -506,18 +473,15 @@ impl Shard {
 
     pub(super) fn has_due(&self) -> bool {
         let cx = &self.sessions.router.cx;
-        !cx.clients.due.is_empty() || cx.clients.timers.deadline().is_some_and(|at| at <= cx.env.tick)
+        cx.clients.timers.has_fired(cx.env.tick)
     }
 
     /// Looks at connections whose time has come. Those of many sessions may come in one tick: they began
     /// together, or were told to end together.
     pub(super) fn check_due_connections(&mut self) {
-        let cx = self.cx();
-        if cx.clients.due.is_empty() {
-            cx.clients.timers.advance(cx.env.tick, &mut cx.clients.due);
-        }
+        let tick = self.cx().env.tick;
         while !self.cx().env.budget.is_spent()
-            && let Some(conn) = self.cx().clients.due.pop()
+            && let Some(conn) = self.cx().clients.timers.take_fired(tick)
         {
             self.cx().env.budget.spend(LOOK_NS);
             self.check_connection(conn);
@@ -527,42 +491,35 @@ impl Shard {
     /// A connection's entry in the timer wheel came up.
     fn check_connection(&mut self, id: ConnId) {
         let cx = self.cx();
-        let tick = cx.env.tick;
-        let Some(conn) = cx.clients.get(id) else { return };
-        if conn.scheduled > tick {
+        let Some(conn) = cx.clients.get(id).filter(|conn| conn.scheduled <= cx.env.tick) else { return };
+        if conn.transport_kind().is_some() {
+            return self.transports().check_transport(id.slot);
+        }
+        if !cx.clients.is_due(&cx.env, id.slot) {
             return;
         }
-        if conn.has_left_tls() && conn.deadline <= tick {
-            return self.resumption.lose(&mut self.sessions, id.slot);
-        }
-        if conn.http == Some(Http::Gateway) {
-            return self.gateway.check(&mut self.sessions, id.slot);
-        }
-        if conn.http.is_some() {
-            return self.transports.check_http(&mut self.sessions, id.slot);
-        }
-        let deadline = conn.deadline;
+        let conn = cx.clients.at(id.slot);
         match conn.phase {
-            _ if deadline > tick => cx.clients.schedule(id.slot, deadline),
-            Phase::Open if conn.away.is_some() => self.resumption.check_holder(&mut self.sessions, id),
+            _ if conn.has_left_tls() => self.resumption().lose(id.slot),
+            _ if conn.http == Some(Http::Gateway) => self.gateway.check(&mut self.sessions, id.slot),
+            _ if conn.http.is_some() => self.transports().check_connection(id.slot),
+            Phase::Open if conn.away.is_some() => self.resumption().check_holder(id),
             Phase::Open if conn.mqtt.is_some() => mqtt::keep_alive::check(&mut self.sessions, id),
-            Phase::Open | Phase::Carrying | Phase::Echo => cx.clients.check_idle(&mut cx.env, id),
+            Phase::Open | Phase::Carrying | Phase::Echo => {
+                vitals::check_idle(&mut cx.clients, &mut cx.env, id)
+            }
             Phase::Resuming => {
-                conn.scheduled = Tick::MAX;
                 let tunnel = conn.tunnel;
-                self.resumption.close_tunnel(&mut self.sessions, tunnel);
+                self.resumption().close_tunnel(tunnel);
             }
             Phase::Opening | Phase::Login | Phase::Http | Phase::Flushing | Phase::Lingering => {
-                if conn.phase.is_login() && !conn.served {
+                if conn.is_new() {
                     cx.env.metrics.count(Counter::LoginTimeouts);
                     cx.clients.refused(&cx.env, id.slot, &"it has not logged in in time");
                 }
-                self.resumption.forget(&mut self.sessions, id.slot);
+                self.resumption().forget(id.slot);
             }
-            Phase::Leaving => {
-                conn.scheduled = Tick::MAX;
-                self.sessions.hang_up(id.slot, 1000);
-            }
+            Phase::Leaving => self.sessions.hang_up(id.slot, 1000),
         }
     }
 }

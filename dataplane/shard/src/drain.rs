@@ -11,6 +11,7 @@ use crate::session::errors::Cause;
 use identity::Slot;
 use router::env::ShardEnv;
 use router::env::timers::{TICK, Tick, ticks};
+use router::sessions::SessionTable;
 use std::time::Duration;
 
 /// Estimated cost of checking a slot, and of ending the connection in it.
@@ -54,9 +55,13 @@ impl Drain {
     ) {
         let Some(Progress { mut next, until }) = self.0.take() else { return };
         while !sessions.router.cx.env.budget.is_spent() {
-            let Some(slot) = sessions.router.cx.clients.slots.get(next as usize) else { return };
-            sessions.router.cx.env.budget.spend(if slot.is_some() { END_NS } else { LOOK_NS });
-            if let Some(phase) = slot.as_ref().map(|conn| conn.phase) {
+            let cx = &mut sessions.router.cx;
+            if next as usize >= cx.clients.slots_len() {
+                return;
+            }
+            let phase = cx.clients.find(Slot(next)).map(|conn| conn.phase);
+            cx.env.budget.spend(if phase.is_some() { END_NS } else { LOOK_NS });
+            if let Some(phase) = phase {
                 end(sessions, resumption, transports, gateway, (Slot(next), phase), until);
             }
             next += 1;
@@ -81,8 +86,7 @@ fn end(
         Phase::Http if conn.http == Some(Http::Gateway) => gateway.drain(sessions, slot, left),
         Phase::Login | Phase::Open if conn.mqtt.is_some() => {
             mqtt::ending::redirect(sessions, slot);
-            let cx = &mut sessions.router.cx;
-            cx.clients.set_deadline(&cx.env, slot, left);
+            sessions.set_deadline(slot, left);
         }
         Phase::Open => {
             // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
@@ -94,15 +98,14 @@ fn end(
             } else {
                 sessions.hang_up(slot, GOING_AWAY);
             }
-            let cx = &mut sessions.router.cx;
-            cx.clients.set_deadline(&cx.env, slot, left);
+            sessions.set_deadline(slot, left);
         }
         // The session's own slot sends GOODBYE.
-        Phase::Carrying if resumption.carries_own(sessions, slot) => {}
+        Phase::Carrying if resumption.on(sessions).carries_own(slot) => {}
         Phase::Opening | Phase::Login | Phase::Resuming | Phase::Carrying | Phase::Echo => {
-            resumption.hang_up(sessions, slot, GOING_AWAY);
+            resumption.on(sessions).hang_up(slot, GOING_AWAY);
         }
-        Phase::Http => transports.drain_connection(sessions, slot, left),
+        Phase::Http => transports.on(sessions).drain_connection(slot, left),
         Phase::Leaving | Phase::Flushing | Phase::Lingering => {}
     }
 }

@@ -35,43 +35,39 @@ pub mod usage;
 pub(crate) mod wamp;
 
 pub use crate::config::{HttpConfig, Renewal, ResumeConfig, ShardConfig};
-use crate::conn::conns::Conns;
+use crate::conn::conns::{Conns, Polled};
 use crate::conn::mqtt::outbox;
 pub use crate::conn::vitals::{Acknowledged, Vitals};
-use crate::conn::{Conn, Phase};
+use crate::conn::{Conn, Phase, encryption, vitals};
 use crate::drain::Drain;
 use crate::feed::{FeedDown, FeedUp};
 use crate::gateway::Gateway;
-use crate::http::Transports;
+use crate::http::{Serving, Transports};
 pub use crate::machine::Machine;
 pub use crate::output::{Flow, Output};
 use crate::protocols::Protocols;
-use crate::resume::Resumption;
-use crate::service::Sessions;
-use crate::service::authorizer;
-use crate::service::endings;
+use crate::resume::{Resuming, Resumption};
 use crate::service::procedures::coordination;
-use crate::service::questions;
-use crate::service::users;
 use crate::service::users::certificates;
+use crate::service::{Sessions, authorizer, endings, questions, remote, users};
 pub use crate::tls::offload::SendKey;
 use crate::upkeep::Upkeep;
-
 use auth::values::Request;
 use base::ids::{ShardId, ShardSet};
-pub use identity::Origin;
-pub use identity::{ConnId, Slot};
 use model::metrics::{Counter, Gauge, Metrics};
 use router::Router;
 use router::context::Context;
-pub use router::env::pool::{Segment, SendBuf};
 use router::jobs::{Job, JobRotation};
 use router::mesh::Batch;
+use std::io;
+use std::time::{Duration, Instant};
+
+pub use identity::Origin;
+pub use identity::{ConnId, Slot};
+pub use router::env::pool::{Segment, SendBuf};
 pub use router::relay::RelayConfig;
 pub use router::relay::output::Dial;
 pub use router::relay::tls::{TlsConfig, TlsError};
-use std::io;
-use std::time::{Duration, Instant};
 
 /// One core's state: its parts, and the dispatch between them.
 #[derive(Debug)]
@@ -107,10 +103,20 @@ impl Shard {
         &mut self.sessions.router.cx
     }
 
+    #[inline]
+    fn resumption(&mut self) -> Resuming<'_, Protocols> {
+        self.resumption.on(&mut self.sessions)
+    }
+
+    #[inline]
+    fn transports(&mut self) -> Serving<'_, Protocols> {
+        self.transports.on(&mut self.sessions)
+    }
+
     /// True once a drain was asked for and the last connection is gone.
     pub fn is_drained(&self) -> bool {
         let cx = &self.sessions.router.cx;
-        cx.env.draining && cx.clients.len == 0 && cx.relay.is_empty() && cx.env.lines.is_settled()
+        cx.env.draining && cx.clients.is_empty() && cx.relay.is_empty() && cx.env.lines.is_settled()
     }
 
     /// The tables and sums that hold something for a session or a call, and how much. With no session left in
@@ -146,21 +152,15 @@ impl Shard {
 
     /// Hands the metrics to the uplink thread.
     fn report(&mut self) {
-        let Sessions { router, frontends, .. } = &mut self.sessions;
-        let clients = &router.cx.clients;
-        router.report(&[
-            (Gauge::Connections, (clients.len - clients.holders) as u64),
-            (Gauge::Sessions, u64::from(clients.sessions)),
-            (Gauge::SessionsDetached, clients.detached as u64),
-            (Gauge::DetachedBytes, clients.kept_bytes as u64),
-            (Gauge::QueuedBytes, clients.queued_bytes as u64),
-            (Gauge::CompressionBytes, clients.context_bytes as u64),
-            (Gauge::SessionsCarried, self.resumption.tunnels.len() as u64),
+        let own = [
+            (Gauge::SessionsCarried, self.resumption.tunnels() as u64),
             (Gauge::HttpTransports, self.transports.len() as u64),
             (Gauge::GatewayConnections, self.gateway.len() as u64),
-            (Gauge::MqttConnections, frontends.mqtt.connections() as u64),
+            (Gauge::MqttConnections, self.sessions.frontends.mqtt.connections() as u64),
             (Gauge::SnapshotVersion, self.upkeep.version.0),
-        ]);
+        ];
+        let gauges = [&self.cx().clients.gauges()[..], &own].concat();
+        self.sessions.router.report(&gauges);
     }
 }
 
@@ -185,7 +185,7 @@ impl Machine for Shard {
             return false;
         }
         let mut state = Conn::new(conn, listener as u16, origin, cx.env.tick);
-        if !cx.clients.begin_tls(&cx.env, &mut state) {
+        if !encryption::begin_tls(&mut cx.clients, &cx.env, &mut state) {
             cx.env.metrics.count(Counter::ConnectionsRefused);
             return false;
         }
@@ -214,14 +214,12 @@ impl Machine for Shard {
 
     /// Bytes came from the peer; they may be changed in place (unmasking).
     fn receive(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> Flow {
-        self.resumption.stalled = false;
         let cx = self.cx();
         cx.env.set_now(now);
         cx.env.neighbours.fed = ShardSet::EMPTY;
         let tick = cx.env.tick;
         let Some(state) = cx.clients.get(conn) else { return self.receive_from_node(conn, bytes) };
-        state.last_heard = tick;
-        state.pinged = false;
+        state.heard(tick);
         let is_encrypted = state.tls.is_some();
         cx.env.metrics.add(Counter::BytesReceived, bytes.len() as u64);
         if is_encrypted {
@@ -235,7 +233,7 @@ impl Machine for Shard {
         let cx = self.cx();
         cx.env.set_now(now);
         if cx.clients.get(conn).is_some() {
-            self.resumption.lose(&mut self.sessions, conn.slot);
+            self.resumption().lose(conn.slot);
         } else {
             cx.relay.closed(&mut cx.env, conn);
         }
@@ -244,16 +242,7 @@ impl Machine for Shard {
 
     /// The connection's bytes to send, after [`Output::Send`].
     fn take_send(&mut self, conn: ConnId) -> SendBuf {
-        let Sessions { router: Router { cx, .. }, pushback, .. } = &mut self.sessions;
-        if !pushback.has_crowds() {
-            return take_queue(cx, conn);
-        }
-        let rest = pushback.split(cx, conn);
-        let buf = take_queue(cx, conn);
-        if let (Some(rest), Some(state)) = (rest, cx.clients.get(conn)) {
-            state.out.append_all(rest);
-        }
-        pushback.relieve(cx, conn.slot);
+        let buf = self.sessions.take_send(conn);
         self.wake_transports();
         buf
     }
@@ -265,32 +254,19 @@ impl Machine for Shard {
         cx.env.pool.recycle(buf);
         let Some(state) = cx.clients.get(conn) else {
             cx.relay.sent(&mut cx.env, conn, ok);
-            self.sessions.pushback.relieve(cx, conn.slot);
+            self.sessions.relieve(conn.slot);
             return self.end_input();
         };
         if state.away.is_some() {
             return cx.clients.last_sent(&mut cx.env, conn, ok);
         }
-        state.sending = false;
-        if state.paused && ok {
-            // Nothing can be heard of a peer that is not read; that it takes what it is sent shows that it
-            // lives.
-            state.last_heard = cx.env.tick;
-            state.pinged = false;
-        }
-        state.unacknowledged = true;
-        let sent = std::mem::take(&mut state.sending_bytes) as usize;
-        if !ok {
-            cx.clients.queued_bytes -= sent;
-            self.resumption.lose(&mut self.sessions, conn.slot);
-            return self.end_input();
-        }
         let (speaks_http, carries) = (state.http.is_some(), state.phase == Phase::Carrying);
         let awaits_room = state.mqtt.as_ref().is_some_and(|client| client.flow.awaits_room());
-        if state.wants_send() || state.phase == Phase::Flushing {
-            cx.clients.mark_dirty(conn.slot);
+        cx.clients.sent(&cx.env, conn.slot, ok);
+        if !ok {
+            self.resumption().lose(conn.slot);
+            return self.end_input();
         }
-        cx.clients.queued_bytes -= sent;
         if speaks_http {
             self.sent_http(conn.slot);
             self.hold_partial(conn);
@@ -301,7 +277,7 @@ impl Machine for Shard {
             return self.end_input();
         }
         if carries {
-            self.resumption.tunnel_drained(&mut self.sessions, conn.slot);
+            self.resumption().tunnel_drained(conn.slot);
         }
         self.resume();
     }
@@ -319,31 +295,32 @@ impl Machine for Shard {
         if !cx.clients.get(conn).is_some_and(|state| state.has_vitals()) {
             return;
         }
-        self.sessions.pushback.crowd_examined(cx, conn, vitals);
+        self.sessions.examined(conn, vitals);
+        let cx = &mut self.sessions.router.cx;
         if cx.clients.is_mqtt(conn.slot) {
             mqtt::keep_alive::examined(&mut self.sessions, conn, vitals);
             self.end_input();
-        } else if cx.clients.is_dead(&mut cx.env, conn, vitals) {
-            self.resumption.lose(&mut self.sessions, conn.slot);
+        } else if vitals::is_dead(&mut cx.clients, &mut cx.env, conn, vitals) {
+            self.resumption().lose(conn.slot);
             self.end_input();
         }
     }
 
     /// The key with which the kernel may encrypt a connection's sends, after [`Output::OffloadTls`].
     fn take_tls_key(&mut self, conn: ConnId) -> Option<SendKey> {
-        self.cx().clients.tls_of(conn)?.take_key()
+        encryption::tls_of(&mut self.cx().clients, conn)?.take_key()
     }
 
     /// The kernel has accepted the key, so `take_send` returns plain bytes from now on.
     fn tls_offloaded(&mut self, conn: ConnId) {
-        if let Some(tls) = self.cx().clients.tls_of(conn) {
+        if let Some(tls) = encryption::tls_of(&mut self.cx().clients, conn) {
             tls.offloaded();
         }
     }
 
     /// Whether the last `take_send` returned the alert that ends TLS.
     fn sends_tls_alert(&mut self, conn: ConnId) -> bool {
-        self.cx().clients.tls_of(conn).is_some_and(|tls| tls.sends_alert())
+        encryption::tls_of(&mut self.cx().clients, conn).is_some_and(|tls| tls.sends_alert())
     }
 
     /// A batch from another shard; it is emptied and may be kept for reuse.
@@ -398,8 +375,8 @@ impl Machine for Shard {
             }
             FeedDown::Retained(topics) => router.broker.take_retained(&mut router.cx, topics),
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
-            FeedDown::Apis(table) => router.cx.clients.apis = table,
-            FeedDown::Login(answer) if self.gateway.endpoints.checks_for(answer.conn) => {
+            FeedDown::Apis(table) => self.gateway.set_apis(&mut router.cx.clients, table),
+            FeedDown::Login(answer) if self.gateway.checks_password_of(answer.conn) => {
                 self.gateway.password_checked(&mut self.sessions, *answer);
             }
             FeedDown::Login(answer) => {
@@ -412,7 +389,7 @@ impl Machine for Shard {
                 self.look_for_session();
             }
             FeedDown::Users(changes) => {
-                self.resumption.follow_users(&self.sessions, &changes);
+                self.resumption().follow_users(&changes);
                 users::follow_users(&mut self.sessions, changes);
             }
             FeedDown::Confirm(barrier) => {
@@ -420,7 +397,7 @@ impl Machine for Shard {
                 router.cx.env.reports.push_back(FeedUp::Confirmed { shard, barrier });
             }
             FeedDown::Answers(answers) => self.take_answers(&answers),
-            FeedDown::Order(to, order) => self.sessions.meta.asked_by_control(router, to, &order),
+            FeedDown::Order(to, order) => remote::asked_by_control(&mut self.sessions, to, &order),
             FeedDown::Inbox(packet) => mqtt::persistent::take_inbox_packet(&mut self.sessions, &packet),
             FeedDown::Linked(link) => self.set_link(Some(link)),
             FeedDown::LinkLost => self.set_link(None),
@@ -457,7 +434,7 @@ impl Machine for Shard {
     }
 
     fn take_login(&mut self) -> Option<Request> {
-        self.cx().clients.login_requests.pop_front()
+        self.sessions.take_login_request()
     }
 
     /// The next thing to do. Cheap when there is none.
@@ -465,7 +442,7 @@ impl Machine for Shard {
     fn poll(&mut self) -> Option<Output> {
         loop {
             let cx = &mut self.sessions.router.cx;
-            if let Some(output) = cx.clients.outputs.pop_front() {
+            if let Some(output) = cx.clients.take_output() {
                 return Some(output);
             }
             if let Some(output) = cx.relay.poll(&mut cx.env) {
@@ -475,49 +452,29 @@ impl Machine for Shard {
                 self.end_input();
                 continue;
             }
-            let slot = cx.clients.ready.take()?;
-            let Some(Some(conn)) = cx.clients.slots.get_mut(slot.index()) else { continue };
-            conn.dirty = false;
-            let id = conn.id;
-            if conn.sending {
-                if conn.http.is_some() {
-                    self.queued_http(slot);
-                } else if conn.away.is_some() {
-                    self.resumption.carry_on(&mut self.sessions, slot);
-                }
-                continue;
-            }
-            if conn.wants_send() {
-                conn.sending = true;
-                return Some(Output::Send(id));
-            }
-            if conn.phase == Phase::Flushing && conn.end_tls() {
-                conn.sending = true;
-                return Some(Output::Send(id));
-            }
-            if conn.phase == Phase::Flushing {
-                cx.clients.linger(&cx.env, slot);
-                return Some(Output::ShutdownWrite(id));
+            match cx.clients.poll_ready(&cx.env)? {
+                Polled::Nothing => {}
+                Polled::Output(output) => return Some(output),
+                Polled::Http(slot) => self.queued_http(slot),
+                Polled::Carried(slot) => self.resumption().carry_on(slot),
             }
         }
     }
 
     /// When [`Shard::timeout`] must be called at the latest.
     fn deadline(&self) -> Option<Instant> {
-        let Sessions { router, meta, pushback, .. } = &self.sessions;
+        let router = &self.sessions.router;
         let now = router.cx.env.now;
         [
             self.has_jobs().then_some(now),
-            router.cx.clients.next_postponed(&router.cx.env),
+            router.cx.clients.postponed.deadline(&router.cx.env),
             router.cx.clients.timers.deadline().map(|tick| router.cx.env.instant_of(tick)),
             router.cx.relay.deadline(),
             router.broker.acks.deadline(),
             router.dealer.deadline(),
-            meta.deadline(),
             router.cx.env.control.deadline(),
             router.cx.coordination.deadline(),
             self.sessions.deadline(),
-            pushback.deadline(now),
         ]
         .into_iter()
         .flatten()
@@ -528,9 +485,8 @@ impl Machine for Shard {
     fn timeout(&mut self, now: Instant) {
         self.cx().env.set_now(now);
         self.go_on();
-        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
-        pushback.end_holds(router);
-        meta.end_late_queries(router);
+        self.sessions.timeout();
+        let router = &mut self.sessions.router;
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
         self.expire_requests();
@@ -548,13 +504,6 @@ impl Machine for Shard {
     /// Counters of the driver are added here.
     fn metrics_mut(&mut self) -> &mut Metrics {
         &mut self.cx().env.metrics
-    }
-}
-
-fn take_queue(cx: &mut Context<Conns>, conn: ConnId) -> SendBuf {
-    match cx.clients.take_queue(&mut cx.env, conn) {
-        Some(buf) => buf,
-        None => cx.relay.take_send(&mut cx.env, conn),
     }
 }
 
@@ -620,7 +569,7 @@ const JOBS: [Job<Shard>; 26] = [
         go_on: |shard| {
             users::follow_more_users(&mut shard.sessions);
             while let Some(slot) = certificates::recheck_certificates(&mut shard.sessions) {
-                shard.resumption.forget(&mut shard.sessions, slot);
+                shard.resumption().forget(slot);
             }
         },
     },
@@ -646,23 +595,23 @@ const JOBS: [Job<Shard>; 26] = [
     },
     Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
     Job {
-        waits: |shard| !shard.resumption.lost.is_empty(),
-        go_on: |shard| shard.resumption.give_up_tunnels(&mut shard.sessions),
+        waits: |shard| shard.resumption.has_lost_tunnels(),
+        go_on: |shard| shard.resumption().give_up_tunnels(),
     },
     Job {
-        waits: |shard| !shard.resumption.expired.is_empty(),
-        go_on: |shard| shard.resumption.end_expired(&mut shard.sessions),
+        waits: |shard| shard.resumption.has_expired_sessions(),
+        go_on: |shard| shard.resumption().end_expired(),
     },
     Job {
         waits: |shard| {
             let cx = &shard.sessions.router.cx;
-            cx.clients.next_postponed(&cx.env).is_some_and(|at| at <= cx.env.now)
+            cx.clients.postponed.deadline(&cx.env).is_some_and(|at| at <= cx.env.now)
         },
         go_on: Shard::handle_postponed,
     },
     Job {
-        waits: |shard| !shard.sessions.meta.searches.is_empty(),
-        go_on: |shard| shard.sessions.meta.continue_searches(&mut shard.sessions.router),
+        waits: |shard| remote::has_searches(&shard.sessions),
+        go_on: |shard| remote::continue_searches(&mut shard.sessions),
     },
     Job {
         waits: |shard| !shard.sessions.router.cx.left.is_empty(),

@@ -158,8 +158,10 @@ impl Clients for Conns {
         permission: Permission,
         (policy, uri): (Match, &str),
     ) -> Coverage {
-        let conn = self.slots.get_mut(slot.index()).and_then(Option::as_mut);
-        let Some(session) = conn.and_then(|conn| conn.session.as_mut()) else { return Coverage::None };
+        if !self.has_session(slot) {
+            return Coverage::None;
+        }
+        let session = self.session(slot);
         session.renew_rights(realm);
         session.rights.as_ref().map_or(Coverage::Whole, |rights| rights.coverage(permission, policy, uri))
     }

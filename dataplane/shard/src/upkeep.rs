@@ -1,16 +1,16 @@
 //! Applies snapshots and deltas: opens, changes and closes realms, and sweeps obsolete overlay entries.
 
 use crate::feed::{FeedUp, SharedSnapshot};
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
+use crate::service::{Sessions, endings};
 use base::ids::SnapshotVersion;
 use base::uri::{UriRule, wamp};
 use model::history::History;
 use model::metrics::Counter;
 use model::snapshot::{Delta, RealmView};
 use router::jobs::Budget;
-use router::meta::endings::{Ending, SessionFilter};
+use router::meta::endings::SessionFilter;
 use router::routes::overlay::Sweep;
 use router::routes::realm::Settings;
 use router::values::RealmIndex;
@@ -200,18 +200,9 @@ impl Upkeep {
         let before = realm.rules.space().clone();
         realm.rules.set(rules, anonymous);
         let now = realm.rules.space();
-        if realm.sessions > 0 && (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
-            sessions.meta.endings.push(Ending {
-                realm: index,
-                whom: SessionFilter::Mqtt,
-                except: 0,
-                reason: wamp::KILLED.to_owned(),
-                message: "the MQTT settings of the realm have changed".to_owned(),
-                silent: false,
-                counter: None,
-                limit: 0,
-                asker: None,
-            });
+        if (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
+            let reason = (wamp::KILLED, "the MQTT settings of the realm have changed");
+            endings::end_in_realm(sessions, index, SessionFilter::Mqtt, reason);
         }
         if recheck {
             revoking::recheck_logins(sessions, index);
@@ -225,20 +216,11 @@ impl Upkeep {
         realm.settings = None;
         realm.version += 1;
         sessions.router.broker.keep_histories(&mut sessions.router.cx, index);
-        if sessions.router.cx.routes.realms[index].sessions == 0 {
-            return;
-        }
-        let ending = Ending {
-            realm: index,
-            whom: SessionFilter::All,
-            except: 0,
-            reason: wamp::CLOSE_REALM.to_owned(),
-            message: "the realm was removed".to_owned(),
-            silent: true,
-            counter: None,
-            limit: 0,
-            asker: None,
-        };
-        sessions.meta.endings.push(ending);
+        endings::end_in_realm(
+            sessions,
+            index,
+            SessionFilter::All,
+            (wamp::CLOSE_REALM, "the realm was removed"),
+        );
     }
 }

@@ -66,16 +66,13 @@ impl Conns {
             }
         }
     }
-
-    /// Stops counting a connection as a pending login.
-    pub(crate) fn uncount_login(&mut self, slot: Slot) {
-        self.logins -= 1;
-        self.credentials.remove(&slot);
-        self.addresses.logins.remove(&slot);
-    }
 }
 
 impl Addresses {
+    pub fn logged_in(&mut self, slot: Slot) {
+        self.logins.remove(&slot);
+    }
+
     pub fn closed(&mut self, slot: Slot) {
         self.connections.remove(&slot);
         self.proxies.remove(&slot);

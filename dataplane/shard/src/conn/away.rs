@@ -1,10 +1,10 @@
 //! Sessions that are detached or carried by another connection, and the events kept for them.
 
-use crate::conn::Conn;
 use crate::conn::conns::Conns;
 use crate::conn::encryption::seal;
 use crate::conn::outbound::Outbound;
 use crate::conn::queues::{Queued, Queues};
+use crate::conn::{Conn, long_batches};
 use crate::output::Output;
 use base::ids::ShardId;
 use codec::transport::{Framing, HEADER_BYTES_MAX, write_message};
@@ -13,7 +13,8 @@ use model::metrics::Counter;
 use model::resume::ResumeToken;
 use router::env::ShardEnv;
 use router::env::pool::SendBuf;
-use router::env::timers::Tick;
+use router::env::timers::{Tick, ticks};
+use std::time::Duration;
 
 /// The connection that carries a session: its tunnel, numbered by the shard that accepted it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -28,17 +29,17 @@ pub(crate) struct Away {
     /// `None` if the session is detached.
     pub carrier: Option<Carrier>,
     /// The last output for the slot's own connection.
-    pub last: Outbound,
+    last: Outbound,
     /// The driver has a `SendBuf` of that connection.
-    pub sending: bool,
+    sending: bool,
     /// The driver was told to close that connection.
-    pub parked: bool,
+    parked: bool,
     /// The tunnel has not yet acknowledged the last frames.
     pub in_flight: bool,
     /// Bytes of handled messages whose acknowledgement is delayed because memory is short.
     pub unacked: usize,
     /// This session's share of [`Conns::kept_bytes`].
-    pub counted: usize,
+    counted: usize,
     /// When the session ends if it is still detached.
     pub until: Tick,
     /// Framing of the client's current connection, shown in session details.
@@ -70,6 +71,8 @@ impl Conn {
 
 /// Close code of a connection whose session was resumed on another one.
 pub(crate) const TAKEN_OVER_CODE: u16 = 1_000;
+/// How long a session's former connection may take to send its last output.
+const LAST_OUTPUT_TIME: Duration = Duration::from_secs(3);
 
 impl Queues<'_> {
     /// Updates the total after the queue of a detached session has changed.
@@ -124,9 +127,55 @@ impl Queues<'_> {
 }
 
 impl Conns {
+    pub const fn may_detach(&self) -> bool {
+        self.detached < self.config.resume.sessions_max
+    }
+
+    /// Makes a session wait for its client. `last` is sent on its own connection before that closes.
+    pub fn detach(&mut self, env: &mut ShardEnv, slot: Slot, last: Outbound) {
+        let (conns, _, mut queues) = self.queues(env);
+        let conn = conns[slot.index()].as_mut().expect("the slot is occupied");
+        queues.drop_kept(conn, queues.kept_room(0));
+        if conn.away.is_none() {
+            self.release_socket(env, slot, last);
+        }
+        self.detached += 1;
+        env.metrics.count(Counter::SessionsDetached);
+        self.session(slot).is_detached = true;
+        let window = self.config.resume.window;
+        let (conns, _, mut queues) = self.queues(env);
+        let conn = conns[slot.index()].as_mut().expect("the slot is occupied");
+        conn.keeps_events = true;
+        queues.count_kept(conn);
+        let away = conn.away.as_mut().expect("the session has left its own connection");
+        (away.carrier, away.in_flight, away.unacked) = (None, false, 0);
+        away.until = queues.env.tick + ticks(window);
+        let time = if away.parked { window } else { LAST_OUTPUT_TIME };
+        self.set_deadline(env, slot, time);
+    }
+
+    /// Prepares a session for the connection that resumes it.
+    pub fn reattach(&mut self, env: &mut ShardEnv, slot: Slot) {
+        self.clear_detached(slot);
+        if self.at(slot).away.is_none() {
+            // The old connection is broken without the router knowing, or the client has abandoned it.
+            self.release_socket(env, slot, Outbound::default());
+            self.park(env, slot);
+        }
+        self.at(slot).keeps_events = false;
+        self.session(slot).is_detached = false;
+    }
+
+    /// Takes the carrier and its close code from a slot that is about to be freed.
+    pub fn take_carrier(&mut self, env: &mut ShardEnv, slot: Slot) -> Option<(Carrier, u16)> {
+        let away = self.slots.get_mut(slot.index())?.as_mut()?.away.as_mut()?;
+        self.queued_bytes -= away.last.clear(&mut env.pool);
+        Some((away.carrier.take()?, away.close_code))
+    }
+
     /// Separates a session from its slot's own connection, which is closed once `last` has been sent.
-    pub fn release_socket(&mut self, env: &mut ShardEnv, slot: Slot, last: Outbound) {
-        _ = self.end_long_batch(env, slot);
+    fn release_socket(&mut self, env: &mut ShardEnv, slot: Slot, last: Outbound) {
+        _ = long_batches::end_long_batch(self, env, slot);
         let conn = self.slots[slot.index()].as_mut().expect("the slot is occupied");
         let (id, sending, framing) = (conn.id, conn.sending, conn.framing);
         let before = conn.out.bytes() + std::mem::take(&mut conn.sending_bytes) as usize;
@@ -139,13 +188,13 @@ impl Conns {
         self.addresses.closed(slot);
         self.holders += 1;
         (conn.deflate, conn.framer) = (None, None);
-        // Counts as sending, so that the driver never gets the queue; `Resumption::carry_on` sends it.
+        // Counts as sending, so that the driver never gets the queue; resumption sends it.
         (conn.framing, conn.sending) = (Framing::RawSocket, true);
-        let says = !last.is_empty();
+        let has_last = !last.is_empty();
         conn.away = Some(Box::new(Away {
             carrier: None,
             last,
-            sending: sending || says,
+            sending: sending || has_last,
             parked: false,
             in_flight: false,
             unacked: 0,
@@ -155,10 +204,8 @@ impl Conns {
             close_code: TAKEN_OVER_CODE,
             token_before: None,
         }));
-        if std::mem::take(&mut conn.paused) {
-            self.paused.retain(|other| *other != id);
-        }
-        match (sending, says) {
+        conn.paused = false;
+        match (sending, has_last) {
             (true, _) => {}
             (false, true) => self.outputs.push_back(Output::Send(id)),
             (false, false) => self.park(env, slot),
@@ -198,9 +245,9 @@ impl Conns {
     #[cold]
     pub(crate) fn last_sent(&mut self, env: &mut ShardEnv, conn: ConnId, ok: bool) {
         let state = self.at(conn.slot);
-        let says = state.away.as_ref().is_some_and(|away| !away.last.is_empty());
+        let has_last = state.away.as_ref().is_some_and(|away| !away.last.is_empty());
         self.queued_bytes -= std::mem::take(&mut state.sending_bytes) as usize;
-        if ok && says {
+        if ok && has_last {
             self.outputs.push_back(Output::Send(conn));
         } else {
             self.park(env, conn.slot);
@@ -208,7 +255,7 @@ impl Conns {
     }
 
     /// The session in a slot ends or is resumed: stops counting it as detached.
-    pub(crate) fn clear_detached(&mut self, slot: Slot) {
+    pub(super) fn clear_detached(&mut self, slot: Slot) {
         let conn = self.at(slot);
         let is_detached = conn.is_detached();
         if let Some(away) = conn.away.as_mut().filter(|_| is_detached) {

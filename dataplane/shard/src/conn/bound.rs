@@ -9,15 +9,15 @@ use router::env::ShardEnv;
 
 /// Limits that hold for a connection from now on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MessageBound {
+pub(super) struct MessageBound {
     /// Longest message, in bytes.
-    pub message_max: usize,
+    message_max: usize,
     /// Longer messages are skipped and answered with an error instead of closing the connection.
     skips: bool,
 }
 
 impl MessageBound {
-    pub fn hold(self, framer: &mut Framer) {
+    fn hold(self, framer: &mut Framer) {
         framer.set_message_bytes_max(self.message_max);
         framer.skip_too_large(self.skips);
     }
@@ -33,7 +33,7 @@ impl Conns {
     }
 
     /// Sets the maximum message length from now on, even while the framer is in use.
-    pub(crate) fn bound_messages(&mut self, slot: Slot) {
+    pub(super) fn bound_messages(&mut self, slot: Slot) {
         let listener_max = self.listener(slot).message_max as usize;
         let conn = self.at(slot);
         // Only sessions get an error for messages that are too long.
@@ -50,11 +50,11 @@ impl Conns {
         }
     }
 
-    /// Returns the framer to its connection after use.
-    pub fn put_back(&mut self, slot: Slot, mut framer: Framer) {
+    /// Applies limits that have changed while a framer is in use.
+    #[inline]
+    pub fn update_framer(&mut self, framer: &mut Framer) {
         if let Some(bound) = self.new_bound.take() {
-            bound.hold(&mut framer);
+            bound.hold(framer);
         }
-        self.at(slot).framer = Some(framer);
     }
 }

@@ -6,91 +6,85 @@ use crate::conn::bound::MessageBound;
 use crate::conn::delivery::Scratch;
 use crate::conn::encryption::SEAL_BYTES;
 use crate::conn::http_side::Ended;
+use crate::conn::logins::PendingLogins;
 use crate::conn::mqtt::outlet::Post;
+use crate::conn::outbound::Outbound;
 use crate::conn::pipelines::Pipelines;
 use crate::conn::queues::{Class, Queued, Queues};
 use crate::conn::ready::Ready;
 use crate::conn::refusals::Refusals;
+use crate::conn::timers::ConnTimers;
 use crate::conn::vitals::Watch;
+use crate::conn::waiting::Postponed;
 use crate::conn::{Conn, Phase};
 use crate::output::Output;
 use crate::session::Session;
-use apispec::Table;
-use auth::values::Request;
 use base::ids::ShardId;
-use codec::transport::{Credentials, FrameKind, HEADER_BYTES_MAX, LongBatch};
+use codec::transport::{FrameKind, Framing, HEADER_BYTES_MAX, LongBatch};
 use codec::wamp::Serializer;
 use identity::{ConnId, Slot};
 use model::config::Listener;
-use model::metrics::Counter;
+use model::metrics::{Counter, Gauge};
 use router::env::ShardEnv;
 use router::env::pool::SendBuf;
-use router::env::timers::{Tick, Timers, ticks};
 use router::mesh::Owner;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
 
+/// The public fields are plain data, or parts that guard their own state.
 #[derive(Debug)]
 pub(crate) struct Conns {
     pub config: ShardConfig,
-    /// The routes of all API specifications.
-    pub apis: Arc<Table>,
-    /// Requests to the driver.
-    pub outputs: VecDeque<Output>,
-    /// Requests for the logins thread.
-    pub login_requests: VecDeque<Request>,
-    pub slots: Vec<Option<Box<Conn>>>,
-    /// The slot of each session, for look-ups by id and for listing in pages.
-    pub ids: BTreeMap<u64, Slot>,
-    /// The sessions of users, by a hash of realm and authid.
-    pub users: BTreeSet<(u64, u64)>,
-    pub sessions: u32,
-    /// Number of occupied slots.
-    pub len: usize,
-    /// Connections that are not logged in, and the additional places taken by those that have sent a lot.
-    pub logins: u32,
-    pub login_places: u32,
-    /// Number of open connections of each listener.
-    pub(super) by_listener: Vec<u32>,
-    pub addresses: Addresses,
-    /// Cookies and tokens of the HTTP requests with which pending logins came, by slot.
-    pub credentials: BTreeMap<Slot, Box<Credentials>>,
-    /// Bytes queued for all connections.
-    pub queued_bytes: usize,
-    /// Bytes reserved for the compression contexts of all connections.
-    pub context_bytes: usize,
-    /// Bytes of events kept for detached sessions, each as of its last update.
-    pub kept_bytes: usize,
-    pub ready: Ready,
-    pub paused: Vec<ConnId>,
-    /// Connections whose queue overflowed; closed after the current input.
-    pub overflowed: Vec<ConnId>,
-    pub timers: Timers<ConnId>,
-    /// Fired timer entries that have not been handled yet.
-    pub due: Vec<ConnId>,
+    pub timers: ConnTimers,
+    pub postponed: Postponed,
+    pub pipelines: Pipelines,
     pub scratch: Scratch,
     pub post: Post,
+    pub(super) slots: Vec<Option<Box<Conn>>>,
+    /// Number of occupied slots.
+    pub(super) len: usize,
+    /// The slot of each session, for look-ups by id and for listing in pages.
+    pub(super) ids: BTreeMap<u64, Slot>,
+    /// Requests to the driver.
+    pub(super) outputs: VecDeque<Output>,
+    pub(super) ready: Ready,
+    /// Connections whose queue overflowed; closed after the current input.
+    pub(super) overflowed: Vec<ConnId>,
+    /// HTTP connections, transports and hosted sessions whose owners have yet to clean up.
+    pub(super) ended: Vec<Ended>,
+    pub(super) logins: PendingLogins,
+    /// Number of open connections of each listener.
+    pub(super) by_listener: Vec<u32>,
+    pub(super) addresses: Addresses,
+    /// Bytes queued for all connections.
+    pub(super) queued_bytes: usize,
+    /// Bytes reserved for the compression contexts of all connections.
+    pub(super) context_bytes: usize,
+    /// Bytes of events kept for detached sessions, each as of its last update.
+    pub(super) kept_bytes: usize,
+    /// Slots whose sessions have left their own connections.
+    pub(super) holders: usize,
+    /// Number of detached sessions.
+    pub(super) detached: usize,
     /// Receivers that get the events of a burst one by one; kept for its memory.
     pub(super) stragglers: Vec<Slot>,
     /// Silent connections under observation, by slot.
     pub(super) watches: BTreeMap<Slot, Watch>,
     pub(super) refusals: Refusals,
-    pub pipelines: Pipelines,
     pub(super) long_batches: BTreeMap<Slot, LongBatch>,
-    /// Connections with postponed input, in order of arrival; each once, because it is not read meanwhile.
-    pub waiting: VecDeque<ConnId>,
-    /// The current input was postponed.
-    pub is_put_off: bool,
     /// New limits for the framer that is currently in use.
-    pub new_bound: Option<MessageBound>,
-    /// Slots whose sessions have left their own connections.
-    pub holders: usize,
-    /// Number of detached sessions.
-    pub detached: usize,
-    /// HTTP transports whose client may send again.
-    pub resumed_transports: Vec<ConnId>,
-    pub ended_transports: Vec<Ended>,
+    pub(super) new_bound: Option<MessageBound>,
+    /// The gateway has specifications, and so gets all paths that no transport has.
+    pub has_apis: bool,
+}
+
+/// The next step for a connection that has new output.
+pub(crate) enum Polled {
+    Nothing,
+    Output(Output),
+    /// Its front end takes the output.
+    Http(Slot),
+    /// The output goes to the tunnel that carries its session.
+    Carried(Slot),
 }
 
 impl Conns {
@@ -98,41 +92,42 @@ impl Conns {
         Self {
             by_listener: vec![0; config.listeners.len()],
             config,
-            apis: Arc::default(),
-            outputs: VecDeque::default(),
-            login_requests: VecDeque::default(),
-            slots: Vec::default(),
-            ids: BTreeMap::default(),
-            users: BTreeSet::default(),
-            sessions: 0,
+            timers: ConnTimers::default(),
+            postponed: Postponed::default(),
+            pipelines: Pipelines::default(),
+            scratch: Scratch::default(),
+            post: Post::default(),
+            slots: Vec::new(),
             len: 0,
-            logins: 0,
-            login_places: 0,
+            ids: BTreeMap::new(),
+            outputs: VecDeque::new(),
+            ready: Ready::default(),
+            overflowed: Vec::new(),
+            ended: Vec::new(),
+            logins: PendingLogins::default(),
             addresses: Addresses::default(),
-            credentials: BTreeMap::default(),
             queued_bytes: 0,
             context_bytes: 0,
             kept_bytes: 0,
-            ready: Ready::default(),
-            paused: Vec::default(),
-            overflowed: Vec::default(),
-            timers: Timers::default(),
-            due: Vec::default(),
-            scratch: Scratch::default(),
-            post: Post::default(),
-            stragglers: Vec::default(),
-            watches: BTreeMap::default(),
-            refusals: Refusals::default(),
-            pipelines: Pipelines::default(),
-            long_batches: BTreeMap::default(),
-            waiting: VecDeque::default(),
-            is_put_off: false,
-            new_bound: None,
             holders: 0,
             detached: 0,
-            resumed_transports: Vec::default(),
-            ended_transports: Vec::default(),
+            stragglers: Vec::new(),
+            watches: BTreeMap::new(),
+            refusals: Refusals::default(),
+            long_batches: BTreeMap::new(),
+            new_bound: None,
+            has_apis: false,
         }
+    }
+
+    pub const fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The connection in a slot, if there is one.
+    #[inline]
+    pub fn find(&self, slot: Slot) -> Option<&Conn> {
+        self.slots.get(slot.index())?.as_deref()
     }
 
     /// The connection, unless it has ended.
@@ -167,7 +162,30 @@ impl Conns {
     }
 
     pub fn has_session(&self, slot: Slot) -> bool {
-        matches!(self.slots.get(slot.index()), Some(Some(conn)) if conn.session.is_some())
+        self.find(slot).is_some_and(|conn| conn.session.is_some())
+    }
+
+    /// Ends a successful login with a session.
+    pub fn attach_session(&mut self, env: &ShardEnv, slot: Slot, session: Session) {
+        self.ids.insert(session.id, slot);
+        let conn = self.at(slot);
+        conn.session = Some(Box::new(session));
+        conn.follow_features();
+        self.logged_in(env, slot, Phase::Open);
+    }
+
+    /// Takes the session out of a slot, if there is one. It gets no events from now on.
+    pub fn take_session(&mut self, slot: Slot) -> Option<Box<Session>> {
+        self.find(slot)?.session.as_ref()?;
+        self.clear_detached(slot);
+        let conn = self.at(slot);
+        let session = conn.session.take()?;
+        // Not a pending login; the caller sets the final phase.
+        conn.phase = Phase::Leaving;
+        // A loss makes event delivery check for a session.
+        (conn.dropped, conn.wants_trust_level, conn.keeps_events) = (1, false, false);
+        self.ids.remove(&session.id);
+        Some(session)
     }
 
     /// Address of the session in a slot, to which others send answers.
@@ -187,7 +205,7 @@ impl Conns {
 
     /// The connections, and separately the state that queuing changes.
     #[inline]
-    pub fn queues<'a>(
+    pub(super) fn queues<'a>(
         &'a mut self,
         env: &'a mut ShardEnv,
     ) -> (&'a mut [Option<Box<Conn>>], &'a mut Scratch, Queues<'a>) {
@@ -244,6 +262,11 @@ impl Conns {
         self.mark_dirty(slot);
     }
 
+    /// Queues complete frames that `write` appends, whatever the length of the queue.
+    pub fn push_frames(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
+        self.queued_bytes += self.at(slot).out.append(&mut env.pool, write);
+    }
+
     /// Queues a part of an HTTP response.
     pub fn push_unframed(&mut self, env: &mut ShardEnv, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
         self.queued_bytes += self.at(slot).out.write_unframed(&mut env.pool, write);
@@ -261,22 +284,6 @@ impl Conns {
         self.get(conn).is_some_and(|conn| !matches!(conn.phase, Phase::Flushing | Phase::Lingering))
     }
 
-    /// Sets when to check a connection next.
-    pub fn set_deadline(&mut self, env: &ShardEnv, slot: Slot, after: Duration) {
-        let deadline = env.tick + ticks(after);
-        let conn = self.at(slot);
-        conn.deadline = deadline;
-        if deadline < conn.scheduled {
-            self.schedule(slot, deadline);
-        }
-    }
-
-    /// Adds the connection's only valid entry to the timer wheel; earlier entries become stale.
-    pub fn schedule(&mut self, slot: Slot, tick: Tick) {
-        let conn = self.slots[slot.index()].as_mut().expect("the slot is occupied");
-        conn.scheduled = self.timers.add(tick, conn.id);
-    }
-
     /// Puts a new connection into its slot.
     pub fn insert(&mut self, env: &ShardEnv, conn: Conn) {
         let slot = conn.id.slot;
@@ -288,8 +295,7 @@ impl Conns {
         self.by_listener[usize::from(conn.listener)] += u32::from(!conn.is_hosted());
         *place = Some(Box::new(conn));
         self.len += 1;
-        self.logins += 1;
-        self.set_deadline(env, slot, self.config.timeouts.login);
+        self.await_login(env, slot, self.config.timeouts.login);
     }
 
     /// Takes everything queued to a connection for the driver. `None` if no client has this slot.
@@ -320,5 +326,117 @@ impl Conns {
         conn.sending_bytes = bytes as u32;
         env.metrics.add(Counter::BytesSent, bytes as u64);
         Some(buf)
+    }
+
+    /// Takes the queue of a connection, which the caller gives back with [`Conns::requeue`].
+    pub fn unqueue(&mut self, slot: Slot) -> Outbound {
+        let queue = std::mem::take(&mut self.at(slot).out);
+        self.queued_bytes -= queue.bytes();
+        queue
+    }
+
+    pub fn requeue(&mut self, slot: Slot, queue: Outbound) {
+        self.queued_bytes += queue.bytes();
+        self.at(slot).out.append_all(queue);
+        self.mark_dirty(slot);
+    }
+
+    /// Takes the first frames of a connection without a socket, at most `bytes_max` bytes but at least one.
+    pub fn take_front(&mut self, env: &mut ShardEnv, slot: Slot, bytes_max: usize) -> Vec<u8> {
+        let frames = self.at(slot).out.take_front(&mut env.pool, Framing::RawSocket, bytes_max);
+        self.queued_bytes -= frames.len();
+        frames
+    }
+
+    /// Takes the queue of an HTTP transport. Its bytes count as being sent until [`Conns::release_sent`].
+    pub fn stage_queue(&mut self, env: &mut ShardEnv, slot: Slot) -> SendBuf {
+        let conn = self.at(slot);
+        conn.sending_bytes = conn.out.bytes() as u32;
+        conn.out.take(&mut env.pool)
+    }
+
+    pub fn release_sent(&mut self, slot: Slot, bytes: usize) {
+        self.at(slot).sending_bytes -= bytes as u32;
+        self.queued_bytes -= bytes;
+    }
+
+    /// The driver has sent all that it took (`ok`), or the connection broke.
+    #[inline]
+    pub fn sent(&mut self, env: &ShardEnv, slot: Slot, ok: bool) {
+        let conn = self.at(slot);
+        (conn.sending, conn.unacknowledged) = (false, true);
+        // A peer that is not read cannot be heard, but one that takes data is alive.
+        if conn.paused && ok {
+            conn.heard(env.tick);
+        }
+        let has_more = ok && (conn.wants_send() || conn.phase == Phase::Flushing);
+        self.queued_bytes -= std::mem::take(&mut conn.sending_bytes) as usize;
+        if has_more {
+            self.mark_dirty(slot);
+        }
+    }
+
+    pub fn ask_driver(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    #[inline]
+    pub fn take_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Looks at the next connection that has new output, if there is one.
+    #[inline]
+    pub fn poll_ready(&mut self, env: &ShardEnv) -> Option<Polled> {
+        let slot = self.ready.take()?;
+        let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { return Some(Polled::Nothing) };
+        conn.dirty = false;
+        let id = conn.id;
+        Some(if conn.sending {
+            match (conn.http, &conn.away) {
+                (Some(_), _) => Polled::Http(slot),
+                (None, Some(_)) => Polled::Carried(slot),
+                (None, None) => Polled::Nothing,
+            }
+        } else if conn.wants_send() || conn.phase == Phase::Flushing && conn.end_tls() {
+            conn.sending = true;
+            Polled::Output(Output::Send(id))
+        } else if conn.phase == Phase::Flushing {
+            self.linger(env, slot);
+            Polled::Output(Output::ShutdownWrite(id))
+        } else {
+            Polled::Nothing
+        })
+    }
+
+    /// Bytes of queues and compression contexts.
+    #[inline]
+    pub const fn memory(&self) -> usize {
+        self.queued_bytes + self.context_bytes
+    }
+
+    pub fn gauges(&self) -> [(Gauge, u64); 6] {
+        let gauges = [
+            (Gauge::Connections, self.len - self.holders),
+            (Gauge::Sessions, self.ids.len()),
+            (Gauge::SessionsDetached, self.detached),
+            (Gauge::DetachedBytes, self.kept_bytes),
+            (Gauge::QueuedBytes, self.queued_bytes),
+            (Gauge::CompressionBytes, self.context_bytes),
+        ];
+        gauges.map(|(gauge, value)| (gauge, value as u64))
+    }
+
+    /// Table sizes for the leak check.
+    pub fn remains(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        self.logins.remains().into_iter().chain([
+            ("sessions", self.ids.len()),
+            ("connections with limits", self.addresses.len()),
+            ("sessions with open requests", self.pipelines.len()),
+            ("slots without a connection of their own", self.holders),
+            ("detached sessions", self.detached),
+            ("bytes queued", self.queued_bytes),
+            ("bytes kept for detached sessions", self.kept_bytes),
+        ])
     }
 }

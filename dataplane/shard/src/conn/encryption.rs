@@ -2,7 +2,7 @@
 //! encrypted when the driver takes it.
 
 use crate::conn::conns::Conns;
-use crate::conn::{Conn, Phase, mqtt};
+use crate::conn::{Conn, Phase, handshake, mqtt};
 use crate::output::Output;
 use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
@@ -70,102 +70,100 @@ pub(crate) fn seal(tls: &mut ClientTls, env: &mut ShardEnv, buf: SendBuf) -> Sen
     buf
 }
 
-impl Conns {
-    pub(crate) fn tls_of(&mut self, id: ConnId) -> Option<&mut ClientTls> {
-        self.get(id)?.tls.as_deref_mut()
-    }
+pub(crate) fn tls_of(conns: &mut Conns, id: ConnId) -> Option<&mut ClientTls> {
+    conns.get(id)?.tls.as_deref_mut()
+}
 
-    /// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
-    pub(crate) fn begin_tls(&mut self, env: &ShardEnv, conn: &mut Conn) -> bool {
-        let Some(config) = self.config.tls.of(usize::from(conn.listener)) else { return true };
-        let for_kernel = self.config.listeners[usize::from(conn.listener)].tls_kernel;
-        let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
-        match tls {
-            Ok(tls) => {
-                conn.tls = Some(Box::new(tls));
-                true
-            }
-            Err(error) => {
-                self.log_refusal(env, conn.origin, &error);
-                false
-            }
+/// Sets up TLS for a new connection if its listener has it. False: rustls refuses.
+pub(crate) fn begin_tls(conns: &mut Conns, env: &ShardEnv, conn: &mut Conn) -> bool {
+    let Some(config) = conns.config.tls.of(usize::from(conn.listener)) else { return true };
+    let for_kernel = conns.config.listeners[usize::from(conn.listener)].tls_kernel;
+    let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
+    match tls {
+        Ok(tls) => {
+            conn.tls = Some(Box::new(tls));
+            true
+        }
+        Err(error) => {
+            conns.log_refusal(env, conn.origin, &error);
+            false
         }
     }
+}
 
-    /// Decrypts received bytes and appends what the client said to `plain`. False: the connection has broken
-    /// after its handshake.
-    pub(crate) fn decrypt(
-        &mut self,
-        env: &mut ShardEnv,
-        id: ConnId,
-        bytes: &mut [u8],
-        plain: &mut Vec<u8>,
-    ) -> bool {
-        let slot = id.slot;
-        let conn = self.at(slot);
-        if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+/// Decrypts received bytes and appends what the client said to `plain`. False: the connection has broken
+/// after its handshake.
+pub(crate) fn decrypt(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    id: ConnId,
+    bytes: &mut [u8],
+    plain: &mut Vec<u8>,
+) -> bool {
+    let slot = id.slot;
+    let conn = conns.at(slot);
+    if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+        return true;
+    }
+    let bytes = match !conn.proxy_header_read && conns.listener(slot).proxy_protocol {
+        true => match handshake::read_proxy_header(conns, env, slot, bytes) {
+            Some(rest) => rest,
+            None => return true,
+        },
+        false => bytes,
+    };
+    let conn = conns.at(slot);
+    let Some(tls) = &mut conn.tls else { return true };
+    let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());
+    let received = tls.receive(bytes, plain);
+    let is_ended = tls.is_ended();
+    if was_greeting && tls.wants_send(false) {
+        env.budget.spend(GREETING_NS);
+    }
+    match received {
+        Ok(()) => {}
+        Err(refusal) if was_greeting => {
+            refuse_tls(conns, env, slot, &refusal, bytes);
             return true;
         }
-        let bytes = match !conn.proxy_header_read && self.listener(slot).proxy_protocol {
-            true => match self.read_proxy_header(env, slot, bytes) {
-                Some(rest) => rest,
-                None => return true,
-            },
-            false => bytes,
-        };
-        let conn = self.at(slot);
-        let Some(tls) = &mut conn.tls else { return true };
-        let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());
-        let received = tls.receive(bytes, plain);
-        let is_ended = tls.is_ended();
-        if was_greeting && tls.wants_send(false) {
-            env.budget.spend(GREETING_NS);
-        }
-        match received {
-            Ok(()) => {}
-            Err(refusal) if was_greeting => {
-                self.refuse_tls(env, slot, &refusal, bytes);
-                return true;
-            }
-            Err(_) => return false,
-        }
-        let wants_offload = was_greeting && tls.wants_offload();
-        // Bytes after the last record must not extend the deadline.
-        if is_ended && !was_ended {
-            conn.end_tls();
-            self.set_deadline(env, slot, END_TIME);
-        }
-        if wants_offload {
-            self.outputs.push_back(Output::OffloadTls(id));
-        }
-        if self.at(slot).wants_send() {
-            self.mark_dirty(slot);
-        }
-        true
+        Err(_) => return false,
     }
+    let wants_offload = was_greeting && tls.wants_offload();
+    // Bytes after the last record must not extend the deadline.
+    if is_ended && !was_ended {
+        conn.end_tls();
+        conns.set_deadline(env, slot, END_TIME);
+    }
+    if wants_offload {
+        conns.outputs.push_back(Output::OffloadTls(id));
+    }
+    if conns.at(slot).wants_send() {
+        conns.mark_dirty(slot);
+    }
+    true
+}
 
-    #[cold]
-    fn refuse_tls(&mut self, env: &mut ShardEnv, slot: Slot, refusal: &TlsRefusal, bytes: &[u8]) {
-        self.refused(env, slot, refusal);
-        if *refusal == TlsRefusal::NoTls {
-            self.at(slot).tls = None;
-            if !matches!(bytes.first(), Some(&(rawsocket::MAGIC | mqtt::CONNECT))) {
-                self.push_bytes(env, slot, NO_TLS);
-            }
+#[cold]
+fn refuse_tls(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, refusal: &TlsRefusal, bytes: &[u8]) {
+    conns.refused(env, slot, refusal);
+    if *refusal == TlsRefusal::NoTls {
+        conns.at(slot).tls = None;
+        if !matches!(bytes.first(), Some(&(rawsocket::MAGIC | mqtt::CONNECT))) {
+            conns.push_bytes(env, slot, NO_TLS);
         }
-        self.close(env, slot, 1002);
     }
+    conns.close(env, slot, 1002);
+}
 
-    /// Refuses a client that speaks TLS to a listener without it. Returns false if it does not.
-    #[inline]
-    pub(crate) fn refuses_hello(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) -> bool {
-        let conn = self.at(slot);
-        let is_hello = bytes.first() == Some(&HELLO) && conn.handshake.is_empty() && conn.tls.is_none();
-        if is_hello {
-            self.refused(env, slot, &"it speaks TLS, which this listener does not: set tls_certificate");
-            self.push_bytes(env, slot, &ALERT);
-            self.close(env, slot, 1002);
-        }
-        is_hello
+/// Refuses a client that speaks TLS to a listener without it. Returns false if it does not.
+#[inline]
+pub(crate) fn refuses_hello(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) -> bool {
+    let conn = conns.at(slot);
+    let is_hello = bytes.first() == Some(&HELLO) && conn.handshake.is_empty() && conn.tls.is_none();
+    if is_hello {
+        conns.refused(env, slot, &"it speaks TLS, which this listener does not: set tls_certificate");
+        conns.push_bytes(env, slot, &ALERT);
+        conns.close(env, slot, 1002);
     }
+    is_hello
 }

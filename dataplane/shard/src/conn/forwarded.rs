@@ -12,49 +12,47 @@ use model::security::Network;
 use router::env::ShardEnv;
 use std::net::{IpAddr, Ipv4Addr};
 
-impl Conns {
-    /// Sets the origin of a connection by the head of a request, if a trusted proxy has sent it. Returns
-    /// whether one has.
-    #[inline]
-    pub(crate) fn follow_proxy(&mut self, slot: Slot, head: &[u8]) -> bool {
-        let Conn { listener, origin, .. } = *self.peek(slot);
-        let listener = &self.config.listeners[usize::from(listener)];
-        if listener.trusted_proxies.is_empty() {
-            return false;
-        }
-        let peer = self.addresses.proxies.get(&slot).copied().unwrap_or(origin);
-        if !is_proxy(listener, peer) {
-            return false;
-        }
-        self.addresses.proxies.insert(slot, peer);
-        self.at(slot).origin = match forwarded::source(head, |hop| trusts(listener, hop)) {
-            Source::Client(ip) => ip.into(),
-            Source::Hidden => Origin::Hidden,
-            Source::Proxy => peer,
-        };
-        true
+/// Sets the origin of a connection by the head of a request, if a trusted proxy has sent it. Returns
+/// whether one has.
+#[inline]
+pub(crate) fn follow_proxy(conns: &mut Conns, slot: Slot, head: &[u8]) -> bool {
+    let Conn { listener, origin, .. } = *conns.peek(slot);
+    let listener = &conns.config.listeners[usize::from(listener)];
+    if listener.trusted_proxies.is_empty() {
+        return false;
     }
+    let peer = conns.addresses.proxies.get(&slot).copied().unwrap_or(origin);
+    if !is_proxy(listener, peer) {
+        return false;
+    }
+    conns.addresses.proxies.insert(slot, peer);
+    conns.at(slot).origin = match forwarded::source(head, |hop| trusts(listener, hop)) {
+        Source::Client(ip) => ip.into(),
+        Source::Hidden => Origin::Hidden,
+        Source::Proxy => peer,
+    };
+    true
+}
 
-    /// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
-    pub(crate) fn admit_forwarded(&mut self, env: &mut ShardEnv, slot: Slot, head: &[u8]) -> bool {
-        let is_forwarded = self.follow_proxy(slot, head);
-        let origin = self.at(slot).origin;
-        !is_forwarded || self.admit_address(env, slot, origin)
-    }
+/// Counts a connection that a request gives to one client for good, if a trusted proxy has sent it.
+pub(crate) fn admit_forwarded(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, head: &[u8]) -> bool {
+    let is_forwarded = follow_proxy(conns, slot, head);
+    let origin = conns.at(slot).origin;
+    !is_forwarded || conns.admit_address(env, slot, origin)
+}
 
-    /// Makes a connection its proxy's again.
-    pub(crate) fn forget_forwarded(&mut self, slot: Slot) {
-        if let Some(peer) = self.addresses.proxies.remove(&slot) {
-            self.at(slot).origin = peer;
-        }
+/// Makes a connection its proxy's again.
+pub(crate) fn forget_forwarded(conns: &mut Conns, slot: Slot) {
+    if let Some(peer) = conns.addresses.proxies.remove(&slot) {
+        conns.at(slot).origin = peer;
     }
+}
 
-    /// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
-    pub(crate) fn admit_unless_proxy(&mut self, env: &mut ShardEnv, slot: Slot) -> bool {
-        let conn = self.at(slot);
-        let origin = conn.origin;
-        is_proxy(self.listener(slot), origin) || self.admit_address(env, slot, origin)
-    }
+/// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
+pub(crate) fn admit_unless_proxy(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) -> bool {
+    let conn = conns.at(slot);
+    let origin = conn.origin;
+    is_proxy(conns.listener(slot), origin) || conns.admit_address(env, slot, origin)
 }
 
 pub(super) fn is_proxy(listener: &Listener, peer: Origin) -> bool {

@@ -96,7 +96,7 @@ pub(crate) fn is_wamp_path(listener: &Listener, path: &str) -> bool {
 pub(crate) fn is_for_gateway(clients: &Conns, listener: &Listener, bytes: &[u8]) -> bool {
     requested_path(bytes).filter(|path| !listener.echo && !is_wamp_path(listener, path)).is_some_and(|path| {
         let is_direct = path.starts_with(CALL_PATH) || path.starts_with(PUBLISH_PATH);
-        (is_direct && clients.config.gateway.direct || !clients.apis.is_empty())
+        (is_direct && clients.config.gateway.direct || clients.has_apis)
             && !(listener.mqtt && offers_mqtt(bytes))
     })
 }

@@ -6,36 +6,34 @@ use codec::transport::{BatchPart, FrameError, LongBatch};
 use identity::Slot;
 use router::env::ShardEnv;
 
-impl Conns {
-    /// The next message that ends in `piece`. What is buffered counts as an incomplete message.
-    pub(crate) fn split_long_batch(
-        &mut self,
-        env: &mut ShardEnv,
-        slot: Slot,
-        piece: &mut &[u8],
-    ) -> Option<BatchPart> {
-        let conn = self.at(slot);
-        let new = LongBatch::new(conn.serializer, self.listener(slot).message_max as usize);
-        let batch = self.long_batches.entry(slot).or_insert(new);
-        env.partial_bytes -= batch.buffered_bytes();
-        let part = batch.next(piece);
-        env.partial_bytes += batch.buffered_bytes();
-        part
-    }
+/// The next message that ends in `piece`. What is buffered counts as an incomplete message.
+pub(crate) fn split_long_batch(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    slot: Slot,
+    piece: &mut &[u8],
+) -> Option<BatchPart> {
+    let conn = conns.at(slot);
+    let new = LongBatch::new(conn.serializer, conns.listener(slot).message_max as usize);
+    let batch = conns.long_batches.entry(slot).or_insert(new);
+    env.partial_bytes -= batch.buffered_bytes();
+    let part = batch.next(piece);
+    env.partial_bytes += batch.buffered_bytes();
+    part
+}
 
-    /// Whether the shard has the memory for what a batch has buffered.
-    pub(crate) fn long_batch_fits(&self, env: &ShardEnv, slot: Slot) -> bool {
-        env.partial_bytes as u64 <= env.config.memory_max / 2
-            || self.long_batches.get(&slot).is_none_or(|batch| batch.buffered_bytes() <= BEGINNING_BYTES_MAX)
-    }
+/// Whether the shard has the memory for what a batch has buffered.
+pub(crate) fn long_batch_fits(conns: &Conns, env: &ShardEnv, slot: Slot) -> bool {
+    env.partial_bytes as u64 <= env.config.memory_max / 2
+        || conns.long_batches.get(&slot).is_none_or(|batch| batch.buffered_bytes() <= BEGINNING_BYTES_MAX)
+}
 
-    /// Drops the state of a batch, if there is one.
-    ///
-    /// # Errors
-    /// The batch has ended inside a message.
-    pub(crate) fn end_long_batch(&mut self, env: &mut ShardEnv, slot: Slot) -> Result<(), FrameError> {
-        let Some(batch) = self.long_batches.remove(&slot) else { return Ok(()) };
-        env.partial_bytes -= batch.buffered_bytes();
-        batch.finish()
-    }
+/// Drops the state of a batch, if there is one.
+///
+/// # Errors
+/// The batch has ended inside a message.
+pub(crate) fn end_long_batch(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) -> Result<(), FrameError> {
+    let Some(batch) = conns.long_batches.remove(&slot) else { return Ok(()) };
+    env.partial_bytes -= batch.buffered_bytes();
+    batch.finish()
 }

@@ -1,8 +1,8 @@
 //! A client connection: its framing, phase, outbound queue and, after login, its session.
 
-pub(crate) mod addresses;
+mod addresses;
 pub(crate) mod away;
-pub(crate) mod bound;
+mod bound;
 pub(crate) mod bursts;
 pub(crate) mod compression;
 pub(crate) mod conns;
@@ -10,20 +10,22 @@ pub(crate) mod delivery;
 pub(crate) mod dropping;
 pub(crate) mod echo;
 pub(crate) mod encryption;
-mod forwarded;
+pub(crate) mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod hosted;
 pub(crate) mod http_side;
-mod long_batches;
+pub(crate) mod logins;
+pub(crate) mod long_batches;
 pub(crate) mod mqtt;
 pub(crate) mod outbound;
 pub(crate) mod pipelines;
 pub(crate) mod queues;
-pub(crate) mod ready;
-pub(crate) mod refusals;
+mod ready;
+mod refusals;
 pub(crate) mod table;
+mod timers;
 pub(crate) mod vitals;
-pub(crate) mod waiting;
+mod waiting;
 
 use crate::conn::away::Away;
 use crate::conn::compression::ConnDeflate;
@@ -33,6 +35,7 @@ use crate::conn::http_side::Http;
 use crate::conn::mqtt::MqttConn;
 use crate::conn::outbound::Outbound;
 use crate::session::Session;
+use crate::session::features::Features;
 use crate::session::joining::LoggingIn;
 use crate::tls::client::ClientTls;
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
@@ -75,57 +78,56 @@ pub(crate) struct Conn {
     /// `None` while its frames are being handled, and for MQTT.
     pub framer: Option<Framer>,
     /// Set if permessage-deflate was negotiated.
-    pub deflate: Option<Box<ConnDeflate>>,
+    deflate: Option<Box<ConnDeflate>>,
     /// Set if the connection is encrypted. Login asks [`Conn::tls_identity`].
     pub tls: Option<Box<ClientTls>>,
     pub id: ConnId,
     /// Longest message the peer accepts, in bytes.
     pub peer_message_max: u32,
     /// Bytes handed to the driver and not yet sent.
-    pub sending_bytes: u32,
+    sending_bytes: u32,
     /// Buffered bytes of an incomplete message.
-    pub partial_bytes: u32,
+    partial_bytes: u32,
     /// Additional login places that the buffered bytes take up before login.
-    pub login_places: u16,
+    login_places: u16,
     pub last_heard: Tick,
     /// Dropped events that the session has not been told about.
-    pub dropped: u32,
+    dropped: u32,
     pub phase: Phase,
     pub framing: Framing,
     pub serializer: Serializer,
     /// Listed in [`conns::Conns::ready`].
-    pub dirty: bool,
+    dirty: bool,
     /// The driver has a `SendBuf` of this connection.
-    pub sending: bool,
+    sending: bool,
     /// The driver has been told to stop reading.
     pub paused: bool,
     /// A ping has been sent and not answered.
-    pub pinged: bool,
+    pinged: bool,
     /// Data was sent since the peer last proved that it had received everything.
-    pub unacknowledged: bool,
+    unacknowledged: bool,
     /// The client asked for the trust level of publications.
-    pub wants_trust_level: bool,
+    wants_trust_level: bool,
     /// The session is detached, so its events are kept.
-    pub keeps_events: bool,
+    keeps_events: bool,
     pub listener: u16,
     pub origin: Origin,
     /// The PROXY header has been read.
-    pub proxy_header_read: bool,
+    proxy_header_read: bool,
     /// A session on this connection has ended with GOODBYE.
-    pub served: bool,
+    served: bool,
     /// Before login: when to close the connection. After login: when to check it next.
     pub deadline: Tick,
     /// When its only valid entry in the timer wheel fires.
     pub scheduled: Tick,
     /// The part of the transport handshake received so far.
-    pub handshake: Vec<u8>,
+    handshake: Vec<u8>,
     /// Received bytes postponed to a later turn.
     #[expect(clippy::box_collection, reason = "most connections have none")]
     pub postpone: Option<Box<Vec<u8>>>,
     /// Set for connections that receive HTTP requests and for HTTP transports.
     pub http: Option<Http>,
-    /// The connection has ended; its slot is freed when the session has left all tables.
-    pub gone: bool,
+    gone: bool,
     /// Set when the session is detached or carried by another connection.
     pub away: Option<Box<Away>>,
     /// Set between HELLO and WELCOME in realms with users.
@@ -228,6 +230,38 @@ impl Conn {
             (Some(_), _) => Protocol::Mqtt,
             (None, Some(_)) => Protocol::Gateway,
         }
+    }
+
+    /// Notes that the peer is alive.
+    #[inline]
+    pub const fn heard(&mut self, now: Tick) {
+        (self.last_heard, self.pinged) = (now, false);
+    }
+
+    /// The driver has output of this connection.
+    pub const fn is_sending(&self) -> bool {
+        self.sending
+    }
+
+    /// The connection has ended; its slot is freed when the session has left all tables.
+    pub const fn is_gone(&self) -> bool {
+        self.gone
+    }
+
+    /// It waits for its first login.
+    pub const fn is_new(&self) -> bool {
+        self.phase.is_login() && !self.served
+    }
+
+    /// Its last session has left all tables, so events are for the next one.
+    pub const fn forget_losses(&mut self) {
+        self.dropped = 0;
+    }
+
+    /// Copies from the session's features what event delivery needs to know.
+    pub fn follow_features(&mut self) {
+        self.wants_trust_level =
+            self.session.as_ref().is_some_and(|it| it.features.has(Features::SUBSCRIBER_TRUST));
     }
 
     /// Bytes that wait for the client, in any form.

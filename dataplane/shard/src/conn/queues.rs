@@ -2,8 +2,9 @@
 
 use crate::config::ShardConfig;
 use crate::conn::conns::Conns;
+use crate::conn::http_side::Ended;
 use crate::conn::ready::Ready;
-use crate::conn::{Conn, Phase};
+use crate::conn::{Conn, Phase, long_batches};
 use crate::output::Output;
 use base::limits::LOGIN_PLACE_BYTES;
 use bytes::Bytes;
@@ -45,7 +46,7 @@ pub(crate) enum Queued {
 }
 
 /// The state that queuing changes, borrowed separately from the connections.
-pub(crate) struct Queues<'a> {
+pub(super) struct Queues<'a> {
     pub env: &'a mut ShardEnv,
     pub config: &'a ShardConfig,
     pub ready: &'a mut Ready,
@@ -195,17 +196,8 @@ impl Conns {
         self.mark_dirty(slot);
     }
 
-    /// Counts a pending login that ends without a session.
-    pub(crate) fn login_failed(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let conn = self.at(slot);
-        if conn.phase.is_login() {
-            env.metrics.add(Counter::HandshakesFailed, (!conn.served).into());
-            self.uncount_login(slot);
-        }
-    }
-
     /// Gives the peer a moment to close its end first, after everything was sent.
-    pub(crate) fn linger(&mut self, env: &ShardEnv, slot: Slot) {
+    pub(super) fn linger(&mut self, env: &ShardEnv, slot: Slot) {
         self.at(slot).phase = Phase::Lingering;
         self.set_deadline(env, slot, LINGER_TIME);
     }
@@ -213,11 +205,12 @@ impl Conns {
     /// Frees the slot of a connection and closes its socket.
     pub fn remove(&mut self, env: &mut ShardEnv, slot: Slot) {
         self.login_failed(env, slot);
+        self.drop_partial(env, slot);
         let conn = self.slots[slot.index()].take().expect("the slot is occupied");
         self.queued_bytes -= conn.hosted.as_ref().map_or(0, |hosted| hosted.queued_bytes());
         self.len -= 1;
         self.watches.remove(&slot);
-        _ = self.end_long_batch(env, slot);
+        _ = long_batches::end_long_batch(self, env, slot);
         self.addresses.closed(slot);
         if conn.away.is_none() {
             self.by_listener[usize::from(conn.listener)] -= u32::from(!conn.is_hosted());
@@ -225,13 +218,45 @@ impl Conns {
             self.holders -= 1;
         }
         self.queued_bytes -= conn.held_bytes();
-        env.partial_bytes -= conn.partial_bytes as usize;
-        self.login_places -= u32::from(conn.login_places);
         self.context_bytes -= conn.context_bytes();
         if conn.transport_kind().is_none() && !conn.is_hosted() {
             self.outputs.push_back(Output::Close(conn.id));
         }
-        self.ended_transports.extend(conn.http_end(false));
+        self.ended.extend(conn.http_end(false));
+    }
+
+    /// Ends a connection whose slot stays occupied until its session has left all tables.
+    pub fn abandon(&mut self, env: &mut ShardEnv, slot: Slot) {
+        self.login_failed(env, slot);
+        let conn = self.at(slot);
+        (conn.gone, conn.phase) = (true, Phase::Lingering);
+        let ended = conn.http_end(true);
+        self.ended.extend(ended);
+        self.discard_queue(env, slot);
+    }
+
+    /// Has a connection closed after the current input, because its client reads too slowly.
+    pub fn overflow(&mut self, id: ConnId) {
+        self.overflowed.push(id);
+    }
+
+    #[inline]
+    pub fn take_overflowed(&mut self) -> Option<ConnId> {
+        self.overflowed.pop()
+    }
+
+    /// Takes the latest end of an HTTP connection, a transport or a hosted session, if `is_wanted`.
+    #[inline]
+    pub fn take_ended(&mut self, is_wanted: impl FnOnce(&mut Ended) -> bool) -> Option<Ended> {
+        self.ended.pop_if(is_wanted)
+    }
+
+    /// Drops the incomplete message of a connection that is read no further.
+    pub fn drop_partial(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let conn = self.at(slot);
+        conn.framer = None;
+        env.partial_bytes -= std::mem::take(&mut conn.partial_bytes) as usize;
+        self.take_login_places(env, slot, 0);
     }
 
     /// Updates the number of bytes buffered for a connection's incomplete message, or request (`http`).
@@ -256,20 +281,6 @@ impl Conns {
         has_place && (held <= before || fits)
     }
 
-    /// A pending login that buffers more than [`LOGIN_PLACE_BYTES`] takes up additional login places, so that
-    /// clients before login never use more memory in total than the limit on logins allows. Half of the
-    /// places stay reserved for the others. Returns false if not enough places are left.
-    #[cold]
-    fn take_login_places(&mut self, env: &ShardEnv, slot: Slot, held: usize) -> bool {
-        let conn = self.at(slot);
-        let wanted = if conn.phase.is_login() { held.saturating_sub(1) / LOGIN_PLACE_BYTES } else { 0 };
-        let before = std::mem::replace(&mut conn.login_places, wanted as u16);
-        self.login_places = self.login_places + wanted as u32 - u32::from(before);
-        let room = env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32);
-        let is_more = wanted > usize::from(before);
-        !is_more || self.login_places <= room / 2 && self.logins + self.login_places <= room
-    }
-
     /// Why this shard can accept no further connection on a listener, if one of its limits is reached.
     pub fn has_no_room(&self, env: &ShardEnv, listener: usize) -> Option<&'static str> {
         let share = |max: u32| max.div_ceil(env.config.shards as u32);
@@ -277,7 +288,7 @@ impl Conns {
             Some("the process has reached its limit of open files: raise it (ulimit -n, LimitNOFILE=)")
         } else if self.by_listener[listener] >= share(self.config.listeners[listener].connections_max) {
             Some("the listener has reached its limit of connections")
-        } else if self.logins + self.login_places >= share(env.config.limits.logins_pending_max) {
+        } else if self.logins.is_full(env) {
             Some("too many logins are pending")
         } else {
             None

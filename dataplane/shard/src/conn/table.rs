@@ -14,7 +14,7 @@ impl SessionTable for Conns {
     }
 
     fn count(&self) -> u32 {
-        self.sessions
+        self.ids.len() as u32
     }
 
     fn ids(&self) -> &BTreeMap<u64, Slot> {
@@ -22,7 +22,7 @@ impl SessionTable for Conns {
     }
 
     fn info(&self, slot: Slot) -> Option<SessionInfo<'_>> {
-        let conn = self.slots.get(slot.index())?.as_deref()?;
+        let conn = self.find(slot)?;
         let session = conn.session.as_deref()?;
         Some(SessionInfo {
             id: session.id,

@@ -35,12 +35,12 @@ pub struct Vitals {
 }
 
 impl Vitals {
-    /// A number that changes whenever the peer takes data. `sending`: bytes handed to the driver.
-    pub(crate) fn mark(&self, sending: u32) -> u64 {
+    /// A number that changes whenever the peer takes data.
+    pub(crate) fn mark(&self, conn: &Conn) -> u64 {
         match self.tcp {
             Some(tcp) => tcp.bytes,
             // The kernel buffers little for a local socket, and the amount changes as the peer reads.
-            None => u64::from(sending) << 32 | u64::from(self.waiting),
+            None => u64::from(conn.sending_bytes) << 32 | u64::from(self.waiting),
         }
     }
 }
@@ -92,112 +92,110 @@ impl Conn {
     }
 }
 
-impl Conns {
-    /// Handles the timer of a connection with a session: after a long silence, pings or examines it.
-    pub(crate) fn check_idle(&mut self, env: &mut ShardEnv, id: ConnId) {
-        let interval = ticks(self.config.timeouts.ping_interval);
-        let timeout = ticks(self.config.timeouts.ping_timeout);
-        let tick = env.tick;
-        let conn = self.at(id.slot);
-        let idle: Tick = tick - conn.last_heard;
-        let next = if idle < interval {
-            conn.last_heard + interval
-        } else if conn.answers_pings() && !conn.pinged {
-            conn.pinged = true;
-            self.watches.remove(&id.slot);
-            env.budget.spend(PING_NS);
-            self.push_ping(id.slot);
-            tick + timeout
-        } else if idle < interval + timeout {
-            conn.last_heard + interval + timeout
+/// Handles the timer of a connection with a session: after a long silence, pings or examines it.
+pub(crate) fn check_idle(conns: &mut Conns, env: &mut ShardEnv, id: ConnId) {
+    let interval = ticks(conns.config.timeouts.ping_interval);
+    let timeout = ticks(conns.config.timeouts.ping_timeout);
+    let tick = env.tick;
+    let conn = conns.at(id.slot);
+    let idle: Tick = tick - conn.last_heard;
+    let next = if idle < interval {
+        conn.last_heard + interval
+    } else if conn.answers_pings() && !conn.pinged {
+        conn.pinged = true;
+        conns.watches.remove(&id.slot);
+        env.budget.spend(PING_NS);
+        push_ping(conns, id.slot);
+        tick + timeout
+    } else if idle < interval + timeout {
+        conn.last_heard + interval + timeout
+    } else {
+        if conn.answers_pings() || conn.held_bytes() > 0 || conn.unacknowledged {
+            env.budget.spend(EXAMINE_NS);
+            conns.outputs.push_back(Output::Examine(id));
         } else {
-            if conn.answers_pings() || conn.held_bytes() > 0 || conn.unacknowledged {
-                env.budget.spend(EXAMINE_NS);
-                self.outputs.push_back(Output::Examine(id));
-            } else {
-                self.watches.remove(&id.slot);
-            }
-            tick + timeout
-        };
-        self.at(id.slot).deadline = next;
-        self.schedule(id.slot, next);
-    }
+            conns.watches.remove(&id.slot);
+        }
+        tick + timeout
+    };
+    conns.at(id.slot).deadline = next;
+    conns.schedule(id.slot, next);
+}
 
-    /// Queues a ping ahead of all other output.
-    fn push_ping(&mut self, slot: Slot) {
-        const TEXT: &[u8] = b"signalbox";
-        let conn = self.at(slot);
-        let mut frame = Vec::with_capacity(TEXT.len() + HEADER_BYTES_MAX);
-        conn.write_control(FrameKind::Ping, TEXT, &mut frame);
-        self.queued_bytes += self.at(slot).out.put_first(frame);
-        self.mark_dirty(slot);
-    }
+/// Queues a ping ahead of all other output.
+fn push_ping(conns: &mut Conns, slot: Slot) {
+    const TEXT: &[u8] = b"signalbox";
+    let conn = conns.at(slot);
+    let mut frame = Vec::with_capacity(TEXT.len() + HEADER_BYTES_MAX);
+    conn.write_control(FrameKind::Ping, TEXT, &mut frame);
+    conns.queued_bytes += conns.at(slot).out.put_first(frame);
+    conns.mark_dirty(slot);
+}
 
-    fn is_alive(&mut self, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
-        let time = self.config.timeouts.ping_timeout;
-        let (stall_time, tick) = (time.max(STALL_TIME_MIN), env.tick);
-        let conn = self.at(id.slot);
-        let (pings, held) = (conn.answers_pings(), conn.held_bytes());
-        let left = held + vitals.waiting as usize;
-        let mark = vitals.mark(conn.sending_bytes);
-        if left == 0 && !pings {
-            conn.unacknowledged = false;
-            self.watches.remove(&id.slot);
-            return true;
-        }
-        let watch = self.watches.get_mut(&id.slot).filter(|watch| watch.generation == id.generation);
-        let Some(watch) = watch else {
-            let silence = vitals.tcp.map_or(Duration::ZERO, |tcp| tcp.silence);
-            // The peer received the ping promptly but did not answer, or it is gone.
-            let is_unresponsive = left == 0 && silence >= time / 2;
-            // A live peer reads a local socket immediately.
-            let is_local = pings && vitals.tcp.is_none() && held == 0;
-            if is_unresponsive || is_local || silence >= stall_time {
-                return false;
-            }
-            let has_ping = (left == 0).then_some(tick);
-            let ping_at = mark + left as u64;
-            let watch = Watch { generation: id.generation, mark, moved: tick, ping_at, has_ping };
-            self.watches.insert(id.slot, watch);
-            self.set_deadline(env, id.slot, time / EXAMINATIONS);
-            return true;
-        };
-        if watch.mark != mark {
-            (watch.mark, watch.moved) = (mark, tick);
-        }
-        let has_all = left == 0 || vitals.tcp.is_some() && mark >= watch.ping_at;
-        if pings && watch.has_ping.is_none() && has_all {
-            watch.has_ping = Some(tick);
-        }
-        let is_stalled = left > 0 && tick - watch.moved >= ticks(stall_time);
-        let is_unresponsive = watch.has_ping.is_some_and(|since| tick - since >= ticks(time));
-        if is_stalled || is_unresponsive {
+fn is_alive(conns: &mut Conns, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
+    let time = conns.config.timeouts.ping_timeout;
+    let (stall_time, tick) = (time.max(STALL_TIME_MIN), env.tick);
+    let conn = conns.at(id.slot);
+    let (pings, held) = (conn.answers_pings(), conn.held_bytes());
+    let left = held + vitals.waiting as usize;
+    let mark = vitals.mark(conn);
+    if left == 0 && !pings {
+        conn.unacknowledged = false;
+        conns.watches.remove(&id.slot);
+        return true;
+    }
+    let watch = conns.watches.get_mut(&id.slot).filter(|watch| watch.generation == id.generation);
+    let Some(watch) = watch else {
+        let silence = vitals.tcp.map_or(Duration::ZERO, |tcp| tcp.silence);
+        // The peer received the ping promptly but did not answer, or it is gone.
+        let is_unresponsive = left == 0 && silence >= time / 2;
+        // A live peer reads a local socket immediately.
+        let is_local = pings && vitals.tcp.is_none() && held == 0;
+        if is_unresponsive || is_local || silence >= stall_time {
             return false;
         }
-        self.set_deadline(env, id.slot, time / EXAMINATIONS);
-        true
+        let has_ping = (left == 0).then_some(tick);
+        let ping_at = mark + left as u64;
+        let watch = Watch { generation: id.generation, mark, moved: tick, ping_at, has_ping };
+        conns.watches.insert(id.slot, watch);
+        conns.set_deadline(env, id.slot, time / EXAMINATIONS);
+        return true;
+    };
+    if watch.mark != mark {
+        (watch.mark, watch.moved) = (mark, tick);
     }
+    let has_all = left == 0 || vitals.tcp.is_some() && mark >= watch.ping_at;
+    if pings && watch.has_ping.is_none() && has_all {
+        watch.has_ping = Some(tick);
+    }
+    let is_stalled = left > 0 && tick - watch.moved >= ticks(stall_time);
+    let is_unresponsive = watch.has_ping.is_some_and(|since| tick - since >= ticks(time));
+    if is_stalled || is_unresponsive {
+        return false;
+    }
+    conns.set_deadline(env, id.slot, time / EXAMINATIONS);
+    true
+}
 
-    /// Whether the peer is dead, judging by what the kernel knows.
-    pub fn is_dead(&mut self, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
-        let timeouts = &self.config.timeouts;
-        let patience = ticks(timeouts.ping_interval) + ticks(timeouts.ping_timeout);
-        let conn = self.at(id.slot);
-        if env.tick - conn.last_heard < patience || conn.answers_pings() && !conn.pinged {
-            return false;
-        }
-        if vitals.unread {
-            // The peer has sent data that the shard has not read yet.
-            (conn.last_heard, conn.pinged) = (env.tick, false);
-            return false;
-        }
-        if self.is_alive(env, id, vitals) {
-            return false;
-        }
-        env.metrics.count(Counter::PingTimeouts);
-        self.watches.remove(&id.slot);
-        // The timer entry has fired; a detached session needs a new one.
-        self.at(id.slot).scheduled = Tick::MAX;
-        true
+/// Whether the peer is dead, judging by what the kernel knows.
+pub(crate) fn is_dead(conns: &mut Conns, env: &mut ShardEnv, id: ConnId, vitals: Vitals) -> bool {
+    let timeouts = &conns.config.timeouts;
+    let patience = ticks(timeouts.ping_interval) + ticks(timeouts.ping_timeout);
+    let conn = conns.at(id.slot);
+    if env.tick - conn.last_heard < patience || conn.answers_pings() && !conn.pinged {
+        return false;
     }
+    if vitals.unread {
+        // The peer has sent data that the shard has not read yet.
+        conn.heard(env.tick);
+        return false;
+    }
+    if is_alive(conns, env, id, vitals) {
+        return false;
+    }
+    env.metrics.count(Counter::PingTimeouts);
+    conns.watches.remove(&id.slot);
+    // The timer entry has fired; a detached session needs a new one.
+    conns.at(id.slot).scheduled = Tick::MAX;
+    true
 }

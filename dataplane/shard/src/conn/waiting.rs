@@ -6,10 +6,39 @@ use crate::conn::conns::Conns;
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::env::ShardEnv;
+use std::collections::VecDeque;
 use std::time::Instant;
 
 /// After this many buffered bytes the next input may complete a long message.
 const LONG_BYTES_MIN: u32 = 64 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Postponed {
+    /// Connections with postponed input, in order of arrival; each once, because it is not read meanwhile.
+    waiting: VecDeque<ConnId>,
+    pauses_current: bool,
+}
+
+impl Postponed {
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// When postponed input can be handled.
+    pub fn deadline(&self, env: &ShardEnv) -> Option<Instant> {
+        (!self.waiting.is_empty()).then(|| env.long_input_at.max(env.now))
+    }
+
+    /// Stops reading the connection whose input is being handled.
+    pub const fn pause_current(&mut self) {
+        self.pauses_current = true;
+    }
+
+    #[inline]
+    pub fn take_pause(&mut self) -> bool {
+        std::mem::take(&mut self.pauses_current)
+    }
+}
 
 impl Conns {
     /// Whether input must be postponed: it may be expensive, and the turn's budget is spent or another such
@@ -27,11 +56,6 @@ impl Conns {
         env.budget.is_spent() && self.at(slot).tls.as_ref().is_some_and(|tls| tls.is_greeting())
     }
 
-    /// When postponed input can be handled.
-    pub(crate) fn next_postponed(&self, env: &ShardEnv) -> Option<Instant> {
-        (!self.waiting.is_empty()).then(|| env.long_input_at.max(env.now))
-    }
-
     /// Postpones received bytes to a later turn.
     #[cold]
     pub(crate) fn postpone(&mut self, env: &mut ShardEnv, slot: Slot, bytes: &[u8]) {
@@ -45,19 +69,19 @@ impl Conns {
         let conn = self.at(slot);
         conn.postpone.get_or_insert_default().extend_from_slice(bytes);
         conn.paused = true;
-        self.is_put_off = true;
+        self.postponed.pause_current();
     }
 
     /// Has a job handle the input that was kept, if any.
     pub(crate) fn wake_input(&mut self, slot: Slot) {
         let conn = self.at(slot);
         let id = conn.postpone.is_some().then_some(conn.id);
-        self.waiting.extend(id);
+        self.postponed.waiting.extend(id);
     }
 
     /// Takes the input that has waited longest. `None` if its connection has ended.
     pub fn take_waiting(&mut self) -> Option<(ConnId, Vec<u8>)> {
-        let id = self.waiting.pop_front()?;
+        let id = self.postponed.waiting.pop_front()?;
         let conn = self.get(id)?;
         let bytes = conn.postpone.take()?;
         conn.paused = false;

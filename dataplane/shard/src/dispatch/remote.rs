@@ -3,7 +3,7 @@
 use crate::conn::away::Carrier;
 use crate::output::Flow;
 use crate::resume::tunnel::Far;
-use crate::service::Sessions;
+use crate::service::remote;
 use crate::{Shard, mqtt};
 use base::ids::ShardId;
 use identity::ConnId;
@@ -11,7 +11,6 @@ use model::metrics::Counter;
 use model::relay::{self, Kind};
 use router::dealer::lost::LostCalls;
 use router::mesh::{Batch, Feeder, Item, ToHolder, ToTunnel};
-use router::meta::gather::Asker;
 use router::relay::Loss;
 use router::relay::carry::unpack;
 use router::relay::circuit::Role;
@@ -39,42 +38,22 @@ impl Shard {
     #[inline]
     fn node_frame(&mut self, circuit: &mut Frames, bytes: &[u8]) -> Result<(), BadFrame> {
         let frame = relay::Frame::check(bytes)?;
-        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
-        router.cx.env.metrics.count(Counter::RelayFramesReceived);
+        self.sessions.count(Counter::RelayFramesReceived);
         match (frame.kind, circuit.role) {
-            (Kind::Ask, Role::Guest) => {
-                let asker = Asker::Node { slot: circuit.slot, circuit: circuit.id, token: frame.id };
-                let query = frame.payload.args.ok_or(BadFrame::Extra)?;
-                known(meta.asked_by_node(router, asker, frame.realm, query))?;
-            }
-            // An answer that comes too late finds nobody.
-            (Kind::Tell, Role::Lane(at)) => {
-                let part = frame.payload.args.ok_or(BadFrame::Extra)?;
-                let node = router.cx.relay.node_of(at);
-                known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
-            }
             (Kind::ToHolder, Role::Guest) => {
                 let (op, bytes) = unpack(&frame, ToHolder::from_number)?;
                 let from = (circuit.slot, circuit.id, frame.id);
-                let is_known = self.resumption.guest_to_holder(&mut self.sessions, from, op, bytes);
+                let is_known = self.resumption().guest_to_holder(from, op, bytes);
                 // The next frame has another sender.
                 self.cx().env.feeder = Feeder::Nobody;
-                known(is_known)?;
+                remote::known(is_known)?;
             }
             (Kind::ToTunnel, Role::Lane(at)) => {
                 let (op, bytes) = unpack(&frame, ToTunnel::from_number)?;
-                self.resumption.handle_tunnel_message(&mut self.sessions, Far::Lane(at), frame.id, op, bytes);
+                self.resumption().handle_tunnel_message(Far::Lane(at), frame.id, op, bytes);
             }
             (Kind::ClientIds, _) => mqtt::takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
-            (Kind::Hold, Role::Guest) => {
-                let &[on] = frame.extra else { return Err(BadFrame::Extra) };
-                let shards = router.cx.env.config.shards;
-                let is_ours =
-                    |feeder: &Feeder| matches!(feeder, Feeder::Here { shard, .. } if shard.index() < shards);
-                let feeder = Feeder::named(frame.id).filter(is_ours).ok_or(BadFrame::Extra)?;
-                pushback.hold_feeder(&mut router.cx, feeder, on != 0);
-            }
-            _ => router.node_frame(circuit, &frame)?,
+            _ => remote::node_frame(&mut self.sessions, circuit, &frame)?,
         }
         self.sessions.settle();
         Ok(())
@@ -84,22 +63,22 @@ impl Shard {
     #[cold]
     pub(super) fn handle_losses(&mut self) {
         for loss in std::mem::take(&mut self.cx().relay.losses) {
-            let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+            let router = &mut self.sessions.router;
             match loss {
                 Loss::Lane { node, at, calls, error, text } => {
                     router
                         .dealer
                         .lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), error, text));
                     router.broker.acks_lost(&mut router.cx, node, at);
-                    meta.queries_lost(router, node, at);
-                    self.resumption.tunnels_lost(&mut self.sessions, at);
+                    remote::lane_lost(&mut self.sessions, node, at);
+                    self.resumption().tunnels_lost(at);
                 }
                 Loss::Guest { slot, circuit, calls } => {
-                    pushback.clear_congestion(&mut router.cx, slot);
-                    router.abandon_guest(slot, circuit, calls);
-                    self.resumption.guest_tunnels_lost(&mut self.sessions, circuit);
+                    remote::circuit_lost(&mut self.sessions, slot);
+                    self.sessions.router.abandon_guest(slot, circuit, calls);
+                    self.resumption().guest_tunnels_lost(circuit);
                 }
-                Loss::Circuit { slot } => pushback.clear_congestion(&mut router.cx, slot),
+                Loss::Circuit { slot } => remote::circuit_lost(&mut self.sessions, slot),
                 Loss::Routes(source) => router.void_routes(source),
             }
         }
@@ -109,13 +88,7 @@ impl Shard {
 
     #[inline]
     pub(crate) fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
-        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
         match *item {
-            Item::Hold { feeder, on } => pushback.hold_feeder(&mut router.cx, feeder, on),
-            Item::Ask { realm, token, query } => {
-                meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
-            }
-            Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
             Item::ClientIds { token, is_answer, id_claims: claims } => {
                 mqtt::takeover::claims_from_shard(
                     &mut self.sessions,
@@ -127,29 +100,18 @@ impl Shard {
             }
             Item::ToHolder { tunnel, op, bytes } => {
                 let carrier = Carrier { shard: from, tunnel };
-                self.resumption.handle_for_holder(&mut self.sessions, carrier, op, batch.bytes(bytes));
+                self.resumption().handle_for_holder(carrier, op, batch.bytes(bytes));
                 self.cx().env.feeder = Feeder::Nobody;
             }
             Item::ToTunnel { tunnel, op, bytes } => {
                 let bytes = batch.bytes(bytes);
-                self.resumption.handle_tunnel_message(
-                    &mut self.sessions,
-                    Far::Shard(from),
-                    tunnel,
-                    op,
-                    bytes,
-                );
+                self.resumption().handle_tunnel_message(Far::Shard(from), tunnel, op, bytes);
             }
             Item::TransportRequest { .. } | Item::TransportAnswer { .. } => {
-                self.transports.mesh_http(&mut self.sessions, from, batch, item);
+                self.transports().mesh_http(from, batch, item);
             }
-            _ => router.mesh_item(from, batch, item),
+            _ => remote::mesh_item(&mut self.sessions, from, batch, item),
         }
         self.sessions.settle();
     }
-}
-
-/// Another node has sent what no node packs, unless `is_known`.
-fn known(is_known: bool) -> Result<(), BadFrame> {
-    if is_known { Ok(()) } else { Err(BadFrame::Extra) }
 }

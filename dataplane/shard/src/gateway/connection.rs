@@ -10,12 +10,11 @@ use crate::gateway::respond::Style;
 use crate::output::Output;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
-use apispec::{Operation, Values};
+use apispec::{Operation, Table, Values};
 use base::uri::wamp;
 use bytes::{Buf, BytesMut};
 use codec::http::{Problem, Reader};
 use identity::Slot;
-
 use router::env::ShardEnv;
 use router::env::slots::SlotPool;
 use router::env::timers::{Tick, ticks};
@@ -88,6 +87,7 @@ pub(super) struct Exchange<'g, F> {
     pub session_slots: &'g mut SlotPool,
     pub endpoints: &'g mut Endpoints,
     pub forwards: &'g mut Forwards,
+    pub apis: &'g Table,
 }
 
 impl<F: Frontends> Exchange<'_, F> {
@@ -116,7 +116,7 @@ impl<F: Frontends> Exchange<'_, F> {
         }
         if self.state.held.len() > HELD_BYTES_MAX {
             self.state.is_paused = true;
-            self.sessions.router.cx.clients.is_put_off = true;
+            self.sessions.router.cx.clients.postponed.pause_current();
         }
         None
     }
@@ -139,13 +139,13 @@ impl<F: Frontends> Exchange<'_, F> {
         }
         if self.state.held.len() <= HELD_BYTES_MAX && std::mem::take(&mut self.state.is_paused) {
             let id = self.conn().id;
-            self.clients().outputs.push_back(Output::ResumeReads(id));
+            self.clients().ask_driver(Output::ResumeReads(id));
         }
     }
 
     /// False between the end of a connection and the end of the input that ended it.
     pub fn has_socket(&self) -> bool {
-        self.sessions.router.cx.clients.slots[self.slot.index()].is_some()
+        self.sessions.router.cx.clients.find(self.slot).is_some()
     }
 
     fn advance(&mut self, bytes: &mut &[u8]) {
@@ -214,12 +214,8 @@ impl<F: Frontends> Exchange<'_, F> {
         }
     }
 
+    /// Handles the deadline of the connection.
     pub fn check(&mut self) {
-        let (deadline, tick) = (self.conn().deadline, self.env().tick);
-        if deadline > tick {
-            return self.sessions.router.cx.clients.schedule(self.slot, deadline);
-        }
-        self.conn().scheduled = Tick::MAX;
         let is_open = self.conn().phase == Phase::Http;
         if is_open && self.state.step == Step::Streaming && self.keep_stream_alive() {
             return;

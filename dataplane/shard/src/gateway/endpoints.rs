@@ -6,6 +6,7 @@
 //! ```
 //! Invariant: a connection has at most one password with the logins thread, so each answer finds its request.
 
+use crate::conn::logins::logins_max;
 use crate::gateway::Gateway;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Outcome, Token};
@@ -61,9 +62,8 @@ impl Endpoints {
         endpoint: &Endpoint,
     ) -> Option<Outcome> {
         // A wave of ordinary requests waits as other logins do.
-        let config = &sessions.router.cx.env.config;
         let bytes = request.body.len() + request.head.query.len() + request.head.cookies().len();
-        let share = config.limits.logins_pending_max.div_ceil(config.shards as u32) as usize;
+        let share = logins_max(&sessions.router.cx.env) as usize;
         let parked_max =
             if bytes <= LOGIN_PLACE_BYTES { share.max(PARKED_LONG_MAX) } else { PARKED_LONG_MAX };
         if self.parked.len() >= parked_max || self.checks_for(sessions.conn(token.slot).id) {
@@ -80,25 +80,20 @@ impl Endpoints {
         self.queued.remove(&token.number);
     }
 
-    pub fn checks_for(&self, conn: ConnId) -> bool {
+    fn checks_for(&self, conn: ConnId) -> bool {
         self.checks.contains_key(&(conn.slot, conn.generation))
     }
 
     /// Has the next password checked, or gives the order in its turn.
     fn advance(&mut self, sessions: &mut Sessions<impl Frontends>, mut parked: Parked) {
         let cx = &mut sessions.router.cx;
-        let (shard, Token { slot, number }) = (cx.env.me, parked.token);
+        let Token { slot, number } = parked.token;
         if let Some((keyword, name, password)) = parked.logins.pop() {
             let (conn, realm) = (cx.clients.at(slot), parked.realm.clone());
             let hello =
                 Hello { realm, authid: Some(name), client: client(conn.origin, None), ..Hello::default() };
             self.checks.insert((slot, conn.id.generation), (number, keyword));
-            let conn = conn.id;
-            cx.clients.login_requests.push_back(login::Request {
-                shard,
-                conn,
-                step: Step::Verify(Box::new(hello), password),
-            });
+            sessions.request_login(slot, Step::Verify(Box::new(hello), password));
         } else if parked.procedure.starts_with("oauth2.") {
             self.queued.insert(number);
         } else {
@@ -106,7 +101,7 @@ impl Endpoints {
             parked.order(&mut cx.env);
         }
         self.parked.insert(number, parked);
-        self.order_queued(&mut cx.env);
+        self.order_queued(&mut sessions.router.cx.env);
     }
 
     fn order_queued(&mut self, env: &mut ShardEnv) {
@@ -120,6 +115,14 @@ impl Endpoints {
 }
 
 impl Gateway {
+    pub fn checks_password_of(&self, conn: ConnId) -> bool {
+        self.endpoints.checks_for(conn)
+    }
+
+    pub fn has_ordered(&self, number: u64) -> bool {
+        self.endpoints.parked.contains_key(&number) || self.endpoints.ordered.contains(&number)
+    }
+
     #[cold]
     pub fn password_checked(
         &mut self,

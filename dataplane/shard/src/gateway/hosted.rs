@@ -1,7 +1,7 @@
 //! The session that a connection of the gateway (the *host*) keeps in a slot of its own.
 //!
-//! The host submits [`Submission`]s and takes [`Reply`]s, as values. The service checks them like the requests
-//! of any session, so rights, limits, dynamic authorizers and back-pressure have one implementation.
+//! The host submits [`Submission`]s and takes [`Reply`]s, as values. The service checks them like those of
+//! any session, so rights, limits, dynamic authorizers and back-pressure have one implementation.
 //!
 //! Invariants: a hosted connection always counts as sending, so the driver never sees it; it has no timer of
 //! its own, and its host closes it.
@@ -107,12 +107,16 @@ const fn empty_list(serializer: Serializer) -> &'static [u8] {
 
 /// Takes the oldest reply to a hosted session.
 pub(super) fn take_reply(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> Option<Reply> {
-    let cx = &mut sessions.router.cx;
-    if let Some(reply) = cx.clients.take_reply(id) {
-        sessions.pushback.relieve(cx, id.slot);
+    if let Some(reply) = sessions.router.cx.clients.take_reply(id) {
+        sessions.relieve(id.slot);
         return Some(reply);
     }
-    let is_open = cx.clients.get(id).is_some_and(|conn| matches!(conn.phase, Phase::Login | Phase::Open));
+    let is_open = sessions
+        .router
+        .cx
+        .clients
+        .get(id)
+        .is_some_and(|conn| matches!(conn.phase, Phase::Login | Phase::Open));
     (!is_open).then(|| ended(Cause::Unavailable, TRY_LATER))
 }
 
@@ -213,10 +217,10 @@ fn ended(cause: Cause<'_>, text: &str) -> Reply {
 /// Ends a hosted session and cancels its calls. Returns true if its slot is free now; otherwise the host
 /// is told when it is, like the end of a transport.
 pub(super) fn close(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> bool {
-    if sessions.router.cx.clients.get(id).is_some_and(|conn| !conn.gone) {
+    if sessions.router.cx.clients.get(id).is_some_and(|conn| !conn.is_gone()) {
         sessions.forget(id.slot);
     }
-    sessions.router.cx.clients.ended_transports.pop_if(|ended| ended.id == id && !ended.keeps_slot).is_some()
+    sessions.router.cx.clients.take_ended(|ended| ended.id == id && !ended.keeps_slot).is_some()
 }
 
 fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Result<Joining, JoinError> {

@@ -188,8 +188,7 @@ impl<F: Frontends> Exchange<'_, F> {
     /// Whether a login still counts: it is recent, and neither its user nor the realm's policy has changed.
     fn is_current(&self, login: &Login) -> bool {
         let cx = &self.sessions.router.cx;
-        let session =
-            cx.clients.slots[login.session.slot.index()].as_ref().and_then(|conn| conn.session.as_ref());
+        let session = cx.clients.find(login.session.slot).and_then(|conn| conn.session.as_ref());
         let Some((session, member)) = session.zip(login.member.as_ref()) else { return false };
         cx.env.now < login.since + cx.clients.config.gateway.recheck
             && Rc::ptr_eq(&session.identity, &member.identity)

@@ -10,26 +10,29 @@
 mod actions;
 mod connection;
 mod direct;
-pub(crate) mod endpoints;
-pub(crate) mod forward;
+mod endpoints;
+mod forward;
 pub(crate) mod hosted;
 mod incoming;
 mod login;
-pub(crate) mod outcome;
+mod outcome;
 mod replies;
 mod respond;
 mod routing;
 
-use crate::conn::Phase;
+use crate::conn::conns::Conns;
 use crate::conn::http_side::{Ended, Http};
+use crate::conn::{Phase, handshake};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use apispec::Table;
 use connection::{Connection, Exchange};
 use endpoints::Endpoints;
 use forward::Forwards;
 use identity::Slot;
 use outcome::{Outcome, Token};
 use router::env::slots::{SlotPool, Slots};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The gateway's connections on one shard.
@@ -37,11 +40,18 @@ use std::time::Duration;
 pub(crate) struct Gateway {
     connections: Slots<Connection>,
     session_slots: SlotPool,
-    pub endpoints: Endpoints,
+    endpoints: Endpoints,
     forwards: Forwards,
+    /// The routes of all API specifications.
+    apis: Arc<Table>,
 }
 
 impl Gateway {
+    pub fn set_apis(&mut self, clients: &mut Conns, apis: Arc<Table>) {
+        clients.has_apis = !apis.is_empty();
+        self.apis = apis;
+    }
+
     /// Takes over a connection, whose next request begins with `bytes`.
     pub fn begin(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
         let clients = &mut sessions.router.cx.clients;
@@ -65,7 +75,7 @@ impl Gateway {
         let unread = self.exchange(sessions, slot)?.receive(bytes)?;
         self.remove(sessions, slot);
         let cx = &mut sessions.router.cx;
-        cx.clients.reopen(&mut cx.env, slot);
+        handshake::reopen(&mut cx.clients, &mut cx.env, slot);
         Some(unread)
     }
 
@@ -139,14 +149,8 @@ impl Gateway {
     }
 
     fn exchange<'g, F>(&'g mut self, sessions: &'g mut Sessions<F>, slot: Slot) -> Option<Exchange<'g, F>> {
-        let Self { connections, session_slots, endpoints, forwards } = self;
-        Some(Exchange {
-            slot,
-            state: connections.get_mut(slot)?,
-            sessions,
-            session_slots,
-            endpoints,
-            forwards,
-        })
+        let Self { connections, session_slots, endpoints, forwards, apis } = self;
+        let state = connections.get_mut(slot)?;
+        Some(Exchange { slot, state, sessions, session_slots, endpoints, forwards, apis })
     }
 }

@@ -1,5 +1,6 @@
 //! From the head of a request to its action: route, method, formats, login and body.
 
+use crate::conn::forwarded;
 use crate::conn::http_side::is_wamp_path;
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::direct::Direct;
@@ -33,7 +34,7 @@ impl<F: Frontends> Exchange<'_, F> {
         whole: Option<Cow<'b, [u8]>>,
         rest: &mut &'b [u8],
     ) -> Result<(), Failure> {
-        self.sessions.router.cx.clients.follow_proxy(self.slot, head);
+        forwarded::follow_proxy(&mut self.sessions.router.cx.clients, self.slot, head);
         let mut room = HeaderRoom::default();
         let head = Request::parse(head, &mut room)?;
         let cx = &mut self.sessions.router.cx;
@@ -45,7 +46,7 @@ impl<F: Frontends> Exchange<'_, F> {
         self.state.style.read(&head, listener)?;
         let path = apispec::normalize(head.path).ok_or(Problem::Malformed("the path is malformed"))?;
         let body = Body { whole, rest };
-        match cx.clients.apis.find(head.host, &path).cloned() {
+        match self.apis.find(head.host, &path).cloned() {
             Some(route) => self.serve_route(&head, &route, &path, body),
             None if cx.clients.config.gateway.direct => self.serve_direct(&head, &path, body),
             None => Err(Problem::Path.into()),

@@ -1,8 +1,8 @@
 //! A connection that receives HTTP requests and answers them one at a time.
 
-use crate::conn::Phase;
 use crate::conn::http_side::{Ended, Http, is_for_gateway};
-use crate::http::{Requester, Transports};
+use crate::conn::{Phase, forwarded};
+use crate::http::{Requester, Serving, Transports};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use base::ids::{ShardId, ShardSet};
@@ -16,7 +16,7 @@ use codec::wamp::Serializer;
 use identity::{ConnId, Slot};
 use model::config::Http as Settings;
 use model::metrics::Counter;
-use router::env::timers::{Tick, ticks};
+use router::env::timers::ticks;
 use router::mesh::{TransportAnswer, TransportRequest};
 use std::time::Duration;
 
@@ -91,33 +91,8 @@ impl HttpConnection {
 }
 
 impl Transports {
-    /// Treats a new connection as HTTP. It keeps its deadline for the first request.
-    pub(crate) fn begin_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let cx = &mut sessions.router.cx;
-        cx.clients.uncount_login(slot);
-        let conn = cx.clients.at(slot);
-        conn.phase = Phase::Http;
-        conn.http = Some(Http::Requests { feeds: true });
-        self.connections.insert(slot, HttpConnection::default());
-    }
-
     fn connection(&mut self, slot: Slot) -> &mut HttpConnection {
         self.connections.get_mut(slot).expect("an HTTP connection has a connection")
-    }
-
-    #[cold]
-    pub(crate) fn http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, mut bytes: &[u8]) {
-        let id = sessions.conn(slot).id;
-        while sessions.router.cx.clients.is_read(id) {
-            if !self.connection(slot).is_reading() {
-                return self.hold(sessions, slot, bytes);
-            }
-            match self.next_request(sessions, slot, &mut bytes) {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(problem) => return self.refuse_with(sessions, slot, problem, false),
-            }
-        }
     }
 
     /// Gives up a connection whose next request is for the gateway, and returns its unread bytes.
@@ -125,10 +100,37 @@ impl Transports {
         self.connections.get(slot).filter(|connection| connection.step == Step::Misdirected)?;
         self.connections.remove(slot).map(|connection| connection.held)
     }
+}
 
-    fn hold(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
-        let connection = self.connection(slot);
-        let cx = &mut sessions.router.cx;
+impl<F: Frontends> Serving<'_, F> {
+    /// Treats a new connection as HTTP. It keeps its deadline for the first request.
+    pub(crate) fn begin_http(&mut self, slot: Slot) {
+        let cx = &mut self.sessions.router.cx;
+        cx.clients.uncount_login(slot);
+        let conn = cx.clients.at(slot);
+        conn.phase = Phase::Http;
+        conn.http = Some(Http::Requests { feeds: true });
+        self.state.connections.insert(slot, HttpConnection::default());
+    }
+
+    #[cold]
+    pub(crate) fn http(&mut self, slot: Slot, mut bytes: &[u8]) {
+        let id = self.sessions.conn(slot).id;
+        while self.sessions.router.cx.clients.is_read(id) {
+            if !self.state.connection(slot).is_reading() {
+                return self.hold(slot, bytes);
+            }
+            match self.next_request(slot, &mut bytes) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(problem) => return self.refuse_with(slot, problem, false),
+            }
+        }
+    }
+
+    fn hold(&mut self, slot: Slot, bytes: &[u8]) {
+        let connection = self.state.connection(slot);
+        let cx = &mut self.sessions.router.cx;
         if connection.held.len() + bytes.len() > HELD_BYTES_MAX {
             cx.env.metrics.count(Counter::LimitReached);
             return cx.clients.close(&mut cx.env, slot, 1008);
@@ -137,51 +139,41 @@ impl Transports {
     }
 
     /// Reads the next part of a request. Returns false if more bytes are needed.
-    fn next_request(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        bytes: &mut &[u8],
-    ) -> Result<bool, Problem> {
-        let connection = self.connection(slot);
+    fn next_request(&mut self, slot: Slot, bytes: &mut &[u8]) -> Result<bool, Problem> {
+        let connection = self.state.connection(slot);
         match connection.step {
             Step::Body(target, content) => match connection.reader.body(bytes)? {
                 None => Ok(false),
                 Some(body) => {
-                    self.serve_request(sessions, slot, target, content, &body);
+                    self.serve_request(slot, target, content, &body);
                     Ok(true)
                 }
             },
             _ => {
                 let was_idle = connection.reader.is_idle();
-                let bytes_max = sessions.router.cx.env.config.limits.http_head_max as usize;
+                let bytes_max = self.sessions.router.cx.env.config.limits.http_head_max as usize;
                 let head = connection.reader.head_in_place(bytes, bytes_max)?;
                 if was_idle && (head.is_some() || !connection.reader.is_idle()) {
-                    let cx = &mut sessions.router.cx;
+                    let cx = &mut self.sessions.router.cx;
                     cx.clients.set_deadline(&cx.env, slot, cx.clients.config.timeouts.login);
                 }
                 let Some(head) = head else { return Ok(false) };
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 if is_for_gateway(&cx.clients, cx.clients.listener(slot), &head) {
                     connection.held = [&head[..], std::mem::take(bytes)].concat();
                     connection.step = Step::Misdirected;
                     return Ok(false);
                 }
-                cx.clients.follow_proxy(slot, &head);
-                self.take_head(sessions, slot, &Head::parse(&head)?)?;
+                forwarded::follow_proxy(&mut cx.clients, slot, &head);
+                self.take_head(slot, &Head::parse(&head)?)?;
                 Ok(true)
             }
         }
     }
 
     /// Handles a well-formed request head. Errors are answered before the connection is closed.
-    fn take_head(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        head: &Head,
-    ) -> Result<(), Problem> {
-        let cx = &mut sessions.router.cx;
+    fn take_head(&mut self, slot: Slot, head: &Head) -> Result<(), Problem> {
+        let cx = &mut self.sessions.router.cx;
         let listener = cx.clients.listener(slot);
         let origin = head.origin.as_ref().map(|origin| origin.as_bytes());
         let admits = origin.is_none_or(|origin| listener.admits(origin));
@@ -191,24 +183,29 @@ impl Transports {
         let message_max = listener.message_max as usize;
         let mut manner = Manner::of(head, admits, names);
         manner.keep_alive &= !cx.env.draining;
-        self.connection(slot).manner = manner;
+        self.state.connection(slot).manner = manner;
         if let Some(origin) = head.origin.as_ref().filter(|_| !admits) {
             cx.clients.refused_origin(&cx.env, slot, origin);
         }
         let is_preflight = admits && head.method == Method::Options && head.length.is_none();
         if let Some(target) = head.target.filter(|_| is_preflight) {
             let mut out = Vec::new();
-            answer::preflight(&self.connection(slot).manner, cx.env.unix_ms(), target.method(), &mut out);
-            self.answer_request(sessions, slot, &out);
+            answer::preflight(
+                &self.state.connection(slot).manner,
+                cx.env.unix_ms(),
+                target.method(),
+                &mut out,
+            );
+            self.answer_request(slot, &out);
             return Ok(());
         }
-        let target = match self.check_head(sessions, head, admits) {
+        let target = match self.check_head(head, admits) {
             Ok(target) => target,
             // After a head without a body the next request can be found. After HEAD the connection closes,
             // because the client would take the body of our response for another response.
             Err(problem) => {
                 let is_whole = head.length.is_none() && head.method != Method::Other;
-                self.refuse_with(sessions, slot, problem, is_whole);
+                self.refuse_with(slot, problem, is_whole);
                 return Ok(());
             }
         };
@@ -218,9 +215,9 @@ impl Transports {
             Action::Receive | Action::Close => EMPTY_BODY_BYTES_MAX,
         };
         let feeds = matches!(target.action, Action::Open | Action::Send);
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         cx.clients.at(slot).http = Some(Http::Requests { feeds });
-        let connection = self.connection(slot);
+        let connection = self.state.connection(slot);
         connection.reader.expect(head.length, bytes_max)?;
         connection.step = Step::Body(target, head.content);
         connection.credentials.clone_from(&head.credentials);
@@ -234,12 +231,7 @@ impl Transports {
     }
 
     /// The target of a request, or why it is refused.
-    fn check_head(
-        &self,
-        sessions: &mut Sessions<impl Frontends>,
-        head: &Head,
-        admits: bool,
-    ) -> Result<Target, Problem> {
+    fn check_head(&self, head: &Head, admits: bool) -> Result<Target, Problem> {
         if !admits {
             return Err(Problem::Origin);
         }
@@ -247,13 +239,13 @@ impl Transports {
         if head.method != target.method() {
             return Err(Problem::Method(target.method()));
         }
-        let Sessions { router, .. } = sessions;
+        let router = &self.sessions.router;
         match (target.action, target.id) {
             (Action::Open, _) if !head.content.suits(Serializer::Json) => Err(Problem::MediaType),
             (Action::Open | Action::Send, _) if head.length == Length::Unsaid => Err(Problem::Length),
             (Action::Open, _) => Ok(target),
             (_, Some(id)) if ShardId(id.shard) == router.cx.env.me => {
-                let is_here = self.has_transport(sessions, target.kind, id);
+                let is_here = self.has_transport(target.kind, id);
                 is_here.then_some(target).ok_or(Problem::Transport)
             }
             (_, Some(id)) if usize::from(id.shard) < router.cx.env.config.shards => Ok(target),
@@ -262,72 +254,59 @@ impl Transports {
     }
 
     /// Handles a complete request.
-    fn serve_request(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        target: Target,
-        content: Content,
-        body: &[u8],
-    ) {
+    fn serve_request(&mut self, slot: Slot, target: Target, content: Content, body: &[u8]) {
         let Target { kind, action, id } = target;
         let ask = match action {
-            Action::Open => return self.open_for(sessions, slot, kind, body),
+            Action::Open => return self.open_for(slot, kind, body),
             Action::Send => TransportRequest::Send(content),
             Action::Receive => TransportRequest::Receive,
             Action::Close => TransportRequest::Close,
         };
         let Some(id) = id else { return };
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         let poll = cx.clients.config.http.as_ref().map_or(Duration::ZERO, |http| http.settings.poll_timeout);
-        let connection = self.connection(slot);
+        let connection = self.state.connection(slot);
         connection.step = Step::Asked;
         connection.asked = Some((kind, id));
         // Only a safety net: the transport answers earlier.
         cx.clients.set_deadline(&cx.env, slot, poll + RESPONSE_TIME);
-        let from = self.requester(sessions, slot);
-        self.send_request(sessions, from, (kind, id), ask, body);
+        let from = self.requester(slot);
+        self.send_request(from, (kind, id), ask, body);
     }
 
-    fn requester(&self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> Requester {
-        let cx = &mut sessions.router.cx;
+    fn requester(&mut self, slot: Slot) -> Requester {
+        let cx = &mut self.sessions.router.cx;
         Requester { shard: cx.env.me, conn: cx.clients.at(slot).id }
     }
 
-    fn open_for(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, kind: Kind, body: &[u8]) {
-        let credentials = self.connection(slot).credentials.take();
+    fn open_for(&mut self, slot: Slot, kind: Kind, body: &[u8]) {
+        let credentials = self.state.connection(slot).credentials.take();
         let opening = match http::parse_open(kind, body) {
             Ok(opening) => opening,
-            Err(problem) => return self.refuse_with(sessions, slot, problem, true),
+            Err(problem) => return self.refuse_with(slot, problem, true),
         };
-        match self.open_transport(sessions, slot, kind, opening) {
-            None => self.refuse_with(sessions, slot, Problem::Unavailable, true),
+        match self.open_transport(slot, kind, opening) {
+            None => self.refuse_with(slot, Problem::Unavailable, true),
             Some(id) => {
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 cx.clients.keep_credentials(Slot(id.slot), credentials);
                 let transport = cx.clients.at(Slot(id.slot));
-                transport.origin = transport.origin.for_page(self.connection(slot).is_foreign_page);
+                transport.origin = transport.origin.for_page(self.state.connection(slot).is_foreign_page);
                 let body = http::opened(opening, id);
-                self.answer(sessions, slot, "200 OK", media_type(Serializer::Json), body.as_bytes());
+                self.answer(slot, "200 OK", media_type(Serializer::Json), body.as_bytes());
             }
         }
     }
 
     /// Handles a transport's response to the current request. Ignores it if the connection has ended, which
     /// the transport is told separately.
-    pub(crate) fn handle_response(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        conn: ConnId,
-        tell: TransportAnswer,
-        bytes: &[u8],
-    ) {
+    pub(crate) fn handle_response(&mut self, conn: ConnId, tell: TransportAnswer, bytes: &[u8]) {
         let slot = conn.slot;
-        if !sessions.router.cx.clients.get(conn).is_some_and(|conn| conn.phase == Phase::Http) {
+        if !self.sessions.router.cx.clients.get(conn).is_some_and(|conn| conn.phase == Phase::Http) {
             return;
         }
-        let is_204 = settings(sessions).is_some_and(|http| http.accepts_without_content);
-        let connection = self.connection(slot);
+        let is_204 = settings(self.sessions).is_some_and(|http| http.accepts_without_content);
+        let connection = self.state.connection(slot);
         if !matches!(connection.step, Step::Asked | Step::Stream) {
             return;
         }
@@ -341,24 +320,24 @@ impl Transports {
         }
         let mut out = Vec::new();
         match tell {
-            TransportAnswer::Accepted if !is_204 => self.answer(sessions, slot, "202 Accepted", "", &[]),
+            TransportAnswer::Accepted if !is_204 => self.answer(slot, "202 Accepted", "", &[]),
             TransportAnswer::Accepted | TransportAnswer::Empty => {
-                self.answer(sessions, slot, "204 No Content", "", &[])
+                self.answer(slot, "204 No Content", "", &[])
             }
-            TransportAnswer::Refused(problem) => self.refuse_with(sessions, slot, problem, true),
+            TransportAnswer::Refused(problem) => self.refuse_with(slot, problem, true),
             TransportAnswer::Messages(serializer) => {
-                self.answer(sessions, slot, "200 OK", media_type(serializer), bytes)
+                self.answer(slot, "200 OK", media_type(serializer), bytes)
             }
             TransportAnswer::Begin => {
                 connection.step = Step::Stream;
-                answer::begin_stream(&connection.manner, sessions.router.cx.env.unix_ms(), &mut out);
-                let (interval, cx) = (ping_interval(sessions), &mut sessions.router.cx);
+                answer::begin_stream(&connection.manner, self.sessions.router.cx.env.unix_ms(), &mut out);
+                let (interval, cx) = (ping_interval(self.sessions), &mut self.sessions.router.cx);
                 cx.clients.push_bytes(&mut cx.env, slot, &out);
                 cx.clients.set_deadline(&cx.env, slot, interval);
             }
             TransportAnswer::Events => {
                 answer::stream(&connection.manner, bytes, &mut out);
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 cx.clients.push_bytes(&mut cx.env, slot, &out);
             }
             TransportAnswer::End => {
@@ -366,62 +345,49 @@ impl Transports {
                 answer::end_stream(&connection.manner, &mut out);
                 // Before HTTP/1.1 a stream ends with its connection.
                 connection.manner.keep_alive &= connection.manner.is_1_1;
-                self.answer_request(sessions, slot, &out);
+                self.answer_request(slot, &out);
             }
         }
     }
 
-    fn answer(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        status: &str,
-        media_type: &str,
-        body: &[u8],
-    ) {
+    fn answer(&mut self, slot: Slot, status: &str, media_type: &str, body: &[u8]) {
         let mut out = Vec::new();
-        let unix_ms = sessions.router.cx.env.unix_ms();
-        answer::write(&self.connection(slot).manner, unix_ms, status, media_type, body, &mut out);
-        self.answer_request(sessions, slot, &out);
+        let unix_ms = self.sessions.router.cx.env.unix_ms();
+        answer::write(&self.state.connection(slot).manner, unix_ms, status, media_type, body, &mut out);
+        self.answer_request(slot, &out);
     }
 
     /// Answers with an error. `is_whole`: the next request can be found.
-    fn refuse_with(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        problem: Problem,
-        is_whole: bool,
-    ) {
-        let cx = &mut sessions.router.cx;
+    fn refuse_with(&mut self, slot: Slot, problem: Problem, is_whole: bool) {
+        let cx = &mut self.sessions.router.cx;
         cx.env.metrics.count(Counter::HttpRefused);
         cx.clients.refused_request(&cx.env, slot, problem);
         let mut out = Vec::new();
-        let manner = &mut self.connection(slot).manner;
+        let manner = &mut self.state.connection(slot).manner;
         manner.keep_alive &= is_whole;
         answer::refuse(manner, cx.env.unix_ms(), problem, &mut out);
-        self.answer_request(sessions, slot, &out);
+        self.answer_request(slot, &out);
     }
 
     /// Queues the last part of the response to the current request.
-    fn answer_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
-        let cx = &mut sessions.router.cx;
+    fn answer_request(&mut self, slot: Slot, bytes: &[u8]) {
+        let cx = &mut self.sessions.router.cx;
         cx.env.metrics.count(Counter::HttpRequests);
         cx.clients.push_bytes(&mut cx.env, slot, bytes);
-        let connection = self.connection(slot);
+        let connection = self.state.connection(slot);
         connection.step = Step::Answered;
         if connection.manner.keep_alive {
-            let wait = settings(sessions).map_or(Duration::ZERO, |http| http.keep_alive);
-            sessions.set_deadline(slot, wait);
+            let wait = settings(self.sessions).map_or(Duration::ZERO, |http| http.keep_alive);
+            self.sessions.set_deadline(slot, wait);
         } else {
-            sessions.router.cx.clients.close(&mut sessions.router.cx.env, slot, 1000);
+            self.sessions.router.cx.clients.close(&mut self.sessions.router.cx.env, slot, 1000);
         }
     }
 
     /// Called when output was sent.
     #[cold]
-    pub(crate) fn sent_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let cx = &mut sessions.router.cx;
+    pub(crate) fn sent_http(&mut self, slot: Slot) {
+        let cx = &mut self.sessions.router.cx;
         let conn = cx.clients.at(slot);
         if !conn.out.is_empty() || conn.transport_kind().is_some() {
             return;
@@ -429,62 +395,56 @@ impl Transports {
         let is_open = conn.phase == Phase::Http;
         conn.last_heard = cx.env.tick;
         cx.env.neighbours.fed = ShardSet::EMPTY;
-        let from = self.requester(sessions, slot);
-        let connection = self.connection(slot);
+        let from = self.requester(slot);
+        let connection = self.state.connection(slot);
         if std::mem::take(&mut connection.carrying)
             && let Some(to) = connection.asked
         {
             if connection.step != Step::Stream {
                 connection.asked = None;
             }
-            self.send_request(sessions, from, to, TransportRequest::Taken, &[]);
+            self.send_request(from, to, TransportRequest::Taken, &[]);
         }
-        let connection = self.connection(slot);
+        let connection = self.state.connection(slot);
         if is_open && connection.step == Step::Answered {
             connection.step = Step::Head;
             let held = std::mem::take(&mut connection.held);
             if !held.is_empty() {
-                self.http(sessions, slot, &held);
+                self.http(slot, &held);
             }
         }
     }
 
-    pub(crate) fn check_connection(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let cx = &mut sessions.router.cx;
+    pub(crate) fn check_connection(&mut self, slot: Slot) {
+        let cx = &mut self.sessions.router.cx;
         let tick = cx.env.tick;
         let conn = cx.clients.at(slot);
-        let (deadline, phase, sending, last_heard) =
-            (conn.deadline, conn.phase, conn.sending, conn.last_heard);
-        if deadline > tick {
-            return cx.clients.schedule(slot, deadline);
-        }
+        let (phase, sending, last_heard) = (conn.phase, conn.is_sending(), conn.last_heard);
         if phase != Phase::Http {
-            return sessions.forget(slot);
+            return self.sessions.forget(slot);
         }
-        let interval = ticks(ping_interval(sessions));
-        let patience: Tick = interval + ticks(sessions.router.cx.clients.config.timeouts.ping_timeout);
-        let connection = self.connection(slot);
+        let interval = ping_interval(self.sessions);
+        let patience = ticks(interval) + ticks(self.sessions.router.cx.clients.config.timeouts.ping_timeout);
+        let connection = self.state.connection(slot);
         match connection.step {
             Step::Stream if sending && tick - last_heard >= patience => {
-                sessions.count(Counter::PingTimeouts);
-                sessions.forget(slot);
+                self.sessions.count(Counter::PingTimeouts);
+                self.sessions.forget(slot);
             }
             Step::Stream => {
                 let mut out = Vec::new();
                 answer::stream(&connection.manner, answer::COMMENT, &mut out);
                 if !sending {
-                    sessions.router.cx.clients.push_bytes(&mut sessions.router.cx.env, slot, &out);
+                    self.sessions.router.cx.clients.push_bytes(&mut self.sessions.router.cx.env, slot, &out);
                 }
-                sessions.conn(slot).deadline = tick + interval;
-                sessions.router.cx.clients.schedule(slot, tick + interval);
+                self.sessions.set_deadline(slot, interval);
             }
             Step::Head | Step::Body(..) if !connection.reader.is_idle() => {
                 connection.manner = Manner::CLOSING;
-                sessions.count(Counter::LoginTimeouts);
-                sessions.conn(slot).scheduled = Tick::MAX;
-                self.refuse_with(sessions, slot, Problem::Slow, false);
+                self.sessions.count(Counter::LoginTimeouts);
+                self.refuse_with(slot, Problem::Slow, false);
             }
-            _ => sessions.forget(slot),
+            _ => self.sessions.forget(slot),
         }
     }
 
@@ -493,40 +453,35 @@ impl Transports {
     /// `is_with_driver`: the driver has all output and has reported no failure. A client may read the
     /// response and close before the driver reports success, so the messages count as received: none is
     /// delivered twice.
-    pub(crate) fn connection_ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
-        let Some(connection) = self.connections.remove(ended.id.slot) else { return };
+    pub(crate) fn connection_ended(&mut self, ended: &Ended) {
+        let Some(connection) = self.state.connections.remove(ended.id.slot) else { return };
         if let Some(to) = connection.asked {
-            let from = Requester { shard: sessions.router.cx.env.me, conn: ended.id };
+            let from = Requester { shard: self.sessions.router.cx.env.me, conn: ended.id };
             if connection.carrying && ended.is_with_driver {
-                self.send_request(sessions, from, to, TransportRequest::Taken, &[]);
+                self.send_request(from, to, TransportRequest::Taken, &[]);
             }
-            self.send_request(sessions, from, to, TransportRequest::Gone, &[]);
+            self.send_request(from, to, TransportRequest::Gone, &[]);
         }
     }
 
     /// Limits how long the connection stays open while the node drains; `wait` is the time left.
-    pub(crate) fn drain_connection(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        wait: Duration,
-    ) {
-        let connection = self.connection(slot);
+    pub(crate) fn drain_connection(&mut self, slot: Slot, wait: Duration) {
+        let connection = self.state.connection(slot);
         let is_idle = connection.step == Step::Head && connection.reader.is_idle();
         connection.manner.keep_alive = false;
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         cx.clients.set_deadline(&cx.env, slot, if is_idle { wait.min(DRAIN_TIME) } else { wait });
     }
 
     /// Refuses an incomplete request because memory is short.
-    pub(crate) fn refuse_request(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let connection = self.connection(slot);
+    pub(crate) fn refuse_request(&mut self, slot: Slot) {
+        let connection = self.state.connection(slot);
         if connection.is_reading() {
-            self.refuse_with(sessions, slot, Problem::Unavailable, false);
+            self.refuse_with(slot, Problem::Unavailable, false);
         } else {
-            sessions.router.cx.clients.close(&mut sessions.router.cx.env, slot, 1008);
+            self.sessions.router.cx.clients.close(&mut self.sessions.router.cx.env, slot, 1008);
         }
-        let connection = self.connection(slot);
+        let connection = self.state.connection(slot);
         (connection.reader, connection.held) = (Reader::default(), Vec::new());
     }
 }

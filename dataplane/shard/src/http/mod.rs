@@ -18,7 +18,7 @@ pub(crate) mod connection;
 pub(crate) mod staged;
 pub(crate) mod transport;
 
-use crate::conn::http_side::{Ended, Http};
+use crate::conn::http_side::Ended;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use base::ids::ShardId;
@@ -38,7 +38,17 @@ pub(crate) struct Transports {
     open: Slots<Transport>,
 }
 
+pub(crate) struct Serving<'s, F> {
+    state: &'s mut Transports,
+    sessions: &'s mut Sessions<F>,
+}
+
 impl Transports {
+    /// The operations of the transports on these sessions.
+    pub const fn on<'s, F>(&'s mut self, sessions: &'s mut Sessions<F>) -> Serving<'s, F> {
+        Serving { state: self, sessions }
+    }
+
     /// Bytes buffered for an incomplete request.
     #[inline]
     pub fn buffered_bytes(&self, slot: Slot) -> usize {
@@ -57,39 +67,26 @@ pub(crate) struct Requester {
     pub conn: ConnId,
 }
 
-impl Transports {
+impl<F: Frontends> Serving<'_, F> {
     /// Sends a request to a transport of any shard.
-    fn send_request(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        from: Requester,
-        to: (Kind, TransportId),
-        ask: TransportRequest,
-        body: &[u8],
-    ) {
+    fn send_request(&mut self, from: Requester, to: (Kind, TransportId), ask: TransportRequest, body: &[u8]) {
         let (kind, id) = to;
         let shard = ShardId(id.shard);
-        if shard == sessions.router.cx.env.me {
-            return self.handle_request(sessions, from, to, ask, body);
+        if shard == self.sessions.router.cx.env.me {
+            return self.handle_request(from, to, ask, body);
         }
-        let batch = sessions.router.cx.env.mesh(shard);
+        let batch = self.sessions.router.cx.env.mesh(shard);
         let (id, body) = (batch.put(&id.to_bytes()), batch.put(body));
         let ConnId { slot, generation } = from.conn;
         batch.push(Item::TransportRequest { slot, generation, kind, ask, id, body });
     }
 
     /// Sends a transport's response to a connection of any shard.
-    fn respond(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        to: Requester,
-        tell: TransportAnswer,
-        bytes: &[u8],
-    ) {
-        if to.shard == sessions.router.cx.env.me {
-            return self.handle_response(sessions, to.conn, tell, bytes);
+    fn respond(&mut self, to: Requester, tell: TransportAnswer, bytes: &[u8]) {
+        if to.shard == self.sessions.router.cx.env.me {
+            return self.handle_response(to.conn, tell, bytes);
         }
-        let batch = sessions.router.cx.env.mesh(to.shard);
+        let batch = self.sessions.router.cx.env.mesh(to.shard);
         let bytes = batch.put(bytes);
         let ConnId { slot, generation } = to.conn;
         batch.push(Item::TransportAnswer { slot, generation, tell, bytes });
@@ -97,44 +94,28 @@ impl Transports {
 
     /// Handles a request or response from another shard.
     #[cold]
-    pub(crate) fn mesh_http(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        shard: ShardId,
-        batch: &Batch,
-        item: &Item,
-    ) {
+    pub(crate) fn mesh_http(&mut self, shard: ShardId, batch: &Batch, item: &Item) {
         match *item {
             Item::TransportRequest { slot, generation, kind, ask, id, body } => {
                 let id = batch.bytes(id).first_chunk().expect("the sender wrote a complete id");
                 let from = Requester { shard, conn: ConnId { slot, generation } };
                 let to = (kind, TransportId::from_bytes(*id));
-                self.handle_request(sessions, from, to, ask, batch.bytes(body));
+                self.handle_request(from, to, ask, batch.bytes(body));
             }
             Item::TransportAnswer { slot, generation, tell, bytes } => {
-                self.handle_response(sessions, ConnId { slot, generation }, tell, batch.bytes(bytes));
+                self.handle_response(ConnId { slot, generation }, tell, batch.bytes(bytes));
             }
-            _ => {}
-        }
-    }
-
-    /// Handles the timer of an HTTP connection or transport.
-    #[cold]
-    pub(crate) fn check_http(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        match sessions.conn(slot).http {
-            Some(Http::Requests { .. }) => self.check_connection(sessions, slot),
-            Some(Http::Transport { .. }) => self.check_transport(sessions, slot),
             _ => {}
         }
     }
 
     /// Cleans up after the end of an HTTP connection, a transport or a transport's session.
     #[cold]
-    pub(crate) fn ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
-        if self.open.get(ended.id.slot).is_some() {
-            self.transport_ended(sessions, ended);
+    pub(crate) fn ended(&mut self, ended: &Ended) {
+        if self.state.open.get(ended.id.slot).is_some() {
+            self.transport_ended(ended);
         } else if !ended.keeps_slot {
-            self.connection_ended(sessions, ended);
+            self.connection_ended(ended);
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::conn::http_side::{Ended, Http};
 use crate::conn::{Conn, Phase};
 use crate::http::staged::{Form, Staged};
-use crate::http::{Requester, Transports};
+use crate::http::{Requester, Serving};
 use crate::output::Flow;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
@@ -12,6 +12,7 @@ use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
 use codec::transport::{Framing, batch};
 use identity::Slot;
+use model::config::Http as Settings;
 use model::metrics::Counter;
 use router::env::timers::{Tick, ticks};
 use router::mesh::{TransportAnswer, TransportRequest};
@@ -54,28 +55,27 @@ impl Transport {
     }
 }
 
-impl Transports {
+impl<F: Frontends> Serving<'_, F> {
     /// Opens a transport for the client connected in slot `connection`.
     pub(crate) fn open_transport(
         &mut self,
-        sessions: &mut Sessions<impl Frontends>,
         connection: Slot,
         kind: Kind,
         opening: Opening,
     ) -> Option<TransportId> {
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         let conn = cx.clients.at(connection);
         let (listener, origin) = (conn.listener, conn.origin);
         if cx.env.draining || cx.clients.has_no_room(&cx.env, usize::from(listener)).is_some() {
             cx.env.metrics.count(Counter::ConnectionsRefused);
             return None;
         }
-        let Some(id) = self.slot_pool.take(cx.clients.config.transport_slots()) else {
+        let Some(id) = self.state.slot_pool.take(cx.clients.config.transport_slots()) else {
             cx.env.metrics.count(Counter::LimitReached);
             return None;
         };
         if !cx.clients.admit_address(&mut cx.env, id.slot, origin) {
-            self.slot_pool.give_back(id.slot);
+            self.state.slot_pool.give_back(id.slot);
             return None;
         }
         let http = cx.clients.config.http.as_mut().expect("transports exist only if HTTP is configured");
@@ -94,72 +94,59 @@ impl Transports {
             held: None,
             joined: false,
         };
-        self.open.insert(id.slot, transport);
+        self.state.open.insert(id.slot, transport);
         cx.clients.insert(&cx.env, conn);
         cx.env.metrics.count(Counter::HttpTransportsOpened);
         Some(TransportId { shard: cx.env.me.0, slot: id.slot.0, secret })
     }
 
     /// Whether this shard has a transport with this id.
-    pub(crate) fn has_transport(
-        &self,
-        sessions: &mut Sessions<impl Frontends>,
-        kind: Kind,
-        id: TransportId,
-    ) -> bool {
+    pub(crate) fn has_transport(&self, kind: Kind, id: TransportId) -> bool {
         let slot = Slot(id.slot);
-        let transport = self.open.get(slot);
-        let conn = sessions.router.cx.clients.slots.get(slot.index()).and_then(Option::as_ref);
+        let transport = self.state.open.get(slot);
+        let conn = self.sessions.router.cx.clients.find(slot);
         transport.is_some_and(|transport| transport.secret == id.secret && transport.kind == kind)
-            && conn.is_some_and(|conn| !conn.gone)
+            && conn.is_some_and(|conn| !conn.is_gone())
     }
 
     /// Handles a request for a transport of this shard, or refuses it if there is none.
     pub(crate) fn handle_request(
         &mut self,
-        sessions: &mut Sessions<impl Frontends>,
         from: Requester,
         (kind, id): (Kind, TransportId),
         ask: TransportRequest,
         body: &[u8],
     ) {
-        if !self.has_transport(sessions, kind, id) {
+        if !self.has_transport(kind, id) {
             if !matches!(ask, TransportRequest::Taken | TransportRequest::Gone) {
-                self.respond(sessions, from, TransportAnswer::Refused(Problem::Transport), &[]);
+                self.respond(from, TransportAnswer::Refused(Problem::Transport), &[]);
             }
             return;
         }
         let slot = Slot(id.slot);
-        let conn = sessions.router.cx.clients.at(slot);
-        conn.last_heard = sessions.router.cx.env.tick;
+        let conn = self.sessions.router.cx.clients.at(slot);
+        conn.last_heard = self.sessions.router.cx.env.tick;
         match ask {
-            TransportRequest::Send(content) => self.handle_send(sessions, from, slot, content, body),
-            TransportRequest::Receive => self.handle_receive(sessions, from, slot),
+            TransportRequest::Send(content) => self.handle_send(from, slot, content, body),
+            TransportRequest::Receive => self.handle_receive(from, slot),
             TransportRequest::Close => {
                 conn.note_close(1000);
-                let polls = self.open.get_mut(slot).filter(|_| kind == Kind::LongPoll);
+                let polls = self.state.open.get_mut(slot).filter(|_| kind == Kind::LongPoll);
                 let waiting = polls.and_then(|transport| transport.waiting.take());
-                self.respond(sessions, from, TransportAnswer::Accepted, &[]);
+                self.respond(from, TransportAnswer::Accepted, &[]);
                 // The client closed the transport itself, so its poll ends without an error.
                 if let Some(waiting) = waiting {
-                    self.respond(sessions, waiting, TransportAnswer::Empty, &[]);
+                    self.respond(waiting, TransportAnswer::Empty, &[]);
                 }
-                sessions.forget(slot);
+                self.sessions.forget(slot);
             }
-            TransportRequest::Taken => self.messages_sent(sessions, from, slot),
-            TransportRequest::Gone => self.request_ended(sessions, from, slot),
+            TransportRequest::Taken => self.messages_sent(from, slot),
+            TransportRequest::Gone => self.request_ended(from, slot),
         }
     }
 
-    fn handle_send(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        from: Requester,
-        slot: Slot,
-        content: Content,
-        body: &[u8],
-    ) {
-        let cx = &mut sessions.router.cx;
+    fn handle_send(&mut self, from: Requester, slot: Slot, content: Content, body: &[u8]) {
+        let cx = &mut self.sessions.router.cx;
         let listener_max = cx.clients.listener(slot).message_max as usize;
         let conn = cx.clients.at(slot);
         let id = conn.id;
@@ -175,103 +162,93 @@ impl Transports {
             () => None,
         };
         if let Some(problem) = problem {
-            return self.respond(sessions, from, TransportAnswer::Refused(problem), &[]);
+            return self.respond(from, TransportAnswer::Refused(problem), &[]);
         }
         let sender = cx.env.feeder_of(id);
         let feeder = std::mem::replace(&mut cx.env.feeder, sender);
-        self.take_messages(sessions, slot, body);
-        sessions.router.cx.env.feeder = feeder;
-        let Some(conn) = sessions.router.cx.clients.get(id) else { return };
+        self.take_messages(slot, body);
+        self.sessions.router.cx.env.feeder = feeder;
+        let Some(conn) = self.sessions.router.cx.clients.get(id) else { return };
         let (is_open, has_violated) = (conn.phase == Phase::Open, conn.has_violated());
-        let Some(transport) = self.open.get_mut(slot) else { return };
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         transport.joined |= is_open;
         if has_violated {
-            return self.respond(sessions, from, TransportAnswer::Refused(Problem::Violation), &[]);
+            return self.respond(from, TransportAnswer::Refused(Problem::Violation), &[]);
         }
-        if sessions.pushback.flow(&mut sessions.router.cx, id, false) == Flow::Continue {
-            self.respond(sessions, from, TransportAnswer::Accepted, &[]);
-        } else if let Some(transport) = self.open.get_mut(slot) {
+        if self.sessions.flow(id, false) == Flow::Continue {
+            self.respond(from, TransportAnswer::Accepted, &[]);
+        } else if let Some(transport) = self.state.open.get_mut(slot) {
             transport.held = Some(from);
         }
     }
 
     /// Handles the message or batch in a request body. Stops when the session no longer accepts input.
-    fn take_messages(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, body: &[u8]) {
-        let conn = sessions.conn(slot);
+    fn take_messages(&mut self, slot: Slot, body: &[u8]) {
+        let conn = self.sessions.conn(slot);
         let (id, serializer) = (conn.id, conn.serializer);
-        let Some(transport) = self.open.get_mut(slot) else { return };
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         if transport.framing.is_batched() {
             transport.framing = batch::dialect(serializer, body);
         }
         for message in batch::split(transport.framing, serializer, body) {
-            if !sessions.router.cx.clients.is_read(id) {
+            if !self.sessions.router.cx.clients.is_read(id) {
                 return;
             }
             match message {
-                Ok(message) => messages::handle_message(sessions, slot, message),
-                Err(error) => return sessions.bad_frame(slot, &error),
+                Ok(message) => messages::handle_message(self.sessions, slot, message),
+                Err(error) => return self.sessions.bad_frame(slot, &error),
             }
         }
     }
 
     /// Accepts the request that was held back, now that there is room.
-    pub(crate) fn resume(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        if let Some(held) = self.open.get_mut(slot).and_then(|transport| transport.held.take()) {
-            self.respond(sessions, held, TransportAnswer::Accepted, &[]);
+    pub(crate) fn resume(&mut self, slot: Slot) {
+        if let Some(held) = self.state.open.get_mut(slot).and_then(|transport| transport.held.take()) {
+            self.respond(held, TransportAnswer::Accepted, &[]);
         }
     }
 
-    fn handle_receive(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
-        let env = &sessions.router.cx.env;
-        let http = sessions
-            .router
-            .cx
-            .clients
-            .config
-            .http
-            .as_ref()
-            .expect("transports exist only if HTTP is configured");
-        let until = env.tick + ticks(http.settings.poll_timeout);
-        let Some(transport) = self.open.get_mut(slot) else { return };
+    fn handle_receive(&mut self, from: Requester, slot: Slot) {
+        let until = self.sessions.router.cx.env.tick + ticks(settings(self.sessions).poll_timeout);
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         if transport.kind == Kind::LongPoll {
             if transport.waiting.is_some() {
-                return self.respond(sessions, from, TransportAnswer::Refused(Problem::Busy), &[]);
+                return self.respond(from, TransportAnswer::Refused(Problem::Busy), &[]);
             }
             (transport.waiting, transport.poll_until) = (Some(from), Some(until));
-            if until < sessions.conn(slot).scheduled {
-                sessions.router.cx.clients.schedule(slot, until);
+            if until < self.sessions.conn(slot).scheduled {
+                self.sessions.router.cx.clients.schedule(slot, until);
             }
         } else {
             if let Some(before) = transport.waiting.replace(from) {
                 // After a network change, browsers open a new stream long before the old connection is known
                 // dead. Messages in flight on the old stream are sent again.
                 transport.serving = None;
-                self.respond(sessions, before, TransportAnswer::End, &[]);
+                self.respond(before, TransportAnswer::End, &[]);
             }
-            self.respond(sessions, from, TransportAnswer::Begin, &[]);
+            self.respond(from, TransportAnswer::Begin, &[]);
         }
-        self.ready(sessions, slot);
+        self.ready(slot);
     }
 
     /// Removes messages that were sent and continues with the next ones.
-    fn messages_sent(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
-        let transport = self.open.get_mut(slot);
+    fn messages_sent(&mut self, from: Requester, slot: Slot) {
+        let transport = self.state.open.get_mut(slot);
         let Some(transport) = transport.filter(|transport| transport.serving == Some(from)) else { return };
         transport.serving = None;
         let bytes = transport.staged.commit();
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         if transport.staged.is_empty() {
             transport.staged.recycle(&mut cx.env.pool);
         }
-        cx.clients.at(slot).sending_bytes -= bytes as u32;
-        cx.clients.queued_bytes -= bytes;
-        sessions.pushback.relieve(cx, slot);
-        self.ready(sessions, slot);
+        cx.clients.release_sent(slot, bytes);
+        self.sessions.relieve(slot);
+        self.ready(slot);
     }
 
     /// Handles the end of a connection that had a request for this transport.
-    fn request_ended(&mut self, sessions: &mut Sessions<impl Frontends>, from: Requester, slot: Slot) {
-        let Some(transport) = self.open.get_mut(slot) else { return };
+    fn request_ended(&mut self, from: Requester, slot: Slot) {
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         // The messages of a broken response are still staged, and are sent again with another one.
         for request in [&mut transport.serving, &mut transport.waiting, &mut transport.held] {
             *request = request.filter(|request| *request != from);
@@ -279,26 +256,27 @@ impl Transports {
         if transport.waiting.is_none() {
             transport.poll_until = None;
         }
-        self.ready(sessions, slot);
+        self.ready(slot);
     }
 
     /// Sends queued messages if a request waits for them, or closes a transport with nothing left to send.
-    pub(crate) fn ready(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let Some(Some(conn)) = sessions.router.cx.clients.slots.get_mut(slot.index()) else { return };
+    pub(crate) fn ready(&mut self, slot: Slot) {
+        let Some(conn) = self.sessions.router.cx.clients.find(slot) else { return };
         let (serializer, phase, queued) = (conn.serializer, conn.phase, conn.out.bytes());
-        let Some(transport) = self.open.get_mut(slot) else { return };
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         if transport.serving.is_some() {
             return;
         }
         if transport.staged.is_empty() && queued > 0 && transport.waiting.is_some() {
-            transport.staged = Staged::new(conn.out.take(&mut sessions.router.cx.env.pool));
-            conn.sending_bytes = queued as u32;
+            transport.staged = Staged::new(
+                self.sessions.router.cx.clients.stage_queue(&mut self.sessions.router.cx.env, slot),
+            );
         }
         if transport.staged.is_empty() {
             // A polling client gets time to close the transport itself; others see the end of the stream.
-            let lingers = transport.kind == Kind::LongPoll && !sessions.router.cx.env.draining;
+            let lingers = transport.kind == Kind::LongPoll && !self.sessions.router.cx.env.draining;
             if phase == Phase::Flushing && queued == 0 && !lingers {
-                sessions.forget(slot);
+                self.sessions.forget(slot);
             }
             return;
         }
@@ -314,35 +292,34 @@ impl Transports {
                 TransportAnswer::Messages(serializer)
             }
         };
-        sessions.router.cx.env.metrics.add(Counter::BytesSent, bytes.len() as u64);
-        self.respond(sessions, to, tell, &bytes);
+        self.sessions.router.cx.env.metrics.add(Counter::BytesSent, bytes.len() as u64);
+        self.respond(to, tell, &bytes);
     }
 
-    pub(crate) fn check_transport(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let tick = sessions.router.cx.env.tick;
-        let Some(transport) = self.open.get_mut(slot) else { return };
+    pub(crate) fn check_transport(&mut self, slot: Slot) {
+        let tick = self.sessions.router.cx.env.tick;
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         if transport.poll_until.is_some_and(|until| until <= tick) {
             transport.poll_until = None;
             if let Some(to) = transport.waiting.take() {
-                self.respond(sessions, to, TransportAnswer::Empty, &[]);
+                self.respond(to, TransportAnswer::Empty, &[]);
             }
-            sessions.conn(slot).last_heard = tick;
+            self.sessions.conn(slot).last_heard = tick;
         }
-        if sessions.conn(slot).deadline <= tick && !self.handle_deadline(sessions, slot) {
+        if self.sessions.conn(slot).deadline <= tick && !self.handle_deadline(slot) {
             return;
         }
-        let conn = sessions.conn(slot);
+        let conn = self.sessions.conn(slot);
         let deadline = conn.deadline;
-        let until = self.open.get(slot).and_then(|transport| transport.poll_until);
-        sessions.router.cx.clients.schedule(slot, until.map_or(deadline, |until| until.min(deadline)));
+        let until = self.state.open.get(slot).and_then(|transport| transport.poll_until);
+        self.sessions.router.cx.clients.schedule(slot, until.map_or(deadline, |until| until.min(deadline)));
     }
 
     /// Handles the deadline of a transport. Returns false if the transport was removed.
-    fn handle_deadline(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
-        let Some(transport) = self.open.get(slot) else { return false };
-        let cx = &mut sessions.router.cx;
-        let http = cx.clients.config.http.as_ref().expect("transports exist only if HTTP is configured");
-        let idle = ticks(http.settings.idle_timeout);
+    fn handle_deadline(&mut self, slot: Slot) -> bool {
+        let Some(transport) = self.state.open.get(slot) else { return false };
+        let idle = ticks(settings(self.sessions).idle_timeout);
+        let cx = &mut self.sessions.router.cx;
         let (tick, conn) = (cx.env.tick, cx.clients.at(slot));
         let is_left = !conn.out.is_empty() || !transport.staged.is_empty();
         let next = match conn.phase {
@@ -351,7 +328,7 @@ impl Transports {
             // Kept as long as the client fetches the rest of the messages.
             Phase::Flushing if is_left => conn.last_heard + ticks(FLUSH_TIME),
             Phase::Leaving => {
-                sessions.hang_up(slot, 1000);
+                self.sessions.hang_up(slot, 1000);
                 return true;
             }
             _ => tick,
@@ -366,33 +343,31 @@ impl Transports {
             Phase::Open => cx.env.metrics.count(Counter::HttpTransportsExpired),
             _ => {}
         }
-        sessions.forget(slot);
+        self.sessions.forget(slot);
         false
     }
 
     /// Answers the requests that wait for a transport that has ended, and frees its slot unless it is kept.
-    pub(crate) fn transport_ended(&mut self, sessions: &mut Sessions<impl Frontends>, ended: &Ended) {
+    pub(crate) fn transport_ended(&mut self, ended: &Ended) {
         let slot = ended.id.slot;
-        let Some(transport) = self.open.get_mut(slot) else { return };
+        let Some(transport) = self.state.open.get_mut(slot) else { return };
         let (kind, held, waiting) = (transport.kind, transport.held.take(), transport.waiting.take());
         if !ended.keeps_slot {
-            transport.staged.recycle(&mut sessions.router.cx.env.pool);
-            self.open.remove(slot);
-            self.slot_pool.give_back(slot);
+            transport.staged.recycle(&mut self.sessions.router.cx.env.pool);
+            self.state.open.remove(slot);
+            self.state.slot_pool.give_back(slot);
         }
         if let Some(to) = held {
-            self.respond(sessions, to, TransportAnswer::Accepted, &[]);
+            self.respond(to, TransportAnswer::Accepted, &[]);
         }
         match (waiting, kind) {
             (None, _) => {}
-            (Some(to), Kind::LongPoll) => {
-                self.respond(sessions, to, TransportAnswer::Refused(Problem::Transport), &[])
-            }
+            (Some(to), Kind::LongPoll) => self.respond(to, TransportAnswer::Refused(Problem::Transport), &[]),
             (Some(to), Kind::Events) => {
                 let (name, text) = last_event(ended.close_code);
                 let mut event = Vec::new();
                 answer::event(name, text.as_bytes(), &mut event);
-                self.respond(sessions, to, TransportAnswer::End, &event);
+                self.respond(to, TransportAnswer::End, &event);
             }
         }
     }
@@ -410,4 +385,16 @@ fn last_event(close_code: u16) -> (&'static str, String) {
             ("transport_error", text)
         }
     }
+}
+
+fn settings<F>(sessions: &Sessions<F>) -> &Settings {
+    &sessions
+        .router
+        .cx
+        .clients
+        .config
+        .http
+        .as_ref()
+        .expect("transports exist only if HTTP is configured")
+        .settings
 }

@@ -128,7 +128,7 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, joining: 
     // The will takes up no places of pending logins any more.
     let id = sessions.conn(slot).id;
     sessions.router.cx.clients.hold_partial(&mut sessions.router.cx.env, id, 0);
-    sessions.meta.joined(&mut sessions.router, slot);
+    sessions.announce_session(slot);
     wills::admit_will(sessions, slot, None);
 }
 

@@ -4,6 +4,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Stage, log};
+use crate::conn::vitals;
 use crate::conn::vitals::{EXAMINE_NS, Vitals};
 use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
@@ -26,10 +27,10 @@ pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
     let left = silence_left(&mut sessions.router.cx, id.slot);
     let cx = &mut sessions.router.cx;
     // Clients without a keep-alive are watched like those of WAMP.
-    let Some(left) = left else { return cx.clients.check_idle(&mut cx.env, id) };
+    let Some(left) = left else { return vitals::check_idle(&mut cx.clients, &mut cx.env, id) };
     if left == 0 {
         cx.env.budget.spend(EXAMINE_NS);
-        cx.clients.outputs.push_back(Output::Examine(id));
+        cx.clients.ask_driver(Output::Examine(id));
     }
     cx.clients.at(id.slot).scheduled = Tick::MAX;
     cx.clients.set_deadline(&cx.env, id.slot, TICK * left);
@@ -43,7 +44,7 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
     let cx = &mut sessions.router.cx;
     if cx.clients.mqtt(id.slot).keep_alive_s > 0 {
         end_if_silent(sessions, id.slot, vitals);
-    } else if cx.clients.is_dead(&mut cx.env, id, vitals) {
+    } else if vitals::is_dead(&mut cx.clients, &mut cx.env, id, vitals) {
         let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
         log::end(&mut cx.clients, &cx.env, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
         sessions.forget(id.slot);

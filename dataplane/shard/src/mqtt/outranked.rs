@@ -60,7 +60,7 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let cx = &mut sessions.router.cx;
     let (id, next) = (cx.clients.at(slot).id, cx.env.now + LOOK_INTERVAL);
     cx.env.budget.spend(EXAMINE_NS);
-    cx.clients.outputs.push_back(Output::Examine(id));
+    cx.clients.ask_driver(Output::Examine(id));
     sessions.frontends.mqtt().outranked.looks.push_back((next, id));
     cx.relay.schedule(next);
 }

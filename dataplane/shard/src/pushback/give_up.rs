@@ -13,7 +13,7 @@ impl Pushback {
         let Some(conn) = cx.clients.get(id).filter(|conn| conn.session.is_some()) else { return };
         let (client, session) = (conn.origin, conn.session.as_ref().map(|session| session.id));
         let outcome = if conn.mqtt.is_some() {
-            cx.clients.overflowed.push(id);
+            cx.clients.overflow(id);
             "disconnected a client"
         } else {
             let text = "this session reads its results too slowly (slow_receiver.hold_max)";

@@ -28,10 +28,7 @@ pub(crate) trait Memory {
 
 impl Memory for Context<Conns> {
     fn memory(&self) -> u64 {
-        (self.clients.queued_bytes
-            + self.env.partial_bytes
-            + self.clients.context_bytes
-            + self.relay.queued_bytes) as u64
+        (self.clients.memory() + self.env.partial_bytes + self.relay.queued_bytes) as u64
     }
 
     fn is_short_of_memory(&self) -> bool {
@@ -55,14 +52,16 @@ impl Memory for Context<Conns> {
 
     fn check_backlogs(&mut self) {
         let (is_short, tick) = (!has_room_again(self), self.env.tick);
-        let Conns { slots, post, overflowed, .. } = &mut self.clients;
-        post.lagging.retain(|slot| {
-            let Some(Some(conn)) = slots.get(slot.index()) else { return false };
+        let mut lagging = std::mem::take(&mut self.clients.post.lagging);
+        lagging.retain(|slot| {
+            let Some(conn) = self.clients.find(*slot) else { return false };
+            let (id, has_backlog) = (conn.id, conn.backlog_bytes() > 0);
             if is_short && conn.blocked_since().is_some_and(|since| tick - since >= ticks(STALL_TIME_MIN)) {
-                overflowed.push(conn.id);
+                self.clients.overflow(id);
             }
-            conn.backlog_bytes() > 0
+            has_backlog
         });
+        self.clients.post.lagging = lagging;
     }
 
     fn has_room(&self) -> bool {

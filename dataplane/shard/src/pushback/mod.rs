@@ -110,6 +110,10 @@ pub(crate) struct Pushback {
     ends: VecDeque<(Instant, ConnId)>,
     /// Only part of a crowded connection's output went to the driver, so the shard must run again at once.
     is_partly_sent: bool,
+    /// Connections that are paused until there is memory, or room in the mesh or at their holder.
+    paused: Vec<ConnId>,
+    /// HTTP transports whose client may send again.
+    resumed_transports: Vec<ConnId>,
 }
 
 impl Pushback {
@@ -145,7 +149,7 @@ impl Pushback {
 
     /// The connection of a client or node in a slot, the bytes queued for it and its limit.
     fn queue_state(&self, cx: &Context<Conns>, slot: Slot) -> Option<(ConnId, usize, usize)> {
-        if let Some(Some(conn)) = cx.clients.slots.get(slot.index()) {
+        if let Some(conn) = cx.clients.find(slot) {
             return (!conn.has_no_client()).then(|| (conn.id, conn.queued_bytes(), cx.env.replies_max()));
         }
         let (generation, bytes, bytes_max) = cx.relay.queue_state(slot)?;
@@ -260,12 +264,38 @@ impl Pushback {
         if !hold.is_some_and(|hold| hold.paused) {
             return;
         }
+        self.unpause(cx, id);
+    }
+
+    /// A session that has left its own connection has nothing to read.
+    fn unpause(&mut self, cx: &mut Context<Conns>, id: ConnId) {
         let Some(conn) = cx.clients.get(id).filter(|conn| conn.away.is_none()) else { return };
         conn.paused = false;
         match conn.transport_kind() {
-            None => cx.clients.outputs.push_back(Output::ResumeReads(id)),
-            Some(_) => cx.clients.resumed_transports.push(id),
+            None => cx.clients.ask_driver(Output::ResumeReads(id)),
+            Some(_) => self.resumed_transports.push(id),
         }
+    }
+
+    /// Resumes the connections that were paused for lack of room, except those whose tunnel `is_stalled`.
+    #[inline]
+    pub(crate) fn resume_paused(&mut self, cx: &mut Context<Conns>, is_stalled: impl Fn(u64) -> bool) {
+        if self.paused.is_empty() || !cx.has_room() {
+            return;
+        }
+        for id in std::mem::take(&mut self.paused) {
+            match cx.clients.get(id) {
+                Some(conn) if is_stalled(conn.tunnel) => self.paused.push(id),
+                Some(_) => self.unpause(cx, id),
+                None if cx.relay.unpause(id, cx.env.now) => cx.clients.ask_driver(Output::ResumeReads(id)),
+                None => {}
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn take_resumed_transport(&mut self) -> Option<ConnId> {
+        self.resumed_transports.pop()
     }
 
     /// Whether to pause a connection, because it was held or is crowded itself.
@@ -295,7 +325,7 @@ impl Pushback {
 
     /// Pauses reading after input from a connection that is to be paused.
     #[cold]
-    pub(crate) fn pause_held(&mut self, cx: &mut Context<Conns>, id: ConnId) -> Flow {
+    fn pause_held(&mut self, cx: &mut Context<Conns>, id: ConnId) -> Flow {
         if let Some(hold) = self.holds.get_mut(&id.slot) {
             hold.paused = true;
         }
@@ -420,17 +450,16 @@ impl Pushback {
         } else if cx.clients.at(slot).away.is_some() {
             // The shard of the connection that carries it watches that connection.
         } else if is_stalled {
-            cx.clients.overflowed.push(id);
+            cx.clients.overflow(id);
         } else if cx.clients.at(slot).has_vitals() {
-            cx.clients.outputs.push_back(Output::Examine(id));
+            cx.clients.ask_driver(Output::Examine(id));
         }
     }
 
     /// Records the progress of a connection that may be crowded.
     pub(crate) fn crowd_examined(&mut self, cx: &mut Context<Conns>, id: ConnId, vitals: Vitals) {
-        let sending = cx.clients.at(id.slot).sending_bytes;
         let Some(crowd) = self.crowds.get_mut(&id.slot) else { return };
-        let mark = vitals.mark(sending);
+        let mark = vitals.mark(cx.clients.peek(id.slot));
         if crowd.mark != mark {
             (crowd.mark, crowd.moved) = (mark, cx.env.tick);
         }
@@ -450,7 +479,7 @@ impl Pushback {
         }
         let Some(conn) = cx.clients.get(id) else {
             if cx.relay.pause(id) {
-                cx.clients.paused.push(id);
+                self.paused.push(id);
                 cx.env.metrics.count(Counter::ReadsPaused);
             }
             return Flow::Pause;
@@ -460,7 +489,7 @@ impl Pushback {
         }
         if !conn.paused {
             conn.paused = true;
-            cx.clients.paused.push(id);
+            self.paused.push(id);
             cx.env.metrics.count(Counter::ReadsPaused);
         }
         Flow::Pause

@@ -5,8 +5,7 @@ use crate::conn::away::{Carrier, TAKEN_OVER_CODE};
 use crate::conn::outbound::Outbound;
 use crate::pushback::memory::Memory;
 use crate::resume::ask::Ask;
-use crate::resume::{FRAMES_WINDOW, LAST_OUTPUT_TIME, Resumption};
-use crate::service::Sessions;
+use crate::resume::{FRAMES_WINDOW, Resuming};
 use crate::service::frontends::Frontends;
 use crate::service::procedures::{coordination, testaments};
 use crate::wamp::{login, messages, refused};
@@ -14,78 +13,51 @@ use codec::transport::{FrameKind, write_header};
 use identity::{ConnId, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
-use router::env::timers::{TICK, Tick, ticks};
+use router::env::timers::TICK;
 use router::mesh::{Feeder, ToHolder, ToTunnel};
+use router::sessions::SessionTable;
 use std::time::Duration;
 
 /// Timer interval of carried sessions. Nothing is due here: the shard of the tunnel watches the connection.
 const CARRIED_INTERVAL: Duration = Duration::from_secs(3_600);
 
-impl Resumption {
+impl<F: Frontends> Resuming<'_, F> {
     /// Handles a broken connection: detaches its session if it can be resumed, otherwise ends it.
-    pub(crate) fn lose(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let has_left = sessions.conn(slot).away.is_some();
-        if has_left || self.detach(sessions, slot, Outbound::default()) {
-            sessions.router.cx.clients.park(&mut sessions.router.cx.env, slot);
+    pub(crate) fn lose(&mut self, slot: Slot) {
+        let has_left = self.sessions.conn(slot).away.is_some();
+        if has_left || self.detach(slot, Outbound::default()) {
+            self.sessions.router.cx.clients.park(&mut self.sessions.router.cx.env, slot);
         } else {
-            self.forget(sessions, slot);
+            self.forget(slot);
         }
     }
 
     /// Detaches a session that has lost its own connection or the one that carried it. `last` is sent on its
     /// own connection before that closes. Returns false if the session cannot be detached.
-    pub(crate) fn detach(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        last: Outbound,
-    ) -> bool {
-        if !self.may_wait(sessions, slot) {
+    pub(crate) fn detach(&mut self, slot: Slot, last: Outbound) -> bool {
+        if !self.may_wait(slot) {
             return false;
         }
-        testaments::publish_testaments(sessions, slot, false);
-        let cx = &mut sessions.router.cx;
+        testaments::publish_testaments(self.sessions, slot, false);
+        let cx = &mut self.sessions.router.cx;
         if cx.clients.at(slot).session.is_none() {
             return false;
         }
-        let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
-        if let Some(conn) = &mut conns[slot.index()] {
-            let bytes_max = queues.kept_room(0);
-            queues.drop_kept(conn, bytes_max);
-        }
-        if cx.clients.at(slot).away.is_none() {
-            cx.clients.release_socket(&mut cx.env, slot, last);
-        }
-        cx.clients.detached += 1;
-        cx.env.metrics.count(Counter::SessionsDetached);
-        let window = cx.clients.config.resume.window;
-        let until = cx.env.tick + ticks(window);
-        let conn = cx.clients.at(slot);
-        conn.keeps_events = true;
-        let away = conn.away.as_mut().expect("the session has left its own connection");
-        (away.carrier, away.in_flight, away.unacked, away.until) = (None, false, 0, until);
-        let is_parked = away.parked;
-        cx.clients.session(slot).is_detached = true;
-        sessions.set_abilities(slot);
-        let cx = &mut sessions.router.cx;
-        let (conns, _, mut queues) = cx.clients.queues(&mut cx.env);
-        if let Some(conn) = &mut conns[slot.index()] {
-            queues.count_kept(conn);
-        }
-        cx.clients.set_deadline(&cx.env, slot, if is_parked { window } else { LAST_OUTPUT_TIME });
-        coordination::interrupt_streams(&mut sessions.router, slot);
+        cx.clients.detach(&mut cx.env, slot, last);
+        self.sessions.set_abilities(slot);
+        coordination::interrupt_streams(&mut self.sessions.router, slot);
         true
     }
 
-    fn may_wait(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
-        let conn = sessions.conn(slot);
+    fn may_wait(&mut self, slot: Slot) -> bool {
+        let conn = self.sessions.conn(slot);
         let session = conn.session.as_ref().filter(|_| conn.phase == Phase::Open);
         if !session.is_some_and(|session| session.token.is_some() && !session.is_detached) {
             return false;
         }
-        sessions.renew_rules(slot);
-        let cx = &mut sessions.router.cx;
-        let is_full = cx.clients.detached >= cx.clients.config.resume.sessions_max;
+        self.sessions.renew_rules(slot);
+        let cx = &mut self.sessions.router.cx;
+        let is_full = !cx.clients.may_detach();
         if is_full {
             cx.env.metrics.count(Counter::LimitReached);
         }
@@ -94,54 +66,48 @@ impl Resumption {
     }
 
     /// Handles a message from a tunnel that carries or requests a session of this shard.
-    pub(crate) fn handle_for_holder(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        carrier: Carrier,
-        op: ToHolder,
-        bytes: &[u8],
-    ) {
+    pub(crate) fn handle_for_holder(&mut self, carrier: Carrier, op: ToHolder, bytes: &[u8]) {
         if op == ToHolder::Ask {
-            let slot = Ask::unpack(bytes).and_then(|ask| Some((self.resumable_slot(sessions, &ask)?, ask)));
+            let slot = Ask::unpack(bytes).and_then(|ask| Some((self.resumable_slot(&ask)?, ask)));
             return match slot {
-                Some((slot, ask)) => self.take_holder(sessions, slot, carrier, &ask),
-                None => self.send_to_tunnel(sessions, carrier, ToTunnel::Refused, &[]),
+                Some((slot, ask)) => self.take_holder(slot, carrier, &ask),
+                None => self.send_to_tunnel(carrier, ToTunnel::Refused, &[]),
             };
         }
-        let Some(slot) = self.holders.get(&carrier).copied() else { return };
+        let Some(slot) = self.state.holders.get(&carrier).copied() else { return };
         match op {
             ToHolder::Ask => {}
-            ToHolder::Message => self.holder_message(sessions, slot, carrier, bytes),
+            ToHolder::Message => self.holder_message(slot, carrier, bytes),
             ToHolder::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
                 refused::refuse_too_large(
-                    sessions,
+                    self.sessions,
                     slot,
                     beginning,
                     u32::from_le_bytes(*message_max) as usize,
                 );
             }
             ToHolder::Taken => {
-                if let Some(away) = &mut sessions.conn(slot).away {
+                if let Some(away) = &mut self.sessions.conn(slot).away {
                     away.in_flight = false;
                 }
-                sessions.router.cx.clients.mark_dirty(slot);
+                self.sessions.router.cx.clients.mark_dirty(slot);
             }
             ToHolder::Gone => {
-                self.holders.remove(&carrier);
-                if !self.detach(sessions, slot, Outbound::default()) {
-                    if let Some(away) = &mut sessions.conn(slot).away {
+                self.state.holders.remove(&carrier);
+                if !self.detach(slot, Outbound::default()) {
+                    if let Some(away) = &mut self.sessions.conn(slot).away {
                         away.carrier = None;
                     }
-                    self.forget(sessions, slot);
+                    self.forget(slot);
                 }
             }
             ToHolder::Broken => {
                 let Some((code, text)) = bytes.split_first_chunk::<2>() else { return };
-                if sessions.conn(slot).phase == Phase::Open {
-                    sessions.violation(slot, &String::from_utf8_lossy(text));
+                if self.sessions.conn(slot).phase == Phase::Open {
+                    self.sessions.violation(slot, &String::from_utf8_lossy(text));
                 }
-                if let Some(away) = &mut sessions.conn(slot).away {
+                if let Some(away) = &mut self.sessions.conn(slot).away {
                     away.close_code = u16::from_le_bytes(*code);
                 }
             }
@@ -149,10 +115,10 @@ impl Resumption {
     }
 
     /// The slot of the requested session if the client may resume it.
-    fn resumable_slot(&self, sessions: &mut Sessions<impl Frontends>, ask: &Ask<'_>) -> Option<Slot> {
-        let cx = &mut sessions.router.cx;
-        let slot = *cx.clients.ids.get(&ask.session)?;
-        let conn = cx.clients.slots.get(slot.index())?.as_ref().filter(|conn| conn.phase == Phase::Open)?;
+    fn resumable_slot(&mut self, ask: &Ask<'_>) -> Option<Slot> {
+        let cx = &mut self.sessions.router.cx;
+        let slot = *cx.clients.ids().get(&ask.session)?;
+        let conn = cx.clients.find(slot).filter(|conn| conn.phase == Phase::Open)?;
         let session = conn.session.as_ref()?;
         let is_on = !session.rules.off.has(Feature::SessionResumption);
         let before = conn.away.as_ref().and_then(|away| away.token_before);
@@ -165,20 +131,9 @@ impl Resumption {
     }
 
     /// Gives the session to the connection of `carrier`, and takes it from any other.
-    fn take_holder(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        carrier: Carrier,
-        ask: &Ask<'_>,
-    ) {
-        let cx = &mut sessions.router.cx;
-        cx.clients.clear_detached(slot);
-        if cx.clients.at(slot).away.is_none() {
-            // The old connection is broken without the router knowing, or the client has abandoned it.
-            cx.clients.release_socket(&mut cx.env, slot, Outbound::default());
-            cx.clients.park(&mut cx.env, slot);
-        }
+    fn take_holder(&mut self, slot: Slot, carrier: Carrier, ask: &Ask<'_>) {
+        let cx = &mut self.sessions.router.cx;
+        cx.clients.reattach(&mut cx.env, slot);
         let token = cx.clients.config.resume_token();
         let conn = cx.clients.at(slot);
         let used = conn.session.as_ref().and_then(|session| session.token);
@@ -194,39 +149,26 @@ impl Resumption {
         }
         let session = cx.clients.session(slot);
         session.token = Some(token);
-        session.is_detached = false;
         session.may_skip_ids = true;
-        sessions.set_abilities(slot);
-        sessions.conn(slot).keeps_events = false;
-        self.holders.insert(carrier, slot);
+        self.sessions.set_abilities(slot);
+        self.state.holders.insert(carrier, slot);
         if let Some(before) = before {
-            self.holders.remove(&before);
-            self.send_to_tunnel(sessions, before, ToTunnel::End, &TAKEN_OVER_CODE.to_le_bytes());
+            self.state.holders.remove(&before);
+            self.send_to_tunnel(before, ToTunnel::End, &TAKEN_OVER_CODE.to_le_bytes());
         }
-        let cx = &mut sessions.router.cx;
-        cx.env.metrics.count(Counter::SessionsResumed);
-        let mut waits = std::mem::take(&mut cx.clients.at(slot).out);
-        cx.clients.queued_bytes -= waits.bytes();
-        sessions.drop_forbidden_events(slot, &mut waits);
-        login::push_welcome(&mut sessions.router.cx, slot, Some(true), &[]);
-        let cx = &mut sessions.router.cx;
-        cx.clients.queued_bytes += waits.bytes();
-        cx.clients.at(slot).out.append_all(waits);
-        cx.clients.mark_dirty(slot);
-        cx.clients.set_deadline(&cx.env, slot, CARRIED_INTERVAL);
+        self.sessions.count(Counter::SessionsResumed);
+        let mut kept = self.sessions.router.cx.clients.unqueue(slot);
+        self.sessions.drop_forbidden_events(slot, &mut kept);
+        login::push_welcome(&mut self.sessions.router.cx, slot, Some(true), &[]);
+        self.sessions.router.cx.clients.requeue(slot, kept);
+        self.sessions.set_deadline(slot, CARRIED_INTERVAL);
         // The queued events follow.
-        self.send_to_tunnel(sessions, carrier, ToTunnel::Accepted, &[]);
-        coordination::interrupt_streams(&mut sessions.router, slot);
+        self.send_to_tunnel(carrier, ToTunnel::Accepted, &[]);
+        coordination::interrupt_streams(&mut self.sessions.router, slot);
     }
 
-    fn holder_message(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        carrier: Carrier,
-        bytes: &[u8],
-    ) {
-        let cx = &mut sessions.router.cx;
+    fn holder_message(&mut self, slot: Slot, carrier: Carrier, bytes: &[u8]) {
+        let cx = &mut self.sessions.router.cx;
         let conn = cx.clients.at(slot);
         let holder = conn.id;
         if let Some(away) = &mut conn.away {
@@ -235,49 +177,55 @@ impl Resumption {
         if cx.env.feeder == Feeder::Nobody {
             cx.env.feeder = cx.env.feeder_of(holder);
         }
-        messages::handle_message(sessions, slot, bytes);
-        let cx = &mut sessions.router.cx;
-        let is_short = cx.is_short_of_memory() || sessions.pushback.is_held(cx, holder);
-        let Some(away) = cx.clients.get(holder).and_then(|conn| conn.away.as_mut()) else { return };
+        messages::handle_message(self.sessions, slot, bytes);
+        let is_short = self.sessions.router.cx.is_short_of_memory() || self.sessions.is_held(holder);
+        let Some(away) = self.sessions.router.cx.clients.get(holder).and_then(|conn| conn.away.as_mut())
+        else {
+            return;
+        };
         if away.carrier != Some(carrier) {
             return;
         }
         if !is_short {
             let handled = (bytes.len() as u32).to_le_bytes();
-            return self.send_to_tunnel(sessions, carrier, ToTunnel::Handled, &handled);
+            return self.send_to_tunnel(carrier, ToTunnel::Handled, &handled);
         }
         if away.unacked == 0 {
-            self.unacked_holders.push(holder);
+            self.state.unacked_holders.push(holder);
         }
         away.unacked += bytes.len();
     }
 
-    /// Sends the acknowledgements that were delayed because memory was short.
-    pub(crate) fn send_delayed_acks(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        for id in std::mem::take(&mut self.unacked_holders) {
-            if sessions.pushback.is_held(&mut sessions.router.cx, id) {
-                self.unacked_holders.push(id);
+    /// Sends the acknowledgements that were delayed because memory was short, unless it still is.
+    #[inline]
+    pub(crate) fn send_delayed_acks(&mut self) {
+        if self.state.unacked_holders.is_empty() || self.sessions.router.cx.is_short_of_memory() {
+            return;
+        }
+        for id in std::mem::take(&mut self.state.unacked_holders) {
+            if self.sessions.is_held(id) {
+                self.state.unacked_holders.push(id);
                 continue;
             }
-            let conn = sessions.router.cx.clients.get(id);
+            let conn = self.sessions.router.cx.clients.get(id);
             let Some(away) = conn.and_then(|conn| conn.away.as_mut()) else { continue };
             let handled = (std::mem::take(&mut away.unacked) as u32).to_le_bytes();
             if let Some(carrier) = away.carrier {
-                self.send_to_tunnel(sessions, carrier, ToTunnel::Handled, &handled);
+                self.send_to_tunnel(carrier, ToTunnel::Handled, &handled);
             }
         }
     }
 
     /// Sends queued frames of a carried session to its tunnel, up to the window.
     #[cold]
-    pub(crate) fn carry_on(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let cx = &mut sessions.router.cx;
-        let conn = cx.clients.slots[slot.index()].as_mut().expect("the slot is occupied");
-        let (phase, framing) = (conn.phase, conn.framing);
+    pub(crate) fn carry_on(&mut self, slot: Slot) {
+        let cx = &mut self.sessions.router.cx;
+        let conn = cx.clients.at(slot);
+        let phase = conn.phase;
         let Some(away) = &mut conn.away else { return };
         let Some(carrier) = away.carrier.filter(|_| away.in_flight || !conn.out.is_empty()) else {
             if phase == Phase::Flushing {
-                self.forget(sessions, slot);
+                self.forget(slot);
             }
             return;
         };
@@ -285,49 +233,43 @@ impl Resumption {
             return;
         }
         away.in_flight = true;
-        let frames = conn.out.take_front(&mut cx.env.pool, framing, FRAMES_WINDOW);
-        cx.clients.queued_bytes -= frames.len();
-        sessions.pushback.relieve(cx, slot);
-        self.send_to_tunnel(sessions, carrier, ToTunnel::Frames, &frames);
+        let frames = cx.clients.take_front(&mut cx.env, slot, FRAMES_WINDOW);
+        self.sessions.relieve(slot);
+        self.send_to_tunnel(carrier, ToTunnel::Frames, &frames);
     }
 
     /// Tells the tunnel that carries a session that the session's slot is about to be freed.
-    pub(crate) fn leave_holder(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let cx = &mut sessions.router.cx;
-        let Some(Some(conn)) = cx.clients.slots.get_mut(slot.index()) else { return };
-        let Some(away) = &mut conn.away else { return };
-        let (carrier, code) = (away.carrier.take(), away.close_code);
-        cx.clients.queued_bytes -= away.last.clear(&mut cx.env.pool);
-        if let Some(carrier) = carrier {
-            self.holders.remove(&carrier);
-            self.send_to_tunnel(sessions, carrier, ToTunnel::End, &code.to_le_bytes());
+    pub(crate) fn leave_holder(&mut self, slot: Slot) {
+        let cx = &mut self.sessions.router.cx;
+        if let Some((carrier, code)) = cx.clients.take_carrier(&mut cx.env, slot) {
+            self.state.holders.remove(&carrier);
+            self.send_to_tunnel(carrier, ToTunnel::End, &code.to_le_bytes());
         }
     }
 
     /// Handles a WebSocket close frame without GOODBYE.
-    pub(crate) fn handle_close(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, code: u16) {
-        let conn = sessions.conn(slot);
+    pub(crate) fn handle_close(&mut self, slot: Slot, code: u16) {
+        let conn = self.sessions.conn(slot);
         let (framing, serializer) = (conn.framing, conn.serializer);
         if conn.session.as_ref().is_some_and(|session| session.token.is_some()) {
             let mut last = Outbound::default();
-            last.append(&mut sessions.router.cx.env.pool, |out| {
+            last.append(&mut self.sessions.router.cx.env.pool, |out| {
                 write_header(framing, serializer, FrameKind::Close, 2, out);
                 out.extend_from_slice(&code.to_be_bytes());
             });
-            if self.detach(sessions, slot, last) {
+            if self.detach(slot, last) {
                 return;
             }
         }
-        self.hang_up(sessions, slot, code);
+        self.hang_up(slot, code);
     }
 
     /// Handles the timer of a session that is detached or carried.
-    pub(crate) fn check_holder(&mut self, sessions: &mut Sessions<impl Frontends>, id: ConnId) {
-        let cx = &mut sessions.router.cx;
+    pub(crate) fn check_holder(&mut self, id: ConnId) {
+        let cx = &mut self.sessions.router.cx;
         cx.clients.park(&mut cx.env, id.slot);
         let tick = cx.env.tick;
         let conn = cx.clients.at(id.slot);
-        conn.scheduled = Tick::MAX;
         let Some(away) = &conn.away else { return };
         if away.carrier.is_some() {
             return cx.clients.set_deadline(&cx.env, id.slot, CARRIED_INTERVAL);
@@ -336,18 +278,18 @@ impl Resumption {
             let left = TICK * (away.until - tick);
             return cx.clients.set_deadline(&cx.env, id.slot, left);
         }
-        self.expired.push_back(id);
+        self.state.expired.push_back(id);
     }
 
     /// Ends detached sessions whose window has expired.
-    pub(crate) fn end_expired(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while !sessions.is_budget_spent() {
-            let Some(id) = self.expired.pop_front() else { return };
-            let tick = sessions.router.cx.env.tick;
-            let Some(conn) = sessions.router.cx.clients.get(id) else { continue };
+    pub(crate) fn end_expired(&mut self) {
+        while !self.sessions.is_budget_spent() {
+            let Some(id) = self.state.expired.pop_front() else { return };
+            let tick = self.sessions.router.cx.env.tick;
+            let Some(conn) = self.sessions.router.cx.clients.get(id) else { continue };
             if conn.is_detached() && conn.away.as_ref().is_some_and(|away| away.until <= tick) {
-                sessions.count(Counter::SessionsExpired);
-                self.forget(sessions, id.slot);
+                self.sessions.count(Counter::SessionsExpired);
+                self.forget(id.slot);
             }
         }
     }

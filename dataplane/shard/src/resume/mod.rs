@@ -20,6 +20,7 @@ pub(crate) mod holder;
 pub(crate) mod tunnel;
 
 use crate::conn::away::Carrier;
+use crate::service::Sessions;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use identity::{ConnId, Slot};
@@ -34,8 +35,6 @@ const FRAMES_WINDOW: usize = 128 << 10;
 const MESSAGES_WINDOW: usize = 256 << 10;
 /// How long to wait for the answer to a resumption request.
 const ASK_TIME: Duration = Duration::from_secs(2);
-/// How long a session's former connection may take to send its last output.
-const LAST_OUTPUT_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of tunnels of a shard, including those for connections of other nodes.
 const TUNNELS_MAX: usize = 1 << 16;
 
@@ -43,23 +42,57 @@ const TUNNELS_MAX: usize = 1 << 16;
 #[derive(Debug, Default)]
 pub(crate) struct Resumption {
     /// Detached sessions whose window has expired.
-    pub expired: VecDeque<ConnId>,
+    expired: VecDeque<ConnId>,
     /// Holders with delayed acknowledgements.
-    pub unacked_holders: Vec<ConnId>,
+    unacked_holders: Vec<ConnId>,
     /// Slots of carried sessions, by the connection that carries them.
     holders: HashMap<Carrier, Slot, RandomState>,
-    pub tunnels: IdMap<Tunnel>,
+    tunnels: IdMap<Tunnel>,
     /// Tunnels for connections of other nodes, by circuit and the tunnel's number on that node.
     guests: HashMap<(u64, u64), u64, RandomState>,
     /// Tunnels that have lost their holder or their connection on another node; closed in later turns.
-    pub lost: VecDeque<u64>,
+    lost: VecDeque<u64>,
     /// Tunnels that could not be reached or could not reach their holder; closed after the current input.
     broken: Vec<u64>,
     /// The holder of the current connection has too many unhandled messages.
-    pub stalled: bool,
+    stalled: bool,
+}
+
+pub(crate) struct Resuming<'r, F> {
+    state: &'r mut Resumption,
+    sessions: &'r mut Sessions<F>,
 }
 
 impl Resumption {
+    /// The operations of resumption on these sessions.
+    #[inline]
+    pub const fn on<'r, F>(&'r mut self, sessions: &'r mut Sessions<F>) -> Resuming<'r, F> {
+        Resuming { state: self, sessions }
+    }
+
+    pub fn tunnels(&self) -> usize {
+        self.tunnels.len()
+    }
+
+    pub fn has_lost_tunnels(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    pub fn has_expired_sessions(&self) -> bool {
+        !self.expired.is_empty()
+    }
+
+    /// Whether the current input has left its holder with too many unhandled messages.
+    #[inline]
+    pub fn take_stall(&mut self) -> bool {
+        std::mem::take(&mut self.stalled)
+    }
+
+    /// Whether the holder has too many unhandled messages.
+    pub(crate) fn is_stalled(&self, number: u64) -> bool {
+        self.tunnels.get(&number).is_some_and(Tunnel::is_stalled)
+    }
+
     /// Table sizes for the leak check.
     pub fn remains(&self) -> [(&'static str, usize); 3] {
         [
@@ -122,8 +155,12 @@ mod tests {
         write_client_frame(Framing::RawSocket, serializer, FrameKind::Message, hello, [0; 4], &mut bytes);
         shard.receive(now, CONN, &mut bytes);
         run(shard, now);
-        let session = shard.sessions.router.cx.clients.slots[0]
-            .as_ref()
+        let session = shard
+            .sessions
+            .router
+            .cx
+            .clients
+            .find(Slot(0))
             .and_then(|conn| conn.session.as_ref())
             .expect("a session");
         assert!(session.token.is_some());
@@ -155,7 +192,7 @@ mod tests {
                 let carrier = Carrier { shard: ShardId(0), tunnel: rng.u64(1..5) };
                 let mut bytes: Vec<u8> = (0..rng.usize(..90)).map(|_| rng.u8(..)).collect();
                 let held =
-                    shard.sessions.router.cx.clients.slots[0].as_ref().and_then(|conn| conn.session.as_ref());
+                    shard.sessions.router.cx.clients.find(Slot(0)).and_then(|conn| conn.session.as_ref());
                 if rng.bool()
                     && let Some(token) = held.and_then(|session| session.token)
                 {
@@ -176,26 +213,21 @@ mod tests {
                 let to_holder = ToHolder::from_number(rng.u8(..5)).expect("a kind");
                 let to_tunnel = ToTunnel::from_number(rng.u8(..5)).expect("a kind");
                 match rng.u8(..5) {
-                    0 | 1 => {
-                        shard.resumption.handle_for_holder(&mut shard.sessions, carrier, to_holder, &bytes)
-                    }
-                    2 => shard.resumption.handle_tunnel_message(
-                        &mut shard.sessions,
+                    0 | 1 => shard.resumption().handle_for_holder(carrier, to_holder, &bytes),
+                    2 => shard.resumption().handle_tunnel_message(
                         Far::Shard(ShardId(0)),
                         carrier.tunnel,
                         to_tunnel,
                         &bytes,
                     ),
-                    3 => shard.resumption.handle_tunnel_message(
-                        &mut shard.sessions,
+                    3 => shard.resumption().handle_tunnel_message(
                         Far::Lane(0),
                         carrier.tunnel,
                         to_tunnel,
                         &bytes,
                     ),
                     _ => {
-                        _ = shard.resumption.guest_to_holder(
-                            &mut shard.sessions,
+                        _ = shard.resumption().guest_to_holder(
                             (Slot(9), 1 << 60, carrier.tunnel),
                             to_holder,
                             &bytes,
@@ -206,10 +238,9 @@ mod tests {
                 run(&mut shard, now);
             }
             resumed += shard.metrics_mut().get(Counter::SessionsResumed);
-            shard.resumption.guest_tunnels_lost(&mut shard.sessions, 1 << 60);
+            shard.resumption().guest_tunnels_lost(1 << 60);
             (1..5).for_each(|tunnel| {
-                shard.resumption.handle_for_holder(
-                    &mut shard.sessions,
+                shard.resumption().handle_for_holder(
                     Carrier { shard: ShardId(0), tunnel },
                     ToHolder::Gone,
                     &[],
@@ -228,8 +259,12 @@ mod tests {
 
     /// The valid resumption request for a session.
     fn ask(shard: &Shard, session: u64) -> Ask<'static> {
-        let token = shard.sessions.router.cx.clients.slots[0]
-            .as_ref()
+        let token = shard
+            .sessions
+            .router
+            .cx
+            .clients
+            .find(Slot(0))
             .and_then(|conn| conn.session.as_ref())
             .and_then(|held| held.token);
         Ask {
@@ -260,16 +295,14 @@ mod tests {
             Ask { serializer: Serializer::Cbor, ..right },
             Ask { who: b"somebody else", ..right },
         ] {
-            shard.resumption.handle_for_holder(
-                &mut shard.sessions,
+            shard.resumption().handle_for_holder(
                 Carrier { shard: ShardId(0), tunnel: 1 },
                 ToHolder::Ask,
                 &wrong.pack(),
             );
             assert_eq!(shard.sessions.router.cx.env.metrics.get(Counter::SessionsResumed), 0, "{wrong:?}");
         }
-        shard.resumption.handle_for_holder(
-            &mut shard.sessions,
+        shard.resumption().handle_for_holder(
             Carrier { shard: ShardId(0), tunnel: 1 },
             ToHolder::Ask,
             &right.pack(),
@@ -288,15 +321,10 @@ mod tests {
         let token = ResumeToken::new(&[5; 32], ShardId(0), epoch);
         let ask = Ask { token, ..ask(&shard, session) };
         assert!(
-            shard.resumption.holder_of(&shard.sessions, session, &token).is_some(),
+            shard.resumption().holder_of(session, &token).is_some(),
             "a client of this node would be served"
         );
-        assert!(shard.resumption.guest_to_holder(
-            &mut shard.sessions,
-            (Slot(9), 1 << 60, 1),
-            ToHolder::Ask,
-            &ask.pack()
-        ));
+        assert!(shard.resumption().guest_to_holder((Slot(9), 1 << 60, 1), ToHolder::Ask, &ask.pack()));
         assert!(shard.resumption.guests.is_empty() && shard.resumption.tunnels.is_empty());
     }
 }

@@ -3,8 +3,7 @@
 use crate::conn::Phase;
 use crate::conn::away::Carrier;
 use crate::resume::ask::Ask;
-use crate::resume::{ASK_TIME, MESSAGES_WINDOW, Resumption, TUNNELS_MAX};
-use crate::service::Sessions;
+use crate::resume::{ASK_TIME, MESSAGES_WINDOW, Resuming, TUNNELS_MAX};
 use crate::service::frontends::Frontends;
 use crate::service::joining::Wanted;
 use crate::session::joining::Joining;
@@ -53,21 +52,27 @@ pub(crate) struct Tunnel {
     frames_unacked: bool,
 }
 
-impl Resumption {
+impl Tunnel {
+    pub(super) const fn is_stalled(&self) -> bool {
+        self.unhandled > MESSAGES_WINDOW
+    }
+}
+
+impl<F: Frontends> Resuming<'_, F> {
     /// Requests the session that a client wants to resume. If none can be found, the client gets a new one.
-    pub(crate) fn request_session(&mut self, sessions: &mut Sessions<impl Frontends>, wanted: &Wanted) {
-        if !self.ask_for_session(sessions, wanted) {
-            sessions.count(Counter::ResumptionsRefused);
-            sessions.welcome_new_session(wanted.slot, wanted.joining.clone());
+    pub(crate) fn request_session(&mut self, wanted: &Wanted) {
+        if !self.ask_for_session(wanted) {
+            self.sessions.count(Counter::ResumptionsRefused);
+            self.sessions.welcome_new_session(wanted.slot, wanted.joining.clone());
         }
     }
 
     /// Requests a session from the shard that holds it. Returns false if none does.
-    fn ask_for_session(&mut self, sessions: &mut Sessions<impl Frontends>, wanted: &Wanted) -> bool {
+    fn ask_for_session(&mut self, wanted: &Wanted) -> bool {
         let Wanted { slot, ref joining, session, token } = *wanted;
-        let Some(far) = self.holder_of(sessions, session, &token) else { return false };
-        let cx = &mut sessions.router.cx;
-        if self.tunnels.len() >= TUNNELS_MAX {
+        let Some(far) = self.holder_of(session, &token) else { return false };
+        let cx = &mut self.sessions.router.cx;
+        if self.state.tunnels.len() >= TUNNELS_MAX {
             cx.env.metrics.count(Counter::LimitReached);
             return false;
         }
@@ -77,23 +82,20 @@ impl Resumption {
         let (peer_message_max, serializer) = (conn.peer_message_max, conn.serializer);
         let (framing, origin) = (conn.framing, conn.origin);
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
-        self.tunnels.insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
+        self.state
+            .tunnels
+            .insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
         cx.clients.set_deadline(&cx.env, slot, ASK_TIME);
         let realm = cx.routes.realms[joining.realm].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
         let ask = Ask { session, token, realm, peer_message_max, serializer, framing, origin, who };
-        self.send_to_holder(sessions, number, ToHolder::Ask, &ask.pack());
+        self.send_to_holder(number, ToHolder::Ask, &ask.pack());
         true
     }
 
     /// Finds the shard or node that issued a token.
-    pub(crate) fn holder_of(
-        &self,
-        sessions: &Sessions<impl Frontends>,
-        session: u64,
-        token: &ResumeToken,
-    ) -> Option<Far> {
-        let cx = &sessions.router.cx;
+    pub(crate) fn holder_of(&self, session: u64, token: &ResumeToken) -> Option<Far> {
+        let cx = &self.sessions.router.cx;
         if token.is_of(cx.env.config.epoch) {
             let is_shard = token.shard().index() < cx.env.config.shards;
             return is_shard.then_some(Far::Shard(token.shard()));
@@ -104,98 +106,66 @@ impl Resumption {
     }
 
     /// Sends a message to the holder of a tunnel.
-    fn send_to_holder(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        number: u64,
-        op: ToHolder,
-        bytes: &[u8],
-    ) {
-        let Some(tunnel) = self.tunnels.get(&number) else { return };
-        self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
+    fn send_to_holder(&mut self, number: u64, op: ToHolder, bytes: &[u8]) {
+        let Some(tunnel) = self.state.tunnels.get(&number) else { return };
+        self.send_to_holder_at(tunnel.far, number, op, bytes);
     }
 
-    fn send_to_holder_at(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        far: Far,
-        number: u64,
-        op: ToHolder,
-        bytes: &[u8],
-    ) {
+    fn send_to_holder_at(&mut self, far: Far, number: u64, op: ToHolder, bytes: &[u8]) {
         match far {
-            Far::Shard(shard) if shard == sessions.router.cx.env.me => {
-                self.handle_for_holder(sessions, Carrier { shard, tunnel: number }, op, bytes);
+            Far::Shard(shard) if shard == self.sessions.router.cx.env.me => {
+                self.handle_for_holder(Carrier { shard, tunnel: number }, op, bytes);
             }
             Far::Shard(shard) => {
-                let batch = sessions.router.cx.env.mesh(shard);
+                let batch = self.sessions.router.cx.env.mesh(shard);
                 let bytes = batch.put(bytes);
                 batch.push(Item::ToHolder { tunnel: number, op, bytes });
             }
             Far::Lane(at) => {
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 if !cx.relay.send_to_holder(&mut cx.env, at, number, op, bytes) {
-                    self.broken.push(number);
+                    self.state.broken.push(number);
                 }
             }
         }
     }
 
     /// Sends a message to the tunnel that carries a session of this shard.
-    pub(crate) fn send_to_tunnel(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        carrier: Carrier,
-        op: ToTunnel,
-        bytes: &[u8],
-    ) {
-        if carrier.shard == sessions.router.cx.env.me {
-            return self.handle_tunnel_message(
-                sessions,
-                Far::Shard(carrier.shard),
-                carrier.tunnel,
-                op,
-                bytes,
-            );
+    pub(crate) fn send_to_tunnel(&mut self, carrier: Carrier, op: ToTunnel, bytes: &[u8]) {
+        if carrier.shard == self.sessions.router.cx.env.me {
+            return self.handle_tunnel_message(Far::Shard(carrier.shard), carrier.tunnel, op, bytes);
         }
-        let batch = sessions.router.cx.env.mesh(carrier.shard);
+        let batch = self.sessions.router.cx.env.mesh(carrier.shard);
         let bytes = batch.put(bytes);
         batch.push(Item::ToTunnel { tunnel: carrier.tunnel, op, bytes });
     }
 
     /// Handles a message from a holder to a tunnel of this shard.
-    pub(crate) fn handle_tunnel_message(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        from: Far,
-        number: u64,
-        op: ToTunnel,
-        bytes: &[u8],
-    ) {
-        let Some(tunnel) = self.tunnels.get_mut(&number).filter(|tunnel| tunnel.far == from) else {
+    pub(crate) fn handle_tunnel_message(&mut self, from: Far, number: u64, op: ToTunnel, bytes: &[u8]) {
+        let Some(tunnel) = self.state.tunnels.get_mut(&number).filter(|tunnel| tunnel.far == from) else {
             // The connection has ended. A session just resumed for it must be detached again.
             if op == ToTunnel::Accepted {
-                self.send_to_holder_at(sessions, from, number, ToHolder::Gone, &[]);
+                self.send_to_holder_at(from, number, ToHolder::Gone, &[]);
             }
             return;
         };
         match (tunnel.near, op) {
             (Near::Guest { slot, circuit, id }, _) => {
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 let reached = cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), op, bytes);
                 if matches!(op, ToTunnel::Refused | ToTunnel::End) {
                     self.remove_tunnel(number);
                 } else if !reached {
-                    self.broken.push(number);
+                    self.state.broken.push(number);
                 }
             }
             (Near::Asking { slot }, ToTunnel::Accepted) => {
                 (tunnel.near, tunnel.joining) = (Near::Conn { slot }, None);
-                let cx = &mut sessions.router.cx;
+                let cx = &mut self.sessions.router.cx;
                 cx.clients.logged_in(&cx.env, slot, Phase::Carrying);
             }
-            (Near::Asking { .. }, _) => self.close_tunnel(sessions, number),
-            (Near::Conn { slot }, ToTunnel::Frames) => self.receive_frames(sessions, slot, number, bytes),
+            (Near::Asking { .. }, _) => self.close_tunnel(number),
+            (Near::Conn { slot }, ToTunnel::Frames) => self.receive_frames(slot, number, bytes),
             (Near::Conn { .. }, ToTunnel::Handled) => {
                 let handled = bytes.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
                 tunnel.unhandled = tunnel.unhandled.saturating_sub(handled as usize);
@@ -203,27 +173,18 @@ impl Resumption {
             (Near::Conn { slot }, ToTunnel::End) => {
                 let code = bytes.first_chunk::<2>().map_or(1_000, |bytes| u16::from_le_bytes(*bytes));
                 self.remove_tunnel(number);
-                sessions.conn(slot).tunnel = 0;
-                sessions.hang_up(slot, code);
+                self.sessions.conn(slot).tunnel = 0;
+                self.sessions.hang_up(slot, code);
             }
-            (Near::Conn { .. }, ToTunnel::Accepted | ToTunnel::Refused) => {
-                self.close_tunnel(sessions, number)
-            }
+            (Near::Conn { .. }, ToTunnel::Accepted | ToTunnel::Refused) => self.close_tunnel(number),
         }
     }
 
     /// Queues frames of the carried session for the client.
-    fn receive_frames(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        number: u64,
-        mut frames: &[u8],
-    ) {
-        let cx = &mut sessions.router.cx;
-        let conn = cx.clients.slots[slot.index()].as_mut().expect("a tunnel has its connection");
+    fn receive_frames(&mut self, slot: Slot, number: u64, mut frames: &[u8]) {
+        let cx = &mut self.sessions.router.cx;
+        let conn = cx.clients.at(slot);
         let (framing, serializer, message_max) = (conn.framing, conn.serializer, conn.peer_message_max);
-        let pool = &mut cx.env.pool;
         while let Some((bytes, payload)) = walk_own_frame(Framing::RawSocket, frames) {
             let (frame, rest) = frames.split_at(bytes);
             frames = rest;
@@ -231,104 +192,81 @@ impl Resumption {
                 // The message was queued for an earlier connection that accepted longer messages.
                 cx.env.metrics.count(Counter::DroppedTooLarge);
             } else if frame[0] & 7 == 0 {
-                cx.clients.queued_bytes += conn.out.append(pool, |out| {
+                cx.clients.push_frames(&mut cx.env, slot, |out| {
                     write_message(framing, serializer, &frame[payload..], out);
                 });
             }
         }
-        if let Some(tunnel) = self.tunnels.get_mut(&number) {
+        if let Some(tunnel) = self.state.tunnels.get_mut(&number) {
             tunnel.frames_unacked = true;
         }
         if !frames.is_empty() {
             // The frames are malformed: holders send complete frames only.
-            return self.broken.push(number);
+            return self.state.broken.push(number);
         }
         cx.clients.mark_dirty(slot);
-        self.tunnel_drained(sessions, slot);
+        self.tunnel_drained(slot);
     }
 
     /// Asks the holder for more frames once everything has been sent to the client.
-    pub(crate) fn tunnel_drained(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let conn = sessions.conn(slot);
-        let (number, is_idle) = (conn.tunnel, !conn.sending && conn.out.is_empty());
-        let tunnel = self.tunnels.get_mut(&number).filter(|_| is_idle);
+    pub(crate) fn tunnel_drained(&mut self, slot: Slot) {
+        let conn = self.sessions.conn(slot);
+        let (number, is_idle) = (conn.tunnel, !conn.is_sending() && conn.out.is_empty());
+        let tunnel = self.state.tunnels.get_mut(&number).filter(|_| is_idle);
         if tunnel.is_some_and(|tunnel| std::mem::take(&mut tunnel.frames_unacked)) {
-            self.send_to_holder(sessions, number, ToHolder::Taken, &[]);
+            self.send_to_holder(number, ToHolder::Taken, &[]);
         }
     }
 
     /// Whether the connection in a slot carries a session of this node.
-    pub(crate) fn carries_own(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
-        let number = sessions.conn(slot).tunnel;
-        self.tunnels.get(&number).is_some_and(|tunnel| matches!(tunnel.far, Far::Shard(_)))
+    pub(crate) fn carries_own(&mut self, slot: Slot) -> bool {
+        let number = self.sessions.conn(slot).tunnel;
+        self.state.tunnels.get(&number).is_some_and(|tunnel| matches!(tunnel.far, Far::Shard(_)))
     }
 
     /// Forwards a message from the client to the holder.
     #[cold]
-    pub(crate) fn carry_message(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        bytes: &[u8],
-    ) {
-        let number = sessions.conn(slot).tunnel;
-        let Some(tunnel) = self.tunnels.get_mut(&number) else { return };
+    pub(crate) fn carry_message(&mut self, slot: Slot, bytes: &[u8]) {
+        let number = self.sessions.conn(slot).tunnel;
+        let Some(tunnel) = self.state.tunnels.get_mut(&number) else { return };
         tunnel.unhandled += bytes.len();
-        if tunnel.unhandled > MESSAGES_WINDOW {
-            self.stalled = true;
-        }
-        self.send_to_holder(sessions, number, ToHolder::Message, bytes);
+        self.state.stalled |= tunnel.is_stalled();
+        self.send_to_holder(number, ToHolder::Message, bytes);
     }
 
     /// Reports a message that exceeds the length limit to the holder.
     #[cold]
-    pub(crate) fn carry_too_large(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        beginning: &[u8],
-        message_max: usize,
-    ) {
-        if !self.carries_own(sessions, slot) {
+    pub(crate) fn carry_too_large(&mut self, slot: Slot, beginning: &[u8], message_max: usize) {
+        if !self.carries_own(slot) {
             let error = FrameError::MessageTooLarge { bytes_max: message_max };
-            return self.carry_broken(sessions, slot, &error);
+            return self.carry_broken(slot, &error);
         }
-        let number = sessions.conn(slot).tunnel;
+        let number = self.sessions.conn(slot).tunnel;
         let bytes = [&(message_max as u32).to_le_bytes(), beginning].concat();
-        self.send_to_holder(sessions, number, ToHolder::TooLarge, &bytes);
-    }
-
-    /// Whether the holder has too many unhandled messages.
-    pub(crate) fn is_stalled(&self, number: u64) -> bool {
-        self.tunnels.get(&number).is_some_and(|tunnel| tunnel.unhandled > MESSAGES_WINDOW)
+        self.send_to_holder(number, ToHolder::TooLarge, &bytes);
     }
 
     /// Reports an invalid frame to the holder, which aborts the session.
-    pub(crate) fn carry_broken(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        slot: Slot,
-        error: &FrameError,
-    ) {
+    pub(crate) fn carry_broken(&mut self, slot: Slot, error: &FrameError) {
         let bytes = [&error.close_code().to_le_bytes(), error.to_string().as_bytes()].concat();
-        let number = sessions.conn(slot).tunnel;
-        self.send_to_holder(sessions, number, ToHolder::Broken, &bytes);
+        let number = self.sessions.conn(slot).tunnel;
+        self.send_to_holder(number, ToHolder::Broken, &bytes);
     }
 
     /// Removes the tunnel, if any, of a connection that is about to end.
-    pub(crate) fn leave_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        let number = std::mem::take(&mut sessions.conn(slot).tunnel);
+    pub(crate) fn leave_tunnel(&mut self, slot: Slot) {
+        let number = std::mem::take(&mut self.sessions.conn(slot).tunnel);
         if number != 0
             && let Some(tunnel) = self.remove_tunnel(number)
         {
-            self.send_to_holder_at(sessions, tunnel.far, number, ToHolder::Gone, &[]);
+            self.send_to_holder_at(tunnel.far, number, ToHolder::Gone, &[]);
         }
     }
 
     /// Applies changes of users to those whose sessions are being looked for.
-    pub(crate) fn follow_users(&mut self, sessions: &Sessions<impl Frontends>, changes: &UserChanges) {
-        let realm = sessions.router.cx.routes.find(changes.realm);
-        for joining in self.tunnels.values_mut().filter_map(|tunnel| tunnel.joining.as_mut()) {
+    pub(crate) fn follow_users(&mut self, changes: &UserChanges) {
+        let realm = self.sessions.router.cx.routes.find(changes.realm);
+        for joining in self.state.tunnels.values_mut().filter_map(|tunnel| tunnel.joining.as_mut()) {
             if Some(joining.realm) == realm {
                 joining.follow(changes);
             }
@@ -336,127 +274,122 @@ impl Resumption {
     }
 
     fn remove_tunnel(&mut self, number: u64) -> Option<Tunnel> {
-        let tunnel = self.tunnels.remove(&number)?;
+        let tunnel = self.state.tunnels.remove(&number)?;
         if let Near::Guest { circuit, id, .. } = tunnel.near {
-            self.guests.remove(&(circuit, id));
+            self.state.guests.remove(&(circuit, id));
         }
         Some(tunnel)
     }
 
     /// Closes a tunnel whose holder refuses it or cannot be reached. A client that requested a session gets a
     /// new one; a client that had one may request it again.
-    pub(crate) fn close_tunnel(&mut self, sessions: &mut Sessions<impl Frontends>, number: u64) {
+    pub(crate) fn close_tunnel(&mut self, number: u64) {
         let Some(tunnel) = self.remove_tunnel(number) else { return };
         match tunnel.near {
             Near::Asking { slot } => {
-                sessions.conn(slot).tunnel = 0;
-                sessions.count(Counter::ResumptionsRefused);
+                self.sessions.conn(slot).tunnel = 0;
+                self.sessions.count(Counter::ResumptionsRefused);
                 let joining = tunnel.joining.expect("a tunnel that asks knows the new session");
-                sessions.welcome_new_session(slot, *joining);
+                self.sessions.welcome_new_session(slot, *joining);
             }
             Near::Conn { slot } => {
-                sessions.conn(slot).tunnel = 0;
-                sessions.hang_up(slot, RESTART_CODE);
+                self.sessions.conn(slot).tunnel = 0;
+                self.sessions.hang_up(slot, RESTART_CODE);
             }
             Near::Guest { slot, circuit, id } => {
-                let (cx, code) = (&mut sessions.router.cx, RESTART_CODE.to_le_bytes());
+                let (cx, code) = (&mut self.sessions.router.cx, RESTART_CODE.to_le_bytes());
                 cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::End, &code);
             }
         }
-        self.send_to_holder_at(sessions, tunnel.far, number, ToHolder::Gone, &[]);
+        self.send_to_holder_at(tunnel.far, number, ToHolder::Gone, &[]);
     }
 
     /// Closes tunnels with an unreachable end.
-    pub(crate) fn drop_broken_tunnels(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while let Some(number) = self.broken.pop() {
-            self.close_tunnel(sessions, number);
+    pub(crate) fn drop_broken_tunnels(&mut self) {
+        while let Some(number) = self.state.broken.pop() {
+            self.close_tunnel(number);
         }
     }
 
     /// Closes the tunnels whose holders were reached by a broken lane. Until its turn a tunnel fails to reach
     /// its holder, or reaches one that does not know it.
-    pub(crate) fn tunnels_lost(&mut self, sessions: &mut Sessions<impl Frontends>, at: usize) {
+    pub(crate) fn tunnels_lost(&mut self, at: usize) {
         let lost = |(number, tunnel): (&u64, &Tunnel)| (tunnel.far == Far::Lane(at)).then_some(*number);
-        self.lost.extend(self.tunnels.iter().filter_map(lost));
-        self.give_up_tunnels(sessions);
+        self.state.lost.extend(self.state.tunnels.iter().filter_map(lost));
+        self.give_up_tunnels();
     }
 
     /// Closes the tunnels of another node's connections after their circuit has broken.
-    pub(crate) fn guest_tunnels_lost(&mut self, sessions: &mut Sessions<impl Frontends>, gone: u64) {
+    pub(crate) fn guest_tunnels_lost(&mut self, gone: u64) {
         let of_circuit = |((circuit, _), number): (&(u64, u64), &u64)| (*circuit == gone).then_some(*number);
-        self.lost.extend(self.guests.iter().filter_map(of_circuit));
-        self.give_up_tunnels(sessions);
+        self.state.lost.extend(self.state.guests.iter().filter_map(of_circuit));
+        self.give_up_tunnels();
     }
 
     /// Closes tunnels that have lost one end, within the turn's budget.
-    pub(crate) fn give_up_tunnels(&mut self, sessions: &mut Sessions<impl Frontends>) {
-        while !sessions.is_budget_spent()
-            && let Some(number) = self.lost.pop_front()
+    pub(crate) fn give_up_tunnels(&mut self) {
+        while !self.sessions.is_budget_spent()
+            && let Some(number) = self.state.lost.pop_front()
         {
-            sessions.spend(GIVE_UP_NS);
-            self.close_tunnel(sessions, number);
+            self.sessions.spend(GIVE_UP_NS);
+            self.close_tunnel(number);
         }
     }
 
     /// Forwards a message from another node's connection to a holder. Returns false if it is malformed.
     pub(crate) fn guest_to_holder(
         &mut self,
-        sessions: &mut Sessions<impl Frontends>,
         (slot, circuit, id): (Slot, u64, u64),
         op: ToHolder,
         bytes: &[u8],
     ) -> bool {
         if op == ToHolder::Ask {
-            return self.guest_asks_for_session(sessions, (slot, circuit, id), bytes);
+            return self.guest_asks_for_session((slot, circuit, id), bytes);
         }
-        let Some(number) = self.guests.get(&(circuit, id)).copied() else { return true };
+        let Some(number) = self.state.guests.get(&(circuit, id)).copied() else { return true };
         if op == ToHolder::Gone {
             if let Some(tunnel) = self.remove_tunnel(number) {
-                self.send_to_holder_at(sessions, tunnel.far, number, op, bytes);
+                self.send_to_holder_at(tunnel.far, number, op, bytes);
             }
         } else {
-            self.send_to_holder(sessions, number, op, bytes);
+            self.send_to_holder(number, op, bytes);
         }
         true
     }
 
-    fn guest_asks_for_session(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        (slot, circuit, id): (Slot, u64, u64),
-        bytes: &[u8],
-    ) -> bool {
+    fn guest_asks_for_session(&mut self, (slot, circuit, id): (Slot, u64, u64), bytes: &[u8]) -> bool {
         let Some(ask) = Ask::unpack(bytes) else { return false };
-        let is_known = self.guests.contains_key(&(circuit, id));
-        let is_full = self.tunnels.len() >= TUNNELS_MAX;
+        let is_known = self.state.guests.contains_key(&(circuit, id));
+        let is_full = self.state.tunnels.len() >= TUNNELS_MAX;
         // Requests of other nodes are not forwarded to a third one.
-        let far =
-            self.holder_of(sessions, ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
+        let far = self.holder_of(ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
         let Some(far) = far.filter(|_| !is_known && !is_full) else {
-            let cx = &mut sessions.router.cx;
+            let cx = &mut self.sessions.router.cx;
             cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::Refused, &[]);
             return !is_known;
         };
-        let number = sessions.router.cx.env.token();
+        let number = self.sessions.router.cx.env.token();
         let near = Near::Guest { slot, circuit, id };
-        self.tunnels.insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
-        self.guests.insert((circuit, id), number);
-        self.send_to_holder(sessions, number, ToHolder::Ask, bytes);
+        self.state
+            .tunnels
+            .insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
+        self.state.guests.insert((circuit, id), number);
+        self.send_to_holder(number, ToHolder::Ask, bytes);
         true
     }
 
     /// Ends a connection's session or its tunnel, and closes the connection after its queue has been sent.
-    pub(crate) fn hang_up(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot, close_code: u16) {
-        self.leave_tunnel(sessions, slot);
-        sessions.hang_up(slot, close_code);
+    pub(crate) fn hang_up(&mut self, slot: Slot, close_code: u16) {
+        self.leave_tunnel(slot);
+        self.sessions.hang_up(slot, close_code);
     }
 
     /// Removes a connection immediately and closes its socket.
-    pub(crate) fn forget(&mut self, sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-        self.leave_tunnel(sessions, slot);
-        sessions.finish_held(slot);
-        sessions.end_session(slot);
-        self.leave_holder(sessions, slot);
-        sessions.forget(slot);
+    pub(crate) fn forget(&mut self, slot: Slot) {
+        self.leave_tunnel(slot);
+        self.sessions.finish_held(slot);
+        self.sessions.end_session(slot);
+        self.leave_holder(slot);
+        self.sessions.forget(slot);
     }
 }

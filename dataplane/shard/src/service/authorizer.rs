@@ -119,7 +119,7 @@ pub(crate) fn undecided_action(
     uri: &str,
     options: &[u8],
 ) -> Option<Action> {
-    let session = cx.clients.slots[slot.index()].as_ref()?.session.as_ref()?;
+    let session = cx.clients.find(slot)?.session.as_ref()?;
     let rights = session.rights.as_ref().filter(|rights| rights.approvals.is_some())?;
     let realm = &cx.routes.realms[session.realm].rights;
     let is_open = realm.may_approve(permission, policy, uri) && rights.is_undecided(permission, policy, uri);

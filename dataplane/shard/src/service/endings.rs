@@ -13,6 +13,8 @@ use identity::Slot;
 use model::metrics::Counter;
 use router::meta::endings::{Ending, SessionFilter};
 use router::meta::query::Part;
+use router::sessions::SessionTable;
+use router::values::RealmIndex;
 use std::time::Duration;
 
 /// Estimated cost of checking a session.
@@ -43,7 +45,7 @@ fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Opti
         return Some(Part { partial: true, ..Part::default() });
     }
     if let SessionFilter::Session(id) = ending.whom {
-        if let Some(&slot) = sessions.router.cx.clients.ids.get(&id) {
+        if let Some(&slot) = sessions.router.cx.clients.ids().get(&id) {
             end_target(sessions, slot, &ending);
         }
         return None;
@@ -55,6 +57,31 @@ fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Opti
     }
     sessions.endings.push_back(progress);
     None
+}
+
+/// Ends sessions of a realm on the node's own account, after the current input. If they are all of them, no
+/// meta events and no wills are published.
+pub(crate) fn end_in_realm(
+    sessions: &mut Sessions<impl Frontends>,
+    realm: RealmIndex,
+    whom: SessionFilter,
+    (reason, message): (&str, &str),
+) {
+    if sessions.router.cx.routes.realms[realm].sessions > 0 {
+        let (reason, message, silent) = (reason.to_owned(), message.to_owned(), whom == SessionFilter::All);
+        let (except, counter, limit, asker) = (0, None, 0, None);
+        sessions.meta.endings.push(Ending {
+            realm,
+            whom,
+            except,
+            reason,
+            message,
+            silent,
+            counter,
+            limit,
+            asker,
+        });
+    }
 }
 
 /// Continues the endings in progress.
@@ -76,7 +103,7 @@ pub(crate) fn end_more_sessions(sessions: &mut Sessions<impl Frontends>) {
 /// Returns true when all matching sessions have ended.
 fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut EndingProgress) -> bool {
     while !sessions.is_budget_spent() {
-        let mut later = sessions.router.cx.clients.ids.range(progress.after.saturating_add(1)..);
+        let mut later = sessions.router.cx.clients.ids().range(progress.after.saturating_add(1)..);
         let Some((&id, &slot)) = later.next() else {
             progress.part.bound(progress.ending.limit);
             return true;
@@ -100,7 +127,7 @@ fn is_target<F: Frontends>(
     slot: Slot,
     EndingProgress { ending, before, .. }: &EndingProgress,
 ) -> bool {
-    let Some(Some(conn)) = sessions.router.cx.clients.slots.get(slot.index()) else { return false };
+    let Some(conn) = sessions.router.cx.clients.find(slot) else { return false };
     let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else {
         return false;
     };

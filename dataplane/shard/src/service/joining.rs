@@ -6,7 +6,6 @@ use crate::service::frontends::Frontends;
 use crate::service::users::{self, revoking};
 use crate::session::Session;
 use crate::session::errors::{Cause, JoinError};
-use crate::session::features::Features;
 use crate::session::joining::{Former, Joining};
 use auth::values::Refusal;
 use base::ids::{RealmId, is_wamp_id};
@@ -115,8 +114,13 @@ impl<F: Frontends> Sessions<F> {
         if self.admit_session(slot, joining.realm, &identity) {
             self.open_session(slot, &joining, identity);
             F::welcome(self, slot, &joining);
-            self.meta.joined(&mut self.router, slot);
+            self.announce_session(slot);
         }
+    }
+
+    /// Publishes the meta event of a new session.
+    pub(crate) fn announce_session(&mut self, slot: Slot) {
+        self.meta.joined(&mut self.router, slot);
     }
 
     /// Makes the session of a client of any protocol. The caller tells the client and the meta API.
@@ -133,23 +137,17 @@ impl<F: Frontends> Sessions<F> {
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
             session.token = Some(self.router.cx.clients.config.resume_token());
         }
-        let cx = &mut self.router.cx;
-        let conn = cx.clients.at(slot);
-        conn.wants_trust_level = session.features.has(Features::SUBSCRIBER_TRUST);
         self.router.dealer.join(slot, id, session.abilities());
         let subscriptions_max = session.rules.bounds.get(Bound::Subscriptions);
         self.router.broker.join(slot, (id, realm), session.identity.clone(), subscriptions_max);
-        conn.session = Some(Box::new(session));
+        self.router.cx.clients.attach_session(&self.router.cx.env, slot, session);
         users::index_user(self, slot);
         self.restrict_if_screened(slot);
         let cx = &mut self.router.cx;
-        cx.clients.logged_in(&cx.env, slot, Phase::Open);
-        cx.clients.sessions += 1;
         cx.env.metrics.count(Counter::SessionsOpened);
         let joined = &mut cx.routes.realms[realm];
         joined.sessions += 1;
         cx.env.claims.push(Claim::Joined { session: id, realm: joined.id }, &mut cx.env.metrics);
-        cx.clients.ids.insert(id, slot);
     }
 }
 

@@ -21,10 +21,10 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn forget(&mut self, slot: Slot) {
         self.finish_held(slot);
         self.end_session(slot);
-        if self.is_leaving(slot) {
-            return self.forget_later(slot);
+        let (is_leaving, cx) = (self.is_leaving(slot), &mut self.router.cx);
+        if is_leaving {
+            return cx.clients.abandon(&mut cx.env, slot);
         }
-        let cx = &mut self.router.cx;
         cx.clients.remove(&mut cx.env, slot);
         self.pushback.clear_congestion(cx, slot);
         self.pushback.forget(slot);
@@ -93,19 +93,13 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn end_session(&mut self, slot: Slot) {
         questions::withdraw_question(self, slot);
         questions::withdraw_login(self, slot);
-        let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot.index()) else { return };
+        let Some(conn) = self.router.cx.clients.find(slot) else { return };
         if conn.session.as_ref().is_some_and(|session| !session.testaments.is_empty()) {
             testaments::publish_testaments(self, slot, true);
         } else {
             F::ending(self, slot);
         }
-        let cx = &mut self.router.cx;
-        if !cx.clients.has_session(slot) {
-            return;
-        }
-        cx.clients.clear_detached(slot);
-        let conn = cx.clients.at(slot);
-        let Some(session) = conn.session.take() else { return };
+        let Some(session) = self.router.cx.clients.take_session(slot) else { return };
         users::forget_user(self, &session);
         if self.router.cx.coordination.knows(session.id) {
             self.router.cx.coordination.session_ended(&mut self.router.cx.env.control, session.id);
@@ -113,17 +107,8 @@ impl<F: Frontends> Sessions<F> {
         self.limited.forget(slot);
         authorizer::close_queue(self, slot);
         let cx = &mut self.router.cx;
-        let conn = cx.clients.at(slot);
-        // Makes event delivery check for a session, so that this one gets no events about its own end.
-        conn.dropped = 1;
-        conn.wants_trust_level = false;
-        conn.keeps_events = false;
-        // Not a pending login; the caller sets the final phase.
-        conn.phase = Phase::Leaving;
-        cx.clients.sessions -= 1;
         cx.routes.realms[session.realm].sessions -= 1;
         cx.env.metrics.count(Counter::SessionsClosed);
-        cx.clients.ids.remove(&session.id);
         cx.env.claims.push(Claim::Left { session: session.id }, &mut cx.env.metrics);
         if !session.silent {
             self.meta.left(&mut self.router, slot, (session.id, session.realm), &session.identity);
@@ -133,7 +118,9 @@ impl<F: Frontends> Sessions<F> {
         self.router.dealer.leave(cx, slot, session.silent);
         self.router.broker.leave(cx, slot, session.silent);
         F::ended(self, Owner { shard: self.router.cx.env.me, slot, session: session.id });
-        self.conn(slot).dropped = u32::from(self.is_leaving(slot));
+        if !self.is_leaving(slot) {
+            self.conn(slot).forget_losses();
+        }
         self.spend(END_SESSION_NS);
     }
 
@@ -153,26 +140,13 @@ impl<F: Frontends> Sessions<F> {
     #[cold]
     pub(crate) fn free_slots(&mut self) {
         while let Some(slot) = self.router.cx.left.pop() {
-            if !self.is_leaving(slot)
-                && let Some(Some(conn)) = self.router.cx.clients.slots.get_mut(slot.index())
-            {
-                conn.dropped = 0;
-                if conn.gone {
+            if !self.is_leaving(slot) && self.router.cx.clients.find(slot).is_some() {
+                self.conn(slot).forget_losses();
+                if self.conn(slot).is_gone() {
                     self.forget(slot);
                 }
             }
         }
-    }
-
-    /// Marks a connection as ended. Its slot is freed when its session has left all tables.
-    fn forget_later(&mut self, slot: Slot) {
-        let cx = &mut self.router.cx;
-        cx.clients.login_failed(&mut cx.env, slot);
-        let conn = cx.clients.slots[slot.index()].as_mut().expect("the slot is occupied");
-        conn.gone = true;
-        cx.clients.ended_transports.extend(conn.http_end(true));
-        conn.phase = Phase::Lingering;
-        cx.clients.discard_queue(&mut cx.env, slot);
     }
 
     /// Has the front end handle held messages at once. Returns whether that has ended the session.

@@ -11,6 +11,7 @@ use router::context::Violation;
 use router::env::slots::Slots;
 use router::error::RouterError;
 use router::rights::rechecks::Rechecks;
+use router::sessions::SessionTable;
 use router::values::RealmIndex;
 
 /// The sessions to which a limit applies.
@@ -93,7 +94,7 @@ impl<F: Frontends> Sessions<F> {
 
     pub(crate) fn count_more_sessions(&mut self) {
         while !self.is_budget_spent()
-            && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots.len()).map(Slot)
+            && let Some(slot) = self.limited.uncounted.next(self.router.cx.clients.slots_len()).map(Slot)
         {
             self.spend(COUNT_NS);
             if self.router.cx.clients.has_session(slot) {

@@ -57,7 +57,12 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn request_login(&mut self, slot: Slot, step: Step) {
         let cx = &mut self.router.cx;
         let (shard, conn) = (cx.env.me, cx.clients.at(slot).id);
-        self.rotations.submit(cx, Request { shard, conn, step });
+        self.rotations.submit(&mut cx.env, Request { shard, conn, step });
+    }
+
+    /// The next request for the logins thread.
+    pub(crate) fn take_login_request(&mut self) -> Option<Request> {
+        self.rotations.take_ready()
     }
 
     /// Handles the answer to a request, unless the client has gone.

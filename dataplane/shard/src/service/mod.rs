@@ -9,6 +9,7 @@
 
 pub(crate) mod authorizer;
 pub(crate) mod endings;
+mod flow;
 pub(crate) mod frontends;
 pub(crate) mod held;
 pub(crate) mod joining;
@@ -18,7 +19,8 @@ pub(crate) mod logins;
 mod permissions;
 pub(crate) mod procedures;
 pub(crate) mod questions;
-pub(crate) mod requests;
+pub(crate) mod remote;
+mod requests;
 mod rotation;
 mod rules;
 pub(crate) mod users;
@@ -48,8 +50,8 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(crate) struct Sessions<F> {
     pub router: Router<Conns>,
-    pub meta: Meta,
-    pub pushback: Pushback,
+    meta: Meta,
+    pushback: Pushback,
     pub frontends: F,
     rotations: KeyRotations,
     /// Sessions being ended together, in order of arrival.
@@ -139,27 +141,19 @@ impl<F: Frontends> Sessions<F> {
         let Router { cx, broker, dealer } = &self.router;
         let of_realms = |count: fn(&Realm) -> usize| cx.routes.realms.iter().map(count).sum();
         let mut all = vec![
-            ("sessions", cx.clients.sessions as usize),
-            ("logins", cx.clients.logins as usize),
             ("sessions of realms", of_realms(|realm| realm.sessions as usize)),
             ("endings in progress", self.endings.len()),
             ("sessions with limits", self.limited.len()),
-            ("connections with limits", cx.clients.addresses.len()),
-            ("credentials of pending logins", cx.clients.credentials.len()),
             ("calls of deciding procedures", self.questions.len()),
             ("sessions with an authoriser", self.holds.len()),
-            ("sessions with open requests", cx.clients.pipelines.len()),
             ("clients of lasting sessions", cx.env.lines.clients()),
             ("searches", self.meta.searches.len()),
             ("calls to the control plane", cx.env.control.pending(Class::Admin).len()),
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
             ("procedures of realms", of_realms(|realm| realm.procedures.len())),
-            ("slots without a connection of their own", cx.clients.holders),
-            ("detached sessions", cx.clients.detached),
-            ("bytes queued", cx.clients.queued_bytes),
-            ("bytes kept for detached sessions", cx.clients.kept_bytes),
             ("bytes of incomplete messages", cx.env.partial_bytes),
         ];
+        all.extend(cx.clients.remains());
         all.extend(broker.remains());
         all.extend(dealer.remains());
         all.extend(cx.relay.remains());
@@ -169,13 +163,27 @@ impl<F: Frontends> Sessions<F> {
         all
     }
 
-    /// When a question or a login runs out next.
+    /// When a query, a pause, a question or a login runs out next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        [self.questions.deadline(), users::next_expiry(self)].into_iter().flatten().min()
+        [
+            self.meta.deadline(),
+            self.pushback.deadline(self.now()),
+            self.questions.deadline(),
+            users::next_expiry(self),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Ends the pauses and queries whose time is over.
+    pub(crate) fn timeout(&mut self) {
+        self.pushback.end_holds(&mut self.router);
+        self.meta.end_late_queries(&mut self.router);
     }
 
     /// Lets the logins that waited for this request go on.
     pub(crate) fn key_lookup_ended(&mut self, id: u64) {
-        self.rotations.release(&mut self.router.cx.clients, id);
+        self.rotations.release(id);
     }
 }

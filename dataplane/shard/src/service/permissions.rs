@@ -14,6 +14,7 @@ use model::security::{Coverage, Permission};
 use router::error::{Refused, RouterError, refuse};
 use router::meta::procedures::Arguments;
 use router::rights::forbidden;
+use router::sessions::SessionTable;
 
 impl<F: Frontends> Sessions<F> {
     /// Puts the permissions of a realm in force. The realm itself may come later.
@@ -25,7 +26,7 @@ impl<F: Frontends> Sessions<F> {
         realm.needs_login = policy.needs_login;
         if std::mem::replace(&mut realm.limits, policy.limits) != policy.limits {
             realm.rules.renew();
-            self.limited.recount(self.router.cx.clients.slots.len());
+            self.limited.recount(self.router.cx.clients.slots_len());
         }
         if realm.rights.are_open() && policy.policy.is_none() {
             return;

@@ -60,8 +60,8 @@ impl<F: Frontends> Sessions<F> {
         }
     }
 
-    /// Handles a request that begins or ends a subscription or registration. A session with such requests open
-    /// is off the fast path, so that its other messages wait for them.
+    /// Handles a request that begins or ends a subscription or registration. A session with such requests
+    /// open is off the fast path, so that its other messages wait for them.
     pub(crate) fn pipelined(
         &mut self,
         slot: Slot,

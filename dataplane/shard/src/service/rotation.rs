@@ -6,7 +6,7 @@
 //! ```
 //! Invariants: a login is held once; a shard has at most one open order for each issuer of a realm.
 
-use crate::conn::conns::Conns;
+use crate::conn::logins::logins_max;
 use crate::feed::RealmPolicy;
 use auth::values::Request;
 use base::ids::RealmId;
@@ -14,10 +14,9 @@ use codec::wamp::{OwnedValue, Serializer};
 use model::security::order::{Asker, Order};
 use model::security::token::{KeyName, REFRESH_KEYS};
 use model::uplink::{self, Class};
-use router::context::Context;
 use router::env::ShardEnv;
 use router::uplink::Waiter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyRotations {
@@ -25,6 +24,8 @@ pub(crate) struct KeyRotations {
     known: BTreeMap<RealmId, Vec<KeyName>>,
     /// By the id of their order.
     open: BTreeMap<u64, Lookup>,
+    /// Requests for the logins thread.
+    ready: VecDeque<Request>,
 }
 
 #[derive(Debug)]
@@ -43,9 +44,9 @@ impl KeyRotations {
     }
 
     /// Passes a request to the logins thread, at once unless it has to wait for a key.
-    pub fn submit(&mut self, Context { env, clients, .. }: &mut Context<Conns>, request: Request) {
+    pub fn submit(&mut self, env: &mut ShardEnv, request: Request) {
         let Some((name, issuer)) = self.lacking(env, &request) else {
-            return clients.login_requests.push_back(request);
+            return self.ready.push_back(request);
         };
         let realm = RealmId::of(&name);
         if let Some(lookup) = self.open.values_mut().find(|it| it.realm == realm && it.issuer == issuer) {
@@ -63,9 +64,13 @@ impl KeyRotations {
         self.open.insert(id, Lookup { realm, issuer, held: vec![request] });
     }
 
+    pub fn take_ready(&mut self) -> Option<Request> {
+        self.ready.pop_front()
+    }
+
     /// Lets the logins of an order go on, whatever its answer is.
-    pub fn release(&mut self, clients: &mut Conns, id: u64) {
-        clients.login_requests.extend(self.open.remove(&id).into_iter().flat_map(|lookup| lookup.held));
+    pub fn release(&mut self, id: u64) {
+        self.ready.extend(self.open.remove(&id).into_iter().flat_map(|lookup| lookup.held));
     }
 
     /// The realm and the issuer whose key a request waits for.
@@ -76,8 +81,7 @@ impl KeyRotations {
         let key = KeyName::in_token(text).filter(|key| key.is_new_among(known))?;
         // Requests stay here after their clients have left, so the bound on pending logins does not hold.
         let held: usize = self.open.values().map(|lookup| lookup.held.len()).sum();
-        let held_max = env.config.limits.logins_pending_max.div_ceil(env.config.shards as u32);
-        (held < held_max as usize).then(|| (realm.to_owned(), key.issuer))
+        (held < logins_max(env) as usize).then(|| (realm.to_owned(), key.issuer))
     }
 }
 

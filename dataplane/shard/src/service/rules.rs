@@ -3,7 +3,6 @@
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::Session;
-use crate::session::features::Features;
 use crate::session::request::{Request, Verb};
 use base::ids::RouteKind;
 use identity::Slot;
@@ -44,8 +43,7 @@ impl<F: Frontends> Sessions<F> {
         let session = self.router.cx.clients.session(slot);
         session.apply_rules(rules, version);
         session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
-        let wants_trust_level = session.features.has(Features::SUBSCRIBER_TRUST);
-        self.router.cx.clients.at(slot).wants_trust_level = wants_trust_level;
+        self.conn(slot).follow_features();
         self.set_abilities(slot);
         self.count_session(slot, realm, &identity);
         self.restrict_if_screened(slot);

@@ -20,8 +20,9 @@ use router::mesh::Caller;
 use router::meta::Meta;
 use router::meta::procedures::Arguments;
 use router::meta::query::Part;
+use router::sessions::SessionTable;
 use router::values::RealmIndex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ const LOOK_NS: usize = 300;
 
 #[derive(Debug, Default)]
 pub(crate) struct Users {
+    /// The ids of their sessions, by a hash of realm and authid.
+    sessions: BTreeSet<(u64, u64)>,
     /// When sessions end, in milliseconds since 1970-01-01 UTC, and their ids.
     expiries: Deadlines<u64, u64>,
     /// Changes that sessions still have to follow.
@@ -66,7 +69,7 @@ pub(super) fn index_user(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     let session = sessions.router.cx.clients.session(slot);
     let (id, realm, identity) = (session.id, session.realm, session.identity.clone());
     if let Some(user) = &identity.user {
-        sessions.router.cx.clients.users.insert((user_key(&sessions.router.cx, realm, &identity.authid), id));
+        sessions.users.sessions.insert((user_key(&sessions.router.cx, realm, &identity.authid), id));
         sessions.users.expiries.reschedule(id, None, user.expires_ms);
     }
 }
@@ -76,7 +79,7 @@ pub(super) fn forget_user(sessions: &mut Sessions<impl Frontends>, session: &cra
     if let Some(user) = &session.identity.user {
         sessions.users.answers_due.remove(&session.id);
         let key = user_key(&sessions.router.cx, session.realm, &session.identity.authid);
-        sessions.router.cx.clients.users.remove(&(key, session.id));
+        sessions.users.sessions.remove(&(key, session.id));
         sessions.users.renewals.remove(&session.id);
         if let Some(at) = user.expires_ms {
             sessions.users.expiries.remove(at, session.id);
@@ -124,13 +127,13 @@ fn follow(sessions: &mut Sessions<impl Frontends>, following: &mut Following) ->
         }
         sessions.spend(LOOK_NS);
         let key = user_key(&sessions.router.cx, realm, authid);
-        let mut later = sessions.router.cx.clients.users.range((key, following.after + 1)..=(key, u64::MAX));
+        let mut later = sessions.users.sessions.range((key, following.after + 1)..=(key, u64::MAX));
         let Some(&(_, id)) = later.next() else {
             (following.user, following.after) = (following.user + 1, 0);
             continue;
         };
         following.after = id;
-        let Some(&slot) = sessions.router.cx.clients.ids.get(&id) else { continue };
+        let Some(&slot) = sessions.router.cx.clients.ids().get(&id) else { continue };
         let session = sessions.session(slot);
         if session.realm == realm && folded(&session.identity.authid) == *authid {
             follow_record(sessions, slot, authid, record.as_deref());
@@ -243,7 +246,7 @@ pub(crate) fn has_expired_logins(sessions: &Sessions<impl Frontends>) -> bool {
 pub(crate) fn end_expired_logins(sessions: &mut Sessions<impl Frontends>) {
     while !sessions.is_budget_spent() && has_expired_logins(sessions) {
         let Some((id, ())) = sessions.users.expiries.pop_due(u64::MAX) else { return };
-        if let Some(&slot) = sessions.router.cx.clients.ids.get(&id) {
+        if let Some(&slot) = sessions.router.cx.clients.ids().get(&id) {
             end_login(sessions, slot, End::Expired("the ticket, token or password has expired"));
         }
     }
@@ -257,7 +260,7 @@ fn end_login<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, end: End<'_>)
 /// Table sizes for the leak check.
 pub(super) fn user_remains(sessions: &Sessions<impl Frontends>) -> [(&'static str, usize); 2] {
     [
-        ("sessions of users", sessions.router.cx.clients.users.len()),
+        ("sessions of users", sessions.users.sessions.len()),
         ("logins that expire", sessions.users.expiries.len()),
     ]
 }

@@ -1,7 +1,7 @@
 //! A request that names a URI, and so is subject to rules, limits and permissions.
 //!
 //! Its options stay encoded, and the service reads them as typed values through methods. They are parsed on
-//! demand: most requests have none, and a forbidden request is refused before a bad option can end its session.
+//! demand: most requests have none, and permissions are checked before a bad option can end the session.
 
 use crate::session::features::Features;
 use crate::session::options::{self, call_key, call_terms};
@@ -169,8 +169,8 @@ impl<'a> Request<'a> {
         !self.options.is_empty()
     }
 
-    /// The terms, the routing key and the packed attributes of a call. Only that of a hosted session passes on
-    /// an idempotency key.
+    /// The terms, the routing key and the packed attributes of a call. Only a hosted session passes on an
+    /// idempotency key.
     pub fn call_options(
         self,
         session: &Session,

@@ -79,7 +79,7 @@ pub(super) fn begin_login(
             .then(|| extra.to_owned().to_bytes(Serializer::MsgPack)),
         ..*sessions.hello(slot, session, tls)
     };
-    hello.client.credentials = sessions.router.cx.clients.credentials.remove(&slot);
+    hello.client.credentials = sessions.router.cx.clients.take_credentials(slot);
     sessions.request_login(slot, Step::Hello(Box::new(hello)));
 }
 

@@ -1,6 +1,5 @@
 //! WAMP login: from HELLO to WELCOME.
 
-use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use crate::conn::queues::{Class, Queued};
 use crate::service::Sessions;
@@ -101,13 +100,7 @@ pub(super) fn await_reuse(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
     if sessions.conn(slot).away.is_some() {
         return sessions.hang_up(slot, 1000);
     }
-    let cx = &mut sessions.router.cx;
-    cx.clients.bound_messages(slot);
-    let conn = cx.clients.at(slot);
-    conn.phase = Phase::Login;
-    conn.served = true;
-    cx.clients.logins += 1;
-    cx.clients.set_deadline(&cx.env, slot, REUSE_TIME);
+    sessions.router.cx.clients.await_next_login(&sessions.router.cx.env, slot, REUSE_TIME);
 }
 
 /// Checks HELLO.

@@ -8,6 +8,7 @@ mod confirming;
 mod draining;
 mod dynamic_auth;
 mod events;
+mod gateway;
 mod hall;
 mod history;
 mod http;

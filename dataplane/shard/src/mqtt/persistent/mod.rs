@@ -45,7 +45,7 @@ pub(crate) fn inbox_lost(sessions: &mut Sessions<impl WithMqtt>) {
     for line in sessions.router.cx.env.lines.unopened() {
         line_closed(sessions, line, Cause::Interrupted);
     }
-    sessions.pushback.resume_depositors(&mut sessions.router.cx);
+    sessions.resume_depositors();
 }
 
 pub(crate) fn take_inbox_packet(sessions: &mut Sessions<impl WithMqtt>, packet: &[u8]) {
@@ -59,7 +59,7 @@ pub(crate) fn take_inbox_packet(sessions: &mut Sessions<impl WithMqtt>, packet: 
         sessions.settle();
     }
     if !sessions.router.cx.env.lines.is_crowded() {
-        sessions.pushback.resume_depositors(&mut sessions.router.cx);
+        sessions.resume_depositors();
     }
 }
 

@@ -15,6 +15,7 @@ use router::coordination::subjects::Subjects;
 use router::error::{Refused, RouterError, refuse};
 use router::mesh::{Caller, CancelMode, Terms};
 use router::rights::forbidden;
+use router::sessions::SessionTable;
 use router::uplink::{Channel, Outcome, Waiter};
 use router::values::{Answer, Answering, Calling, Route};
 
@@ -140,7 +141,7 @@ fn waiting(control: &Channel, id: u64) -> Option<(Caller, Option<&Subjects>)> {
 pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     let cx = &mut router.cx;
     let Some((caller, stream)) = waiting(&cx.env.control, id) else { return };
-    let Some(&slot) = cx.clients.ids.get(&caller.owner.session) else { return };
+    let Some(&slot) = cx.clients.ids().get(&caller.owner.session) else { return };
     let session = cx.clients.session(slot);
     session.renew_rights(&mut cx.routes.realms[session.realm].rights);
     if let Some(uri) = session.rights.as_ref().and_then(|rights| stream?.forbidden(rights)) {
@@ -159,7 +160,7 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
 }
 
 pub(crate) fn take_event(router: &mut Router<Conns>, session: u64, topic: &str, json: &str) {
-    let Some(&slot) = router.cx.clients.ids.get(&session) else { return };
+    let Some(&slot) = router.cx.clients.ids().get(&session) else { return };
     if !names::name_event(router, slot, topic, json) {
         return;
     }
@@ -214,7 +215,7 @@ fn give_up_unanswered(router: &mut Router<Conns>, caller: Caller, is_stream: boo
 
 fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, error: RouterError, text: &str) {
     let cx = &mut router.cx;
-    if cx.clients.ids.contains_key(&owner.session) {
+    if cx.clients.ids().contains_key(&owner.session) {
         router.dealer.give_up_call(cx, owner.slot, request, CancelMode::KillNoWait, error, text);
     }
 }

@@ -5,8 +5,8 @@ use crate::conn::{Conn, Phase};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
-
 use identity::{Revocation, Slot};
+use router::sessions::SessionTable;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,15 +69,15 @@ pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> O
         let slot = check.next_slot;
         check.next_slot.0 += 1;
         cx.env.budget.spend(LOOK_NS);
-        let Some(conn) = cx.clients.slots.get(slot.index()) else {
+        if slot.index() >= cx.clients.slots_len() {
             check.listeners.clear();
             break;
-        };
+        }
         let is_meant = |conn: &&Conn| {
             check.listeners.contains(&conn.listener)
                 && !matches!(conn.phase, Phase::Flushing | Phase::Lingering)
         };
-        let Some(conn) = conn.as_deref().filter(is_meant) else { continue };
+        let Some(conn) = cx.clients.find(slot).filter(is_meant) else { continue };
         let Some(clients) = cx.clients.config.tls.clients(conn.listener.into()) else { continue };
         let kept = || check.resumable.get(&conn.session.as_ref()?.id).cloned();
         let is_accepted = match conn.tls_identity().map(|tls| tls.certificates).or_else(kept) {

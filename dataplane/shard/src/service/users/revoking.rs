@@ -2,12 +2,12 @@
 
 use crate::service::frontends::{End, Frontends};
 use crate::service::logins::{admits_anonymous, client};
-use crate::service::{Sessions, users};
+use crate::service::{Sessions, endings, users};
 use crate::session::joining::Joining;
 use auth::standing::Login;
 use identity::{Evidence, Identity, Origin, Revocation, Slot};
 use model::security::Method;
-use router::meta::endings::{Ending, SessionFilter};
+use router::meta::endings::SessionFilter;
 use router::values::RealmIndex;
 use std::rc::Rc;
 
@@ -19,19 +19,7 @@ const ANSWER_MS: u64 = 5_000;
 
 /// Checks all sessions of a realm, in this and later turns.
 pub(crate) fn recheck_logins(sessions: &mut Sessions<impl Frontends>, realm: RealmIndex) {
-    if sessions.router.cx.routes.realms[realm].sessions > 0 {
-        sessions.meta.endings.push(Ending {
-            realm,
-            whom: SessionFilter::Refused,
-            except: 0,
-            reason: String::new(),
-            message: String::new(),
-            silent: false,
-            counter: None,
-            limit: 0,
-            asker: None,
-        });
-    }
+    endings::end_in_realm(sessions, realm, SessionFilter::Refused, ("", ""));
 }
 
 /// Ends a session if its realm would refuse its login.
