@@ -15,7 +15,7 @@ use model::security::{Permission, User, VerifyingKey, folded, jwks};
 use procedures::table::TicketIssue;
 use procedures::types::{KeySet, OauthBody, Scope, Ticket, TicketCheck, TicketClaims};
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::fmt;
 use store::document::{Document, Fields};
 use store::value::Kind;

@@ -23,7 +23,7 @@ const PASSWORD: &str = "secret";
 const PBKDF2: Kdf = Kdf::Pbkdf2 { iterations: 4_096 };
 const ARGON2: Kdf = Kdf::Argon2id { iterations: 1, memory_kib: 64 };
 const SHARD: ShardId = ShardId(1);
-const CONN: ConnId = ConnId { slot: 3, generation: 4 };
+const CONN: ConnId = ConnId { slot: identity::Slot(3), generation: 4 };
 
 const METHODS: [Method; 10] = [
     Method::Anonymous,

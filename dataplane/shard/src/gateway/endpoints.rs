@@ -119,10 +119,6 @@ impl Gateway {
         self.endpoints.checks_for(conn)
     }
 
-    pub fn has_ordered(&self, number: u64) -> bool {
-        self.endpoints.parked.contains_key(&number) || self.endpoints.ordered.contains(&number)
-    }
-
     #[cold]
     pub fn password_checked(
         &mut self,
