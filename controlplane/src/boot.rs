@@ -77,11 +77,9 @@ pub enum BootError {
     Membership(#[from] MembershipError),
     #[error("{0}")]
     Bridge(String),
+    /// With its exit status, if it had one.
     #[error("the data plane cannot be started; its own message says why")]
-    GaveUp {
-        /// Its exit status, if it had one.
-        status: Option<i32>,
-    },
+    GaveUp { status: Option<i32> },
 }
 
 impl BootError {
@@ -90,18 +88,14 @@ impl BootError {
         match self {
             Self::Taken(_) => status::FOLDER_HELD,
             Self::Admin { .. } | Self::Membership(MembershipError::Listen { .. }) => status::CANNOT_LISTEN,
+            Self::Membership(MembershipError::Kubernetes(_)) => status::FAILED,
             Self::Cpus { .. }
             | Self::Realm(_)
             | Self::FirstToken(_)
             | Self::SecurityFile(_)
             | Self::Bridge(_)
             | Self::Tls(_)
-            | Self::Membership(
-                MembershipError::KeyFile { .. }
-                | MembershipError::KeyFileOpen { .. }
-                | MembershipError::Key { .. }
-                | MembershipError::Discovery { .. },
-            ) => status::BAD_CONFIG,
+            | Self::Membership(_) => status::BAD_CONFIG,
             // The data plane's exit status becomes that of the node.
             Self::GaveUp { status: Some(data @ 1..=255) } => *data as u8,
             _ => status::FAILED,
@@ -154,11 +148,10 @@ pub fn run(boot: Boot) -> Result<(), BootError> {
     let data_dir = &boot.config.data_dir;
     let folder = |source| BootError::Folder { path: data_dir.clone(), source };
     db::reset::make_data_dir(data_dir).map_err(folder)?;
-    let _lock = match Lock::take(&data_dir.join(CONTROL_LOCK)) {
-        Ok(lock) => lock,
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(BootError::Taken(error)),
-        Err(error) => return Err(folder(error)),
-    };
+    let _lock = Lock::take(&data_dir.join(CONTROL_LOCK)).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => BootError::Taken(error),
+        _ => folder(error),
+    })?;
     let allowed = placement::allowed().map_err(folder)?;
     let shards = shard_cpus(&boot.config.cores, &allowed);
     let own = control_cpus(&boot.config.control.cpus, &shards, &allowed);
@@ -311,21 +304,19 @@ async fn serve(
     };
     tokio::spawn(announce_departure(inbox.clone(), stop.clone()));
     let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
-    match bridge.beside(data_plane, &data_dir, needs_bridge).await {
-        SupervisorEnd::Stopped => {
-            coordination.hand_over().await;
-            settle(&handle, true, stop.clone()).await;
-            if let Some(membership) = membership {
-                unless_hurried(inbox.depart(DEPARTURE_MAX), stop).await;
-                // The routes ended with the sessions while the data plane drained.
-                let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
-            } else {
-                unless_hurried(inbox.settle(), stop).await;
-            }
-            ended()
-        }
-        SupervisorEnd::GaveUp(status) => Err(BootError::GaveUp { status }),
+    if let SupervisorEnd::GaveUp(status) = bridge.beside(data_plane, &data_dir, needs_bridge).await {
+        return Err(BootError::GaveUp { status });
     }
+    coordination.hand_over().await;
+    settle(&handle, true, stop.clone()).await;
+    if let Some(membership) = membership {
+        unless_hurried(inbox.depart(DEPARTURE_MAX), stop).await;
+        // The routes ended with the sessions while the data plane drained.
+        let _ = tokio::time::timeout(FAREWELL_MAX, membership.leave()).await;
+    } else {
+        unless_hurried(inbox.settle(), stop).await;
+    }
+    ended()
 }
 
 async fn announce_departure(inbox: InboxHandle, mut stop: watch::Receiver<Stop>) {
@@ -354,14 +345,11 @@ async fn unless_hurried<T>(work: impl Future<Output = T>, mut stop: watch::Recei
 /// Realms of the store; those that cannot be are left out and reported.
 fn load(catalog: &mut Catalog, objects: &[Object]) {
     for object in objects.iter().filter(|object| object.kind == Kind::Realm) {
+        let realm = &object.key;
         match catalog.take(object) {
             Ok(_) => {}
-            Err(NotTaken::Realm(reason)) => {
-                warn!(realm = object.key, %reason, "a stored realm is not used");
-            }
-            Err(NotTaken::Value(reason)) => {
-                error!(realm = object.key, %reason, "a stored realm cannot be read");
-            }
+            Err(NotTaken::Realm(reason)) => warn!(realm, %reason, "a stored realm is not used"),
+            Err(NotTaken::Value(reason)) => error!(realm, %reason, "a stored realm cannot be read"),
         }
     }
 }

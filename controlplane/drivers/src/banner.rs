@@ -36,18 +36,19 @@ pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> 
             config.listeners.get(index).filter(|listener| listener.transport.name() == transport);
         let path = configured.map_or("/ws", |listener| &listener.path);
         let s = if configured.is_some_and(|listener| listener.tls_files().is_some()) { "s" } else { "" };
+        let is_unix = address.starts_with(UNIX);
         let url = match transport.as_str() {
-            "websocket" if address.starts_with(UNIX) => format!("{address} (WebSocket, path {path})"),
-            "auto" if address.starts_with(UNIX) => {
+            "websocket" if is_unix => format!("{address} (WebSocket, path {path})"),
+            "auto" if is_unix => {
                 format!("{address} (WebSocket, path {path}, and RawSocket)")
             }
-            "rawsocket" if address.starts_with(UNIX) => format!("{address} (RawSocket)"),
-            "http" if address.starts_with(UNIX) => format!("{address} (HTTP, long-poll and events)"),
+            "rawsocket" if is_unix => format!("{address} (RawSocket)"),
+            "http" if is_unix => format!("{address} (HTTP, long-poll and events)"),
             "http" => format!("http{s}://{address}/wamp/ (long-poll and server-sent events)"),
             "websocket" => format!("ws{s}://{address}{path}"),
             "auto" => format!("ws{s}://{address}{path} and rs{s}://{address} (RawSocket)"),
             "rawsocket" => format!("rs{s}://{address} (RawSocket)"),
-            "mqtt" if !address.starts_with(UNIX) => format!("mqtt{s}://{address}"),
+            "mqtt" if !is_unix => format!("mqtt{s}://{address}"),
             other => format!("{address} ({other})"),
         };
         let has_mqtt = transport != "mqtt" && configured.is_some_and(|listener| listener.mqtt);

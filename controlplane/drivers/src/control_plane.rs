@@ -11,7 +11,7 @@ mod output;
 
 pub use output::{NotReady, Output};
 
-use crate::node::{self, LocalNode, Output as FromNode, UplinkId};
+use crate::node::{LocalNode, Output as FromNode, UplinkId};
 use base::ids::{BootEpoch, RealmId, ShardId, ShardSet};
 use cluster::routes::claims::About;
 use cluster::routes::marks::{MarkChange, Marks};
@@ -188,12 +188,7 @@ impl ControlPlane {
     }
 
     /// The work for an order is done: see [`security::Output::Work`].
-    pub fn worked(
-        &mut self,
-        wall_ms: u64,
-        order: OrderId,
-        outcomes: impl IntoIterator<Item = (String, Outcome)>,
-    ) {
+    pub fn worked(&mut self, wall_ms: u64, order: OrderId, outcomes: Vec<(String, Outcome)>) {
         self.security.worked((self.node.catalog(), wall_ms), order, outcomes);
     }
 
@@ -203,9 +198,7 @@ impl ControlPlane {
         for object in objects {
             match object.kind {
                 Kind::Realm => self.security.follow_realm(now, object, 0),
-                Kind::Retained => self.follow_retained(object),
-                Kind::Entry => self.entries.follow(object),
-                _ => self.follow_security(now, object),
+                _ => self.follow_object(now, object),
             }
         }
     }
@@ -321,12 +314,13 @@ impl ControlPlane {
         let Some(output) = self.node.poll(now, wall_us) else {
             return self.poll_security(now).or_else(|| self.poll_retained(now, wall_us / 1_000));
         };
-        if let FromNode::RealmsTaken { realm_seq } = &output {
-            self.realm_seq = *realm_seq;
-        }
-        if let FromNode::Notice(node::Notice::Resynced { shard, .. }) = &output {
-            self.data.resynced = self.data.resynced.with(*shard);
-            self.report_complete_claims(now);
+        match output {
+            FromNode::RealmsTaken { realm_seq } => self.realm_seq = realm_seq,
+            FromNode::Resynced { shard } => {
+                self.data.resynced = self.data.resynced.with(shard);
+                self.report_complete_claims(now);
+            }
+            _ => {}
         }
         Some(Output::Node(output))
     }
@@ -500,9 +494,8 @@ impl ControlPlane {
         let before = self.retained.unsent();
         let frame = self.retained.frame(wall_ms);
         if self.data.unsent > 0 {
-            let told = before - self.retained.unsent();
-            let left = self.data.unsent.saturating_sub(told).min(self.retained.unsent());
-            self.data.unsent = left;
+            let sent = before - self.retained.unsent();
+            self.data.unsent = self.data.unsent.saturating_sub(sent).min(self.retained.unsent());
             self.hold();
         }
         frame
@@ -529,24 +522,30 @@ impl ControlPlane {
                 return;
             }
         }
-        let reason = format!("retained events are not stored: {error}");
+        self.log_refusal(format!("retained events are not stored: {error}"));
+    }
+
+    /// Applies a stored object that is not a realm.
+    fn follow_object(&mut self, now: Instant, object: &Object) {
+        let key = &object.key;
+        match object.kind {
+            Kind::Entry => self.entries.follow(object),
+            Kind::Retained => {
+                let bytes = object.resolved().and_then(|value| value.bytes);
+                if let Err(error) = self.retained.stored(key, bytes.as_deref(), self.wall_ms) {
+                    self.log_refusal(format!("retained events {key} are stored and not used: {error}"));
+                }
+            }
+            kind => {
+                if let Err(error) = self.security.follow(now, object) {
+                    self.log_refusal(format!("{} {key:?} is stored and not used: {error}", kind.name()));
+                }
+            }
+        }
+    }
+
+    fn log_refusal(&mut self, reason: String) {
         self.outputs.push_back(Output::Notice(Notice::Refused { reason }));
-    }
-
-    fn follow_retained(&mut self, object: &Object) {
-        let bytes = object.resolved().and_then(|value| value.bytes);
-        if let Err(error) = self.retained.stored(&object.key, bytes.as_deref(), self.wall_ms) {
-            let reason = format!("retained events {} are stored and not used: {error}", object.key);
-            self.outputs.push_back(Output::Notice(Notice::Refused { reason }));
-        }
-    }
-
-    fn follow_security(&mut self, now: Instant, object: &Object) {
-        if let Err(error) = self.security.follow(now, object) {
-            let (kind, key) = (object.kind.name(), &object.key);
-            let reason = format!("{kind} {key:?} is stored and not used: {error}");
-            self.outputs.push_back(Output::Notice(Notice::Refused { reason }));
-        }
     }
 
     fn report_complete_claims(&mut self, now: Instant) {
@@ -563,9 +562,8 @@ impl ControlPlane {
         let Some(data) = self.node.data_plane() else { return About::default() };
         let relay = data.listeners.iter().find(|(name, _)| name == RELAY);
         let bound = relay.and_then(|(_, address)| address.parse::<SocketAddr>().ok());
-        let reached = bound.map(|bound| {
-            self.relay.advertise.unwrap_or_else(|| SocketAddr::new(self.relay.ip, bound.port()))
-        });
+        let RelayAddress { advertise, ip } = self.relay;
+        let reached = bound.map(|bound| advertise.unwrap_or(SocketAddr::new(ip, bound.port())));
         About { relay: reached.map(|at| at.to_string()).unwrap_or_default(), shards: data.shards }
     }
 
@@ -595,18 +593,12 @@ impl ControlPlane {
                 self.security.reset(now);
                 return self.forget_realms(now);
             }
-            FromCluster::Object(object) => {
-                return match object.kind {
-                    Kind::Realm => {
-                        self.put_in_force(now, &object);
-                        self.security.follow_realm(now, &object, self.node.publisher().realm_seq());
-                        self.hold();
-                    }
-                    Kind::Retained => self.follow_retained(&object),
-                    Kind::Entry => self.entries.follow(&object),
-                    _ => self.follow_security(now, &object),
-                };
+            FromCluster::Object(object) if object.kind == Kind::Realm => {
+                self.put_in_force(now, &object);
+                self.security.follow_realm(now, &object, self.node.publisher().realm_seq());
+                return self.hold();
             }
+            FromCluster::Object(object) => return self.follow_object(now, &object),
             FromCluster::Peers(peers) => {
                 self.marks.use_others(self.cluster.node(), &peers.iter().map(|peer| peer.node).collect());
                 return self.node.peers(peers);
@@ -647,12 +639,8 @@ impl ControlPlane {
     fn put_in_force(&mut self, now: Instant, object: &Object) {
         let bytes = object.resolved().and_then(|value| value.bytes);
         let reason = match bytes.map(|bytes| realm::decode(&object.key, &bytes)) {
-            None => {
-                if self.node.catalog().check_remove(&object.key).is_ok() {
-                    self.node.realm_remove(now, &object.key);
-                }
-                return;
-            }
+            None if self.node.catalog().check_remove(&object.key).is_err() => return,
+            None => return self.node.realm_remove(now, &object.key),
             Some(Ok(config)) => match self.node.catalog().check_load(&config) {
                 Ok(()) => return self.node.realm_put(now, config),
                 // A realm of this node's configuration hides it.
@@ -661,8 +649,7 @@ impl ControlPlane {
             },
             Some(Err(reason)) => reason.to_string(),
         };
-        let reason = format!("realm {:?} is stored and not used: {reason}", object.key);
-        self.outputs.push_back(Output::Notice(Notice::Refused { reason }));
+        self.log_refusal(format!("realm {:?} is stored and not used: {reason}", object.key));
     }
 }
 

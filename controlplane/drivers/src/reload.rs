@@ -11,6 +11,7 @@ use crate::banner::{self, banner};
 use crate::io::child;
 use crate::io::driver::{Handle, UplinkState};
 use crate::io::placement::{self, control_cpus, shard_cpus};
+use crate::node::DataPlane;
 use base::ids::BootEpoch;
 use local::bridge_socket::{self, Question};
 use local::object_files::{Leftovers, ObjectFiles};
@@ -126,30 +127,23 @@ impl Reload {
         facts: Arc<Facts>,
     ) -> (Self, watch::Receiver<Duration>) {
         let (drain_max, receiver) = watch::channel(config.timeouts.drain + DRAIN_MARGIN);
-        let (admin_tls, _) = watch::channel(admin_tls);
-        let (warnings, _) = watch::channel(config.warnings());
-        let (certificates, _) = watch::channel(Validity::read_all(&config));
-        let needs_bridge = watch::Sender::new(config.outbound.needs_bridge());
-        let http_head_max = watch::Sender::new(config.limits.http_head_max);
-        let state = State { settings: config.settings(), config };
-        let (pending, _) = watch::channel(Pending::default());
-        let state = Arc::new(Mutex::new(state));
+
         let reload = Self {
-            state,
             process,
             handle,
             store,
             load_files,
             check_bridge,
             facts,
-            pending,
             drain_max,
-            http_head_max,
-            needs_bridge,
-            admin_tls,
-            warnings,
-            certificates,
+            pending: watch::Sender::default(),
+            http_head_max: watch::Sender::new(config.limits.http_head_max),
+            needs_bridge: watch::Sender::new(config.outbound.needs_bridge()),
+            admin_tls: watch::Sender::new(admin_tls),
+            warnings: watch::Sender::new(config.warnings()),
+            certificates: watch::Sender::new(Validity::read_all(&config)),
             failed_renewal: watch::Sender::new(None),
+            state: Arc::new(Mutex::new(State { settings: config.settings(), config })),
         };
         log_warnings(&reload.warnings());
         (reload, receiver)
@@ -203,7 +197,7 @@ impl Reload {
             // Held throughout, so that files of an older configuration never replace those of a reload.
             let state = self.state.lock().await;
             let config = state.config.clone();
-            let polled = self.on_thread(move || {
+            let polled = on_thread(move || {
                 let has_changed = watch.poll(&config, &tls::read_file);
                 Ok((has_changed.then(|| read_tls(&config)), watch))
             });
@@ -212,10 +206,8 @@ impl Reload {
             match renewed {
                 Some(Ok((tls, certificates))) => self.use_tls(tls, certificates),
                 Some(Err(error)) => {
-                    let text = format!(
-                        "files for TLS have changed, but the old ones stay in use: {}",
-                        chain(&error)
-                    );
+                    let reason = chain(&error);
+                    let text = format!("files for TLS have changed, but the old ones stay in use: {reason}");
                     error!("{text}");
                     let warning = Warning { code: "tls_renewal_failed", subject: error.key, text };
                     self.failed_renewal.send_replace(Some(warning));
@@ -285,15 +277,16 @@ impl Reload {
         let mut state = self.state.lock().await;
         let config = self.read().await?;
         let files = config.clone();
-        let tls = self.on_thread(move || read_tls(&files).map_err(|error| chain(&error)));
+        let tls = on_thread(move || read_tls(&files).map_err(|error| chain(&error)));
         let (tls, certificates) = tls.await?;
         // A bridge that others start has its own environment.
         if self.facts.supervise {
             let (check, outbound) = (self.check_bridge, config.outbound.clone());
-            self.on_thread(move || check(&outbound)).await?;
+            on_thread(move || check(&outbound)).await?;
         }
         // Rules go first, so that a new realm of the configuration is never without them.
-        let declared = self.read_files(config.clone()).await?;
+        let files = config.clone();
+        let declared = on_thread(move || ObjectFiles::read(&files).map_err(|error| chain(&error))).await?;
         let leftovers = (self.load_files)(declared, config.realms.clone()).await?;
         let stored = self.hidden(&config).await;
         let stopping = || "the control plane is stopping".to_owned();
@@ -348,15 +341,13 @@ impl Reload {
     /// There is none, or another one would not start; nothing was changed.
     pub async fn restart_data(&self) -> Result<BootEpoch, RestartError> {
         let config = self.read().await.map_err(RestartError::Config)?;
-        let in_use = self.handle.view(|view| view.node.data_plane().cloned()).await.flatten();
-        let in_use = in_use.ok_or(RestartError::NoDataPlane)?;
+        let in_use = self.data_plane().await.ok_or(RestartError::NoDataPlane)?;
         let mut own: Vec<SocketAddr> =
             in_use.listeners.iter().filter_map(|(_, address)| address.parse().ok()).collect();
         own.extend([self.facts.address, config.admin.address, config.cluster.address]);
         let check = Arc::clone(&self.process.check);
         let starter = if self.facts.supervise { Starter::Us } else { Starter::Others };
-        let checked = self.on_thread(move || check(&config, &own, starter)).await;
-        checked.map_err(RestartError::Config)?;
+        on_thread(move || check(&config, &own, starter)).await.map_err(RestartError::Config)?;
         info!(pid = in_use.pid, "the data plane is to be replaced");
         self.handle.replace_data_plane().await.ok_or(RestartError::NoDataPlane)
     }
@@ -365,8 +356,7 @@ impl Reload {
     async fn hang_up(&self) -> Result<(), &'static str> {
         let until = Instant::now() + LINKED_MAX;
         loop {
-            let pid = self.handle.view(|view| view.node.data_plane().map(|data| data.pid)).await.flatten();
-            match pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            match self.data_plane().await.and_then(|data| Pid::from_raw(data.pid.cast_signed())) {
                 Some(pid) => {
                     child::signal(pid, Signal::HUP);
                     return Ok(());
@@ -383,21 +373,13 @@ impl Reload {
         (self.load_files)(declared, state.config.realms.clone()).await.map(drop)
     }
 
-    async fn read_files(&self, config: Config) -> Result<ObjectFiles, String> {
-        self.on_thread(move || ObjectFiles::read(&config).map_err(|error| chain(&error))).await
-    }
-
     async fn read(&self) -> Result<Config, String> {
         let read = Arc::clone(&self.process.read);
-        self.on_thread(move || read()).await
+        on_thread(move || read()).await
     }
 
-    /// Files may be slow, and the control plane has one thread.
-    async fn on_thread<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
-        tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    async fn data_plane(&self) -> Option<DataPlane> {
+        self.handle.view(|view| view.node.data_plane().cloned()).await?
     }
 
     /// Stored realms that may come back, because the configuration names one less.
@@ -419,7 +401,7 @@ impl Reload {
 
     /// Settings in which the linked data plane differs from the configuration.
     async fn differences(&self, config: &Config) -> Vec<Change> {
-        let Some(data) = self.handle.view(|view| view.node.data_plane().cloned()).await.flatten() else {
+        let Some(data) = self.data_plane().await else {
             return Vec::new();
         };
         let noted = std::fs::read_to_string(config.data_dir.join(SETTINGS_FILE)).ok();
@@ -440,7 +422,7 @@ impl Reload {
         }
         let (admin, pid, config) = (self.facts.address, self.facts.pid, config.clone());
         let environment = banner::Environment { shard_cpus: shards, control_cpus: own, admin, pid, config };
-        let told = self.handle.view(move |view| {
+        let text = self.handle.view(move |view| {
             let data = view.node.data_plane()?;
             if environment.config.log.json {
                 let (pid, listeners) = (data.pid, &data.listeners);
@@ -449,12 +431,19 @@ impl Reload {
             }
             Some(banner(view.node, data, &environment))
         });
-        if let Some(text) = told.await.flatten() {
+        if let Some(text) = text.await.flatten() {
             let mut out = io::stdout().lock();
             // Standard output may be closed.
             let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
         }
     }
+}
+
+/// Files may be slow, and the control plane has one thread.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
 /// Checks the listeners' files for TLS, and reads the admin endpoint's and the dates of all certificates.

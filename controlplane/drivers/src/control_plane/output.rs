@@ -12,25 +12,17 @@ use store::db::task::{StoreTask, Token};
 pub enum Output {
     /// An output of the node.
     Node(FromNode),
-    Send {
-        to: NodeId,
-        channel: Channel,
-        bytes: Bytes,
-    },
-    Close {
-        peer: NodeId,
-    },
-    Store {
-        token: Token,
-        task: StoreTask,
-    },
+    /// Send a frame over the link to another node.
+    Send { to: NodeId, channel: Channel, bytes: Bytes },
+    /// Close the link to another node.
+    Close { peer: NodeId },
+    /// Give the store a task.
+    Store { token: Token, task: StoreTask },
     /// The result of a realm change by this node, with its number once in force.
-    Realm {
-        token: Token,
-        result: Result<u64, StoreError>,
-    },
+    Realm { token: Token, result: Result<u64, StoreError> },
     /// About an order: see [`super::ControlPlane::order`].
     Security(security::Output),
+    /// An event for the log.
     Notice(Notice),
 }
 

@@ -106,13 +106,10 @@ impl Supervisor {
     }
 
     fn is_running(&self) -> bool {
-        match lock::is_held(&self.command.lock) {
-            Ok(held) => held,
-            Err(error) => {
-                warn!(%error, lock = %self.command.lock.display(), "cannot look at the data plane's lock");
-                false
-            }
-        }
+        lock::is_held(&self.command.lock).unwrap_or_else(|error| {
+            warn!(%error, lock = %self.command.lock.display(), "cannot look at the data plane's lock");
+            false
+        })
     }
 
     /// Waits for the end of a data plane that is not our child: its uplink goes, then its lock. False: it is
@@ -137,10 +134,8 @@ impl Supervisor {
         loop {
             tokio::select! {
                 status = child.wait() => {
-                    let end = End {
-                        ran: started.elapsed(),
-                        status: status.as_ref().ok().and_then(|status| status.code()),
-                    };
+                    let code = status.as_ref().ok().and_then(|status| status.code());
+                    let end = End { ran: started.elapsed(), status: code };
                     match status {
                         Ok(status) => warn!(%status, ran = ?end.ran, "the data plane has ended"),
                         Err(error) => error!(%error, "cannot wait for the data plane"),
@@ -148,10 +143,9 @@ impl Supervisor {
                     return Some(end);
                 }
                 changed = self.uplink.changed() => {
-                    if changed.is_ok() && self.uplink.borrow_and_update().pid.is_some() {
+                    changed.ok()?;
+                    if self.uplink.borrow_and_update().pid.is_some() {
                         self.policy.linked();
-                    } else if changed.is_err() {
-                        return None;
                     }
                 }
                 () = stopped(&mut self.stop) => return None,
@@ -161,18 +155,15 @@ impl Supervisor {
 
     /// SIGTERM drains it; SIGKILL follows after a time limit.
     async fn drain_child(&mut self, mut child: Child) {
-        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        if let Some(pid) = pid {
+        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             signal(pid, Signal::TERM);
         }
         let drain_max = *self.command.drain_max.borrow();
         tokio::select! {
-            ended = timeout(drain_max, child.wait()) => {
-                if ended.is_ok() {
-                    return;
-                }
-                warn!("the data plane did not drain in time");
-            }
+            ended = timeout(drain_max, child.wait()) => match ended {
+                Ok(_) => return,
+                Err(_) => warn!("the data plane did not drain in time"),
+            },
             () = hurried(&mut self.stop) => warn!("the drain is cut short"),
         }
         if let Err(error) = child.kill().await {

@@ -189,12 +189,8 @@ impl Task {
         let standing = Standing { role: raft_group.role(), leader: raft_group.leader() };
         if self.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing) {
             let leader = standing.leader.map_or_else(|| "none".to_owned(), |node| node.to_string());
-            info!(
-                role = standing.role.as_str(),
-                leader,
-                term = raft_group.term(),
-                "the consensus core has changed"
-            );
+            let (role, term) = (standing.role.as_str(), raft_group.term());
+            info!(role, leader, term, "the consensus core has changed");
         }
     }
 }

@@ -25,7 +25,6 @@ use security::OrderId;
 use security::password::Job;
 use security::refusal::Refusal;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,6 +36,8 @@ use store::record::Object;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{debug, error};
+
+type Frames = VecDeque<Down>;
 
 /// Events for the driver.
 pub enum Event {
@@ -114,7 +115,7 @@ pub struct Handle {
 pub struct Driver {
     pub(super) control_plane: ControlPlane,
     events: mpsc::Receiver<Event>,
-    sender: mpsc::Sender<Event>,
+    handle: Handle,
     /// None: the node is in no cluster.
     cluster: Option<ClusterEvents>,
     store: Store,
@@ -196,6 +197,11 @@ impl Handle {
         self.run(|driver| driver.control_plane.files_loaded(Instant::now())).await;
     }
 
+    /// See [`ControlPlane::leave`].
+    pub async fn leave(&self) -> Option<()> {
+        self.run(|driver| driver.control_plane.leave()).await
+    }
+
     /// Drains the data plane; false: none is linked.
     pub async fn drain(&self) -> Option<bool> {
         self.run(|driver| driver.control_plane.node_mut().drain()).await
@@ -264,9 +270,9 @@ impl Driver {
         let driver = Self {
             control_plane,
             events,
-            work: store_tasks::start(store.clone(), sender.clone(), Event::Stored),
+            work: store_tasks::start(store.clone(), sender, Event::Stored),
             store,
-            sender,
+            handle: handle.clone(),
             cluster,
             connections: HashMap::new(),
             changes: HashMap::new(),
@@ -307,39 +313,27 @@ impl Driver {
     }
 
     fn handle(&mut self, event: Event) {
-        let (now, wall_ms) = (Instant::now(), wall_us() / 1_000);
+        let now = Instant::now();
         match event {
-            Event::Accepted(uplink, connection) => {
-                self.connections.insert(uplink, connection);
-            }
+            Event::Accepted(uplink, connection) => _ = self.connections.insert(uplink, connection),
             // It was sent before the data plane knew that its uplink was closed.
             Event::Message(uplink, _) if !self.connections.contains_key(&uplink) => {}
             Event::Message(uplink, message) => {
-                if let Err(reason) = self.on_message(now, wall_ms, uplink, message) {
-                    self.control_plane.violation(now, wall_ms, uplink, reason);
-                }
+                self.on_message(now, uplink, message).unwrap_or_else(|reason| self.violation(uplink, reason));
             }
-            Event::Malformed(uplink, reason) => self.control_plane.violation(now, wall_ms, uplink, reason),
-            Event::Closed(uplink) => {
-                self.connections.remove(&uplink);
-                self.control_plane.closed(now, wall_ms, uplink);
-            }
+            Event::Malformed(uplink, reason) => self.violation(uplink, reason),
+            Event::Closed(uplink) => self.close(now, uplink),
             Event::Stored(all) => {
-                all.into_iter()
-                    .for_each(|(token, done)| self.control_plane.cluster_mut().stored(now, token, done));
+                let cluster = self.control_plane.cluster_mut();
+                all.into_iter().for_each(|(token, done)| cluster.stored(now, token, done));
             }
             Event::Run(work) => work(self),
         }
     }
 
     /// The error says how the data plane has broken the protocol.
-    fn on_message(
-        &mut self,
-        now: Instant,
-        wall_ms: u64,
-        uplink: UplinkId,
-        message: ToControl,
-    ) -> Result<(), String> {
+    fn on_message(&mut self, now: Instant, uplink: UplinkId, message: ToControl) -> Result<(), String> {
+        let wall_ms = wall_us() / 1_000;
         let is_linked = self.control_plane.node().uplink() == Some(uplink);
         match message {
             ToControl::Frame(Up::Inbox { shard, packet }) if is_linked => {
@@ -363,7 +357,7 @@ impl Driver {
                 let others = requests.into_iter().filter_map(|request| match request {
                     Request::Order { id, order } => {
                         if let Err(from) = self.calls.take_order(Asking { uplink, shard, id }, *order) {
-                            tokio::spawn(Handle { events: self.sender.clone() }.refuse_busy(from));
+                            tokio::spawn(self.handle.clone().refuse_busy(from));
                         }
                         None
                     }
@@ -432,9 +426,17 @@ impl Driver {
     fn close_dead_uplink(&mut self, now: Instant, uplink: UplinkId) {
         let Some(old) = self.control_plane.node().uplink().filter(|old| *old != uplink) else { return };
         if self.connections.get(&old).is_none_or(|connection| connection.packets.is_hung_up()) {
-            self.connections.remove(&old);
-            self.control_plane.closed(now, wall_us() / 1_000, old);
+            self.close(now, old);
         }
+    }
+
+    pub(super) fn violation(&mut self, uplink: UplinkId, reason: String) {
+        self.control_plane.violation(Instant::now(), wall_us() / 1_000, uplink, reason);
+    }
+
+    fn close(&mut self, now: Instant, uplink: UplinkId) {
+        self.connections.remove(&uplink);
+        self.control_plane.closed(now, wall_us() / 1_000, uplink);
     }
 
     /// Reports a change of realms to the caller once it is stored or has failed.
@@ -490,26 +492,21 @@ impl Driver {
     fn on_node(&mut self, output: node::Output) {
         match output {
             node::Output::Send { uplink, frame } => self.send(uplink, &frame, None),
-            node::Output::Close { uplink } => {
-                self.connections.remove(&uplink);
-            }
+            node::Output::Close { uplink } => _ = self.connections.remove(&uplink),
             node::Output::Build { uplink, version, input } => self.build(uplink, version, input),
             node::Output::RealmsTaken { realm_seq } => {
-                let (done, wait) =
-                    std::mem::take(&mut self.waiters).into_iter().partition(|(seq, _)| *seq <= realm_seq);
-                self.waiters = wait;
-                for (_, waiter) in done {
+                for (_, waiter) in self.waiters.extract_if(.., |(seq, _)| *seq <= realm_seq) {
                     let _ = waiter.send(());
                 }
             }
             node::Output::Serving => self.state.send_modify(|state| state.served += 1),
-            node::Output::Notice(notice) => log::node(&notice),
+            node::Output::Resynced { .. } => {}
         }
     }
 
     /// Derives keys from passwords on other threads.
     fn work_on(&self, order: OrderId, jobs: BTreeMap<String, Job>) {
-        let (events, workers) = (self.sender.clone(), Arc::clone(&self.workers));
+        let (handle, workers) = (self.handle.clone(), Arc::clone(&self.workers));
         tokio::spawn(async move {
             let mut outcomes = Vec::with_capacity(jobs.len());
             for (name, job) in jobs {
@@ -522,25 +519,20 @@ impl Driver {
                 let Ok(outcome) = tokio::task::spawn_blocking(work).await else { return };
                 outcomes.push((name, outcome));
             }
-            let done = move |driver: &mut Driver| {
-                driver.control_plane.worked(wall_us() / 1_000, order, outcomes);
-            };
-            let _ = events.send(Event::Run(Box::new(done))).await;
+            handle.run(move |driver| driver.control_plane.worked(wall_us() / 1_000, order, outcomes)).await;
         });
     }
 
     /// Passes the free space of the uplink's queue to the node.
     fn measure_room(&mut self) {
-        let uplink = self.control_plane.node().uplink();
-        let room = uplink
-            .and_then(|uplink| self.connections.get(&uplink))
-            .map_or(0, |uplink| uplink.queue.capacity());
+        let connection = self.control_plane.node().uplink().and_then(|uplink| self.connections.get(&uplink));
+        let room = connection.map_or(0, |connection| connection.queue.capacity());
         self.control_plane.node_mut().set_uplink_room(room);
     }
 
     fn publish_state(&mut self) {
         let version = self.control_plane.security().settings_version();
-        self.settings_version.send_if_modified(|told| std::mem::replace(told, version) != version);
+        self.settings_version.send_if_modified(|known| std::mem::replace(known, version) != version);
         let pid = self.control_plane.node().data_plane().map(|data| data.pid);
         self.state.send_if_modified(|state| std::mem::replace(&mut state.pid, pid) != pid);
     }
@@ -551,17 +543,12 @@ impl Driver {
         let packet = Packet { bytes: frame.encode(), fd };
         let sent = self.connections.get(&uplink).map(|connection| connection.queue.try_send(packet));
         if matches!(sent, None | Some(Err(TrySendError::Full(_)))) {
-            self.connections.remove(&uplink);
-            self.control_plane.closed(Instant::now(), wall_us() / 1_000, uplink);
+            self.close(Instant::now(), uplink);
         }
     }
 
     /// Sends frames while the queue has room to spare, and returns the others. None: the uplink is gone.
-    pub(super) fn send_some(
-        &mut self,
-        uplink: UplinkId,
-        mut frames: VecDeque<Down>,
-    ) -> Option<VecDeque<Down>> {
+    pub(super) fn send_some(&mut self, uplink: UplinkId, mut frames: Frames) -> Option<Frames> {
         while self.connections.get(&uplink)?.queue.capacity() > SPARE_FRAMES
             && let Some(frame) = frames.pop_front()
         {
@@ -572,7 +559,7 @@ impl Driver {
 
     /// Builds the snapshot on a separate thread: a million routes take a second.
     fn build(&mut self, uplink: UplinkId, version: SnapshotVersion, input: Box<SnapshotInput>) {
-        let events = self.sender.clone();
+        let events = self.handle.events();
         let started = Instant::now();
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
         let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
@@ -589,15 +576,8 @@ impl Driver {
         }
     }
 
-    /// `result`: the file with the snapshot, and its length.
-    fn built(
-        &mut self,
-        uplink: UplinkId,
-        version: SnapshotVersion,
-        result: io::Result<(OwnedFd, u64)>,
-        took: Duration,
-    ) {
-        let now = Instant::now();
+    fn built(&mut self, uplink: UplinkId, version: SnapshotVersion, result: builder::Built, took: Duration) {
+        let (now, build_time) = (Instant::now(), result.is_ok().then_some(took));
         self.builds.time_last = took;
         self.builds.time_sum += took;
         match result {
@@ -605,14 +585,13 @@ impl Driver {
                 self.builds.bytes_last = bytes;
                 debug!(version = version.0, bytes, ?took, "snapshot built");
                 self.send(uplink, &Down::Snapshot { version, bytes }, Some(fd));
-                self.control_plane.node_mut().built(now, version, Some(took));
             }
             Err(error) => {
                 self.builds.failed += 1;
                 error!(version = version.0, %error, "could not build a snapshot");
-                self.control_plane.node_mut().built(now, version, None);
             }
         }
+        self.control_plane.node_mut().built(now, version, build_time);
     }
 }
 

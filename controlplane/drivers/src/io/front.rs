@@ -13,10 +13,9 @@ use crate::io::coordination::CoordinationHandle;
 use crate::io::driver::{Driver, Handle, sleep_until};
 use crate::io::front::call_table::{CallTable, Step};
 use crate::io::news::News;
-use crate::node::{DataPlane, UplinkId};
+use crate::node::DataPlane;
 use base::ids::{ShardId, ShardSet};
 use coordination::{Call, Coordination, Output, Refusal};
-use local::clock::wall_us;
 use model::coordination::{BUSY, UNAVAILABLE, UNKNOWN};
 use model::security::order::Reply;
 use model::uplink::{Class, Request};
@@ -97,7 +96,9 @@ impl Front {
                     biased;
                     () = handle.send(uplink, messages) => {}
                     () = self.hung() => {
-                        handle.run(move |driver| give_up(driver, uplink)).await;
+                        // Waiting for room in its uplink would stall this node's Raft replica.
+                        let reason = "the data plane hangs and takes no answers".to_owned();
+                        handle.run(move |driver| driver.violation(uplink, reason)).await;
                     }
                 }
             }
@@ -154,12 +155,6 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.change(|table| table.abandon(self.1));
     }
-}
-
-/// Closes the full uplink of a hung data plane. Waiting for it would stall this node's Raft replica.
-fn give_up(driver: &mut Driver, uplink: UplinkId) {
-    let (now, reason) = (Instant::now(), "the data plane hangs and takes no answers".to_owned());
-    driver.control_plane.violation(now, wall_us() / 1_000, uplink, reason);
 }
 
 fn perform(machine: &mut Coordination, now: Instant, steps: Vec<Step>) {

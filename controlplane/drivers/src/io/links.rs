@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
@@ -38,21 +38,11 @@ use uuid::Uuid;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LinkEvent {
     /// The link to the node is up.
-    Up {
-        node: NodeId,
-        hello: Hello,
-        link: ConnectionId,
-    },
-    Frame {
-        node: NodeId,
-        channel: Channel,
-        body: Bytes,
-    },
+    Up { node: NodeId, hello: Hello, link: ConnectionId },
+    /// A frame of the node, on any channel but that of membership.
+    Frame { node: NodeId, channel: Channel, body: Bytes },
     /// The link is down; unsent frames are lost.
-    Down {
-        node: NodeId,
-        reason: DownReason,
-    },
+    Down { node: NodeId, reason: DownReason },
 }
 
 /// A membership packet that came over a link.
@@ -340,12 +330,9 @@ impl Manager {
 
     fn accepted(&mut self, stream: TcpStream, from: SocketAddr) {
         self.shared.counts.accepted.fetch_add(1, Relaxed);
-        let (mut all, mut of_host) = (0, 0);
-        for held in self.connections.values().filter(|held| held.early) {
-            all += 1;
-            of_host += usize::from(same_host(held.address.ip(), from.ip()));
-        }
-        if all >= HANDSHAKES_MAX || of_host >= HANDSHAKES_OF_HOST_MAX {
+        let early = self.connections.values().filter(|held| held.early);
+        let of_host = early.clone().filter(|held| same_host(held.address.ip(), from.ip())).count();
+        if early.count() >= HANDSHAKES_MAX || of_host >= HANDSHAKES_OF_HOST_MAX {
             return self.log_refusal(from, Refusal::Full, "handshakes", false);
         }
         let connection = self.table.accepted();
@@ -355,7 +342,7 @@ impl Manager {
     }
 
     fn hold(&mut self, id: ConnectionId, link: Link, address: SocketAddr, early: bool) -> Connection {
-        let cell = Arc::new(Cell::new(link));
+        let cell = Arc::new(Cell { link: Mutex::new(link), wake: Notify::new() });
         let (order, ordered) = watch::channel(Order::Wait);
         self.connections.insert(id, Held { cell: Arc::clone(&cell), order, address, early });
         Connection { id, cell, address, order: ordered, shared: Arc::clone(&self.shared) }

@@ -1,7 +1,6 @@
 //! Starts membership and links, if they are configured.
 
 use crate::io::cluster_events::ClusterEvents;
-use crate::io::driver::Handle;
 use crate::io::links::{self, Members};
 use crate::io::ports;
 use crate::io::swim::{self, MembershipHandle, Ports};
@@ -9,7 +8,7 @@ use base::ids::NodeId;
 use cluster::discovery::dns::Dns;
 use cluster::discovery::kubernetes::{Api, ApiError};
 use cluster::discovery::multicast::Group;
-use cluster::discovery::{self, DiscoveryCounts};
+use cluster::discovery::{self, DiscoveryCounts, Source};
 use cluster::links::{Hello, LinkConfig};
 use cluster::swim::identity::{About, Identity};
 use cluster::swim::seal::{KeyError, Keyring};
@@ -106,39 +105,25 @@ pub async fn start(
     tokio::spawn(discovery::run(source(config, actor, &keys)?, found, Arc::clone(&discovered)));
     let (members, members_seen) = watch::channel(Members::default());
     let (linked_sender, linked) = mpsc::channel(LINKED_PACKETS_MAX);
-    let (links, events) = links::start(listener, link, members_seen, linked_sender);
+    let (links, events) = links::start(listener, link, members_seen.clone(), linked_sender);
     let ports = Ports { socket, seeds, links: links.clone(), linked, members, discovered };
     let handle = swim::start(Swim::new(Instant::now(), settings), config.env.clone(), ports);
     info!(%address, %advertised, env = config.env, "membership started");
-    let events = ClusterEvents::new(links, events, handle.members());
-    Ok(Some((handle, events)))
-}
-
-impl Handle {
-    /// See [`ControlPlane::leave`](crate::control_plane::ControlPlane::leave).
-    pub async fn leave(&self) -> Option<()> {
-        self.run(|driver| driver.control_plane.leave()).await
-    }
+    Ok(Some((handle, ClusterEvents::new(links, events, members_seen))))
 }
 
 /// The configured source of seeds.
-fn source(
-    config: &config::Cluster,
-    actor: Actor,
-    keys: &ClusterKeys,
-) -> Result<discovery::Source, MembershipError> {
+fn source(config: &config::Cluster, actor: Actor, keys: &ClusterKeys) -> Result<Source, MembershipError> {
     let nothing = |key| MembershipError::Discovery { key };
     Ok(match config.discovery {
-        Discovery::None | Discovery::Static => discovery::Source::hosts(config.seeds.clone()),
-        Discovery::Dns => {
-            discovery::Source::Dns(Dns::new(&config.dns).ok_or_else(|| nothing("cluster.dns"))?)
-        }
-        Discovery::Kubernetes => discovery::Source::Kubernetes(Api::of_pod(&config.kubernetes)?),
+        Discovery::None | Discovery::Static => Source::hosts(config.seeds.clone()),
+        Discovery::Dns => Source::Dns(Dns::new(&config.dns).ok_or_else(|| nothing("cluster.dns"))?),
+        Discovery::Kubernetes => Source::Kubernetes(Api::of_pod(&config.kubernetes)?),
         Discovery::Multicast => {
             let SocketAddr::V4(group) = config.multicast else { return Err(nothing("cluster.multicast")) };
             let own = (config.address, Uuid::from_bytes(actor.node), config.advertised());
             let nonce = Uuid::new_v4().into_bytes();
-            discovery::Source::Multicast(Group::new(group, own, Keyring::new(keys), &config.env, nonce))
+            Source::Multicast(Group::new(group, own, Keyring::new(keys), &config.env, nonce))
         }
     })
 }

@@ -138,11 +138,11 @@ fn seqpacket(flags: SocketFlags) -> io::Result<OwnedFd> {
 
 /// Calls `act` with the address of `<dir>/<name>`. A path too long for a socket address (107 bytes) is
 /// reached through the directory's descriptor: `/proc/self/fd/<n>/<name>`.
-fn with_address<T>(
+fn with_address(
     dir: &Path,
     name: &str,
-    act: impl FnOnce(&SocketAddrUnix) -> io::Result<T>,
-) -> io::Result<T> {
+    act: impl FnOnce(&SocketAddrUnix) -> io::Result<()>,
+) -> io::Result<()> {
     let path = dir.join(name);
     if path.as_os_str().as_bytes().len() <= SOCKET_PATH_BYTES_MAX {
         return act(&SocketAddrUnix::new(&path)?);

@@ -75,10 +75,7 @@ async fn first(line: &mut VecDeque<Doing>) -> (Token, StoreDone) {
 async fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let polled = poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await;
-    match polled {
-        Poll::Ready(done) => Some(done),
-        Poll::Pending => None,
-    }
+    if let Poll::Ready(done) = polled { Some(done) } else { None }
 }
 
 /// Most tasks at a time: those of the coordinator, retained events, orders, entries, and a few single ones.

@@ -22,7 +22,6 @@ use uuid::Uuid;
 #[derive(Clone, Debug)]
 pub struct MembershipHandle {
     commands: mpsc::Sender<Command>,
-    members: watch::Receiver<Members>,
 }
 
 /// Why a node could not be asked to let us join.
@@ -134,21 +133,15 @@ impl MembershipHandle {
         };
         self.run(ask).await.ok_or(JoinError::Stopping)?
     }
-
-    /// All members, now and whenever they change.
-    pub fn members(&self) -> watch::Receiver<Members> {
-        self.members.clone()
-    }
 }
 
 /// Runs `swim` on `ports`.
 pub fn start(swim: Swim, env: String, ports: Ports) -> MembershipHandle {
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-    let members = ports.members.subscribe();
     let own = ports.socket.local_addr().expect("a bound socket has an address");
     let log_limiter = LogLimiter::new(1, LOG_INTERVAL);
     tokio::spawn(Task { swim, ports, own, env, commands, has_changes: false, log_limiter }.run());
-    MembershipHandle { commands: sender, members }
+    MembershipHandle { commands: sender }
 }
 
 impl Task {
@@ -191,11 +184,8 @@ impl Task {
                     self.swim.datagram(Instant::now(), ports::canonical(from), &buffer[..bytes]);
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
-                Err(error) => {
-                    // An ICMP error for an earlier packet; probing notices unreachable nodes.
-                    debug!(%error, "receiving");
-                    return;
-                }
+                // An ICMP error for an earlier packet; probing notices unreachable nodes.
+                Err(error) => return debug!(%error, "receiving"),
             }
         }
     }

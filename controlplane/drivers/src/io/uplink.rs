@@ -46,13 +46,8 @@ pub async fn serve(listener: Listener, events: mpsc::Sender<Event>) -> io::Error
             }
             Err(error) => return error,
         };
-        let peer_pid = match check_peer(&packets) {
-            Ok(pid) => pid,
-            Err(error) => {
-                warn!(%error, "refused an uplink");
-                continue;
-            }
-        };
+        let checked = check_peer(&packets).inspect_err(|error| warn!(%error, "refused an uplink"));
+        let Ok(peer_pid) = checked else { continue };
         let uplink = UplinkId(number);
         let (queue, queued) = mpsc::channel(QUEUE_FRAMES_MAX);
         let connection = Connection { packets: Arc::clone(&packets), queue, peer_pid };
@@ -62,10 +57,8 @@ pub async fn serve(listener: Listener, events: mpsc::Sender<Event>) -> io::Error
         tokio::spawn(write(Arc::clone(&packets), queued));
         let events = events.clone();
         tokio::spawn(async move {
-            let end = match read(uplink, &packets, &events).await {
-                Ok(()) => "closed by the peer".to_owned(),
-                Err(error) => error.to_string(),
-            };
+            let end = read(uplink, &packets, &events).await.err();
+            let end = end.map_or_else(|| "closed by the peer".to_owned(), |error| error.to_string());
             debug!(uplink = uplink.0, end, "uplink ended");
             let _ = events.send(Event::Closed(uplink)).await;
             drop(slot);
@@ -118,26 +111,19 @@ async fn write(packets: Arc<Packets>, mut queued: mpsc::Receiver<Packet>) {
     while let Some(packet) = queued.recv().await {
         let fd = packet.fd.as_ref().map(|fd| fd.as_fd());
         match timeout(SEND_MAX, packets.send(&packet.bytes, fd)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                debug!(%error, "could not send to the data plane");
-                break;
-            }
-            Err(_) => {
-                warn!("the data plane does not read its uplink; closing it");
-                break;
-            }
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => debug!(%error, "could not send to the data plane"),
+            Err(_) => warn!("the data plane does not read its uplink; closing it"),
         }
+        break;
     }
     packets.shutdown();
 }
 
 /// Temporary errors of `accept`: the peer is gone, or resources ran out.
 fn is_passing(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::ECONNABORTED | libc::EINTR | libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS)
-    )
+    use libc::{ECONNABORTED, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM};
+    matches!(error.raw_os_error(), Some(ECONNABORTED | EINTR | EMFILE | ENFILE | ENOMEM | ENOBUFS))
 }
 
 /// Frames queued to one data plane; there are few, see `publish`.

@@ -14,7 +14,7 @@ pub mod restart_policy;
 
 use crate::node::liveness::Liveness;
 use crate::node::remote_updates::RemoteUpdates;
-use base::ids::{BootEpoch, Match, NodeId, RealmId, SHARDS_MAX, ShardId, ShardSet, SnapshotVersion};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, SHARDS_MAX, ShardId, SnapshotVersion};
 use cluster::routes::publisher::{Policy, Publish, Publisher};
 use cluster::routes::registry::{LocalChange, Registry};
 use cluster::routes::remote::Remote;
@@ -29,6 +29,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use store::catalog::{Catalog, RealmError, Taken};
 use store::record::Object;
+use tracing::{debug, error, info, warn};
 
 #[derive(Debug)]
 pub struct LocalNode {
@@ -83,70 +84,18 @@ pub struct Stats {
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
-    Send {
-        uplink: UplinkId,
-        frame: Down,
-    },
+    /// Queue a frame for the data plane.
+    Send { uplink: UplinkId, frame: Down },
     /// Flush the queue, then close.
-    Close {
-        uplink: UplinkId,
-    },
+    Close { uplink: UplinkId },
     /// Build the snapshot on another thread, send it, and report with [`LocalNode::built`].
-    Build {
-        uplink: UplinkId,
-        version: SnapshotVersion,
-        input: Box<SnapshotInput>,
-    },
+    Build { uplink: UplinkId, version: SnapshotVersion, input: Box<SnapshotInput> },
     /// All shards use the realm changes up to this number.
-    RealmsTaken {
-        realm_seq: u64,
-    },
+    RealmsTaken { realm_seq: u64 },
     /// The data plane has begun to serve.
     Serving,
-    /// An event for the log.
-    Notice(Notice),
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Notice {
-    /// `known`: its claims are held already.
-    Linked {
-        pid: u32,
-        epoch: BootEpoch,
-        known: bool,
-    },
-    /// `expected`: it had announced that it would leave.
-    Lost {
-        pid: u32,
-        expected: bool,
-    },
-    Refused {
-        uplink: UplinkId,
-        reason: String,
-    },
-    Violation {
-        uplink: UplinkId,
-        reason: String,
-    },
-    SnapshotRefused {
-        version: SnapshotVersion,
-        reason: String,
-    },
-    Resynced {
-        shard: ShardId,
-        seq: u64,
-    },
-    Draining {
-        pid: u32,
-    },
-    /// The uplink is up but these shards do not report.
-    Stalled {
-        pid: u32,
-        shards: ShardSet,
-    },
-    Resumed {
-        pid: u32,
-    },
+    /// The shard has sent its complete claims.
+    Resynced { shard: ShardId },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -202,45 +151,43 @@ impl LocalNode {
             }
             return;
         }
-        match frame {
-            Up::Hello { protocol, epoch, pid, shards, version } => {
-                let Some(protocol) = agreed_protocol(protocol) else {
-                    let reason = format!(
-                        "the data plane speaks uplink protocol {protocol}, this control plane speaks \
-                         {LINK_PROTOCOL_MIN} to {LINK_PROTOCOL}; {UPGRADE_ADVICE}"
-                    );
-                    return self.refuse(uplink, reason);
-                };
-                if let Some(first) = &self.data_plane {
-                    let reason = format!("a data plane is linked already (pid {})", first.pid);
-                    return self.refuse(uplink, reason);
-                }
-                let count = usize::from(shards).min(SHARDS_MAX);
-                let data = DataPlane {
-                    uplink,
-                    protocol,
-                    epoch,
-                    pid,
-                    shards,
-                    version: version.chars().take(VERSION_CHARS_MAX).collect(),
-                    listeners: Vec::new(),
-                    draining: false,
-                    stats: vec![None; count],
-                    liveness: Liveness::new(count),
-                    reached: vec![None; count],
-                    linked_at: now,
-                    announced: false,
-                };
-                self.hello(now, uplink, data);
-            }
-            _ => self.violation(uplink, "the first frame was not a hello".into()),
+        let Up::Hello { protocol, epoch, pid, shards, version } = frame else {
+            return self.violation(uplink, "the first frame was not a hello".into());
+        };
+        let Some(protocol) = agreed_protocol(protocol) else {
+            let reason = format!(
+                "the data plane speaks uplink protocol {protocol}, this control plane speaks \
+                 {LINK_PROTOCOL_MIN} to {LINK_PROTOCOL}; {UPGRADE_ADVICE}"
+            );
+            return self.refuse(uplink, reason);
+        };
+        if let Some(first) = &self.data_plane {
+            let reason = format!("a data plane is linked already (pid {})", first.pid);
+            return self.refuse(uplink, reason);
         }
+        let count = usize::from(shards).min(SHARDS_MAX);
+        let data = DataPlane {
+            uplink,
+            protocol,
+            epoch,
+            pid,
+            shards,
+            version: version.chars().take(VERSION_CHARS_MAX).collect(),
+            listeners: Vec::new(),
+            draining: false,
+            stats: vec![None; count],
+            liveness: Liveness::new(count),
+            reached: vec![None; count],
+            linked_at: now,
+            announced: false,
+        };
+        self.hello(now, uplink, data);
     }
 
     /// Closes an uplink because of an invalid packet.
     pub fn violation(&mut self, uplink: UplinkId, reason: String) {
         self.counts.violations += 1;
-        self.outputs.push_back(Output::Notice(Notice::Violation { uplink, reason }));
+        error!(uplink = uplink.0, reason, "closed an uplink");
         self.outputs.push_back(Output::Close { uplink });
         self.closed(uplink);
     }
@@ -252,7 +199,10 @@ impl LocalNode {
             self.remote.stop();
             self.updates.stop();
             self.registry.note_local(LocalChange::Lost);
-            self.outputs.push_back(Output::Notice(Notice::Lost { pid: data.pid, expected: data.draining }));
+            match data.draining {
+                true => info!(pid = data.pid, "the data plane has left"),
+                false => warn!(pid = data.pid, "the uplink to the data plane is gone"),
+            }
         }
     }
 
@@ -296,7 +246,8 @@ impl LocalNode {
     /// Takes changed routes of other nodes. They are sent immediately, and are part of the next snapshot.
     pub fn remote_routes(&mut self, now: Instant, changes: Vec<RouteChange>) {
         let changed = changes.into_iter().map(|change| u64::from(self.remote.change(change))).sum();
-        self.remote_changed(now, changed);
+        self.publisher.routes_changed(now, changed, self.registry.is_settled());
+        self.publisher.behind |= self.remote.is_withheld();
     }
 
     /// All nodes that may be sent to, in place of those before. A route to a node that is not among them has
@@ -315,13 +266,6 @@ impl LocalNode {
     pub fn revoke(&mut self, realm: RealmId, policy: Match, uri: String) {
         if self.data_plane.is_some() {
             self.updates.revoke(realm, policy, uri);
-        }
-    }
-
-    fn remote_changed(&mut self, now: Instant, count: u64) {
-        self.publisher.routes_changed(now, count, self.registry.is_settled());
-        if self.remote.is_withheld() {
-            self.publisher.behind = true;
         }
     }
 
@@ -350,9 +294,7 @@ impl LocalNode {
     /// Drains the data plane. False: none is linked.
     pub fn drain(&mut self) -> bool {
         self.draining = true;
-        let Some(data) = &self.data_plane else { return false };
-        self.outputs.push_back(Output::Send { uplink: data.uplink, frame: Down::Drain });
-        true
+        self.replace_data_plane().is_some()
     }
 
     /// Drains the data plane so that another one replaces it. Returns its epoch; none: none is linked.
@@ -390,8 +332,8 @@ impl LocalNode {
         let Some(data) = self.data_plane.as_mut() else { return false };
         let fell = data.liveness.look(now);
         if fell {
-            let (pid, shards) = (data.pid, data.liveness.stalled);
-            self.outputs.push_back(Output::Notice(Notice::Stalled { pid, shards }));
+            let shards: Vec<_> = data.liveness.stalled.iter().map(|shard| shard.0).collect();
+            error!(pid = data.pid, ?shards, "the data plane stands still: these shards do not report");
         }
         fell
     }
@@ -450,7 +392,8 @@ impl LocalNode {
         };
         let frame = Down::Welcome { protocol: data.protocol, pid: self.pid };
         self.outputs.push_back(Output::Send { uplink, frame });
-        self.outputs.push_back(Output::Notice(Notice::Linked { pid: data.pid, epoch: data.epoch, known }));
+        let epoch = format!("{:016x}", data.epoch.0);
+        info!(pid = data.pid, epoch, claims_known = known, "data plane linked");
         if self.draining {
             self.outputs.push_back(Output::Send { uplink, frame: Down::Drain });
         }
@@ -470,7 +413,8 @@ impl LocalNode {
             Up::ClaimsReset { shard } => self.registry.reset(shard).map(|()| 0),
             Up::ClaimsPart { shard, claims } => self.registry.part(shard, claims),
             Up::ClaimsEnd { shard, seq } => {
-                self.outputs.push_back(Output::Notice(Notice::Resynced { shard, seq }));
+                debug!(shard = shard.0, seq, "claims are whole");
+                self.outputs.push_back(Output::Resynced { shard });
                 self.registry.end(shard, seq)
             }
             frame => return self.on_notice(now, frame),
@@ -486,7 +430,7 @@ impl LocalNode {
         let stood = !data.liveness.stalled.is_empty();
         data.liveness.heard(now, shard, matches!(frame, Up::Stats { .. }));
         if stood && data.liveness.stalled.is_empty() {
-            self.outputs.push_back(Output::Notice(Notice::Resumed { pid: data.pid }));
+            warn!(pid = data.pid, "the data plane runs again");
         }
     }
 
@@ -506,7 +450,7 @@ impl LocalNode {
             }
             Up::Refused { version, reason } => {
                 self.publisher.refused(now, version);
-                self.outputs.push_back(Output::Notice(Notice::SnapshotRefused { version, reason }));
+                error!(version = version.0, reason, "the data plane refused a snapshot");
             }
             Up::Listening { listeners } => {
                 if listeners.len() > LISTENERS_MAX {
@@ -517,7 +461,7 @@ impl LocalNode {
             }
             Up::Draining => {
                 data.draining = true;
-                self.outputs.push_back(Output::Notice(Notice::Draining { pid: data.pid }));
+                info!(pid = data.pid, "the data plane is draining");
             }
             Up::Reached { shard, nodes } => {
                 *data.reached.get_mut(shard.index()).ok_or("connections of no shard")? = Some(nodes);
@@ -549,7 +493,7 @@ impl LocalNode {
 
     fn refuse(&mut self, uplink: UplinkId, reason: String) {
         self.counts.links_refused += 1;
-        self.outputs.push_back(Output::Notice(Notice::Refused { uplink, reason: reason.clone() }));
+        warn!(uplink = uplink.0, reason, "refused an uplink");
         self.outputs.push_back(Output::Send { uplink, frame: Down::Refuse { reason } });
         self.outputs.push_back(Output::Close { uplink });
     }

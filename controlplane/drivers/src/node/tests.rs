@@ -25,7 +25,9 @@ fn hello(epoch: u64) -> Up {
 }
 
 fn drain(node: &mut LocalNode, now: Instant) -> Vec<Output> {
-    std::iter::from_fn(|| node.poll(now, 0)).filter(|output| !matches!(output, Output::Notice(_))).collect()
+    std::iter::from_fn(|| node.poll(now, 0))
+        .filter(|output| !matches!(output, Output::Resynced { .. }))
+        .collect()
 }
 
 fn routed(uri: &str) -> Claim {

@@ -4,9 +4,8 @@ use crate::io::coordination::{Input, Task};
 use crate::io::disk::DiskStats;
 use base::ids::NodeId;
 use consensus::{Operation, Role, Status};
-use coordination::Coordination;
-use coordination::GroupCounts;
 use coordination::names::values::NameCounts;
+use coordination::{Coordination, GroupCounts};
 use model::security::order::Reply;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -41,8 +40,8 @@ impl CoordinationHandle {
 
     pub async fn report(&self) -> Option<Report> {
         self.run(|task, now| {
-            let (status, state) =
-                (task.machine.raft_group().map(|raft_group| raft_group.status(now)), task.machine.state());
+            let status = task.machine.raft_group().map(|raft_group| raft_group.status(now));
+            let state = task.machine.state();
             Report {
                 node: task.node,
                 status: status

@@ -146,10 +146,8 @@ impl CallTable {
             by_shard.entry(shard).or_default().push(answer);
         }
         let uplink = self.link.as_ref().filter(|_| !by_shard.is_empty())?.uplink;
-        Some((
-            uplink,
-            by_shard.into_iter().map(|(shard, answers)| ToData::Answers { shard, answers }).collect(),
-        ))
+        let messages = by_shard.into_iter().map(|(shard, answers)| ToData::Answers { shard, answers });
+        Some((uplink, messages.collect()))
     }
 
     fn address(&mut self, output: Output) -> Option<(ShardId, Answer)> {

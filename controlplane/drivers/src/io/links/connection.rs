@@ -42,31 +42,21 @@ pub struct Connection {
     pub shared: Arc<Shared>,
 }
 
-impl Cell {
-    pub fn new(link: Link) -> Self {
-        Self { link: Mutex::new(link), wake: Notify::new() }
-    }
-}
-
 impl Connection {
     /// Ends with a report.
     pub async fn run(self, mut stream: TcpStream) {
         // Without Nagle's algorithm small frames are sent immediately.
         let _ = stream.set_nodelay(true);
-        let end = self.converse(&mut stream).await;
+        let (mut reader, mut writer) = stream.split();
+        let end = tokio::select! {
+            end = self.read(&mut reader) => end,
+            end = self.write(&mut writer) => end,
+            end = self.ordered() => end,
+        };
         debug!(address = %self.address, ?end, "a connection of a node ended");
         self.send_closing_notice(&mut stream).await;
         drop(stream);
         let _ = self.shared.report.send(Report::Closed { connection: self.id, end }).await;
-    }
-
-    async fn converse(&self, stream: &mut TcpStream) -> End {
-        let (mut reader, mut writer) = stream.split();
-        tokio::select! {
-            end = self.read(&mut reader) => end,
-            end = self.write(&mut writer) => end,
-            end = self.ordered() => end,
-        }
     }
 
     /// Waits for the manager's order to close.
