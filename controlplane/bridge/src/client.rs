@@ -159,16 +159,15 @@ impl Client {
 
     async fn exchange(&self, request: &Request) -> Result<Response, HttpError> {
         let origin = request.url.origin();
-        let (response, connection) =
-            match self.pool.send(&origin, request.message()?).await.map_err(broken)? {
-                Some(answered) => answered,
-                None => {
-                    let wait = request.connect_timeout.min(self.config.connect_timeout);
-                    let mut connection =
-                        timeout(wait, self.connect(&request.url)).await.map_err(unsent)??;
-                    (connection.send(request.message()?).await.map_err(broken)?, connection)
-                }
-            };
+        let pooled = self.pool.send(&origin, request.message()?).await.map_err(broken)?;
+        let (response, connection) = match pooled {
+            Some(answered) => answered,
+            None => {
+                let wait = request.connect_timeout.min(self.config.connect_timeout);
+                let mut connection = timeout(wait, self.connect(&request.url)).await.map_err(unsent)??;
+                (connection.send(request.message()?).await.map_err(broken)?, connection)
+            }
+        };
         let mut body = Vec::new();
         let reading = response.body.read_into(&mut body, self.config.answer_max as usize);
         let is_truncated = if request.needs_body {

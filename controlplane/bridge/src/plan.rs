@@ -23,16 +23,9 @@ pub(crate) struct Plan {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Duty {
     /// Without a service: `forward`.
-    Callee {
-        realm: String,
-        service: Option<String>,
-        procedures: Vec<String>,
-    },
-    Subscriber {
-        realm: String,
-        webhook: String,
-        pattern: [String; 2],
-    },
+    Callee { realm: String, service: Option<String>, procedures: Vec<String> },
+    /// Receives the events of a webhook.
+    Subscriber { realm: String, webhook: String, pattern: [String; 2] },
 }
 
 /// Checks that a bridge with this process's files and environment would start.

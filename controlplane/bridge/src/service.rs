@@ -55,11 +55,8 @@ impl Service {
         headers.extend(self.headers.clone());
         headers.entry(ACCEPT).or_insert(headers::JSON);
         let mut url = self.url.clone();
-        url.set_path(&format!(
-            "{}{}",
-            self.url.path().trim_end_matches('/'),
-            fill(&procedure.path, &kwargs)?
-        ));
+        let path = fill(&procedure.path, &kwargs)?;
+        url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
         let (Some([]), OwnedValue::Dict(mut rest)) = (args.as_list(), kwargs) else {
             return Err("this procedure takes keyword arguments only".to_owned());
         };

@@ -92,11 +92,6 @@ impl Session {
         self.last_request
     }
 
-    /// Whether further calls must wait until the router has read earlier answers.
-    fn is_congested(&self) -> bool {
-        self.output.len() > OUTPUT_BYTES_MAX
-    }
-
     fn queue(&mut self, kind: u32, bytes: &[u8]) {
         self.output.extend_from_slice(&(kind << 24 | bytes.len() as u32).to_be_bytes());
         self.output.extend_from_slice(bytes);
@@ -112,7 +107,8 @@ impl Session {
                 return Ok(message);
             }
             self.input.reserve(READ_BYTES);
-            let is_congested = self.is_congested();
+            // Further calls must wait until the router has read earlier answers.
+            let is_congested = self.output.len() > OUTPUT_BYTES_MAX;
             let (mut reader, mut writer) = self.stream.split();
             let moved = tokio::select! {
                 read = reader.read_buf(&mut self.input), if !is_congested => read?,

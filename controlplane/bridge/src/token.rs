@@ -63,12 +63,10 @@ impl Tokens {
         let is_good = |it: &Cached| {
             Instant::now() < it.until && rejected.is_none_or(|rejected| it.token.as_ref() != Ok(rejected))
         };
+        let failed = |reason| Cached { token: Err(reason), until: Instant::now() + FAILURE_TTL };
         let current = match cached.take().filter(is_good) {
             Some(current) => current,
-            None => self
-                .fetch(client)
-                .await
-                .unwrap_or_else(|reason| Cached { token: Err(reason), until: Instant::now() + FAILURE_TTL }),
+            None => self.fetch(client).await.unwrap_or_else(failed),
         };
         let token = cached.insert(current).token.clone();
         token.map_err(|reason| CallError::new(BAD_GATEWAY, format!("cannot fetch a token: {reason}")))

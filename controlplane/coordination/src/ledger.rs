@@ -30,18 +30,17 @@ pub struct Ledger {
 pub enum Notice {
     /// Anything may have changed.
     Reset,
+    /// A session has begun to hold something.
     Enrolled(Holder),
     /// A timer was started or stopped.
     Timer(Timed),
     /// A ticket was queued, granted or removed.
-    Lock {
-        lock: LockId,
-        ticket: Ticket,
-        loss: Option<Loss>,
-    },
+    Lock { lock: LockId, ticket: Ticket, loss: Option<Loss> },
+    /// The history of keys has grown.
     Keys,
     /// Keys of this removed realm are gone, with their history.
     Purged(String),
+    /// A name was reserved, registered or removed.
     Name(NameId, Change),
 }
 

@@ -56,15 +56,11 @@ pub struct Coordination {
 impl Coordination {
     /// `boot` must differ at each start. Without a `core`, the calls that need one are refused.
     pub fn new(now: Instant, node: NodeId, boot: u64, raft_group: Option<Consensus<State>>) -> Self {
+        let has_consensus = raft_group.is_some();
         Self {
             now,
             is_settled: false,
-            surroundings: Surroundings {
-                node,
-                boot,
-                has_consensus: raft_group.is_some(),
-                ..Surroundings::default()
-            },
+            surroundings: Surroundings { node, boot, has_consensus, ..Surroundings::default() },
             replica: Replica::new(raft_group),
             services: Services::default(),
             effects: Effects::default(),

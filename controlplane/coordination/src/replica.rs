@@ -115,11 +115,8 @@ impl Replica {
         self.last_id += 1;
         let (id, mut pending) = (self.last_id, Pending { asker, read: None, index: self.index });
         let is_local = matches!(request, Request::Read(freshness) if freshness.is_local);
-        if !is_local
-            && self.leaderless_since.is_some_and(|since| {
-                since + raft_group.settings().election_timeout * ELECTIONS_AWAITED <= now
-            })
-        {
+        let patience = raft_group.settings().election_timeout * ELECTIONS_AWAITED;
+        if !is_local && self.leaderless_since.is_some_and(|since| since + patience <= now) {
             return self.done.push((asker, Err(Failure::NotDone.into())));
         }
         match request {
@@ -186,8 +183,8 @@ impl Replica {
 
     fn take_notices(&mut self) -> Vec<Notice> {
         let Some(raft_group) = &mut self.raft_group else { return Vec::new() };
-        let (logged, mirrored) =
-            (raft_group.machine_mut().ledger.take_notices(), self.mirror.state.ledger.take_notices());
+        let logged = raft_group.machine_mut().ledger.take_notices();
+        let mirrored = self.mirror.state.ledger.take_notices();
         let is_mirrored = self.mirror.state.index() > raft_group.machine().index();
         if !is_mirrored && raft_group.contact().is_none() {
             self.mirror = Mirror::default();

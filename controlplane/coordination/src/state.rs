@@ -28,37 +28,33 @@ pub struct State {
 /// An entry of the log. The names of variants and fields are stored.
 #[derive(Serialize, Deserialize)]
 pub enum Command {
+    /// Changes the locks.
     Lock(LockCommand),
+    /// Changes the keys of the `raft` store.
     Kv(Transaction),
+    /// Changes the consistent and strong names.
     Name(NameCommand),
     /// A command with the time of its proposal.
     Stamped(u64, Box<Command>),
     /// Deletes all that a realm had at the stamp of its removal. It may come late, and more than once.
-    Purge {
-        realm: String,
-        stamp: u64,
-    },
+    Purge { realm: String, stamp: u64 },
     /// These sessions have ended.
     Ended(BTreeSet<Holder>),
     /// A suspect node still reaches the core.
     Present(#[serde(with = "node_id")] NodeId),
     /// Void in any other term: a deposed leader's view of time and of nodes decides nothing.
-    Ruling {
-        term: u64,
-        ruling: Ruling,
-    },
+    Ruling { term: u64, ruling: Ruling },
 }
 
 /// A decision that the leader takes by its own clock and links.
 #[derive(Serialize, Deserialize)]
 pub enum Ruling {
+    /// Starts the grace period of a node that the leader cannot reach.
     Suspect(#[serde(with = "node_id")] NodeId),
     /// Timers that have run out, each with the index of its start.
     Expire(BTreeSet<(Timed, u64)>),
-    Age {
-        since: u64,
-        elapsed_ms: u64,
-    },
+    /// Takes elapsed time off the timers: see [`Ledger::age`].
+    Age { since: u64, elapsed_ms: u64 },
 }
 
 /// The answer of the core to a command or barrier: the index of the state, and the outcome.

@@ -14,9 +14,7 @@ pub struct Selection {
 impl Selection {
     pub fn of<'a, T>(&self, table: &'a BTreeMap<String, T>) -> impl Iterator<Item = (&'a String, &'a T)> {
         let rows = table.range::<str, _>((Included(&*self.path), Unbounded));
-        rows.take_while(
-            |(path, _)| if self.is_prefix { path.starts_with(&self.path) } else { **path == self.path },
-        )
+        rows.take_while(|(path, _)| **path == self.path || self.is_prefix && path.starts_with(&self.path))
     }
 }
 
@@ -29,19 +27,13 @@ pub struct Streams {
 
 impl Streams {
     /// The call gets exactly the changes that are noted from now on.
-    pub fn open(
-        &mut self,
-        cx: &mut Context,
-        id: u64,
-        realm: &str,
-        selection: Selection,
-    ) -> Result<(), Refusal> {
+    pub fn open(&mut self, cx: &mut Context, id: u64, realm: &str, paths: Selection) -> Result<(), Refusal> {
         let of_realm = self.open.values().filter(|(other, _)| other == realm).count();
         if of_realm >= STREAMS_OF_REALM_MAX || self.open.len() >= STREAMS_MAX {
             return Err(Refusal::new(BUSY, "too many such calls are open on this node"));
         }
         self.flush(cx);
-        self.open.insert(id, (realm.to_owned(), selection));
+        self.open.insert(id, (realm.to_owned(), paths));
         Ok(())
     }
 

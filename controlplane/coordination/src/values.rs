@@ -25,10 +25,9 @@ pub struct Call {
 
 #[derive(Debug)]
 pub enum Output {
-    Send {
-        to: NodeId,
-        frame: Vec<u8>,
-    },
+    /// A frame for another node.
+    Send { to: NodeId, frame: Vec<u8> },
+    /// A change of the Raft log to flush.
     Write(Write),
     /// Objects of the `crdt` store to store and replicate, by key.
     PutEntries(Vec<(String, Vec<u8>)>),
@@ -37,12 +36,7 @@ pub enum Output {
     /// A progressive result of a call, as JSON.
     Progress(u64, String),
     /// An event for one session of this node.
-    Event {
-        realm: String,
-        session: u64,
-        topic: &'static str,
-        json: String,
-    },
+    Event { realm: String, session: u64, topic: &'static str, json: String },
 }
 
 /// A session, named uniquely in the cluster.

@@ -75,13 +75,8 @@ impl Service for Crdt {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let times = [self.table.next_end_ms(), self.next_purge_ms()];
-        times
-            .into_iter()
-            .filter_map(|ms| self.clock.instant(ms?))
-            .chain(self.outbox.deadline())
-            .chain(self.retry_at)
-            .min()
+        let own = [self.table.next_end_ms(), self.next_purge_ms()].map(|ms| self.clock.instant(ms?));
+        own.into_iter().chain([self.outbox.deadline(), self.retry_at]).flatten().min()
     }
 }
 

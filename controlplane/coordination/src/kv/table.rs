@@ -51,16 +51,13 @@ pub struct Step {
 /// A `ttl_ms` of 0 removes the expiry.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
+    /// Only tests the conditions.
     Check,
     /// Without `ttl_ms` a running expiry goes on.
-    Put {
-        value: String,
-        ttl_ms: Option<u64>,
-    },
+    Put { value: String, ttl_ms: Option<u64> },
     /// Without `ttl_ms` the key's own time starts again.
-    Refresh {
-        ttl_ms: Option<u64>,
-    },
+    Refresh { ttl_ms: Option<u64> },
+    /// Succeeds for an absent key too.
     Delete,
 }
 
@@ -155,10 +152,8 @@ impl KeyTable {
         let keys = self.spaces.entry(space.clone()).or_default();
         let ttl_ms = keys.get(&key).and_then(|entry| entry.ttl_ms);
         self.quota.add(&space.realm, bytes(space, &key, &value));
-        if let Some(old) = keys.insert(
-            key.clone(),
-            Entry { value: value.clone(), version: ledger.index, stamp: ledger.stamp, ttl_ms },
-        ) {
+        let entry = Entry { value: value.clone(), version: ledger.index, stamp: ledger.stamp, ttl_ms };
+        if let Some(old) = keys.insert(key.clone(), entry) {
             self.quota.subtract(&space.realm, bytes(space, &key, &old.value));
         }
         self.record(ledger, ledger.stamp, space, key, ChangeKind::Put(value));
@@ -201,12 +196,10 @@ impl Step {
             let text = format!("the key {key:?} does not meet the condition; its version is {version}");
             return Err(Refusal::new(CONFLICT, text).with(json!({ "key": key, "version": version })));
         }
-        match (&self.action, entry) {
-            (Action::Refresh { .. }, None) => {
-                Err(Refusal::new(NOT_FOUND, format!("there is no key {key:?}")))
-            }
-            _ => Ok(()),
+        if matches!(self.action, Action::Refresh { .. }) && entry.is_none() {
+            return Err(Refusal::new(NOT_FOUND, format!("there is no key {key:?}")));
         }
+        Ok(())
     }
 }
 

@@ -26,10 +26,8 @@ impl Watches {
 
     pub fn add(&mut self, cx: &mut Context, id: u64, watch: Watch, after: u64) -> Result<(), Refusal> {
         if self.realms.get(&watch.space.realm).is_some_and(|watches| watches.len() >= REALM_WATCHES_MAX) {
-            return Err(Refusal::new(
-                BUSY,
-                format!("the realm has {REALM_WATCHES_MAX} watches on this node"),
-            ));
+            let text = format!("the realm has {REALM_WATCHES_MAX} watches on this node");
+            return Err(Refusal::new(BUSY, text));
         }
         // The state is current, so a later revision is one of a core that was lost.
         if after > cx.state.index() {

@@ -117,19 +117,19 @@ impl Attempts {
 
     pub fn cut_off(&mut self, cx: &mut Context) {
         // The others await an answer of the core, which has its own time-out.
-        let is_settled = |attempt: &Attempt| matches!(attempt.phase, Phase::Waiting | Phase::Holding { .. });
-        let settled = self.attempts.iter().filter(|(_, attempt)| is_settled(attempt));
-        for ticket in settled.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.end(cx, ticket, Some(Loss::CutOff));
-        }
+        self.cut_off_where(cx, |phase| matches!(phase, Phase::Waiting | Phase::Holding { .. }));
     }
 
     /// Ends the locks of these sessions, and tells them.
     pub fn take_from(&mut self, cx: &mut Context, holders: &BTreeSet<Holder>) {
         let is_theirs =
             |phase: &Phase| matches!(phase, Phase::Holding { holder, .. } if holders.contains(holder));
-        let held = self.attempts.iter().filter(|(_, attempt)| is_theirs(&attempt.phase));
-        for ticket in held.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+        self.cut_off_where(cx, is_theirs);
+    }
+
+    fn cut_off_where(&mut self, cx: &mut Context, is_meant: impl Fn(&Phase) -> bool) {
+        let meant = self.attempts.iter().filter(|(_, attempt)| is_meant(&attempt.phase));
+        for ticket in meant.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
             self.end(cx, ticket, Some(Loss::CutOff));
         }
     }

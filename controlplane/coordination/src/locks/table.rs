@@ -55,28 +55,15 @@ pub struct Lost {
 #[derive(Serialize, Deserialize)]
 pub enum LockCommand {
     /// Gives `null` if the bid was queued.
-    Acquire {
-        lock: LockId,
-        bid: Bid,
-        waits: bool,
-    },
-    Accept {
-        lock: LockId,
-        token: u64,
-    },
-    Refresh {
-        lock: LockId,
-        proof: Proof,
-        ttl_ms: Option<u64>,
-    },
-    Release {
-        lock: LockId,
-        proof: Proof,
-    },
-    Revoke {
-        lock: LockId,
-        token: Option<u64>,
-    },
+    Acquire { lock: LockId, bid: Bid, waits: bool },
+    /// The node of a waiter takes the grant that it was passed.
+    Accept { lock: LockId, token: u64 },
+    /// Starts the time to live again.
+    Refresh { lock: LockId, proof: Proof, ttl_ms: Option<u64> },
+    /// The owner gives the lock up.
+    Release { lock: LockId, proof: Proof },
+    /// An operator takes the lock from its owner.
+    Revoke { lock: LockId, token: Option<u64> },
     /// Removes bids that nobody stands behind, whether they wait or own.
     Withdraw(BTreeSet<(LockId, Ticket)>),
 }
@@ -192,16 +179,11 @@ impl LockTable {
             lock.waiters.push_back(bid);
             return Ok(Value::Null);
         }
-        let lock = Lock {
-            owner: bid,
-            token: ledger.index,
-            stamp: ledger.stamp,
-            is_accepted: true,
-            waiters: VecDeque::new(),
-        };
+        let (token, stamp) = (ledger.index, ledger.stamp);
+        let lock = Lock { owner: bid, token, stamp, is_accepted: true, waiters: VecDeque::new() };
         lock.start_timer(ledger, &id);
         self.locks.insert(id, lock);
-        Ok(granted(ledger.index))
+        Ok(granted(token))
     }
 
     fn refresh(&mut self, ledger: &mut Ledger, id: &LockId, proof: &Proof, ttl_ms: Option<u64>) -> Outcome {

@@ -116,10 +116,8 @@ impl Directory {
         let (id, scope) = (NameId::new(&holder.realm, &grant.name), grant.scope);
         if self.holder(scope, &id) != Some(holder) {
             if cx.has_consensus && !cx.is_synced {
-                return Err(Refusal::new(
-                    NOT_READY,
-                    "this node has not learnt the strong names yet; try again",
-                ));
+                let text = "this node has not learnt the strong names yet; try again";
+                return Err(Refusal::new(NOT_READY, text));
             }
             if let Some(other) = self.bindings(cx, &id).find(|it| it.scope >= scope && !it.is_of(holder)) {
                 return Err(other.taken(&id));
@@ -217,11 +215,8 @@ impl Directory {
             && !cx.has_ended(holder)
             && self.get(scope, id).is_none()
         {
-            self.grant(
-                cx,
-                holder,
-                Grant { name: id.name.clone(), scope, token, priority: 0, is_shadowed: false },
-            );
+            let grant = Grant { name: id.name.clone(), scope, token, priority: 0, is_shadowed: false };
+            self.grant(cx, holder, grant);
         }
     }
 

@@ -180,7 +180,8 @@ impl Names {
 
     fn register(&mut self, cx: &mut Context, number: u64, call: &Call, it: NameRegister) -> Started {
         let holder = holder(cx, call, it.session)?;
-        let request = request(call, holder, &it.name, scope(it.scope)?.unwrap_or(Scope::Local), it.token)?;
+        let (realm, scope) = (call.realm.clone(), scope(it.scope)?.unwrap_or(Scope::Local));
+        let request = Request { realm, name: name(&it.name)?.to_owned(), scope, holder, token: it.token };
         let others: &[&str] = match request.scope {
             Scope::Local => &["priority", "ttl_ms", "token", "timeout_ms"],
             Scope::Eventual => &["ttl_ms", "token", "timeout_ms"],
@@ -214,7 +215,9 @@ impl Names {
     }
 
     fn unregister(&mut self, cx: &mut Context, number: u64, call: &Call, it: NameUnregister) -> Started {
-        let mut request = request(call, cx.holder(call), &it.name, Scope::Local, it.token)?;
+        let (realm, name) = (call.realm.clone(), name(&it.name)?.to_owned());
+        let mut request =
+            Request { realm, name, scope: Scope::Local, holder: cx.holder(call), token: it.token };
         request.scope = scope(it.scope)?.unwrap_or_else(|| self.held_scope(cx, &request));
         let (id, scope) = (request.id(), request.scope);
         if request.holder.is_none() && (request.token.is_none() || !scope.needs_consensus()) {
@@ -250,10 +253,8 @@ impl Names {
             _ => return propose(cx, number, NameCommand::Free(id)),
         };
         let claims: Vec<_> = self.directory.claims(&id).collect();
-        self.wait(
-            number,
-            Wait { id: id.clone(), until: cx.now + PATIENCE, goal: Goal::Freed(claims.clone()) },
-        )?;
+        let goal = Goal::Freed(claims.clone());
+        self.wait(number, Wait { id: id.clone(), until: cx.now + PATIENCE, goal })?;
         claims.iter().for_each(|claim| cx.send(claim.node, &encode(&(&id, claim.session))));
         self.directory.end(cx, scope, &id, End::Freed);
         Ok(None)
@@ -339,23 +340,11 @@ fn holder(cx: &Context, call: &Call, session: Option<u64>) -> Result<Option<Hold
             return Err(Refusal::new(NOT_AUTHORIZED, "only operators register names for other sessions"));
         }
         Some(holder) if cx.epoch.is_none() || cx.has_ended(&holder) => {
-            return Err(Refusal::new(
-                NOT_FOUND,
-                "no such session of this node has used names, locks or keys",
-            ));
+            let text = "no such session of this node has used names, locks or keys";
+            return Err(Refusal::new(NOT_FOUND, text));
         }
         holder => holder,
     })
-}
-
-fn request(
-    call: &Call,
-    holder: Option<Holder>,
-    text: &str,
-    scope: Scope,
-    token: Option<u64>,
-) -> Result<Request, Refusal> {
-    Ok(Request { realm: call.realm.clone(), name: name(text)?.to_owned(), scope, holder, token })
 }
 
 fn name(name: &str) -> Result<&str, Refusal> {

@@ -76,16 +76,12 @@ pub struct Vote {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Verdict {
+    /// No other session of the node holds the name.
     Accept,
     /// This session of the node holds the name in a weaker scope.
-    Reject {
-        scope: Scope,
-        session: u64,
-    },
+    Reject { scope: Scope, session: u64 },
     /// The leader of this term answers for a node that has left. Void in other terms.
-    Left {
-        term: u64,
-    },
+    Left { term: u64 },
 }
 
 impl NameTable {
@@ -126,7 +122,7 @@ impl NameTable {
                 if !nodes.is_empty() && self.reservations.len() >= RESERVATIONS_MAX {
                     return Err(Refusal::new(BUSY, "too many strong registrations are under way"));
                 }
-                let binding = self.insert(ledger, request, ttl_ms)?.registered(&id);
+                let binding = self.insert(ledger, request, ttl_ms)?;
                 if nodes.is_empty() {
                     self.activate(ledger, id);
                 } else {
@@ -177,12 +173,8 @@ impl NameTable {
         }
     }
 
-    fn insert(
-        &mut self,
-        ledger: &mut Ledger,
-        request: Request,
-        ttl_ms: Option<u64>,
-    ) -> Result<Binding, Refusal> {
+    /// Returns the result for the caller.
+    fn insert(&mut self, ledger: &mut Ledger, request: Request, ttl_ms: Option<u64>) -> Outcome {
         let id = request.id();
         let Request { realm, scope, holder, token, .. } = request;
         if token.is_some() {
@@ -198,11 +190,8 @@ impl NameTable {
             held.insert(id.clone());
         }
         self.quota.add(&realm, bytes(&realm, &id));
-        Ok(self
-            .entries
-            .entry(id)
-            .or_insert(Entry { realm, scope, holder, token: ledger.index, ttl_ms, stamp: ledger.stamp })
-            .binding())
+        let entry = Entry { realm, scope, holder, token: ledger.index, ttl_ms, stamp: ledger.stamp };
+        Ok(self.entries.entry(id.clone()).or_insert(entry).binding().registered(&id))
     }
 
     /// Handles a further registration of a name: its owner's restarts the time to live.
