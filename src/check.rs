@@ -83,15 +83,10 @@ pub fn findings(config: &Config, allowed: &[u32], own: OwnAddresses<'_>) -> Vec<
     {
         add(Fault::Temporary, format!("cluster.kubernetes: {}", chain(&error)));
     }
-    // Reads and checks the cluster keys and the certificates for `relay.tls` as at start.
-    if let Err(error) = Secrets::read(config) {
-        add(fault_of(&error), chain(&error));
-    }
-    // The same for listeners and the admin endpoint.
-    if let Err(error) = ListenerTls::read(config) {
-        add(fault_of(&error), chain(&error));
-    }
-    if let Err(error) = AdminTls::read(config).map_err(SecretError::from) {
+    // Reads and checks the cluster keys and all certificates as at start.
+    let (cluster, listeners) = (Secrets::read(config).err(), ListenerTls::read(config).err());
+    let admin = AdminTls::read(config).err().map(SecretError::from);
+    for error in [cluster, listeners, admin].into_iter().flatten() {
         add(fault_of(&error), chain(&error));
     }
     found

@@ -44,17 +44,9 @@ const LOGIN_SECRET_NAME: &str = "logins.secret";
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     #[error("could not create the data folder {}", path.display())]
-    Folder {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Folder { path: PathBuf, source: io::Error },
     #[error("could not lock {}", path.display())]
-    Lock {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Lock { path: PathBuf, source: io::Error },
     #[error("{} is held by another data plane{holder}", path.display())]
     Held { path: PathBuf, holder: String },
     #[error(transparent)]
@@ -66,15 +58,13 @@ pub enum BootError {
     #[error("could not start the shards")]
     Shards(#[from] SpawnError),
     #[error("could not set up {what}")]
-    System {
-        what: &'static str,
-        #[source]
-        source: io::Error,
-    },
+    System { what: &'static str, source: io::Error },
     #[error(transparent)]
     Secrets(#[from] SecretError),
     #[error("a shard failed: {reason}")]
     ShardFailed { reason: String },
+    #[error("a second signal ended the drain")]
+    Interrupted,
 }
 
 impl BootError {
@@ -99,19 +89,12 @@ pub fn run(config: Config, process: Process) -> Result<(), Failure> {
     tracing::info!(version = VERSION, pid = std::process::id(), "data plane starts");
     let failed = |error: BootError| Failure::new(error.status(), &error);
     match start_and_wait(config, process).map_err(failed)? {
-        UplinkEnd::Drained => {
-            tracing::info!("drained");
-            Ok(())
-        }
-        UplinkEnd::DrainTimedOut => {
-            tracing::warn!("the drain timed out; some connections were still open");
-            Ok(())
-        }
-        UplinkEnd::Interrupted => {
-            Err(Failure { status: status::FAILED, reason: "a second signal ended the drain".to_owned() })
-        }
-        UplinkEnd::ShardFailed(reason) => Err(failed(BootError::ShardFailed { reason })),
+        UplinkEnd::Drained => tracing::info!("drained"),
+        UplinkEnd::DrainTimedOut => tracing::warn!("the drain timed out; some connections were still open"),
+        UplinkEnd::Interrupted => return Err(failed(BootError::Interrupted)),
+        UplinkEnd::ShardFailed(reason) => return Err(failed(BootError::ShardFailed { reason })),
     }
+    Ok(())
 }
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -202,11 +185,9 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let in_use = InUse::new(&config, epoch);
     let files = Files { last: Arc::new(running_with), watch, skipped };
     let reload = reload::start(process, in_use, files, waker.clone()).map_err(system("the reload thread"))?;
-    let (shards, mut threads): (Vec<_>, Vec<_>) = running
-        .shards
-        .into_iter()
-        .map(|shard| ((shard.feed, shard.waker), (shard.cpu, shard.thread)))
-        .unzip();
+    let handles = running.shards.into_iter();
+    let (shards, mut threads): (Vec<_>, Vec<_>) =
+        handles.map(|shard| ((shard.feed, shard.waker), (shard.cpu, shard.thread))).unzip();
     let logins = LoginsPlan {
         limits: config.logins.clone(),
         secret: login_secret(&config)?,
@@ -238,16 +219,10 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
 fn relay_configs(config: &Config, shards: usize) -> Result<Vec<RelayConfig>, BootError> {
     let Some(Secrets { keys, tls }) = Secrets::read(config)? else { return Ok(vec![]) };
     let terms = Terms { keys, env: config.cluster.env.as_str().into(), purpose: Purpose::Relay };
-    let make = || {
-        Ok(RelayConfig {
-            terms: terms.clone(),
-            connections: config.relay.connections as usize,
-            queue_max: config.relay.queue_max as usize,
-            tls: tls.clone(),
-            entropy: Entropy::new(random()?),
-        })
-    };
-    (0..shards).map(|_| make()).collect()
+    let (connections, queue_max) = (config.relay.connections as usize, config.relay.queue_max as usize);
+    let make =
+        |entropy| RelayConfig { terms: terms.clone(), connections, queue_max, tls: tls.clone(), entropy };
+    (0..shards).map(|_| Ok(make(Entropy::new(random()?)))).collect()
 }
 
 /// The secret from which challenges for unknown users are derived. It is the same on all nodes and after a
@@ -276,22 +251,19 @@ fn http_configs(config: &Config, shards: usize) -> Result<Vec<HttpConfig>, BootE
         return Ok(vec![]);
     }
     let transports_max = config.http.transports_max.div_ceil(shards as u32);
-    let make =
-        || Ok(HttpConfig { settings: config.http.clone(), transports_max, entropy: Entropy::new(random()?) });
-    (0..shards).map(|_| make()).collect()
+    let make = |entropy| HttpConfig { settings: config.http.clone(), transports_max, entropy };
+    (0..shards).map(|_| Ok(make(Entropy::new(random()?)))).collect()
 }
 
 fn identity(config: &Config, epoch: BootEpoch, running: &Running) -> Identity {
     let names = config.listeners.iter().map(|listener| listener.transport.name()).chain(["relay"]);
+    let places = names.zip(&running.listening);
     Identity {
         epoch,
         pid: std::process::id(),
         shards: running.shards.len(),
         version: VERSION.to_owned(),
-        listeners: names
-            .zip(&running.listening)
-            .map(|(name, address)| (name.to_owned(), address.to_string()))
-            .collect(),
+        listeners: places.map(|(name, address)| (name.to_owned(), address.to_string())).collect(),
         drain_timeout: config.timeouts.drain,
     }
 }
@@ -352,11 +324,8 @@ fn block_signals() -> io::Result<OwnedFd> {
 }
 
 fn create_folder(path: &Path) -> Result<(), BootError> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(|source| BootError::Folder { path: path.to_owned(), source })
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|source| BootError::Folder { path: path.to_owned(), source })
 }
 
 /// Locks the data folder. The kernel releases the lock when the process ends.

@@ -86,12 +86,19 @@ pub fn restrict_process(cpus: &[u32]) -> io::Result<()> {
     Ok(())
 }
 
+/// Sets the nice value of this thread. `what` describes it in the log.
+pub(crate) fn lower_priority(nice: i32, what: &str) {
+    if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), nice) {
+        tracing::debug!(%error, "could not lower the priority of {what}");
+    }
+}
+
 /// The NUMA node of `cpu`; `None` if the kernel does not support NUMA or the CPU does not exist.
 pub fn numa_node(cpu: u32) -> Option<u32> {
     numa_node_under(Path::new("/sys/devices/system/cpu"), cpu)
 }
 
-/// A CPU's folder in sysfs has a uplink named `node<N>` to its NUMA node.
+/// A CPU's folder in sysfs has a link named `node<N>` to its NUMA node.
 fn numa_node_under(root: &Path, cpu: u32) -> Option<u32> {
     let entries = std::fs::read_dir(root.join(format!("cpu{cpu}"))).ok()?;
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.strip_prefix("node")?.parse().ok()).min()

@@ -61,19 +61,16 @@ pub fn start(process: Process, in_use: InUse, files: Files, uplink_waker: Waker)
     let mut reader = Reader { process, in_use, files, renewals, uplink_waker };
     std::thread::Builder::new().name("reload".to_owned()).spawn(move || {
         loop {
-            match requests.recv_timeout(FileWatch::INTERVAL) {
-                Ok(()) => reader.reload().unwrap_or_else(|reason| {
-                    tracing::error!(
-                        "the configuration was not read again, and nothing was changed: {reason}"
-                    );
-                }),
-                Err(RecvTimeoutError::Timeout) => reader.renew_tls().unwrap_or_else(|error| {
-                    tracing::error!(
-                        "files for TLS have changed, but the old ones stay in use: {}",
-                        chain(&error)
-                    );
-                }),
+            let (result, outcome) = match requests.recv_timeout(FileWatch::INTERVAL) {
+                Ok(()) => (reader.reload(), "the configuration was not read again, and nothing was changed"),
+                Err(RecvTimeoutError::Timeout) => {
+                    let renewed = reader.renew_tls().map_err(|error| chain(&error));
+                    (renewed, "files for TLS have changed, but the old ones stay in use")
+                }
                 Err(RecvTimeoutError::Disconnected) => return,
+            };
+            if let Err(reason) = result {
+                tracing::error!("{outcome}: {reason}");
             }
         }
     })?;
@@ -95,10 +92,8 @@ impl Reader {
             changes.iter().partition(|change| change.applies.needs_data_plane());
         tracing::info!(changed = list(&now), "the data plane has read its configuration again");
         if !later.is_empty() {
-            tracing::warn!(
-                keys = list(&later),
-                "not in force until the data plane restarts (signalbox restart data)"
-            );
+            let keys = list(&later);
+            tracing::warn!(keys, "not in force until the data plane restarts (signalbox restart data)");
         }
         self.files.watch = watch;
         self.send(Renewal { config, secrets, tls });

@@ -128,7 +128,7 @@ pub struct Uplink {
 }
 
 impl Uplink {
-    /// A uplink that connects at once.
+    /// An uplink that connects at once.
     pub fn new(identity: Identity, now: Instant) -> Self {
         let shards = identity.shards;
         Self {
@@ -166,14 +166,9 @@ impl Uplink {
     pub fn connected(&mut self, now: Instant) {
         self.phase = Phase::Greeting { until: now + WELCOME_TIMEOUT };
         self.link.0 += 1;
-        self.push(Up::Hello {
-            protocol: LINK_PROTOCOL,
-            epoch: self.identity.epoch,
-            pid: self.identity.pid,
-            shards: self.identity.shards as u8,
-            version: self.identity.version.clone(),
-        });
-        self.push(Up::Listening { listeners: self.identity.listeners.clone() });
+        let Identity { epoch, pid, shards, version, listeners, .. } = self.identity.clone();
+        self.push(Up::Hello { protocol: LINK_PROTOCOL, epoch, pid, shards: shards as u8, version });
+        self.push(Up::Listening { listeners });
         if self.drain != Drain::No {
             self.push(Up::Draining);
         }
@@ -217,23 +212,19 @@ impl Uplink {
     /// [`Uplink::snapshot`].
     pub fn received(&mut self, now: Instant, down: Down) {
         match (down, self.phase) {
-            (Down::Refuse { reason }, _) if reason.starts_with(PROTOCOL_REFUSED) => {
-                self.close(now, format!("the control plane refused the link: {reason}; {UPGRADE_ADVICE}"));
-            }
-            (Down::Refuse { reason }, _) => {
-                self.close(now, format!("the control plane refused the link: {reason}"))
+            (Down::Refuse { mut reason }, _) => {
+                if reason.starts_with(PROTOCOL_REFUSED) {
+                    reason = format!("{reason}; {UPGRADE_ADVICE}");
+                }
+                self.close(now, format!("the control plane refused the link: {reason}"));
             }
             (Down::Welcome { protocol, .. }, _) if protocol < LINK_PROTOCOL_MIN => {
-                self.close(
-                    now,
-                    format!("the control plane speaks uplink protocol {protocol}; {UPGRADE_ADVICE}"),
-                );
+                let reason = format!("the control plane speaks uplink protocol {protocol}; {UPGRADE_ADVICE}");
+                self.close(now, reason);
             }
             (Down::Welcome { protocol, .. }, _) if protocol > LINK_PROTOCOL => {
-                self.close(
-                    now,
-                    format!("the control plane answered uplink protocol {LINK_PROTOCOL} with {protocol}"),
-                );
+                let what = format!("uplink protocol {LINK_PROTOCOL} with {protocol}");
+                self.close(now, format!("the control plane answered {what}"));
             }
             (Down::Welcome { protocol, pid }, Phase::Greeting { .. }) => {
                 tracing::info!(pid, protocol, "linked to the control plane");

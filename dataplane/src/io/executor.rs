@@ -43,9 +43,7 @@ pub fn release_file_buffers() {
     let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let is_ring = |path: &Path| path.read_link().is_ok_and(|to| to == Path::new("anon_inode:[io_uring]"));
     for entry in entries.filter(|entry| is_ring(&entry.path())) {
-        let Some(fd) = entry.file_name().to_str().and_then(|name| name.parse::<RawFd>().ok()) else {
-            continue;
-        };
+        let Ok(fd) = entry.file_name().to_string_lossy().parse::<RawFd>() else { continue };
         // SAFETY: the call has no pointer argument, and changes nothing but the registered buffers of a ring.
         unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_BUFFERS, 0usize, 0u32) };
     }

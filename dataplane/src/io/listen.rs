@@ -90,20 +90,16 @@ impl AllBound {
         timeout: Duration,
     ) -> io::Result<()> {
         let silence_ms = (interval + timeout).as_millis().min(i32::MAX as u128) as u32;
-        for shard in &self.sockets {
-            for (Bound { fd, .. }, listener) in shard.iter().zip(listeners) {
-                if listener.socket.is_some() {
-                    continue;
-                }
-                if listener.http {
-                    sockopt::set_tcp_user_timeout(fd, silence_ms)?;
-                }
-                if matches!(listener.transport, Transport::RawSocket | Transport::Auto | Transport::Mqtt) {
-                    sockopt::set_tcp_keepidle(fd, keep_alive_time(interval))?;
-                    sockopt::set_tcp_keepintvl(fd, keep_alive_time(timeout / KEEP_ALIVE_PROBES))?;
-                    sockopt::set_tcp_keepcnt(fd, KEEP_ALIVE_PROBES)?;
-                    sockopt::set_socket_keepalive(fd, true)?;
-                }
+        let sockets = self.sockets.iter().flat_map(|shard| shard.iter().zip(listeners));
+        for (Bound { fd, .. }, listener) in sockets.filter(|(_, listener)| listener.socket.is_none()) {
+            if listener.http {
+                sockopt::set_tcp_user_timeout(fd, silence_ms)?;
+            }
+            if matches!(listener.transport, Transport::RawSocket | Transport::Auto | Transport::Mqtt) {
+                sockopt::set_tcp_keepidle(fd, keep_alive_time(interval))?;
+                sockopt::set_tcp_keepintvl(fd, keep_alive_time(timeout / KEEP_ALIVE_PROBES))?;
+                sockopt::set_tcp_keepcnt(fd, KEEP_ALIVE_PROBES)?;
+                sockopt::set_socket_keepalive(fd, true)?;
             }
         }
         Ok(())

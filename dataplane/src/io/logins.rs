@@ -20,7 +20,6 @@ use auth::{Auth, Hashing, Now, Reaction};
 use base::ids::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
 use model::config::Logins;
-use rustix::process::{Pid, setpriority_process};
 use shard::feed::FeedDown;
 use std::io;
 use std::sync::Arc;
@@ -94,10 +93,7 @@ pub fn start(plan: LoginsPlan) -> io::Result<LoginsEnd> {
     for _ in 0..threads {
         let (to_hash, results) = (to_hash.clone(), results.clone());
         std::thread::Builder::new().name("passwords".to_owned()).spawn(move || {
-            let thread = Pid::from_raw(rustix::thread::gettid().as_raw_nonzero().get());
-            if let Err(error) = setpriority_process(thread, HASHING_NICE) {
-                tracing::debug!(%error, "could not lower the priority of a thread that hashes passwords");
-            }
+            crate::cpus::lower_priority(HASHING_NICE, "a thread that hashes passwords");
             for hashing in to_hash {
                 let is_right = hashing.is_right();
                 if results.send((hashing, is_right)).is_err() {
@@ -111,9 +107,11 @@ pub fn start(plan: LoginsPlan) -> io::Result<LoginsEnd> {
     let hashers =
         Hashers { waiting: FairQueue::default(), passwords, room: threads * THREAD_PASSWORDS, memory_kib: 0 };
     let waiting = FairQueue::default();
-    let login_thread =
+    let mut login_thread =
         LoginThread { auth, changes: changes_taken, requests, waiting, hashers, hashed, outputs, waker };
-    std::thread::Builder::new().name("logins".to_owned()).spawn(move || login_thread.run())?;
+    std::thread::Builder::new()
+        .name("logins".to_owned())
+        .spawn(move || while login_thread.serve_next().is_ok() {})?;
     Ok(LoginsEnd { changes, outputs: outputs_taken })
 }
 
@@ -158,10 +156,6 @@ impl Hashers {
 struct Ended;
 
 impl LoginThread {
-    fn run(mut self) {
-        while self.serve_next().is_ok() {}
-    }
-
     fn serve_next(&mut self) -> Result<(), Ended> {
         if self.waiting.is_empty() && !self.hashers.is_due() {
             self.wait()?;
@@ -205,10 +199,8 @@ impl LoginThread {
     fn change(&mut self, change: LoginChange) -> Result<(), Ended> {
         match change {
             LoginChange::Security(change) => {
-                let changes = self.auth.change(change).into_iter();
-                changes
-                    .map(|users| Output::Shards(FeedDown::Users(Arc::new(users))))
-                    .try_for_each(|o| self.put(o))
+                let mut changes = self.auth.change(change).into_iter();
+                changes.try_for_each(|users| self.put(Output::Shards(FeedDown::Users(Arc::new(users)))))
             }
             LoginChange::Confirm(barrier) => self.put(Output::Shards(FeedDown::Confirm(barrier))),
             LoginChange::Limits(limits) => {

@@ -15,7 +15,7 @@ use crate::io::buffers::Buffers;
 use crate::io::memlock::REMEDY;
 use crate::io::ring::{BUFFER_GROUP, Completion, Ring, SendMode};
 use crate::io::token::{Op, Token};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socketpair};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -42,16 +42,12 @@ pub enum ProbeError {
         "io_uring is forbidden here: {reason}; allow it for this process, on Linux {KERNEL_MIN} or newer"
     )]
     Forbidden { reason: String },
-    #[error("the kernel lacks {feature}; Linux {needed} or newer is needed, this is {kernel}")]
-    Missing { feature: &'static str, needed: &'static str, kernel: String },
+    #[error("the kernel lacks {feature}; Linux {KERNEL_MIN} or newer is needed, this is {kernel}")]
+    Missing { feature: &'static str, kernel: String },
     #[error("the kernel has no memory for a ring; if locked memory (`ulimit -l`) is used up, {REMEDY}")]
     Memory,
     #[error("could not try {feature}")]
-    Trial {
-        feature: &'static str,
-        #[source]
-        source: io::Error,
-    },
+    Trial { feature: &'static str, source: io::Error },
 }
 
 impl Features {
@@ -65,7 +61,7 @@ impl Features {
         let mut buffers = Buffers::new(2, 64).map_err(test_error("receive buffers"))?;
         // SAFETY: `ring` is dropped below, before `buffers`.
         unsafe { buffers.register(&ring.submitter(), BUFFER_GROUP) }
-            .map_err(missing_feature("a provided buffer ring", "5.19"))?;
+            .map_err(|_| missing("a provided buffer ring"))?;
         let features = Self {
             multishot_accept: try_accept(&mut ring).map_err(test_error("multishot accept"))?,
             multishot_receive: try_receive(&mut ring).map_err(test_error("multishot receive"))?,
@@ -82,10 +78,7 @@ const TEST_TIMEOUT: Duration = Duration::from_millis(100);
 
 fn test_ring() -> Result<Ring, ProbeError> {
     let ring = Ring::new(4).map_err(setup_error)?;
-    if ring.has_features() {
-        return Ok(ring);
-    }
-    Err(missing_feature("the extended enter argument", "5.11")(io::ErrorKind::Unsupported.into()))
+    if ring.has_features() { Ok(ring) } else { Err(missing("the extended enter argument")) }
 }
 
 /// Translates an error of `io_uring_setup`.
@@ -106,29 +99,24 @@ fn setup_error(error: io::Error) -> ProbeError {
             ProbeError::Forbidden { reason }
         }
         Some(libc::ENOMEM) => ProbeError::Memory,
-        Some(libc::EINVAL) => {
-            missing_feature("io_uring with SINGLE_ISSUER, DEFER_TASKRUN and COOP_TASKRUN", KERNEL_MIN)(error)
-        }
+        Some(libc::EINVAL) => missing("io_uring with SINGLE_ISSUER, DEFER_TASKRUN and COOP_TASKRUN"),
         _ => ProbeError::Trial { feature: "io_uring_setup", source: error },
     }
 }
 
 fn try_reuse_port() -> Result<(), ProbeError> {
-    let tried = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-        .or_else(|_| {
-            rustix::net::socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-        })
-        .and_then(|socket| rustix::net::sockopt::set_socket_reuseport(&socket, true));
-    tried.map_err(|error| missing_feature("SO_REUSEPORT", "3.9")(error.into()))
+    let socket = stream_socket(AddressFamily::INET).or_else(|_| stream_socket(AddressFamily::INET6));
+    let tried = socket.and_then(|socket| Ok(rustix::net::sockopt::set_socket_reuseport(&socket, true)?));
+    tried.map_err(|_| missing("SO_REUSEPORT"))
 }
 
 fn try_accept(ring: &mut Ring) -> io::Result<bool> {
-    let listener = unix_socket()?;
+    let listener = stream_socket(AddressFamily::UNIX)?;
     // With an unnamed address the kernel chooses an abstract one.
     rustix::net::bind(&listener, &SocketAddrUnix::new_unnamed())?;
     rustix::net::listen(&listener, 1)?;
     let address = SocketAddrUnix::try_from(rustix::net::getsockname(&listener)?)?;
-    let client = unix_socket()?;
+    let client = stream_socket(AddressFamily::UNIX)?;
     rustix::net::connect(&client, &address)?;
     ring.accept(listener.as_raw_fd(), Token::new(Op::Accept, 0, 0), true)?;
     let done = completion(ring, Op::Accept)?;
@@ -136,21 +124,16 @@ fn try_accept(ring: &mut Ring) -> io::Result<bool> {
         // SAFETY: the kernel just created this descriptor for this call.
         drop(unsafe { <OwnedFd as std::os::fd::FromRawFd>::from_raw_fd(done.result) });
     }
-    if done.more() {
-        cancel_and_wait(ring, listener.as_raw_fd(), Op::Accept)?;
-    }
+    cancel_multishot(ring, listener.as_raw_fd(), &done)?;
     Ok(done.result >= 0 && done.more())
 }
 
 fn try_receive(ring: &mut Ring) -> io::Result<bool> {
-    let (ours, theirs) =
-        rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     rustix::io::write(&theirs, b"x")?;
     ring.receive(ours.as_raw_fd(), Token::new(Op::Receive, 0, 0), true)?;
     let done = completion(ring, Op::Receive)?;
-    if done.more() {
-        cancel_and_wait(ring, ours.as_raw_fd(), Op::Receive)?;
-    }
+    cancel_multishot(ring, ours.as_raw_fd(), &done)?;
     Ok(done.result == 1 && done.buffer().is_some() && done.more())
 }
 
@@ -158,8 +141,7 @@ fn try_receive(ring: &mut Ring) -> io::Result<bool> {
 static LONG: [u8; 4 << 20] = [0; 4 << 20];
 
 fn try_quiet_send(ring: &mut Ring) -> io::Result<bool> {
-    let (ours, _theirs) =
-        rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let (ours, _theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     for (bytes, completes) in [(&LONG[..1], false), (&LONG, true)] {
         // SAFETY: the bytes are static.
         unsafe { ring.send(ours.as_raw_fd(), Token::new(Op::Send, 0, 0), bytes, SendMode::Quiet) }?;
@@ -184,10 +166,12 @@ fn try_msg_ring(ring: &mut Ring) -> io::Result<bool> {
     Ok(arrived)
 }
 
-/// Cancels a multishot operation and waits for its last completion.
-fn cancel_and_wait(ring: &mut Ring, fd: i32, op: Op) -> io::Result<()> {
-    ring.cancel_all(fd, Token::NOTHING)?;
-    while completion(ring, op)?.more() {}
+/// Cancels the operation of `done` if it goes on, and waits for its last completion.
+fn cancel_multishot(ring: &mut Ring, fd: i32, done: &Completion) -> io::Result<()> {
+    if done.more() {
+        ring.cancel_all(fd, Token::NOTHING)?;
+        while completion(ring, done.token.op())?.more() {}
+    }
     Ok(())
 }
 
@@ -214,14 +198,12 @@ fn completion(ring: &mut Ring, op: Op) -> io::Result<Completion> {
     }
 }
 
-fn unix_socket() -> io::Result<OwnedFd> {
-    Ok(rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?)
+fn stream_socket(family: AddressFamily) -> io::Result<OwnedFd> {
+    Ok(rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?)
 }
 
-fn missing_feature(feature: &'static str, needed: &'static str) -> impl Fn(io::Error) -> ProbeError {
-    // Some features are older than KERNEL_MIN, but the data plane needs that version anyway.
-    let needed = if needed.starts_with("6.") { needed } else { KERNEL_MIN };
-    move |_| ProbeError::Missing { feature, needed, kernel: kernel() }
+fn missing(feature: &'static str) -> ProbeError {
+    ProbeError::Missing { feature, kernel: kernel() }
 }
 
 fn test_error(feature: &'static str) -> impl Fn(io::Error) -> ProbeError {

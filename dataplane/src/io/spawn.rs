@@ -91,10 +91,8 @@ impl ShardHandle {
     pub fn stop(self) -> Result<(), SpawnError> {
         drop(self.feed);
         self.waker.wake();
-        let cpu = self.cpu;
-        self.thread
-            .join()
-            .unwrap_or_else(|_| Err(SpawnError::Ended { cpu, reason: "its thread panicked".into() }))
+        let panicked = SpawnError::Ended { cpu: self.cpu, reason: "its thread panicked".into() };
+        self.thread.join().unwrap_or(Err(panicked))
     }
 }
 
@@ -104,19 +102,11 @@ pub enum SpawnError {
     #[error("{cores} cores: a data plane has 1 to {SHARDS_MAX} shards, and a seed for each ({seeds} given)")]
     Cores { cores: usize, seeds: usize },
     #[error("cannot listen on {place}")]
-    Listen {
-        place: Place,
-        #[source]
-        source: io::Error,
-    },
+    Listen { place: Place, source: io::Error },
     #[error("cannot start a shard on CPU {cpu}: {reason}")]
     Executor { cpu: u32, reason: String },
     #[error("the ring of the shard on CPU {cpu} failed")]
-    Ring {
-        cpu: u32,
-        #[source]
-        source: io::Error,
-    },
+    Ring { cpu: u32, source: io::Error },
     #[error("could not make an eventfd")]
     Eventfd(#[source] io::Error),
     #[error("the shard on CPU {cpu} ended unexpectedly: {reason}")]

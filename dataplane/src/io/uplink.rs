@@ -20,6 +20,7 @@ use model::snapshot::Snapshot;
 use model::uplink::Down;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, SealFlags, fcntl_get_seals, fstat};
+use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendFlags,
     SocketAddrUnix, SocketFlags, SocketType,
@@ -98,11 +99,8 @@ struct Driver {
 
 impl Driver {
     fn new(mut plan: UplinkPlan) -> io::Result<Self> {
-        let folder = rustix::fs::open(
-            &plan.data_dir,
-            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
-        )?;
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let folder = rustix::fs::open(&plan.data_dir, flags, Mode::empty())?;
         let address = socket_address(&plan.data_dir, &folder)?;
         Ok(Self {
             uplink: Uplink::new(plan.identity.clone(), Instant::now()),
@@ -198,8 +196,8 @@ impl Driver {
         while let (Some(socket), Some(frame), false) = (&self.socket, self.uplink.frame(), self.blocked) {
             match rustix::net::send(socket, frame, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(_) => self.uplink.frame_sent(),
-                Err(rustix::io::Errno::AGAIN) => self.blocked = true,
-                Err(rustix::io::Errno::INTR) => {}
+                Err(Errno::AGAIN) => self.blocked = true,
+                Err(Errno::INTR) => {}
                 Err(error) => {
                     // A control plane that refused the uplink sent the reason before it closed.
                     self.receive(now);
@@ -255,7 +253,7 @@ impl Driver {
         fds.extend(self.socket.as_ref().map(|socket| PollFd::new(socket, interest)));
         let timeout = Timespec::try_from(self.wait_max(now)).ok();
         match poll(&mut fds, timeout.as_ref()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
         let ready = |index: usize| fds.get(index).map_or(PollFlags::empty(), PollFd::revents);
@@ -301,13 +299,13 @@ impl Driver {
                 // A SOCK_SEQPACKET socket returns no bytes when the peer has closed; frames are never empty.
                 Ok((0, _)) => return self.connection_lost(now, &io::ErrorKind::UnexpectedEof.into()),
                 Ok((bytes, descriptor)) => self.take_packet(now, bytes, descriptor),
-                Err(rustix::io::Errno::MSGSIZE) => {
+                Err(Errno::MSGSIZE) => {
                     self.uplink.close(now, "a packet exceeded the maximum size of a frame".into());
                 }
-                Err(rustix::io::Errno::AGAIN) => return,
+                Err(Errno::AGAIN) => return,
                 // Reported once if the peer closed before it had read everything; its last packets can still
                 // be read.
-                Err(rustix::io::Errno::INTR | rustix::io::Errno::CONNRESET) => {}
+                Err(Errno::INTR | Errno::CONNRESET) => {}
                 Err(error) => return self.connection_lost(now, &error.into()),
             }
             // The uplink wants to close the connection, so nothing more may be read.
@@ -327,9 +325,7 @@ impl Driver {
                     let connection = self.uplink.link();
                     self.checker.check(Check { connection, version, descriptor, bytes });
                 }
-                None => {
-                    self.uplink.snapshot(version, Err("the frame has no descriptor".to_owned()));
-                }
+                None => self.uplink.snapshot(version, Err("the frame has no descriptor".to_owned())),
             },
             Ok(down) => self.uplink.received(now, down),
             Err(error) => self.uplink.close(now, error.to_string()),
@@ -337,21 +333,16 @@ impl Driver {
     }
 
     fn connection_lost(&mut self, now: Instant, error: &io::Error) {
-        if self.socket.is_none() {
-            return;
+        if self.socket.take().is_some() {
+            tracing::warn!(%error, "lost the control plane; the last good snapshot stays in use");
+            self.away_logged = Some(now);
+            self.uplink.disconnected(now);
         }
-        tracing::warn!(%error, "lost the control plane; the last good snapshot stays in use");
-        self.away_logged = Some(now);
-        self.socket = None;
-        self.uplink.disconnected(now);
     }
 
     fn handle_signals(&mut self, now: Instant) -> Option<UplinkEnd> {
         let mut info = [0; size_of::<libc::signalfd_siginfo>()];
-        while let Ok(count) = rustix::io::read(&self.plan.signals, &mut info) {
-            if count < info.len() {
-                break;
-            }
+        while rustix::io::read(&self.plan.signals, &mut info) == Ok(info.len()) {
             // `ssi_signo` is the first field.
             if info.first_chunk().is_some_and(|number| i32::from_ne_bytes(*number) == libc::SIGHUP) {
                 (self.plan.reload.request)();
@@ -389,17 +380,15 @@ fn receive_packet(socket: &OwnedFd, packet: &mut [u8]) -> rustix::io::Result<(us
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
     let received = rustix::net::recvmsg(socket, &mut [IoSliceMut::new(packet)], &mut control, flags)?;
-    let mut descriptors = control
-        .drain()
-        .filter_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(rights) => Some(rights),
-            _ => None,
-        })
-        .flatten();
+    let rights = control.drain().filter_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(rights) => Some(rights),
+        _ => None,
+    });
+    let mut descriptors = rights.flatten();
     let descriptor = descriptors.next();
     descriptors.for_each(drop);
     if received.flags.contains(ReturnFlags::TRUNC) {
-        return Err(rustix::io::Errno::MSGSIZE);
+        return Err(Errno::MSGSIZE);
     }
     Ok((received.bytes, descriptor))
 }

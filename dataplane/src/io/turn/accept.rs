@@ -5,8 +5,7 @@ use crate::io::ring::Completion;
 use crate::io::token::{Op, Token};
 use model::metrics::Counter;
 use rustix::net::{AddressFamily, UCred};
-use shard::Machine;
-use shard::Origin;
+use shard::{Machine, Origin};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::time::Duration;
@@ -109,9 +108,6 @@ fn origin_of(fd: &OwnedFd) -> Option<Origin> {
     }
     // The process that connected to a Unix-domain socket (unix(7), `SO_PEERCRED`).
     let UCred { pid, uid, gid } = rustix::net::sockopt::socket_peercred(fd).ok()?;
-    Some(Origin::Unix {
-        pid: pid.as_raw_nonzero().get().unsigned_abs(),
-        uid: uid.as_raw(),
-        gid: gid.as_raw(),
-    })
+    let pid = pid.as_raw_nonzero().get().unsigned_abs();
+    Some(Origin::Unix { pid, uid: uid.as_raw(), gid: gid.as_raw() })
 }

@@ -7,8 +7,7 @@ use crate::io::ring::Completion;
 use crate::io::token::Op;
 use identity::ConnId;
 use rustix::net::SocketAddrAny;
-use shard::Dial;
-use shard::Machine;
+use shard::{Dial, Machine};
 use std::io;
 use std::net::SocketAddr;
 

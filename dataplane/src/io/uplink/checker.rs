@@ -10,7 +10,6 @@ use crate::io::Waker;
 use base::ids::SnapshotVersion;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use model::uplink::UplinkId;
-use rustix::process::{Pid, setpriority_process};
 use shard::feed::SharedSnapshot;
 use std::collections::VecDeque;
 use std::io;
@@ -52,10 +51,7 @@ impl Checker {
         let (work, work_receiver) = bounded(WORK_MAX);
         let (done_sender, done) = bounded(1);
         std::thread::Builder::new().name("snapshots".to_owned()).spawn(move || {
-            let thread = Pid::from_raw(rustix::thread::gettid().as_raw_nonzero().get());
-            if let Err(error) = setpriority_process(thread, NICE) {
-                tracing::debug!(%error, "could not lower the priority of the thread that checks snapshots");
-            }
+            crate::cpus::lower_priority(NICE, "the thread that checks snapshots");
             for work in work_receiver {
                 match work {
                     Work::Drop(snapshot) => drop(snapshot),
