@@ -32,19 +32,12 @@ pub enum Setup {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Opening {
     /// A WAMP session.
-    Session {
-        realm: String,
-        authid: Option<String>,
-        host: String,
-        path: String,
-        setup: Setup,
-    },
+    Session { realm: String, authid: Option<String>, host: String, path: String, setup: Setup },
     /// No WAMP session: these bytes, followed by frames (for the `relay_limit` benchmark).
-    Relay {
-        preamble: [u8; 8],
-    },
+    Relay { preamble: [u8; 8] },
     /// A connection to a broker of another protocol.
     Peer(PeerPlan),
+    /// An MQTT session.
     Mqtt(MqttPlan),
 }
 
@@ -109,6 +102,8 @@ pub enum Step<'a> {
     Gone,
 }
 
+pub type Result<T = (), E = ClientError> = std::result::Result<T, E>;
+
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientError {
     #[error(
@@ -154,20 +149,14 @@ impl Client {
             }
             Opening::Session { realm, authid, host, path, setup } => {
                 let login = Login { realm: realm.clone(), authid: authid.clone(), setup: setup.clone() };
-                match plan.framing {
-                    Framing::RawSocket => {
-                        let offer = rawsocket::Handshake {
-                            serializer: plan.serializer,
-                            message_bytes_max: MESSAGE_BYTES_MAX,
-                        };
-                        out.extend_from_slice(&rawsocket::write(offer));
-                        Stage::RawHandshake { bytes: [0; 4], filled: 0, login }
-                    }
-                    _ => {
-                        let key = mask.u128(..).to_le_bytes();
-                        upgrade::write_request(host, path, plan.serializer, key, out);
-                        Stage::Upgrade { head: Vec::new(), key, login }
-                    }
+                if plan.framing == Framing::RawSocket {
+                    let (serializer, message_bytes_max) = (plan.serializer, MESSAGE_BYTES_MAX);
+                    out.extend(rawsocket::write(rawsocket::Handshake { serializer, message_bytes_max }));
+                    Stage::RawHandshake { bytes: [0; 4], filled: 0, login }
+                } else {
+                    let key = mask.u128(..).to_le_bytes();
+                    upgrade::write_request(host, path, plan.serializer, key, out);
+                    Stage::Upgrade { head: Vec::new(), key, login }
                 }
             }
         };
@@ -187,11 +176,7 @@ impl Client {
 
     /// Handles the next part of the received bytes and advances `chunk` past it.
     #[inline]
-    pub fn step<'b, 'c: 'b>(
-        &'b mut self,
-        chunk: &mut &'c mut [u8],
-        out: &mut Vec<u8>,
-    ) -> Result<Step<'b>, ClientError> {
+    pub fn step<'b, 'c: 'b>(&'b mut self, chunk: &mut &'c mut [u8], out: &mut Vec<u8>) -> Result<Step<'b>> {
         match self.stage {
             Stage::RawHandshake { .. } | Stage::Upgrade { .. } | Stage::MqttUpgrade { .. } => {
                 return self.step_handshake(chunk, out);
@@ -231,11 +216,7 @@ impl Client {
         });
     }
 
-    fn step_handshake(
-        &mut self,
-        chunk: &mut &mut [u8],
-        out: &mut Vec<u8>,
-    ) -> Result<Step<'static>, ClientError> {
+    fn step_handshake(&mut self, chunk: &mut &mut [u8], out: &mut Vec<u8>) -> Result<Step<'static>> {
         if chunk.is_empty() {
             return Ok(Step::NeedsInput);
         }
@@ -278,7 +259,7 @@ fn read_upgrade(
     subprotocol: impl Into<SubprotocolName>,
     key: [u8; 16],
     chunk: &mut &mut [u8],
-) -> Result<bool, ClientError> {
+) -> Result<bool> {
     let before = head.len();
     head.extend_from_slice(chunk);
     let head_bytes = upgrade::parse_answer(head, subprotocol, key).map_err(ClientError::Upgrade)?;
@@ -288,12 +269,7 @@ fn read_upgrade(
 
 impl Stage {
     /// Handles a message that arrives before the session is established or after GOODBYE.
-    fn message(
-        &mut self,
-        bytes: &[u8],
-        frames: &mut Frames,
-        out: &mut Vec<u8>,
-    ) -> Result<Step<'static>, ClientError> {
+    fn message(&mut self, bytes: &[u8], frames: &mut Frames, out: &mut Vec<u8>) -> Result<Step<'static>> {
         let message = decode(frames.serializer, bytes)?;
         match (&mut *self, message) {
             (Self::Leaving | Self::Gone, Message::Goodbye { .. } | Message::Abort { .. }) => {
@@ -303,24 +279,24 @@ impl Stage {
             (Self::Leaving | Self::Gone, _) => Ok(Step::Progress),
             (Self::Welcome { setup }, Message::Welcome { .. }) => {
                 let pending = frames.setup(setup, out);
-                *self = if pending == 0 { Self::Established } else { Self::Setup { pending } };
-                Ok(if pending == 0 { Step::Ready } else { Step::Progress })
+                Ok(self.await_answers(pending))
             }
             (Self::Welcome { .. }, Message::Challenge { .. }) => Err(ClientError::Unexpected {
                 message: "CHALLENGE",
                 expected: "WELCOME to an anonymous session",
             }),
             (Self::Setup { pending }, Message::Subscribed { .. } | Message::Registered { .. }) => {
-                *pending -= 1;
-                if *pending > 0 {
-                    return Ok(Step::Progress);
-                }
-                *self = Self::Established;
-                Ok(Step::Ready)
+                let pending = *pending - 1;
+                Ok(self.await_answers(pending))
             }
             (Self::Welcome { .. }, other) => Err(fault(other, "WELCOME")),
             (_, other) => Err(fault(other, "SUBSCRIBED or REGISTERED")),
         }
+    }
+
+    fn await_answers(&mut self, pending: usize) -> Step<'static> {
+        *self = if pending == 0 { Self::Established } else { Self::Setup { pending } };
+        if pending == 0 { Step::Ready } else { Step::Progress }
     }
 }
 
@@ -380,14 +356,8 @@ struct Frames {
 
 impl Frames {
     fn write(&mut self, kind: FrameKind, payload: &[u8], out: &mut Vec<u8>) {
-        write_client_frame(
-            self.framing,
-            self.serializer,
-            kind,
-            payload,
-            self.mask.u32(..).to_le_bytes(),
-            out,
-        );
+        let mask = self.mask.u32(..).to_le_bytes();
+        write_client_frame(self.framing, self.serializer, kind, payload, mask, out);
     }
 
     fn message(&mut self, out: &mut Vec<u8>, write: impl FnOnce(Serializer, &mut Vec<u8>)) {

@@ -97,28 +97,24 @@ fn serve(
 }
 
 fn shake_hands(stream: &mut TcpStream, framing: Framing) -> io::Result<Serializer> {
-    match framing {
-        Framing::RawSocket => {
-            let mut bytes = [0; 4];
-            stream.read_exact(&mut bytes)?;
-            let handshake = rawsocket::parse_request(bytes).unwrap();
-            stream.write_all(&rawsocket::write(handshake))?;
-            Ok(handshake.serializer)
-        }
-        _ => {
-            let mut head = Vec::new();
-            loop {
-                let mut byte = [0];
-                stream.read_exact(&mut byte)?;
-                head.extend(byte);
-                if let Some(upgrade) = upgrade::parse_request(&head, "/ws").unwrap() {
-                    let mut out = Vec::new();
-                    upgrade::write_accept(&upgrade, &mut out);
-                    stream.write_all(&out)?;
-                    let subprotocol = upgrade.subprotocol.expect("an upgrade without echo has one");
-                    return Ok(subprotocol.serializer);
-                }
-            }
+    if framing == Framing::RawSocket {
+        let mut bytes = [0; 4];
+        stream.read_exact(&mut bytes)?;
+        let handshake = rawsocket::parse_request(bytes).unwrap();
+        stream.write_all(&rawsocket::write(handshake))?;
+        return Ok(handshake.serializer);
+    }
+    let mut head = Vec::new();
+    loop {
+        let mut byte = [0];
+        stream.read_exact(&mut byte)?;
+        head.extend(byte);
+        if let Some(upgrade) = upgrade::parse_request(&head, "/ws").unwrap() {
+            let mut out = Vec::new();
+            upgrade::write_accept(&upgrade, &mut out);
+            stream.write_all(&out)?;
+            let subprotocol = upgrade.subprotocol.expect("an upgrade without echo has one");
+            return Ok(subprotocol.serializer);
         }
     }
 }
@@ -133,6 +129,10 @@ impl State {
         frame.extend_from_slice(&message);
         // If this fails, the peer's own thread notices that it is gone.
         let _ = peer.stream.write_all(&frame);
+    }
+
+    fn send_ids(&mut self, peer: u64, code: u64, ids: &[u64]) {
+        self.send(peer, |serializer, out| encode::ids(serializer, out, code, ids));
     }
 
     /// Sends a message with the transcoded payload of another one.
@@ -166,15 +166,11 @@ impl State {
             }),
             Message::Subscribe { request, topic, .. } => {
                 self.topics.entry(topic.into_owned()).or_default().push(peer);
-                self.send(peer, |serializer, out| {
-                    encode::ids(serializer, out, code::SUBSCRIBED, &[request, 1])
-                });
+                self.send_ids(peer, code::SUBSCRIBED, &[request, 1]);
             }
             Message::Register { request, procedure, .. } => {
                 self.procedures.insert(procedure.into_owned(), peer);
-                self.send(peer, |serializer, out| {
-                    encode::ids(serializer, out, code::REGISTERED, &[request, 1])
-                });
+                self.send_ids(peer, code::REGISTERED, &[request, 1]);
             }
             Message::Publish { request, options, topic, payload } => {
                 for receiver in self.topics.get(&*topic).cloned().unwrap_or_default() {
@@ -191,9 +187,7 @@ impl State {
                     }
                 }
                 if options.get("acknowledge").is_some() {
-                    self.send(peer, |serializer, out| {
-                        encode::ids(serializer, out, code::PUBLISHED, &[request, 2])
-                    });
+                    self.send_ids(peer, code::PUBLISHED, &[request, 2]);
                 }
             }
             Message::Call { request, .. } if fault == Fault::RefuseCalls => {

@@ -1,6 +1,6 @@
 //! Idle sessions. With churn, the oldest ones are closed and opened again at a fixed rate.
 
-use crate::client::{ClientError, fault};
+use crate::client::{Result, fault};
 use crate::outbox::Outbox;
 use crate::schedule::Schedule;
 use crate::tally::Tally;
@@ -39,7 +39,7 @@ impl Workload for Idle {
         self.tally.deliver(due_ns, now_ns);
     }
 
-    fn message(&mut self, _: usize, message: &[u8], _: u64, _: &mut Outbox) -> Result<(), ClientError> {
+    fn message(&mut self, _: usize, message: &[u8], _: u64, _: &mut Outbox) -> Result {
         Err(fault(decode(self.serializer, message)?, "nothing in an idle session"))
     }
 

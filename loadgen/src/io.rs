@@ -4,7 +4,7 @@ use crate::client::{Client, ClientError, ClientPlan, Opening, Step};
 use crate::outbox::Outbox;
 use crate::tls::{Tls, TlsTarget};
 use crate::workload::{Turn, Workload};
-use rustix::event::epoll;
+use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
@@ -38,6 +38,8 @@ const EVENTS_MAX: usize = 256;
 const OPENINGS_MAX: usize = 64;
 /// Maximum number of connections per source address. By default, the kernel has 28,232 ports for them.
 pub const SOURCE_CONNECTIONS_MAX: usize = 25_000;
+
+type Result<T = ()> = std::result::Result<T, IoError>;
 
 /// Why a connection failed, which ends the run.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +101,7 @@ impl Driver {
     ///
     /// # Errors
     /// No epoll instance could be created.
-    pub fn new(clock: Clock, target: Target, plans: Vec<ClientPlan>) -> Result<Self, IoError> {
+    pub fn new(clock: Clock, target: Target, plans: Vec<ClientPlan>) -> Result<Self> {
         let epoll =
             epoll::create(epoll::CreateFlags::CLOEXEC).map_err(|error| IoError::Epoll(error.into()))?;
         Ok(Self {
@@ -149,12 +151,7 @@ impl Driver {
     ///
     /// # Errors
     /// A connection failed unexpectedly.
-    pub fn turn(
-        &mut self,
-        deadline_ns: u64,
-        sending: bool,
-        workload: &mut impl Workload,
-    ) -> Result<bool, IoError> {
+    pub fn turn(&mut self, deadline_ns: u64, sending: bool, workload: &mut impl Workload) -> Result<bool> {
         while let Some(index) = self.outbox.renewals.pop() {
             self.leave(index as usize);
         }
@@ -171,10 +168,10 @@ impl Driver {
         for event in &events[..count] {
             let index = event.data.u64() as usize;
             let flags = event.flags;
-            if flags.contains(epoll::EventFlags::OUT) {
+            if flags.contains(EventFlags::OUT) {
                 self.writable(index, workload)?;
             }
-            if flags.intersects(epoll::EventFlags::IN | epoll::EventFlags::HUP | epoll::EventFlags::ERR) {
+            if flags.intersects(EventFlags::IN | EventFlags::HUP | EventFlags::ERR) {
                 self.receive(index, workload)?;
                 workload.turn(Turn { now_ns: self.clock.now_ns(), sending }, &mut self.outbox);
                 self.flush(workload)?;
@@ -184,14 +181,10 @@ impl Driver {
     }
 
     fn leave(&mut self, index: usize) {
-        let Some(connection) = &mut self.connections[index] else { return };
-        if connection.leaving {
-            return;
-        }
+        let Some(connection) = self.connections[index].as_mut().filter(|it| !it.leaving) else { return };
         connection.leaving = true;
         if !self.plans[index].says_goodbye() || !connection.ready {
-            self.drop_connection(index);
-            return;
+            return self.drop_connection(index);
         }
         connection.client.leave(&mut self.outbox.queue(index).bytes);
         self.outbox.mark(index);
@@ -200,18 +193,15 @@ impl Driver {
     /// Closes the socket. Unless the driver is leaving, the connection will be opened again.
     fn drop_connection(&mut self, index: usize) {
         let Some(connection) = self.connections[index].take() else { return };
-        if connection.ready {
-            self.ready -= 1
-        } else {
-            self.opening -= 1
-        }
+        let count = if connection.ready { &mut self.ready } else { &mut self.opening };
+        *count -= 1;
         self.outbox.reset(index);
         if !self.leaving {
             self.to_open.push_back(index as u32);
         }
     }
 
-    fn open_pending(&mut self, workload: &mut impl Workload) -> Result<(), IoError> {
+    fn open_pending(&mut self, workload: &mut impl Workload) -> Result {
         while self.opening < OPENINGS_MAX {
             let Some(index) = self.to_open.pop_front() else { break };
             let index = index as usize;
@@ -237,7 +227,7 @@ impl Driver {
         Ok(())
     }
 
-    fn connect(&self, index: usize) -> Result<OwnedFd, IoError> {
+    fn connect(&self, index: usize) -> Result<OwnedFd> {
         let address = self.plans[index].address.unwrap_or(self.target.address);
         let failed = |error: Errno| IoError::Connect { address, source: error.into() };
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -252,19 +242,19 @@ impl Driver {
             Ok(()) | Err(Errno::INPROGRESS) => {}
             Err(error) => return Err(failed(error)),
         }
-        let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT;
-        epoll::add(&self.epoll, &socket, epoll::EventData::new_u64(index as u64), flags).map_err(failed)?;
+        let flags = EventFlags::IN | EventFlags::OUT;
+        epoll::add(&self.epoll, &socket, EventData::new_u64(index as u64), flags).map_err(failed)?;
         Ok(socket)
     }
 
-    fn flush(&mut self, workload: &mut impl Workload) -> Result<(), IoError> {
+    fn flush(&mut self, workload: &mut impl Workload) -> Result {
         while let Some(index) = self.outbox.take_dirty() {
             self.send(index, workload)?;
         }
         Ok(())
     }
 
-    fn writable(&mut self, index: usize, workload: &mut impl Workload) -> Result<(), IoError> {
+    fn writable(&mut self, index: usize, workload: &mut impl Workload) -> Result {
         if self.connections[index].is_none() || !self.outbox.queue(index).blocked {
             return Ok(());
         }
@@ -281,7 +271,7 @@ impl Driver {
 
     /// Sends until the queue is empty or the socket is full. In that case, waits for the socket to become
     /// writable.
-    fn send(&mut self, index: usize, workload: &mut impl Workload) -> Result<(), IoError> {
+    fn send(&mut self, index: usize, workload: &mut impl Workload) -> Result {
         let Some(connection) = &mut self.connections[index] else { return Ok(()) };
         let queue = self.outbox.queue(index);
         if queue.blocked {
@@ -322,7 +312,7 @@ impl Driver {
         }
     }
 
-    fn receive(&mut self, index: usize, workload: &mut impl Workload) -> Result<(), IoError> {
+    fn receive(&mut self, index: usize, workload: &mut impl Workload) -> Result {
         let Some(connection) = &mut self.connections[index] else { return Ok(()) };
         let count = match net::recv(&connection.socket, &mut self.buffer[..], RecvFlags::empty()) {
             Err(Errno::AGAIN | Errno::INTR) => return Ok(()),
@@ -377,13 +367,12 @@ impl Driver {
 }
 
 /// Watches a socket for input and, if `writable`, for room to send.
-fn watch(epoll: &OwnedFd, socket: &OwnedFd, index: usize, writable: bool) -> Result<(), IoError> {
-    let mut flags = epoll::EventFlags::IN;
-    flags.set(epoll::EventFlags::OUT, writable);
-    epoll::modify(epoll.as_fd(), socket.as_fd(), epoll::EventData::new_u64(index as u64), flags)
+fn watch(epoll: &OwnedFd, socket: &OwnedFd, index: usize, writable: bool) -> Result {
+    let mut flags = EventFlags::IN;
+    flags.set(EventFlags::OUT, writable);
+    epoll::modify(epoll.as_fd(), socket.as_fd(), EventData::new_u64(index as u64), flags)
         .map_err(|error| IoError::Epoll(error.into()))
 }
 
 const NS_PER_S: u64 = 1_000_000_000;
-const EMPTY_EVENT: epoll::Event =
-    epoll::Event { flags: epoll::EventFlags::empty(), data: epoll::EventData::new_u64(0) };
+const EMPTY_EVENT: epoll::Event = epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) };

@@ -162,6 +162,7 @@ fn measure_parts<W: Workload>(
     let relay = load.is_some_and(|load| load.relay);
     let is_node = !relay && load.is_none_or(|load| load.peer.is_none());
     let router = find_router(common, is_node)?;
+    let sampler = cores::Sampler { admin: is_node.then(|| common.admin.clone()), router };
     let timing = Timing {
         warmup: if common.by_core { common.warmup.max(cores::WARMUP_MIN) } else { common.warmup },
         duration: common.duration,
@@ -174,9 +175,7 @@ fn measure_parts<W: Workload>(
         cpus: common.pin.clone(),
         spin: common.spin,
         progress: !common.quiet,
-        sampler: common
-            .by_core
-            .then(|| cores::Sampler { admin: is_node.then(|| common.admin.clone()), router }),
+        sampler: common.by_core.then_some(sampler),
     };
     let is_from_admin = router.is_some() && matches!(common.router_pid, None | Some(RouterPid::Auto));
     let received = is_from_admin.then(|| status::messages_received(&common.admin)).flatten();
@@ -198,13 +197,9 @@ fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcess>, 
         Some(RouterPid::Auto) => Some(status::data_plane_pid(&common.admin)?),
         Some(RouterPid::None) => None,
         None if !is_node => None,
-        None => match status::data_plane_pid(&common.admin) {
-            Ok(pid) => Some(pid),
-            Err(error) => {
-                output::note(format_args!("loadgen: cannot measure the router: {error}"));
-                None
-            }
-        },
+        None => status::data_plane_pid(&common.admin)
+            .inspect_err(|error| output::note(format_args!("loadgen: cannot measure the router: {error}")))
+            .ok(),
     };
     Ok(pid.map(|pid| RouterProcess { pid, far: common.far_router_pid }))
 }

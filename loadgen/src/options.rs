@@ -292,11 +292,10 @@ impl Common {
         let (framing, has_tls, host, path) = match &self.url {
             Some(url) => parse_url(url)?,
             None => {
-                let framing = self.transport.framing();
-                let standard = match framing {
-                    Framing::RawSocket if self.is_mqtt() => "127.0.0.1:1883",
-                    Framing::RawSocket => "127.0.0.1:18082",
-                    _ => "127.0.0.1:18080",
+                let (framing, standard) = match self.transport {
+                    TransportName::Rawsocket if self.is_mqtt() => (Framing::RawSocket, "127.0.0.1:1883"),
+                    TransportName::Rawsocket => (Framing::RawSocket, "127.0.0.1:18082"),
+                    TransportName::Websocket => (Framing::WebSocket, "127.0.0.1:18080"),
                 };
                 let host = self.address.clone().unwrap_or_else(|| standard.into());
                 (framing, false, host, if self.is_mqtt() { "/mqtt" } else { "/ws" }.into())
@@ -305,9 +304,7 @@ impl Common {
         let address = resolve(&host)?;
         let tls = match (self.tls || has_tls, &self.ca, self.insecure) {
             (false, None, false) => None,
-            (true, None, false) => {
-                return Err(OptionsError("TLS needs --ca or --insecure".into()));
-            }
+            (true, None, false) => return Err(OptionsError("TLS needs --ca or --insecure".into())),
             (true, ca, _) => Some(TlsTarget::new(&host, ca.as_deref())?),
             (false, ..) => return Err(OptionsError("--ca and --insecure are for TLS: add --tls".into())),
         };
@@ -325,9 +322,9 @@ impl Common {
 
 fn resolve(host: &str) -> Result<SocketAddr, OptionsError> {
     let resolved = host.to_socket_addrs().map_err(|error| OptionsError(format!("{host}: {error}")))?;
-    let mut resolved: Vec<_> = resolved.collect();
-    resolved.sort_by_key(|address| !address.is_ipv4());
-    resolved.first().copied().ok_or_else(|| OptionsError(format!("{host} has no address")))
+    resolved
+        .min_by_key(|address| !address.is_ipv4())
+        .ok_or_else(|| OptionsError(format!("{host} has no address")))
 }
 
 /// The transport, whether it is encrypted, host with port, and path.
@@ -338,10 +335,7 @@ fn parse_url(url: &str) -> Result<(Framing, bool, String, String), OptionsError>
         ))
     };
     let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
-    let (host, path) = match rest.find('/') {
-        Some(slash) => rest.split_at(slash),
-        None => (rest, "/"),
-    };
+    let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
     let (framing, has_tls) = match scheme {
         "rs" | "mqtt" => (Framing::RawSocket, false),
         "ws" => (Framing::WebSocket, false),
@@ -349,10 +343,7 @@ fn parse_url(url: &str) -> Result<(Framing, bool, String, String), OptionsError>
         "wss" => (Framing::WebSocket, true),
         _ => return Err(wrong()),
     };
-    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    if !has_port {
-        return Err(wrong());
-    }
+    host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).ok_or_else(wrong)?;
     Ok((framing, has_tls, host.into(), path.into()))
 }
 
@@ -376,15 +367,6 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 
 pub const REALM: &str = "realm1";
 const DURATION_S_MAX: f64 = 86_400.0;
-
-impl TransportName {
-    pub const fn framing(self) -> Framing {
-        match self {
-            Self::Rawsocket => Framing::RawSocket,
-            Self::Websocket => Framing::WebSocket,
-        }
-    }
-}
 
 impl From<SerializerName> for Serializer {
     fn from(name: SerializerName) -> Self {

@@ -3,7 +3,7 @@
 //! A connection subscribes to one topic at most and publishes to one at most, without acknowledgements.
 //! Messages carry the bare payload.
 
-use crate::client::{ClientError, Step, take};
+use crate::client::{ClientError, Result, Step, take};
 use std::ops::Range;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,11 +74,7 @@ impl PeerSession {
     }
 
     /// Handles the next packet and advances `chunk` past it.
-    pub fn step<'b, 'c: 'b>(
-        &'b mut self,
-        chunk: &mut &'c mut [u8],
-        out: &mut Vec<u8>,
-    ) -> Result<Step<'b>, ClientError> {
+    pub fn step<'b, 'c: 'b>(&'b mut self, chunk: &mut &'c mut [u8], out: &mut Vec<u8>) -> Result<Step<'b>> {
         if std::mem::take(&mut self.held_is_done) {
             self.held.clear();
         }
@@ -199,7 +195,7 @@ const QUOTED_BYTES_MAX: usize = 80;
 mod tests {
     use super::*;
 
-    fn steps(protocol: Protocol, input: &[u8], piece_bytes: usize) -> Result<Vec<String>, ClientError> {
+    fn steps(protocol: Protocol, input: &[u8], piece_bytes: usize) -> Result<Vec<String>> {
         let (mut out, mut steps) = (Vec::new(), Vec::new());
         let plan = PeerPlan { protocol, subscribe: Some("t".into()), publish: None };
         let mut session = PeerSession::open(&plan, &mut out);

@@ -3,7 +3,7 @@
 //! Each topic with all its sessions belongs to one thread, so threads do not share windows.
 
 use crate::checker::{Checker, Verdict};
-use crate::client::{ClientError, fault};
+use crate::client::{Result, fault};
 use crate::outbox::Outbox;
 use crate::senders::{Plan, Senders};
 use crate::tally::Tally;
@@ -59,10 +59,8 @@ impl PubSub {
         let mut receivers = vec![u32::from(acknowledge); topics as usize];
         subscribers.iter().for_each(|subscriber| receivers[subscriber.topic as usize] += 1);
         let senders = Senders::new(&plan, |shape, source| {
-            (
-                Template::publish(shape, &plan.topic(source), acknowledge),
-                receivers[(source % topics) as usize],
-            )
+            let template = Template::publish(shape, &plan.topic(source), acknowledge);
+            (template, receivers[(source % topics) as usize])
         });
         let mut sources = vec![None; plan.senders.total as usize];
         for (publisher, source) in (0..).zip(&plan.senders.here) {
@@ -103,7 +101,7 @@ impl PubSub {
 
     /// Handles a message that the fast path did not recognize.
     #[cold]
-    fn unexpected(&mut self, connection: usize, message: &[u8], now_ns: u64) -> Result<(), ClientError> {
+    fn unexpected(&mut self, connection: usize, message: &[u8], now_ns: u64) -> Result {
         if self.plan.relay {
             self.senders.tally.corrupt("a relayed frame is not what was sent");
             return Ok(());
@@ -141,13 +139,7 @@ impl Workload for PubSub {
     }
 
     #[inline]
-    fn message(
-        &mut self,
-        connection: usize,
-        message: &[u8],
-        now_ns: u64,
-        _: &mut Outbox,
-    ) -> Result<(), ClientError> {
+    fn message(&mut self, connection: usize, message: &[u8], now_ns: u64, _: &mut Outbox) -> Result {
         if let Some(publisher) = self.plan.sender_at(connection) {
             let Some((code::PUBLISHED, request)) = read_head(self.plan.senders.serializer, message) else {
                 return self.unexpected(connection, message, now_ns);
@@ -195,6 +187,7 @@ impl Workload for PubSub {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::ClientError;
     use crate::senders::{Pace, Side};
     use codec::transport::{Frame, Framer, Framing, Role};
     use codec::wamp::{OwnedValue, Payload, Serializer, encode};

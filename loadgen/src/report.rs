@@ -122,20 +122,17 @@ impl Report {
 impl Connecting {
     fn of(sessions: usize, outcome: &Outcome) -> Self {
         let cpu_seconds = outcome.connecting_cpu.as_ref().map(|cpu| cpu.seconds);
-        let grown = |(before, after): (u64, u64)| after as f64 - before as f64;
+        let measurable = cpu_seconds.filter(|seconds| *seconds >= RAMP_CPU_SECONDS_MIN);
+        let grown = outcome.memory.map(|(before, after)| after as f64 - before as f64);
+        let grown = grown.filter(|_| sessions >= RAMP_SESSIONS_MIN);
         Self {
             sessions,
             seconds: outcome.connecting.as_secs_f64(),
             router_cpu_seconds: cpu_seconds,
-            sessions_per_cpu_second: cpu_seconds
-                .filter(|seconds| *seconds >= RAMP_CPU_SECONDS_MIN)
-                .map(|seconds| sessions as f64 / seconds),
+            sessions_per_cpu_second: measurable.map(|seconds| sessions as f64 / seconds),
             memory_before_bytes: outcome.memory.map(|(before, _)| before),
             memory_bytes: outcome.memory.map(|(_, after)| after),
-            memory_bytes_per_session: outcome
-                .memory
-                .filter(|_| sessions >= RAMP_SESSIONS_MIN)
-                .map(|memory| grown(memory) / sessions as f64),
+            memory_bytes_per_session: grown.map(|bytes| bytes / sessions as f64),
         }
     }
 }
@@ -160,12 +157,8 @@ impl Latency {
 
 /// Threads that used the CPU, busiest first.
 fn busy_threads(cpu: &CpuUse) -> Vec<ThreadUse> {
-    let mut threads: Vec<_> = cpu
-        .threads
-        .iter()
-        .filter(|thread| thread.seconds > cpu.seconds * THREAD_SHARE_MIN)
-        .cloned()
-        .collect();
+    let mut threads = cpu.threads.clone();
+    threads.retain(|thread| thread.seconds > cpu.seconds * THREAD_SHARE_MIN);
     threads.sort_by(|one, two| two.seconds.total_cmp(&one.seconds));
     threads
 }
@@ -174,24 +167,16 @@ impl Display for Report {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         writeln!(out, "{}", self.workload)?;
         if self.faults.sent > 0 {
-            writeln!(
-                out,
-                "  delivered   {} {}/s  ({} in {:.2} s; {} sent/s)",
-                grouped(self.delivered_per_second),
-                self.unit,
-                grouped(self.delivered as f64),
-                self.measured_seconds,
-                grouped(self.sent_per_second)
-            )?;
+            let Self { unit, measured_seconds: seconds, .. } = self;
+            let [rate, count, sent] =
+                [self.delivered_per_second, self.delivered as f64, self.sent_per_second].map(grouped);
+            writeln!(out, "  delivered   {rate} {unit}/s  ({count} in {seconds:.2} s; {sent} sent/s)")?;
         }
         self.write_cpu(out)?;
-        let latency = &self.latency_us;
-        if latency.count > 0 {
-            writeln!(
-                out,
-                "  latency µs  p50 {:.1}  p90 {:.1}  p99 {:.1}  p99.9 {:.1}  p99.99 {:.1}  max {:.1}",
-                latency.p50, latency.p90, latency.p99, latency.p99_9, latency.p99_99, latency.max
-            )?;
+        let Latency { count, p50, p90, p99, p99_9, p99_99, max } = self.latency_us;
+        if count > 0 {
+            write!(out, "  latency µs  p50 {p50:.1}  p90 {p90:.1}  p99 {p99:.1}  ")?;
+            writeln!(out, "p99.9 {p99_9:.1}  p99.99 {p99_99:.1}  max {max:.1}")?;
         }
         self.write_connecting(out)?;
         self.write_faults(out)

@@ -5,7 +5,7 @@
 //! INVOCATION, YIELD, RESULT.
 
 use crate::checker::{Checker, Verdict};
-use crate::client::{ClientError, fault};
+use crate::client::{Result, fault};
 use crate::outbox::Outbox;
 use crate::senders::{Plan, Senders};
 use crate::tally::Tally;
@@ -123,13 +123,7 @@ impl Rpc {
 
     /// Handles a message that the fast path did not recognize.
     #[cold]
-    fn unexpected(
-        &mut self,
-        connection: usize,
-        message: &[u8],
-        now_ns: u64,
-        outbox: &mut Outbox,
-    ) -> Result<(), ClientError> {
+    fn unexpected(&mut self, connection: usize, message: &[u8], now_ns: u64, outbox: &mut Outbox) -> Result {
         if self.plan.relay {
             self.senders.tally.corrupt("a relayed frame is not what was sent");
             return Ok(());
@@ -167,13 +161,7 @@ impl Workload for Rpc {
     }
 
     #[inline]
-    fn message(
-        &mut self,
-        connection: usize,
-        message: &[u8],
-        now_ns: u64,
-        outbox: &mut Outbox,
-    ) -> Result<(), ClientError> {
+    fn message(&mut self, connection: usize, message: &[u8], now_ns: u64, outbox: &mut Outbox) -> Result {
         let caller = self.plan.sender_at(connection);
         let read = match caller {
             // Other protocols have no request ids.

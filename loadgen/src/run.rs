@@ -75,6 +75,7 @@ pub enum RunError {
 
 /// State shared by the threads. Each worker updates its own counters once per turn.
 struct Shared {
+    timing: Timing,
     clock: Clock,
     /// Zero until all sessions are ready.
     start_ns: AtomicU64,
@@ -123,6 +124,7 @@ pub fn run<W: Workload>(
 ) -> Result<Outcome, RunError> {
     let connections: usize = parts.iter().map(|part| part.plans.len()).sum();
     let shared = Shared {
+        timing: timing.clone(),
         clock: Clock::start(),
         start_ns: AtomicU64::new(0),
         stopped: AtomicBool::new(false),
@@ -142,28 +144,28 @@ pub fn run<W: Workload>(
             let target = Target { connections_before, ..target.clone() };
             connections_before += part.plans.len();
             let shared = &shared;
-            let work = move || work(index, part, target, timing, shared).map_err(|error| shared.fail(error));
+            let work = move || work(index, part, target, shared).map_err(|error| shared.fail(error));
             match std::thread::Builder::new().name(format!("load-{index}")).spawn_scoped(scope, work) {
                 Ok(thread) => threads.push(thread),
                 Err(error) => return shared.fail(RunError::Thread(error)),
             }
         }
-        observer.watch(connections, at_begin, timing, &shared);
+        observer.watch(connections, at_begin, &shared);
         for thread in threads {
             if let Ok(tally) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                 observer.outcome.tally.add(&tally);
             }
         }
     });
-    let outcome = Outcome { own_busy: own_busy(&observer.outcome, timing, &shared), ..observer.outcome };
+    let outcome = Outcome { own_busy: own_busy(&observer.outcome, &shared), ..observer.outcome };
     shared.failure.into_inner().map_or(Ok(outcome), Err)
 }
 
 /// A thread that spins always uses a whole CPU, so its idle polls count instead of its CPU time.
-fn own_busy(observed: &Outcome, timing: &Timing, shared: &Shared) -> Option<f64> {
-    let share = if timing.spin {
+fn own_busy(observed: &Outcome, shared: &Shared) -> Option<f64> {
+    let share = if shared.timing.spin {
         let idle_ns = shared.workers.iter().map(|worker| worker.idle_ns.load(Ordering::Relaxed)).min()?;
-        1.0 - idle_ns as f64 / timing.duration.as_nanos() as f64
+        1.0 - idle_ns as f64 / shared.timing.duration.as_nanos() as f64
     } else {
         let seconds = observed.own_cpu.as_ref()?.threads.iter().map(|thread| thread.seconds);
         seconds.fold(0.0, f64::max) / observed.measured.as_secs_f64()
@@ -171,14 +173,8 @@ fn own_busy(observed: &Outcome, timing: &Timing, shared: &Shared) -> Option<f64>
     share.is_finite().then(|| share.clamp(0.0, 1.0))
 }
 
-fn work<W: Workload>(
-    index: usize,
-    part: Part<W>,
-    target: Target,
-    timing: &Timing,
-    shared: &Shared,
-) -> Result<Tally, RunError> {
-    let Part { mut workload, plans } = part;
+fn work(index: usize, part: Part<impl Workload>, target: Target, shared: &Shared) -> Result<Tally, RunError> {
+    let (Part { mut workload, plans }, timing) = (part, &shared.timing);
     if !timing.cpus.is_empty() {
         pin(timing.cpus[index % timing.cpus.len()])?;
     }
@@ -200,7 +196,7 @@ fn work<W: Workload>(
         counters.all_ready.store(driver.all_ready(), Ordering::Release);
     };
     workload.start(phases);
-    exchange(&mut driver, &mut workload, phases, timing, shared, counters)?;
+    exchange(&mut driver, &mut workload, phases, shared, counters)?;
     let tally = workload.finish();
     driver.leave_all();
     let end_ns = shared.clock.now_ns() + GOODBYE_TIME_OUT.as_nanos() as u64;
@@ -214,14 +210,14 @@ fn work<W: Workload>(
 }
 
 /// Sends until the run is stopped, then waits for messages in flight.
-fn exchange<W: Workload>(
+fn exchange(
     driver: &mut Driver,
-    workload: &mut W,
+    workload: &mut impl Workload,
     phases: Phases,
-    timing: &Timing,
     shared: &Shared,
     counters: &Counters,
 ) -> Result<(), RunError> {
+    let timing = &shared.timing;
     let patience_ns = timing.patience.as_nanos() as u64;
     let mut progress = (workload.tally().delivered, shared.clock.now_ns());
     let mut idle_since_ns: Option<u64> = None;
@@ -244,10 +240,11 @@ fn exchange<W: Workload>(
         if delivered != progress.0 || in_flight == 0 {
             progress = (delivered, now_ns);
         } else if now_ns - progress.1 > patience_ns {
-            if stopped {
-                return Ok(());
-            }
-            return Err(stalled(in_flight, timing.patience, workload.finish()));
+            return if stopped {
+                Ok(())
+            } else {
+                Err(stalled(in_flight, timing.patience, workload.finish()))
+            };
         }
         let deadline_ns = if timing.spin {
             now_ns
@@ -311,14 +308,8 @@ impl Observer<'_> {
     }
 
     /// `at_begin`: the router's CPU time and memory before the first connection.
-    fn watch(
-        &mut self,
-        connections: usize,
-        at_begin: (Option<CpuUse>, Option<u64>),
-        timing: &Timing,
-        shared: &Shared,
-    ) {
-        let clock = shared.clock;
+    fn watch(&mut self, connections: usize, at_begin: (Option<CpuUse>, Option<u64>), shared: &Shared) {
+        let (clock, timing) = (shared.clock, &shared.timing);
         while !shared.workers.iter().all(|worker| worker.all_ready.load(Ordering::Acquire)) {
             if clock.now_ns() > CONNECT_TIME_OUT.as_nanos() as u64 {
                 let ready = shared.workers.iter().map(|worker| worker.ready.load(Ordering::Relaxed)).sum();
@@ -342,7 +333,7 @@ impl Observer<'_> {
         let start_ns = clock.now_ns() + START_LEAD_NS;
         shared.start_ns.store(start_ns, Ordering::Release);
         let measure_ns = start_ns + timing.warmup.as_nanos() as u64;
-        let mut line = Progress::new(timing.progress, start_ns);
+        let mut line = Progress { next_ns: start_ns + PROGRESS_PERIOD_NS, start_ns, last: None };
         let first_sample = timing.sampler.as_ref().map(|sampler| {
             line.until(measure_ns.saturating_sub(cores::LEAD.as_nanos() as u64), "warm up", shared);
             (sampler, sampler.sample())
@@ -385,17 +376,12 @@ impl Counts {
 
 /// Prints a line to standard error every second.
 struct Progress {
-    on: bool,
     start_ns: u64,
     next_ns: u64,
     last: Option<Counts>,
 }
 
 impl Progress {
-    fn new(on: bool, start_ns: u64) -> Self {
-        Self { on, start_ns, next_ns: start_ns + PROGRESS_PERIOD_NS, last: None }
-    }
-
     /// Sleeps until `end_ns` or until the run fails.
     fn until(&mut self, end_ns: u64, phase: &str, shared: &Shared) {
         loop {
@@ -415,7 +401,7 @@ impl Progress {
     fn print(&mut self, phase: &str, shared: &Shared) {
         let now = Counts::read(shared);
         let last = self.last.replace(now).unwrap_or(Counts { now_ns: self.start_ns, sent: 0, delivered: 0 });
-        if self.on {
+        if shared.timing.progress {
             let seconds = now.now_ns.saturating_sub(last.now_ns).max(1) as f64 / 1e9;
             output::note(format_args!(
                 "{:5.0} s  {phase:8} {:>12.0} sent/s {:>12.0} delivered/s {:>9} in flight",

@@ -130,10 +130,8 @@ pub fn connect(options: &ConnectOptions, endpoint: &Endpoint) -> Result<Vec<Part
             connections.plan(serializer, setup, RelayRole::Sink, *index)
         };
         let churn_rate = options.churn * mine.len() as f64 / f64::from(options.sessions);
-        Part {
-            workload: Idle::new(mine.len(), serializer, churn_rate),
-            plans: mine.iter().map(session).collect(),
-        }
+        let plans = mine.iter().map(session).collect();
+        Part { workload: Idle::new(mine.len(), serializer, churn_rate), plans }
     };
     Ok((0..threads).map(part).collect())
 }
@@ -185,10 +183,7 @@ fn plan(uris: u32, sides: [Side; 2], common: &Common, load: &Load, connections: 
 }
 
 fn pace(load: &Load, mine: usize, all: u32) -> Pace {
-    match load.rate {
-        Some(rate) => Pace::Rate(rate * mine as f64 / f64::from(all)),
-        None => Pace::Window(load.window),
-    }
+    load.rate.map_or(Pace::Window(load.window), |rate| Pace::Rate(rate * mine as f64 / f64::from(all)))
 }
 
 fn check_load(load: &Load, endpoint: &Endpoint) -> Result<(), OptionsError> {

@@ -4,7 +4,7 @@
 //! before │ request id │ after ........ payload │ tail
 //! ```
 
-use crate::blob::{Coding, Stamp};
+use crate::blob::{Coding, STAMP_BYTES, Stamp};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 
@@ -54,8 +54,7 @@ impl Shape {
     #[inline]
     pub fn is_intact(&self, payload: &[u8]) -> bool {
         let expected = &self.args[self.payload_start..][..self.payload_bytes];
-        payload.len() == expected.len()
-            && payload[crate::blob::STAMP_BYTES..] == expected[crate::blob::STAMP_BYTES..]
+        payload.len() == expected.len() && payload[STAMP_BYTES..] == expected[STAMP_BYTES..]
     }
 
     fn closing_bytes(&self) -> usize {
@@ -100,9 +99,7 @@ impl Template {
     }
 
     pub fn yield_(shape: &Shape) -> Self {
-        Self::build(shape, |out, request| {
-            encode::yield_(shape.serializer, out, request, &[], payload(shape));
-        })
+        Self::build(shape, |out, request| encode::yield_(shape.serializer, out, request, &[], payload(shape)))
     }
 
     fn build(shape: &Shape, write: impl Fn(&mut Vec<u8>, u64)) -> Self {
@@ -113,14 +110,8 @@ impl Template {
         let id_at = id_at.expect("request ids differ, so the messages do");
         let tail_bytes = shape.args.len() - shape.payload_start - shape.payload_bytes + shape.closing_bytes();
         let payload_at = bytes.len() - shape.payload_bytes - tail_bytes;
-        Self {
-            serializer: shape.serializer,
-            coding: shape.coding,
-            bytes,
-            id_at,
-            payload_at,
-            payload_bytes: shape.payload_bytes,
-        }
+        let Shape { serializer, coding, payload_bytes, .. } = *shape;
+        Self { serializer, coding, bytes, id_at, payload_at, payload_bytes }
     }
 
     /// Replaces `out` with the message with this request id and stamp.

@@ -3,7 +3,7 @@
 //! The driver calls [`Workload::message`] for every message and [`Workload::turn`] after each batch of them.
 //! Both may queue messages, but only `turn` starts new ones, and only while [`Turn::sending`].
 
-use crate::client::ClientError;
+use crate::client::Result;
 use crate::outbox::Outbox;
 use crate::tally::Tally;
 
@@ -41,13 +41,7 @@ pub trait Workload: Send {
     ///
     /// # Errors
     /// The session must end.
-    fn message(
-        &mut self,
-        connection: usize,
-        message: &[u8],
-        now_ns: u64,
-        outbox: &mut Outbox,
-    ) -> Result<(), ClientError>;
+    fn message(&mut self, connection: usize, message: &[u8], now_ns: u64, outbox: &mut Outbox) -> Result;
 
     /// Called when a blocked connection has room again.
     fn drained(&mut self, _connection: usize) {}

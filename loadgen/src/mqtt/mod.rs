@@ -6,7 +6,7 @@ pub mod options;
 pub mod publisher;
 mod stream;
 
-use crate::client::{ClientError, Step};
+use crate::client::{ClientError, Result, Step};
 use codec::mqtt::{
     Ack, Connect, Frame, Kind, Notice, Packet, Properties, Publish, Qos, Reason, Subscribe, Version,
 };
@@ -69,11 +69,7 @@ impl MqttSession {
 
     /// Handles the next packet and advances `chunk` past it.
     #[inline]
-    pub fn step<'b, 'c: 'b>(
-        &'b mut self,
-        chunk: &mut &'c mut [u8],
-        out: &mut Vec<u8>,
-    ) -> Result<Step<'b>, ClientError> {
+    pub fn step<'b, 'c: 'b>(&'b mut self, chunk: &mut &'c mut [u8], out: &mut Vec<u8>) -> Result<Step<'b>> {
         if self.state.is_leaving {
             return Ok(Step::NeedsInput);
         }
@@ -93,7 +89,7 @@ impl MqttSession {
 
 impl State {
     #[inline]
-    fn handle<'b>(&mut self, frame: Frame<'b>, out: &mut Vec<u8>) -> Result<Step<'b>, ClientError> {
+    fn handle<'b>(&mut self, frame: Frame<'b>, out: &mut Vec<u8>) -> Result<Step<'b>> {
         let version = self.plan.version;
         let mut answer = |kind, id| self.output.packet(out, |out| Ack::new(kind, id).write(version, out));
         match frame.kind() {
@@ -121,7 +117,7 @@ impl State {
     }
 
     #[cold]
-    fn handle_rare(&mut self, frame: Frame<'_>, out: &mut Vec<u8>) -> Result<Step<'static>, ClientError> {
+    fn handle_rare(&mut self, frame: Frame<'_>, out: &mut Vec<u8>) -> Result<Step<'static>> {
         let granted = Reason::granted(self.plan.qos);
         let (reason, properties) = match Packet::read(frame, self.plan.version)? {
             Packet::Connack(connack) if !connack.reason.is_error() => {
@@ -192,7 +188,7 @@ mod tests {
     }
 
     /// The payloads that arrive, and the bytes that the session sends.
-    fn run(framing: Framing, pieces: Vec<Vec<u8>>) -> Result<(Vec<u8>, Vec<u8>), ClientError> {
+    fn run(framing: Framing, pieces: Vec<Vec<u8>>) -> Result<(Vec<u8>, Vec<u8>)> {
         let (mut payloads, mut out) = (Vec::new(), Vec::new());
         let mut session = MqttSession::open(plan(), framing, &mut out);
         for mut piece in pieces {

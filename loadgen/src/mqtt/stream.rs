@@ -1,6 +1,6 @@
 //! MQTT packets in a byte stream, which may itself be split into WebSocket messages.
 
-use crate::client::{ClientError, take};
+use crate::client::{ClientError, Result, take};
 use base::limits::MESSAGE_BYTES_MAX;
 use codec::mqtt::{Frame, Header};
 use codec::transport::{self, FrameKind, Framer, Framing, Role, write_client_frame};
@@ -26,7 +26,7 @@ impl Input {
         &'b mut self,
         chunk: &mut &'c mut [u8],
         out: &mut Vec<u8>,
-    ) -> Result<Option<Frame<'b>>, ClientError> {
+    ) -> Result<Option<Frame<'b>>> {
         if self.websocket.is_none()
             && self.at == self.held.len()
             && let Some(header) = Header::read(chunk, usize::MAX)?
@@ -53,7 +53,7 @@ impl Input {
         }
     }
 
-    fn hold(&mut self, missing: usize, chunk: &mut &mut [u8], out: &mut Vec<u8>) -> Result<(), ClientError> {
+    fn hold(&mut self, missing: usize, chunk: &mut &mut [u8], out: &mut Vec<u8>) -> Result {
         self.held.drain(..std::mem::take(&mut self.at));
         let Some(framer) = &mut self.websocket else {
             self.held.extend_from_slice(take(chunk, missing));

@@ -15,11 +15,8 @@ pub fn render(results: &Results) -> String {
     let overview = overview(results, "Message loads, medians", MESSAGE_FIGURES)
         + &overview(results, "Session loads, medians", SESSION_FIGURES);
     let sections: String = results.loads.iter().map(section).collect();
-    format!(
-        "{HEAD}{}\n{}\n<dl>{facts}</dl>\n{overview}{sections}</html>",
-        element("title", title),
-        element("h1", title)
-    )
+    let [title, heading] = ["title", "h1"].map(|tag| element(tag, title));
+    format!("{HEAD}{title}\n{heading}\n<dl>{facts}</dl>\n{overview}{sections}</html>")
 }
 
 /// Caveats about the figures of a load.
@@ -128,10 +125,8 @@ fn table(caption: &str, heads: &[&str], rows: impl Iterator<Item = Vec<String>>)
         return body;
     }
     let heads: String = heads.iter().map(|head| element("th", head)).collect();
-    format!(
-        "<div class=\"table\"><table>{}<tr>{heads}</tr>\n{body}</table></div>\n",
-        element("caption", caption)
-    )
+    let caption = element("caption", caption);
+    format!("<div class=\"table\"><table>{caption}<tr>{heads}</tr>\n{body}</table></div>\n")
 }
 
 fn cell(value: &Value, format: fn(f64) -> String) -> String {
