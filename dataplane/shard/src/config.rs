@@ -81,17 +81,15 @@ impl ShardConfig {
     /// The part that the router needs.
     pub(crate) fn for_router(&self) -> RouterConfig {
         let Self { shard, shards, cpu, epoch, memory_max, seed, .. } = *self;
-        let (limits, slow_receiver) = (self.limits.clone(), self.slow_receiver.clone());
-        let (login_timeout, group_expiry) = (self.timeouts.login, self.mqtt.group_expiry);
         RouterConfig {
             shard,
             shards,
             cpu,
             epoch,
-            limits,
-            slow_receiver,
-            login_timeout,
-            group_expiry,
+            limits: self.limits.clone(),
+            slow_receiver: self.slow_receiver.clone(),
+            login_timeout: self.timeouts.login,
+            group_expiry: self.mqtt.group_expiry,
             memory_max,
             seed,
         }

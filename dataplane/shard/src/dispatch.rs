@@ -8,7 +8,7 @@ use crate::conn::{Phase, echo, encryption, handshake, long_batches, vitals};
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
 use crate::session::errors::Cause;
-use crate::{Shard, mqtt};
+use crate::{Shard, mqtt, wamp};
 use arrayvec::ArrayVec;
 use base::ids::ShardSet;
 use base::limits::{BEGINNING_BYTES_MAX, LOGIN_MESSAGE_BYTES_MAX};
@@ -17,11 +17,14 @@ use codec::wamp::BURST_MAX;
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
 use router::mesh::Feeder;
+use std::time::Duration;
 
 /// Estimated cost of checking a connection whose timer has expired.
 const LOOK_NS: usize = 300;
 /// Estimated cost of inflating a byte.
 const INFLATE_NS: usize = 2;
+/// Close code of a server that shuts down (RFC 6455, 7.4.1).
+const GOING_AWAY: u16 = 1_001;
 
 /// Input from clients.
 impl Shard {
@@ -31,7 +34,7 @@ impl Shard {
         env.feeder = env.feeder_of(conn);
         self.take_bytes(conn.slot, bytes);
         self.cx().env.feeder = Feeder::Nobody;
-        self.hold_partial(conn);
+        self.hold_partial(conn, 0);
         self.end_input();
         self.flow(conn)
     }
@@ -45,7 +48,7 @@ impl Shard {
             return self.flow(conn);
         }
         let mut plain = cx.env.pool.buffer();
-        let goes_on = encryption::decrypt(&mut cx.clients, &mut cx.env, conn, bytes, &mut plain);
+        let goes_on = encryption::decrypt(cx, conn, bytes, &mut plain);
         let mut flow = Flow::Continue;
         if !plain.is_empty() {
             flow = self.receive_from_client(conn, &mut plain);
@@ -57,7 +60,7 @@ impl Shard {
         if !goes_on && cx.clients.get(conn).is_some() {
             self.resumption().lose(conn.slot);
         } else if held > 0 {
-            self.hold_partial_beside(conn, held);
+            self.hold_partial(conn, held);
         }
         self.end_input();
         flow
@@ -192,7 +195,7 @@ impl Shard {
     fn long_batch(&mut self, id: ConnId, mut piece: &[u8]) {
         while self.cx().clients.is_read(id) {
             let cx = self.cx();
-            match long_batches::split_long_batch(&mut cx.clients, &mut cx.env, id.slot, &mut piece) {
+            match long_batches::split_long_batch(cx, id.slot, &mut piece) {
                 Some(BatchPart::Message(bytes)) => self.message(id.slot, &bytes),
                 Some(BatchPart::TooLarge(beginning)) => self.too_large(id.slot, &beginning),
                 None if long_batches::long_batch_fits(&cx.clients, &cx.env, id.slot) => return,
@@ -208,7 +211,7 @@ impl Shard {
             && let Some(conn) = self.cx().clients.get(id)
         {
             let count = match conn.phase {
-                Phase::Open => crate::wamp::messages::handle_messages(&mut self.sessions, id.slot, messages),
+                Phase::Open => wamp::messages::handle_messages(&mut self.sessions, id.slot, messages),
                 Phase::Flushing | Phase::Lingering => return,
                 _ => {
                     self.rare_message(id.slot, first);
@@ -222,7 +225,7 @@ impl Shard {
     #[inline(always)]
     fn message(&mut self, slot: Slot, bytes: &[u8]) {
         if self.cx().clients.at(slot).phase == Phase::Open {
-            crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
+            wamp::messages::handle_message(&mut self.sessions, slot, bytes);
         } else {
             self.rare_message(slot, bytes);
         }
@@ -237,7 +240,7 @@ impl Shard {
             Phase::Resuming => self.resumption().leave_tunnel(slot),
             _ => {}
         }
-        crate::wamp::messages::handle_message(&mut self.sessions, slot, bytes);
+        wamp::messages::handle_message(&mut self.sessions, slot, bytes);
         self.look_for_session();
     }
 
@@ -256,9 +259,8 @@ impl Shard {
         let conn = cx.clients.at(slot);
         // With context, and in a batch, the rest of a message over the bound is needed too.
         let can_be_cut = conn.inflates_alone() && !framing.is_batched();
-        let listener = usize::from(conn.listener);
         let is_member = matches!(conn.phase, Phase::Open | Phase::Carrying | Phase::Leaving);
-        let message_max = cx.clients.config.listeners[listener].message_max as usize;
+        let message_max = cx.clients.listener(slot).message_max as usize;
         let message_bytes_max = match (is_member, can_be_cut) {
             (true, true) => message_max,
             (true, false) => deflate::refusable_bytes_max(message_max as u32) as usize,
@@ -299,12 +301,8 @@ impl Shard {
         let (conn, message_max) = (cx.clients.peek(slot), cx.clients.listener(slot).message_max as usize);
         let beginning = &beginning[..beginning.len().min(BEGINNING_BYTES_MAX)];
         match conn.phase {
-            Phase::Open => {
-                crate::wamp::refused::refuse_too_large(&mut self.sessions, slot, beginning, message_max)
-            }
-            Phase::Carrying => {
-                self.resumption().carry_too_large(slot, beginning, message_max);
-            }
+            Phase::Open => wamp::refused::refuse_too_large(&mut self.sessions, slot, beginning, message_max),
+            Phase::Carrying => self.resumption().carry_too_large(slot, beginning, message_max),
             _ => {}
         }
     }
@@ -339,15 +337,9 @@ impl Shard {
         }
     }
 
-    /// Counts what has come of an incomplete message.
+    /// Counts what has come of an incomplete message. `encrypted` bytes are held by TLS.
     #[inline]
-    pub(super) fn hold_partial(&mut self, conn: ConnId) {
-        self.hold_partial_beside(conn, 0);
-    }
-
-    /// As [`Shard::hold_partial`]; `encrypted` bytes are held by TLS.
-    #[inline]
-    fn hold_partial_beside(&mut self, conn: ConnId, encrypted: usize) {
+    pub(super) fn hold_partial(&mut self, conn: ConnId, encrypted: usize) {
         let http = self.transports.buffered_bytes(conn.slot) + self.gateway.buffered_bytes(conn.slot);
         let cx = self.cx();
         if !cx.clients.hold_partial(&mut cx.env, conn, http + encrypted) {
@@ -425,10 +417,13 @@ impl Shard {
         if !self.cx().relay.losses.is_empty() {
             self.handle_losses();
         }
-        crate::wamp::sequence::advance_requests(&mut self.sessions);
+        wamp::sequence::advance_requests(&mut self.sessions);
         self.resumption().drop_broken_tunnels();
         mqtt::traffic::take_notices(&mut self.sessions);
-        self.sessions.pause_senders();
+        let cx = &mut self.sessions.router.cx;
+        if !cx.env.crowded.is_empty() || !cx.clients.post.crowded.is_empty() {
+            self.sessions.pushback.pause_senders(cx);
+        }
         while let Some(id) = self.cx().clients.take_overflowed() {
             if self.cx().clients.get(id).is_some() {
                 self.resumption().leave_tunnel(id.slot);
@@ -448,27 +443,66 @@ impl Shard {
     #[inline]
     fn flow(&mut self, conn: ConnId) -> Flow {
         let stalled = self.resumption.take_stall();
-        if self.cx().clients.postponed.take_pause() { Flow::Pause } else { self.sessions.flow(conn, stalled) }
+        let (cx, pushback) = (&mut self.sessions.router.cx, &mut self.sessions.pushback);
+        if cx.clients.postponed.take_pause() { Flow::Pause } else { pushback.flow(cx, conn, stalled) }
     }
 
     /// Resumes the paused connections once there is room again.
     pub(super) fn resume(&mut self) {
         self.cx().report_memory();
         self.resumption().send_delayed_acks();
-        self.sessions.resume_paused(|tunnel| self.resumption.is_stalled(tunnel));
+        let is_stalled = |tunnel| self.resumption.is_stalled(tunnel);
+        self.sessions.pushback.resume_paused(&mut self.sessions.router.cx, is_stalled);
         self.wake_transports();
     }
 
     /// Answers requests of transports that are held back no more.
     #[inline]
     pub(super) fn wake_transports(&mut self) {
-        while let Some(id) = self.sessions.take_resumed_transport() {
+        while let Some(id) = self.sessions.pushback.take_resumed_transport() {
             self.transports().resume(id.slot);
         }
     }
 
+    /// Tells further connections that the node shuts down, within the turn's budget.
     pub(super) fn continue_drain(&mut self) {
-        self.drain.go_on(&mut self.sessions, &mut self.resumption, &mut self.transports, &mut self.gateway);
+        while let Some((slot, left)) = self.drain.take_next(&mut self.sessions.router.cx) {
+            self.drain_connection(slot, left);
+        }
+    }
+
+    /// `left`: the time for the client to answer.
+    fn drain_connection(&mut self, slot: Slot, left: Duration) {
+        let Self { sessions, resumption, .. } = self;
+        let conn = sessions.conn(slot);
+        let phase = conn.phase;
+        match phase {
+            // Its host ends it after the current request.
+            _ if conn.is_hosted() => {}
+            Phase::Http if conn.http == Some(Http::Gateway) => self.gateway.drain(sessions, slot, left),
+            Phase::Login | Phase::Open if conn.mqtt.is_some() => {
+                mqtt::ending::redirect(sessions, slot);
+                sessions.set_deadline(slot, left);
+            }
+            Phase::Open => {
+                // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
+                let strict = sessions.session(slot).strict;
+                if strict {
+                    sessions.leave(slot, Cause::ShuttingDown, "the node is shutting down");
+                }
+                if !strict || sessions.conn(slot).transport_kind().is_some() {
+                    sessions.hang_up(slot, GOING_AWAY);
+                }
+                sessions.set_deadline(slot, left);
+            }
+            // The session's own slot sends GOODBYE.
+            Phase::Carrying if resumption.on(sessions).carries_own(slot) => {}
+            Phase::Opening | Phase::Login | Phase::Resuming | Phase::Carrying | Phase::Echo => {
+                self.resumption().hang_up(slot, GOING_AWAY);
+            }
+            Phase::Http => self.transports().drain_connection(slot, left),
+            Phase::Leaving | Phase::Flushing | Phase::Lingering => {}
+        }
     }
 
     pub(super) fn has_due(&self) -> bool {

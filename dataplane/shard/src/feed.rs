@@ -75,23 +75,12 @@ pub struct RealmPolicy {
 impl RealmPolicy {
     pub fn of(security: &RealmSecurity) -> Self {
         let policy = security.is_enabled.then(|| Policy::new(Arc::new(security.clone())));
-        Self {
-            realm: RealmId::of(&security.realm),
-            needs_login: true,
-            policy,
-            limits: security.limits,
-            issuer_keys: KeyName::all(&security.keys),
-        }
+        let (realm, issuer_keys) = (RealmId::of(&security.realm), KeyName::all(&security.keys));
+        Self { realm, needs_login: true, policy, limits: security.limits, issuer_keys }
     }
 
     /// That of a realm without users and rules.
     pub fn none(realm: RealmId) -> Self {
-        Self {
-            realm,
-            needs_login: false,
-            policy: None,
-            limits: RealmLimits::default(),
-            issuer_keys: Vec::new(),
-        }
+        Self { realm, needs_login: false, policy: None, limits: RealmLimits::default(), issuer_keys: vec![] }
     }
 }

@@ -49,7 +49,7 @@ use crate::protocols::Protocols;
 use crate::resume::{Resuming, Resumption};
 use crate::service::procedures::coordination;
 use crate::service::users::certificates;
-use crate::service::{Sessions, authorizer, endings, questions, remote, users};
+use crate::service::{Sessions, authorizer, endings, questions, users};
 pub use crate::tls::offload::SendKey;
 use crate::upkeep::Upkeep;
 use auth::values::Request;
@@ -62,8 +62,7 @@ use router::mesh::Batch;
 use std::io;
 use std::time::{Duration, Instant};
 
-pub use identity::Origin;
-pub use identity::{ConnId, Slot};
+pub use identity::{ConnId, Origin, Slot};
 pub use router::env::pool::{Segment, SendBuf};
 pub use router::relay::RelayConfig;
 pub use router::relay::output::Dial;
@@ -242,7 +241,14 @@ impl Machine for Shard {
 
     /// The connection's bytes to send, after [`Output::Send`].
     fn take_send(&mut self, conn: ConnId) -> SendBuf {
-        let buf = self.sessions.take_send(conn);
+        let Sessions { router: Router { cx, .. }, pushback, .. } = &mut self.sessions;
+        let rest = if pushback.has_crowds() { pushback.split(cx, conn) } else { None };
+        let buf = cx.clients.take_queue(&mut cx.env, conn);
+        let buf = buf.unwrap_or_else(|| cx.relay.take_send(&mut cx.env, conn));
+        if let Some(rest) = rest {
+            cx.clients.at(conn.slot).out.append_all(rest);
+        }
+        pushback.relieve(cx, conn.slot);
         self.wake_transports();
         buf
     }
@@ -269,7 +275,7 @@ impl Machine for Shard {
         }
         if speaks_http {
             self.sent_http(conn.slot);
-            self.hold_partial(conn);
+            self.hold_partial(conn, 0);
             return self.end_input();
         }
         if awaits_room {
@@ -295,8 +301,7 @@ impl Machine for Shard {
         if !cx.clients.get(conn).is_some_and(|state| state.has_vitals()) {
             return;
         }
-        self.sessions.examined(conn, vitals);
-        let cx = &mut self.sessions.router.cx;
+        self.sessions.pushback.crowd_examined(cx, conn, vitals);
         if cx.clients.is_mqtt(conn.slot) {
             mqtt::keep_alive::examined(&mut self.sessions, conn, vitals);
             self.end_input();
@@ -380,10 +385,9 @@ impl Machine for Shard {
                 self.gateway.password_checked(&mut self.sessions, *answer);
             }
             FeedDown::Login(answer) => {
-                match router.cx.clients.get(answer.conn).is_some_and(|conn| conn.mqtt.is_some()) {
-                    true => {
-                        mqtt::authenticating::take_login(&mut self.sessions, answer.conn.slot, answer.outcome)
-                    }
+                let id = answer.conn;
+                match router.cx.clients.get(id).is_some_and(|conn| conn.mqtt.is_some()) {
+                    true => mqtt::authenticating::take_login(&mut self.sessions, id.slot, answer.outcome),
                     false => self.sessions.take_login(*answer),
                 }
                 self.look_for_session();
@@ -397,7 +401,7 @@ impl Machine for Shard {
                 router.cx.env.reports.push_back(FeedUp::Confirmed { shard, barrier });
             }
             FeedDown::Answers(answers) => self.take_answers(&answers),
-            FeedDown::Order(to, order) => remote::asked_by_control(&mut self.sessions, to, &order),
+            FeedDown::Order(to, order) => self.sessions.meta.asked_by_control(router, to, &order),
             FeedDown::Inbox(packet) => mqtt::persistent::take_inbox_packet(&mut self.sessions, &packet),
             FeedDown::Linked(link) => self.set_link(Some(link)),
             FeedDown::LinkLost => self.set_link(None),
@@ -463,30 +467,28 @@ impl Machine for Shard {
 
     /// When [`Shard::timeout`] must be called at the latest.
     fn deadline(&self) -> Option<Instant> {
-        let router = &self.sessions.router;
-        let now = router.cx.env.now;
-        [
-            self.has_jobs().then_some(now),
-            router.cx.clients.postponed.deadline(&router.cx.env),
-            router.cx.clients.timers.deadline().map(|tick| router.cx.env.instant_of(tick)),
-            router.cx.relay.deadline(),
-            router.broker.acks.deadline(),
-            router.dealer.deadline(),
-            router.cx.env.control.deadline(),
-            router.cx.coordination.deadline(),
+        let Router { cx, broker, dealer } = &self.sessions.router;
+        let deadlines = [
+            self.has_jobs().then_some(cx.env.now),
+            cx.clients.postponed.deadline(&cx.env),
+            cx.clients.timers.deadline().map(|tick| cx.env.instant_of(tick)),
+            cx.relay.deadline(),
+            broker.acks.deadline(),
+            dealer.deadline(),
+            cx.env.control.deadline(),
+            cx.coordination.deadline(),
             self.sessions.deadline(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Time has passed; due timers act.
     fn timeout(&mut self, now: Instant) {
         self.cx().env.set_now(now);
         self.go_on();
-        self.sessions.timeout();
         let router = &mut self.sessions.router;
+        self.sessions.pushback.end_holds(router);
+        self.sessions.meta.end_late_queries(router);
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
         self.expire_requests();
@@ -511,110 +513,90 @@ impl Machine for Shard {
 const JOBS: [Job<Shard>; 26] = [
     Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
     Job {
-        waits: |shard| shard.sessions.router.has_late_calls(),
-        go_on: |shard| shard.sessions.router.dealer.end_late_calls(&mut shard.sessions.router.cx),
+        waits: |it| it.sessions.router.has_late_calls(),
+        go_on: |it| it.sessions.router.dealer.end_late_calls(&mut it.sessions.router.cx),
+    },
+    Job { waits: |it| it.upkeep.taking.is_some(), go_on: |it| it.upkeep.take_realms(&mut it.sessions) },
+    Job { waits: |it| it.upkeep.sweep.is_some(), go_on: |it| it.upkeep.sweep_overlays(&mut it.sessions) },
+    Job {
+        waits: |it| it.sessions.router.broker.retained.has_arrivals(),
+        go_on: |it| it.sessions.router.broker.take_arrivals(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.upkeep.taking.is_some(),
-        go_on: |shard| shard.upkeep.take_realms(&mut shard.sessions),
+        waits: |it| it.sessions.router.broker.has_searches(),
+        go_on: |it| it.sessions.router.broker.continue_searches(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.upkeep.sweep.is_some(),
-        go_on: |shard| shard.upkeep.sweep_overlays(&mut shard.sessions),
+        waits: |it| it.sessions.router.broker.histories.has_discarded(),
+        go_on: |it| it.sessions.router.broker.histories.free_discarded(&mut it.sessions.router.cx.env),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.retained.has_arrivals(),
-        go_on: |shard| shard.sessions.router.broker.take_arrivals(&mut shard.sessions.router.cx),
+        waits: |it| !it.sessions.router.broker.leaving.is_empty(),
+        go_on: |it| it.sessions.router.broker.continue_leaving(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.has_searches(),
-        go_on: |shard| shard.sessions.router.broker.continue_searches(&mut shard.sessions.router.cx),
+        waits: |it| it.sessions.router.broker.acks.has_ended(),
+        go_on: |it| it.sessions.router.broker.answer_ended_acks(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.histories.has_discarded(),
-        go_on: |shard| {
-            shard.sessions.router.broker.histories.free_discarded(&mut shard.sessions.router.cx.env)
-        },
+        waits: |it| it.sessions.router.dealer.has_leaving(),
+        go_on: |it| it.sessions.router.dealer.continue_leaving(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| !shard.sessions.router.broker.leaving.is_empty(),
-        go_on: |shard| shard.sessions.router.broker.continue_leaving(&mut shard.sessions.router.cx),
+        waits: |it| !it.sessions.router.dealer.lost.is_empty(),
+        go_on: |it| it.sessions.router.dealer.end_lost_calls(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.acks.has_ended(),
-        go_on: |shard| shard.sessions.router.broker.answer_ended_acks(&mut shard.sessions.router.cx),
+        waits: |it| it.sessions.router.broker.has_rechecks(),
+        go_on: |it| it.sessions.router.broker.continue_rechecks(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| shard.sessions.router.dealer.has_leaving(),
-        go_on: |shard| shard.sessions.router.dealer.continue_leaving(&mut shard.sessions.router.cx),
+        waits: |it| it.sessions.router.dealer.has_rechecks(),
+        go_on: |it| it.sessions.router.dealer.continue_rechecks(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |shard| !shard.sessions.router.dealer.lost.is_empty(),
-        go_on: |shard| shard.sessions.router.dealer.end_lost_calls(&mut shard.sessions.router.cx),
+        waits: |it| endings::has_endings(&it.sessions),
+        go_on: |it| endings::end_more_sessions(&mut it.sessions),
     },
     Job {
-        waits: |shard| shard.sessions.router.broker.has_rechecks(),
-        go_on: |shard| shard.sessions.router.broker.continue_rechecks(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| shard.sessions.router.dealer.has_rechecks(),
-        go_on: |shard| shard.sessions.router.dealer.continue_rechecks(&mut shard.sessions.router.cx),
-    },
-    Job {
-        waits: |shard| endings::has_endings(&shard.sessions),
-        go_on: |shard| endings::end_more_sessions(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| users::has_users_to_follow(&shard.sessions),
-        go_on: |shard| {
-            users::follow_more_users(&mut shard.sessions);
-            while let Some(slot) = certificates::recheck_certificates(&mut shard.sessions) {
-                shard.resumption().forget(slot);
+        waits: |it| users::has_users_to_follow(&it.sessions),
+        go_on: |it| {
+            users::follow_more_users(&mut it.sessions);
+            while let Some(slot) = certificates::recheck_certificates(&mut it.sessions) {
+                it.resumption().forget(slot);
             }
         },
     },
     Job {
-        waits: |shard| users::has_expired_logins(&shard.sessions),
-        go_on: |shard| users::end_expired_logins(&mut shard.sessions),
+        waits: |it| users::has_expired_logins(&it.sessions),
+        go_on: |it| users::end_expired_logins(&mut it.sessions),
+    },
+    Job { waits: |it| it.sessions.has_uncounted(), go_on: |it| it.sessions.count_more_sessions() },
+    Job {
+        waits: |it| !it.sessions.router.dealer.own.bridge_answers.is_empty(),
+        go_on: |it| it.gateway.take_forwarded(&mut it.sessions),
     },
     Job {
-        waits: |shard| shard.sessions.has_uncounted(),
-        go_on: |shard| shard.sessions.count_more_sessions(),
+        waits: |it| questions::has_decisions(&it.sessions),
+        go_on: |it| questions::take_decisions(&mut it.sessions),
     },
     Job {
-        waits: |shard| !shard.sessions.router.dealer.own.bridge_answers.is_empty(),
-        go_on: |shard| shard.gateway.take_forwarded(&mut shard.sessions),
+        waits: |it| authorizer::has_ready_queues(&it.sessions),
+        go_on: |it| authorizer::release_ready(&mut it.sessions),
     },
+    Job { waits: |it| it.drain.is_under_way(), go_on: Shard::continue_drain },
+    Job { waits: |it| it.resumption.has_lost_tunnels(), go_on: |it| it.resumption().give_up_tunnels() },
+    Job { waits: |it| it.resumption.has_expired_sessions(), go_on: |it| it.resumption().end_expired() },
     Job {
-        waits: |shard| questions::has_decisions(&shard.sessions),
-        go_on: |shard| questions::take_decisions(&mut shard.sessions),
-    },
-    Job {
-        waits: |shard| authorizer::has_ready_queues(&shard.sessions),
-        go_on: |shard| authorizer::release_ready(&mut shard.sessions),
-    },
-    Job { waits: |shard| shard.drain.is_under_way(), go_on: Shard::continue_drain },
-    Job {
-        waits: |shard| shard.resumption.has_lost_tunnels(),
-        go_on: |shard| shard.resumption().give_up_tunnels(),
-    },
-    Job {
-        waits: |shard| shard.resumption.has_expired_sessions(),
-        go_on: |shard| shard.resumption().end_expired(),
-    },
-    Job {
-        waits: |shard| {
-            let cx = &shard.sessions.router.cx;
+        waits: |it| {
+            let cx = &it.sessions.router.cx;
             cx.clients.postponed.deadline(&cx.env).is_some_and(|at| at <= cx.env.now)
         },
         go_on: Shard::handle_postponed,
     },
     Job {
-        waits: |shard| remote::has_searches(&shard.sessions),
-        go_on: |shard| remote::continue_searches(&mut shard.sessions),
+        waits: |it| !it.sessions.meta.searches.is_empty(),
+        go_on: |it| it.sessions.meta.continue_searches(&mut it.sessions.router),
     },
-    Job {
-        waits: |shard| !shard.sessions.router.cx.left.is_empty(),
-        go_on: |shard| shard.sessions.free_slots(),
-    },
+    Job { waits: |it| !it.sessions.router.cx.left.is_empty(), go_on: |it| it.sessions.free_slots() },
 ];

@@ -25,6 +25,7 @@ pub enum Output {
     Close(ConnId),
     /// Close the socket as for `Close`, but keep the slot for a session. `Close` follows when it is free.
     Park(ConnId),
+    /// Read the connection again after [`Flow::Pause`].
     ResumeReads(ConnId),
     /// Call [`crate::Shard::examined`] with the kernel's state of the connection.
     Examine(ConnId),
@@ -33,10 +34,7 @@ pub enum Output {
     OffloadTls(ConnId),
     /// Connect by TCP, then call [`crate::Shard::connected`] or [`crate::Shard::dial_failed`]
     /// within a few seconds.
-    Connect {
-        dial: Dial,
-        address: SocketAddr,
-    },
+    Connect { dial: Dial, address: SocketAddr },
 }
 
 impl From<relay::Output> for Output {

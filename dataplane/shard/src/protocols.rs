@@ -46,12 +46,10 @@ impl Frontends for Protocols {
     }
 
     fn welcome(sessions: &mut Sessions<Self>, slot: Slot, joining: &Joining) {
-        let cx = &mut sessions.router.cx;
+        let (cx, resumed) = (&mut sessions.router.cx, joining.resumable.map(|_| false));
         match cx.clients.at(slot).is_hosted() {
             true => hosted::welcome(cx, slot, joining),
-            false => {
-                wamp::login::push_welcome(cx, slot, joining.resumable.map(|_| false), &joining.authextra)
-            }
+            false => wamp::login::push_welcome(cx, slot, resumed, &joining.authextra),
         }
     }
 
@@ -127,7 +125,10 @@ impl Clients for Conns {
     }
 
     fn messages(&mut self, env: &mut ShardEnv, run: &Run<'_>, receivers: &[Receiver], retained: bool) {
-        outbox::deliver_run(self, env, run, receivers, retained);
+        match retained {
+            true => outbox::deliver_run::<true>(self, env, run, receivers),
+            false => outbox::deliver_run::<false>(self, env, run, receivers),
+        }
     }
 
     fn expect_pages(&mut self, env: &mut ShardEnv, slot: Slot, more: bool) {
@@ -180,14 +181,8 @@ impl Clients for Conns {
         }
     }
 
-    fn send_burst(
-        &mut self,
-        env: &mut ShardEnv,
-        slot: Slot,
-        registration: Option<u64>,
-        messages: &[Plain<'_>],
-    ) {
-        clients::send_burst(self, env, slot, registration, messages);
+    fn send_burst(&mut self, env: &mut ShardEnv, slot: Slot, registration: Option<u64>, burst: &[Plain<'_>]) {
+        clients::send_burst(self, env, slot, registration, burst);
     }
 
     fn tell(&mut self, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {

@@ -48,11 +48,7 @@ pub(crate) struct Taking {
 }
 
 impl Upkeep {
-    pub(crate) fn take_snapshot(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        snapshot: &SharedSnapshot,
-    ) {
+    pub fn take_snapshot(&mut self, sessions: &mut Sessions<impl Frontends>, snapshot: &SharedSnapshot) {
         let cx = &mut sessions.router.cx;
         let process = (cx.env.config.epoch, cx.env.config.shards);
         if cx.routes.folded.take(snapshot, process, &mut cx.env.nodes, cx.routes.changes.span()) {
@@ -81,7 +77,7 @@ impl Upkeep {
     }
 
     /// Opens and closes realms according to the current snapshot.
-    pub(crate) fn take_realms(&mut self, sessions: &mut Sessions<impl Frontends>) {
+    pub fn take_realms(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some(mut taking) = self.taking.take() else { return };
         let snapshot = taking.snapshot.clone();
         let steps = sessions.router.cx.env.budget.steps(REALM_NS);
@@ -104,7 +100,7 @@ impl Upkeep {
         if left > 0 && end == sessions.router.cx.routes.realms.len() {
             self.taken(sessions, snapshot.version());
             for delta in std::mem::take(&mut self.deltas) {
-                self.apply_delta(sessions, &delta);
+                self.take_delta(sessions, &delta);
             }
         } else {
             self.taking = Some(taking);
@@ -112,12 +108,12 @@ impl Upkeep {
     }
 
     /// Starts removing obsolete overlay entries.
-    pub(crate) fn start_sweep(&mut self) {
+    pub fn start_sweep(&mut self) {
         self.sweep = Some((0, Sweep::default()));
     }
 
     /// Removes overlay entries that the current snapshot contains, and follows its shared subscriptions.
-    pub(crate) fn sweep_overlays(&mut self, sessions: &mut Sessions<impl Frontends>) {
+    pub fn sweep_overlays(&mut self, sessions: &mut Sessions<impl Frontends>) {
         let Some((mut index, mut sweep)) = self.sweep.take() else { return };
         let cx = &mut sessions.router.cx;
         let steps = cx.env.budget.steps(ENTRY_NS);
@@ -141,15 +137,10 @@ impl Upkeep {
     }
 
     /// Applies a delta, which changes realms only. The uplink thread has checked that it is the next one.
-    pub(crate) fn take_delta(&mut self, sessions: &mut Sessions<impl Frontends>, delta: &Arc<Delta>) {
+    pub fn take_delta(&mut self, sessions: &mut Sessions<impl Frontends>, delta: &Arc<Delta>) {
         if self.taking.is_some() {
-            self.deltas.push_back(delta.clone());
-        } else {
-            self.apply_delta(sessions, delta);
+            return self.deltas.push_back(delta.clone());
         }
-    }
-
-    fn apply_delta(&mut self, sessions: &mut Sessions<impl Frontends>, delta: &Delta) {
         for realm in &delta.realms_put {
             self.open_realm(sessions, &realm.view(), realm.histories.clone());
         }
@@ -216,11 +207,7 @@ impl Upkeep {
         realm.settings = None;
         realm.version += 1;
         sessions.router.broker.keep_histories(&mut sessions.router.cx, index);
-        endings::end_in_realm(
-            sessions,
-            index,
-            SessionFilter::All,
-            (wamp::CLOSE_REALM, "the realm was removed"),
-        );
+        let reason = (wamp::CLOSE_REALM, "the realm was removed");
+        endings::end_in_realm(sessions, index, SessionFilter::All, reason);
     }
 }

@@ -76,13 +76,10 @@ impl Codecs {
 
     /// A compressor without context. Reset it before each message, as [`Deflater::compress_frames`] does.
     pub fn deflater(&mut self, key: Key) -> &mut Deflater {
-        let at = match self.deflaters.iter().position(|(made, _)| *made == key) {
-            Some(at) => at,
-            None => {
-                self.deflaters.push((key, key.deflater()));
-                self.deflaters.len() - 1
-            }
-        };
+        let at = self.deflaters.iter().position(|(made, _)| *made == key).unwrap_or_else(|| {
+            self.deflaters.push((key, key.deflater()));
+            self.deflaters.len() - 1
+        });
         &mut self.deflaters[at].1
     }
 }
@@ -175,8 +172,7 @@ impl Conns {
     /// Sets up the compression that the upgrade negotiated. The connection must have its framing already.
     pub(crate) fn set_up_compression(&mut self, env: &mut ShardEnv, slot: Slot, params: Option<Params>) {
         let Some(params) = params else { return };
-        let listener = usize::from(self.at(slot).listener);
-        let listener = &self.config.listeners[listener];
+        let listener = self.listener(slot);
         let (level, window_bits) = (listener.compression_level, params.server_window_bits());
         let key = Key { level, window_bits, is_thorough: listener.echo };
         if listener.compression == Compression::Takeover && !self.has_room_for_context(env) {

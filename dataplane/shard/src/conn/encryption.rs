@@ -7,6 +7,7 @@ use crate::output::Output;
 use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
 use identity::{ConnId, Slot};
+use router::context::Context;
 use router::env::ShardEnv;
 use router::env::pool::{Segment, SendBuf};
 use std::time::Duration;
@@ -79,39 +80,19 @@ pub(crate) fn begin_tls(conns: &mut Conns, env: &ShardEnv, conn: &mut Conn) -> b
     let Some(config) = conns.config.tls.of(usize::from(conn.listener)) else { return true };
     let for_kernel = conns.config.listeners[usize::from(conn.listener)].tls_kernel;
     let tls = if for_kernel { ClientTls::for_kernel(config) } else { ClientTls::new(config) };
-    match tls {
-        Ok(tls) => {
-            conn.tls = Some(Box::new(tls));
-            true
-        }
-        Err(error) => {
-            conns.log_refusal(env, conn.origin, &error);
-            false
-        }
-    }
+    conn.tls = tls.inspect_err(|error| conns.log_refusal(env, conn.origin, error)).ok().map(Box::new);
+
+    conn.tls.is_some()
 }
 
 /// Decrypts received bytes and appends what the client said to `plain`. False: the connection has broken
 /// after its handshake.
-pub(crate) fn decrypt(
-    conns: &mut Conns,
-    env: &mut ShardEnv,
-    id: ConnId,
-    bytes: &mut [u8],
-    plain: &mut Vec<u8>,
-) -> bool {
-    let slot = id.slot;
-    let conn = conns.at(slot);
-    if matches!(conn.phase, Phase::Flushing | Phase::Lingering) {
+pub(crate) fn decrypt(cx: &mut Context<Conns>, id: ConnId, bytes: &mut [u8], plain: &mut Vec<u8>) -> bool {
+    let (conns, env, slot) = (&mut cx.clients, &mut cx.env, id.slot);
+    if matches!(conns.at(slot).phase, Phase::Flushing | Phase::Lingering) {
         return true;
     }
-    let bytes = match !conn.proxy_header_read && conns.listener(slot).proxy_protocol {
-        true => match handshake::read_proxy_header(conns, env, slot, bytes) {
-            Some(rest) => rest,
-            None => return true,
-        },
-        false => bytes,
-    };
+    let Some(bytes) = handshake::read_proxy_header(conns, env, slot, bytes) else { return true };
     let conn = conns.at(slot);
     let Some(tls) = &mut conn.tls else { return true };
     let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());

@@ -50,8 +50,7 @@ pub(crate) fn forget_forwarded(conns: &mut Conns, slot: Slot) {
 
 /// Counts a connection against the limits of its address, unless it is that of a trusted proxy.
 pub(crate) fn admit_unless_proxy(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) -> bool {
-    let conn = conns.at(slot);
-    let origin = conn.origin;
+    let origin = conns.at(slot).origin;
     is_proxy(conns.listener(slot), origin) || conns.admit_address(env, slot, origin)
 }
 

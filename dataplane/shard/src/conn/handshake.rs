@@ -7,6 +7,7 @@ use crate::conn::{Phase, echo, encryption, forwarded};
 use base::limits::{LOGIN_MESSAGE_BYTES_MAX, PROXY_BYTES_MAX};
 use codec::http;
 use codec::transport::proxy::{self, Source};
+use codec::transport::upgrade::UpgradeError;
 use codec::transport::{Framer, Framing, Role, rawsocket, upgrade};
 use codec::wamp::Serializer;
 use identity::{Origin, Slot};
@@ -35,15 +36,8 @@ pub(crate) enum Opened<'b> {
 
 /// Handles bytes received before the transport handshake is complete.
 pub(crate) fn open<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
-    let &Listener { transport, proxy_protocol, mqtt, .. } = conns.listener(slot);
-    let conn = conns.at(slot);
-    let bytes = match proxy_protocol && !conn.proxy_header_read {
-        true => match read_proxy_header(conns, env, slot, bytes) {
-            Some(rest) => rest,
-            None => return Opened::Nothing,
-        },
-        false => bytes,
-    };
+    let &Listener { transport, mqtt, .. } = conns.listener(slot);
+    let Some(bytes) = read_proxy_header(conns, env, slot, bytes) else { return Opened::Nothing };
     if encryption::refuses_hello(conns, env, slot, bytes) {
         return Opened::Nothing;
     }
@@ -53,17 +47,17 @@ pub(crate) fn open<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes:
         conns.close(env, slot, 1002);
         return Opened::Nothing;
     }
-    match transport {
-        Transport::RawSocket => open_rawsocket(conns, env, slot, bytes),
-        Transport::WebSocket => open_websocket(conns, env, slot, bytes),
-        Transport::Mqtt => open_mqtt(conns, slot, bytes),
-        Transport::Http => Opened::Http(Cow::Borrowed(bytes)),
-        Transport::Auto => match conns.at(slot).handshake.first().or(bytes.first()) {
-            Some(&rawsocket::MAGIC) => open_rawsocket(conns, env, slot, bytes),
-            Some(&CONNECT) if mqtt => open_mqtt(conns, slot, bytes),
-            Some(_) => open_websocket(conns, env, slot, bytes),
-            None => Opened::Nothing,
-        },
+    match (transport, conns.at(slot).handshake.first().or(bytes.first()).copied()) {
+        (Transport::Http, _) => Opened::Http(Cow::Borrowed(bytes)),
+        (Transport::Auto, None) => Opened::Nothing,
+        (Transport::RawSocket, _) | (Transport::Auto, Some(rawsocket::MAGIC)) => {
+            open_rawsocket(conns, env, slot, bytes)
+        }
+        (Transport::Mqtt, _) | (Transport::Auto, Some(CONNECT)) if takes_mqtt => {
+            conns.begin_mqtt(slot, false);
+            Opened::Rest(bytes)
+        }
+        _ => open_websocket(conns, env, slot, bytes),
     }
 }
 
@@ -79,13 +73,16 @@ pub(crate) fn reopen(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) {
     }
 }
 
-/// Reads the PROXY header. Returns the bytes after it once it is complete and valid.
+/// Reads the PROXY header if one is due. Returns the bytes after it once it is complete and valid.
 pub(super) fn read_proxy_header<'b>(
     conns: &mut Conns,
     env: &mut ShardEnv,
     slot: Slot,
     bytes: &'b mut [u8],
 ) -> Option<&'b mut [u8]> {
+    if !conns.listener(slot).proxy_protocol || conns.at(slot).proxy_header_read {
+        return Some(bytes);
+    }
     let conn = conns.at(slot);
     let held = conn.handshake.len();
     conn.handshake.extend_from_slice(&bytes[..bytes.len().min(PROXY_BYTES_MAX - held)]);
@@ -113,11 +110,6 @@ pub(super) fn read_proxy_header<'b>(
             None
         }
     }
-}
-
-fn open_mqtt<'b>(conns: &mut Conns, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
-    conns.begin_mqtt(slot, false);
-    Opened::Rest(bytes)
 }
 
 fn open_rawsocket<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: &'b mut [u8]) -> Opened<'b> {
@@ -165,7 +157,7 @@ fn open_websocket<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: 
     }
     let head = std::mem::take(&mut conn.handshake);
     if head.get(..EMPTY_LINES_BYTES_MAX).is_some_and(|start| start.trim_ascii().is_empty()) {
-        refuse_upgrade(conns, env, slot, upgrade::UpgradeError::Malformed("too many empty lines"), &[]);
+        refuse_upgrade(conns, env, slot, UpgradeError::Malformed("too many empty lines"), &[]);
         return Opened::Nothing;
     }
     if is_for_gateway(conns, &conns.config.listeners[listener], &head) {
@@ -186,7 +178,7 @@ fn open_websocket<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: 
     let accepts = upgrade::Accepts { path, is_echo: *echo, has_mqtt: *mqtt, deflate, origins: Some(origins) };
     match upgrade::parse_request(&head, accepts) {
         Ok(None) if head.len() >= bytes_max => {
-            refuse_upgrade(conns, env, slot, upgrade::UpgradeError::TooLarge, &head);
+            refuse_upgrade(conns, env, slot, UpgradeError::TooLarge, &head)
         }
         Ok(None) => conns.at(slot).handshake = head,
         Err(error) => {
@@ -218,14 +210,8 @@ fn open_websocket<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: 
     Opened::Nothing
 }
 
-fn refuse_upgrade(
-    conns: &mut Conns,
-    env: &mut ShardEnv,
-    slot: Slot,
-    error: upgrade::UpgradeError,
-    head: &[u8],
-) {
-    match origin_of(head).filter(|_| error == upgrade::UpgradeError::Origin) {
+fn refuse_upgrade(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, error: UpgradeError, head: &[u8]) {
+    match origin_of(head).filter(|_| error == UpgradeError::Origin) {
         Some(origin) => conns.refused(env, slot, &format_args!("{error}: {}", shorten(origin))),
         None => conns.refused(env, slot, &error),
     }

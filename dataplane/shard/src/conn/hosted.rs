@@ -17,38 +17,20 @@ pub(crate) struct Hosted {
 
 #[derive(Debug)]
 pub(crate) enum Reply {
-    Joined {
-        authextra: OwnedValue,
-    },
-    Published {
-        request: u64,
-        publication: u64,
-    },
+    /// The login has succeeded.
+    Joined { authextra: OwnedValue },
+    /// The acknowledgement of a publication.
+    Published { request: u64, publication: u64 },
     /// `more`: it is progressive.
-    Result {
-        request: u64,
-        more: bool,
-        body: Body,
-    },
+    Result { request: u64, more: bool, body: Body },
     /// A callee's error.
-    Error {
-        uri: String,
-        body: Body,
-    },
+    Error { uri: String, body: Body },
     /// The router's error.
-    Refused {
-        uri: String,
-        text: String,
-    },
-    RateLimited {
-        text: String,
-    },
+    Refused { uri: String, text: String },
+    /// The router's error for a request beyond a rate limit.
+    RateLimited { text: String },
     /// The login was refused, or the session has ended.
-    Ended {
-        status: u16,
-        uri: String,
-        text: String,
-    },
+    Ended { status: u16, uri: String, text: String },
 }
 
 /// The payload of an answer in the serializer of the session, and its packed attributes.

@@ -4,17 +4,13 @@ use crate::conn::conns::Conns;
 use base::limits::BEGINNING_BYTES_MAX;
 use codec::transport::{BatchPart, FrameError, LongBatch};
 use identity::Slot;
+use router::context::Context;
 use router::env::ShardEnv;
 
 /// The next message that ends in `piece`. What is buffered counts as an incomplete message.
-pub(crate) fn split_long_batch(
-    conns: &mut Conns,
-    env: &mut ShardEnv,
-    slot: Slot,
-    piece: &mut &[u8],
-) -> Option<BatchPart> {
-    let conn = conns.at(slot);
-    let new = LongBatch::new(conn.serializer, conns.listener(slot).message_max as usize);
+pub(crate) fn split_long_batch(cx: &mut Context<Conns>, slot: Slot, piece: &mut &[u8]) -> Option<BatchPart> {
+    let (conns, env) = (&mut cx.clients, &mut cx.env);
+    let new = LongBatch::new(conns.at(slot).serializer, conns.listener(slot).message_max as usize);
     let batch = conns.long_batches.entry(slot).or_insert(new);
     env.partial_bytes -= batch.buffered_bytes();
     let part = batch.next(piece);

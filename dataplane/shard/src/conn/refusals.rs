@@ -9,12 +9,10 @@ use codec::http::Problem;
 use codec::transport::upgrade::UpgradeError;
 use identity::{Origin, Slot};
 use router::env::ShardEnv;
-use router::env::text::shorten;
-use router::env::text::shown;
-use router::sessions::Claimed;
-use router::sessions::Refusal;
+use router::env::text::{shorten, shown};
+use router::sessions::{Claimed, Refusal};
 use std::collections::VecDeque;
-use std::fmt;
+use std::fmt::Display;
 
 /// Refusals that a shard remembers.
 const RECENT_MAX: usize = 64;
@@ -23,14 +21,10 @@ const RECENT_MAX: usize = 64;
 pub(crate) struct Refusals {
     log_limiter: LogLimiter<2>,
     /// The latest first.
-    recent: VecDeque<Refusal>,
+    pub(super) recent: VecDeque<Refusal>,
 }
 
 impl Refusals {
-    pub fn recent(&self) -> impl Iterator<Item = &Refusal> {
-        self.recent.iter()
-    }
-
     /// `mqtt_id` is only logged: many clients choose a new one for each attempt.
     fn add(
         &mut self,
@@ -38,7 +32,7 @@ impl Refusals {
         client: Origin,
         claimed: Claimed,
         mqtt_id: Option<String>,
-        reason: &dyn fmt::Display,
+        reason: &dyn Display,
     ) {
         let reason = shown(&reason.to_string());
         if let Some(untold) = self.log_limiter.admit(env.now, 0) {
@@ -59,7 +53,7 @@ impl Refusals {
 impl Conns {
     /// Logs why a connection is about to be closed if it has no session yet, and ends its login.
     #[cold]
-    pub(crate) fn refused(&mut self, env: &ShardEnv, slot: Slot, reason: &dyn fmt::Display) {
+    pub(crate) fn refused(&mut self, env: &ShardEnv, slot: Slot, reason: &dyn Display) {
         let conn = self.at(slot);
         let claimed = conn.login.take().map(|login| login.claimed).unwrap_or_default();
         if conn.phase.is_login() {
@@ -70,13 +64,7 @@ impl Conns {
 
     /// Logs the refusal of a connection with the names that it gave.
     #[cold]
-    pub(crate) fn refused_as(
-        &mut self,
-        env: &ShardEnv,
-        slot: Slot,
-        claimed: Claimed,
-        reason: &dyn fmt::Display,
-    ) {
+    pub(crate) fn refused_as(&mut self, env: &ShardEnv, slot: Slot, claimed: Claimed, reason: &dyn Display) {
         let conn = self.at(slot);
         let (client, mqtt_id) = (conn.origin, conn.mqtt.as_ref().map(|mqtt| shown(&mqtt.client_id)));
         self.refusals.add(env, client, claimed, mqtt_id, reason);
@@ -109,7 +97,7 @@ impl Conns {
     }
 
     #[cold]
-    pub(crate) fn log_refusal(&mut self, env: &ShardEnv, client: Origin, reason: &dyn fmt::Display) {
+    pub(crate) fn log_refusal(&mut self, env: &ShardEnv, client: Origin, reason: &dyn Display) {
         self.refusals.add(env, client, Claimed::default(), None, reason);
     }
 }

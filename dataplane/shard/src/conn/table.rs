@@ -52,40 +52,33 @@ impl SessionTable for Conns {
     }
 
     fn refusals(&self) -> impl Iterator<Item = &Refusal> {
-        self.refusals.recent()
+        self.refusals.recent.iter()
     }
 }
 
 pub(crate) fn transport_details(conn: &Conn) -> Vec<(String, OwnedValue)> {
-    if let Some(mqtt) = &conn.mqtt {
-        let transport: [(&str, OwnedValue); 6] = [
-            ("type", if conn.framing.is_websocket() { "mqtt-websocket" } else { "mqtt" }.into()),
-            ("serializer", "bytes".into()),
-            ("peer", conn.origin.to_string().into()),
-            ("version", mqtt.version.name().into()),
-            ("client_id", (&*mqtt.client_id).into()),
-            ("keep_alive", u64::from(mqtt.keep_alive_s).into()),
-        ];
-        return transport.map(|(key, value)| (key.to_owned(), value)).into();
-    }
     let transport = match (conn.transport_kind(), conn.shown_framing()) {
+        _ if conn.mqtt.is_some() && conn.framing.is_websocket() => "mqtt-websocket",
+        _ if conn.mqtt.is_some() => "mqtt",
         _ if conn.is_hosted() => "gateway",
         (Some(kind), _) => kind.name(),
         (None, Framing::RawSocket) => "rawsocket",
         (None, _) => "websocket",
     };
-    let transport: [(&str, OwnedValue); 3] = [
-        ("type", transport.into()),
-        ("serializer", serializer_name(conn.serializer).into()),
-        ("peer", conn.origin.to_string().into()),
-    ];
-    transport.map(|(key, value)| (key.to_owned(), value)).into()
-}
-
-const fn serializer_name(serializer: Serializer) -> &'static str {
-    match serializer {
+    let serializer = match conn.serializer {
+        _ if conn.mqtt.is_some() => "bytes",
         Serializer::Json => "json",
         Serializer::MsgPack => "msgpack",
         Serializer::Cbor => "cbor",
+    };
+    let mut details: Vec<(&str, OwnedValue)> =
+        vec![("type", transport.into()), ("serializer", serializer.into())];
+    details.push(("peer", conn.origin.to_string().into()));
+    if let Some(mqtt) = &conn.mqtt {
+        details.push(("version", mqtt.version.name().into()));
+        details.push(("client_id", (&*mqtt.client_id).into()));
+        details.push(("keep_alive", u64::from(mqtt.keep_alive_s).into()));
     }
+
+    details.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }

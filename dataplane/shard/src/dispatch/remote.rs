@@ -1,16 +1,18 @@
 //! Hands input from other shards and nodes to its part of the shard.
 
+use crate::Shard;
 use crate::conn::away::Carrier;
+use crate::mqtt::takeover;
 use crate::output::Flow;
 use crate::resume::tunnel::Far;
-use crate::service::remote;
-use crate::{Shard, mqtt};
+use crate::service::Sessions;
 use base::ids::ShardId;
 use identity::ConnId;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
 use router::dealer::lost::LostCalls;
 use router::mesh::{Batch, Feeder, Item, ToHolder, ToTunnel};
+use router::meta::gather::Asker;
 use router::relay::Loss;
 use router::relay::carry::unpack;
 use router::relay::circuit::Role;
@@ -38,7 +40,8 @@ impl Shard {
     #[inline]
     fn node_frame(&mut self, circuit: &mut Frames, bytes: &[u8]) -> Result<(), BadFrame> {
         let frame = relay::Frame::check(bytes)?;
-        self.sessions.count(Counter::RelayFramesReceived);
+        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
+        router.cx.env.metrics.count(Counter::RelayFramesReceived);
         match (frame.kind, circuit.role) {
             (Kind::ToHolder, Role::Guest) => {
                 let (op, bytes) = unpack(&frame, ToHolder::from_number)?;
@@ -46,14 +49,33 @@ impl Shard {
                 let is_known = self.resumption().guest_to_holder(from, op, bytes);
                 // The next frame has another sender.
                 self.cx().env.feeder = Feeder::Nobody;
-                remote::known(is_known)?;
+                known(is_known)?;
             }
             (Kind::ToTunnel, Role::Lane(at)) => {
                 let (op, bytes) = unpack(&frame, ToTunnel::from_number)?;
                 self.resumption().handle_tunnel_message(Far::Lane(at), frame.id, op, bytes);
             }
-            (Kind::ClientIds, _) => mqtt::takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
-            _ => remote::node_frame(&mut self.sessions, circuit, &frame)?,
+            (Kind::ClientIds, _) => takeover::claims_from_node(&mut self.sessions, circuit, &frame)?,
+            (Kind::Ask, Role::Guest) => {
+                let asker = Asker::Node { slot: circuit.slot, circuit: circuit.id, token: frame.id };
+                let query = frame.payload.args.ok_or(BadFrame::Extra)?;
+                known(meta.asked_by_node(router, asker, frame.realm, query))?;
+            }
+            // An answer that comes too late finds nobody.
+            (Kind::Tell, Role::Lane(at)) => {
+                let part = frame.payload.args.ok_or(BadFrame::Extra)?;
+                let node = router.cx.relay.node_of(at);
+                known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
+            }
+            (Kind::Hold, Role::Guest) => {
+                let &[on] = frame.extra else { return Err(BadFrame::Extra) };
+                let shards = router.cx.env.config.shards;
+                let is_ours =
+                    |it: &Feeder| matches!(it, Feeder::Here { shard, .. } if shard.index() < shards);
+                let feeder = Feeder::named(frame.id).filter(is_ours).ok_or(BadFrame::Extra)?;
+                pushback.hold_feeder(&mut router.cx, feeder, on != 0);
+            }
+            _ => router.node_frame(circuit, &frame)?,
         }
         self.sessions.settle();
         Ok(())
@@ -63,22 +85,21 @@ impl Shard {
     #[cold]
     pub(super) fn handle_losses(&mut self) {
         for loss in std::mem::take(&mut self.cx().relay.losses) {
-            let router = &mut self.sessions.router;
+            let Sessions { router, meta, pushback, .. } = &mut self.sessions;
             match loss {
                 Loss::Lane { node, at, calls, error, text } => {
-                    router
-                        .dealer
-                        .lose_calls(&mut router.cx, LostCalls::Callee(calls.into_iter(), error, text));
+                    let lost = LostCalls::Callee(calls.into_iter(), error, text);
+                    router.dealer.lose_calls(&mut router.cx, lost);
                     router.broker.acks_lost(&mut router.cx, node, at);
-                    remote::lane_lost(&mut self.sessions, node, at);
+                    meta.queries_lost(router, node, at);
                     self.resumption().tunnels_lost(at);
                 }
                 Loss::Guest { slot, circuit, calls } => {
-                    remote::circuit_lost(&mut self.sessions, slot);
-                    self.sessions.router.abandon_guest(slot, circuit, calls);
+                    pushback.clear_congestion(&mut router.cx, slot);
+                    router.abandon_guest(slot, circuit, calls);
                     self.resumption().guest_tunnels_lost(circuit);
                 }
-                Loss::Circuit { slot } => remote::circuit_lost(&mut self.sessions, slot),
+                Loss::Circuit { slot } => pushback.clear_congestion(&mut router.cx, slot),
                 Loss::Routes(source) => router.void_routes(source),
             }
         }
@@ -88,14 +109,15 @@ impl Shard {
 
     #[inline]
     pub(crate) fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
+        let Sessions { router, meta, pushback, .. } = &mut self.sessions;
         match *item {
-            Item::ClientIds { token, is_answer, id_claims: claims } => {
-                mqtt::takeover::claims_from_shard(
+            Item::ClientIds { token, is_answer, id_claims } => {
+                takeover::claims_from_shard(
                     &mut self.sessions,
                     from,
                     token,
                     is_answer,
-                    batch.bytes(claims),
+                    batch.bytes(id_claims),
                 );
             }
             Item::ToHolder { tunnel, op, bytes } => {
@@ -110,8 +132,18 @@ impl Shard {
             Item::TransportRequest { .. } | Item::TransportAnswer { .. } => {
                 self.transports().mesh_http(from, batch, item);
             }
-            _ => remote::mesh_item(&mut self.sessions, from, batch, item),
+            Item::Hold { feeder, on } => pushback.hold_feeder(&mut router.cx, feeder, on),
+            Item::Ask { realm, token, query } => {
+                meta.asked_by_shard(router, from, realm, token, batch.bytes(query));
+            }
+            Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
+            _ => router.mesh_item(from, batch, item),
         }
         self.sessions.settle();
     }
+}
+
+/// Another node has sent what no node packs, unless `is_known`.
+fn known(is_known: bool) -> Result<(), BadFrame> {
+    if is_known { Ok(()) } else { Err(BadFrame::Extra) }
 }

@@ -1,9 +1,9 @@
 //! Starts the actions of requests, and turns their outcomes into responses.
 
 use crate::gateway::connection::{Exchange, Step};
-use crate::gateway::hosted;
+use crate::gateway::hosted::{self, Submission};
 use crate::gateway::incoming::Incoming;
-use crate::gateway::outcome::{Failure, Outcome, Token};
+use crate::gateway::outcome::{Failure, Fallible, Outcome, Token};
 use crate::gateway::routing::{content, named_charset, named_media, unsupported_media};
 use crate::service::frontends::Frontends;
 use crate::session::request::Verb;
@@ -29,11 +29,7 @@ pub(super) const DECODE_NS: usize = 20;
 const FIELD_NS: usize = 300;
 
 impl<F: Frontends> Exchange<'_, F> {
-    pub fn run_action(
-        &mut self,
-        mut request: Incoming<'_>,
-        operation: &Arc<Operation>,
-    ) -> Result<(), Failure> {
+    pub fn run_action(&mut self, mut request: Incoming<'_>, operation: &Arc<Operation>) -> Fallible {
         if operation.reads(Input::Body) {
             request.content = Some(self.decode_body(&request)?);
         }
@@ -58,13 +54,13 @@ impl<F: Frontends> Exchange<'_, F> {
             Action::Publish(wamp) => return self.run_wamp(&request, operation, Verb::Publish, wamp),
             Action::Endpoint(endpoint) => {
                 let time = self.clients().config.gateway.timeout;
-                (self.endpoints.begin(self.sessions, token, &request, endpoint), time)
+                (self.begin_endpoint(token, &request, endpoint), time)
             }
             Action::Forward(forward) => {
                 let attempt = forward.connect_timeout + forward.timeout;
                 let retries = (forward.retry_timeout + attempt).saturating_mul(forward.retries);
                 let time = retries.saturating_add(attempt + BRIDGE_TIME);
-                (self.forwards.begin(self.sessions, token, &request, forward), time)
+                (self.begin_forward(token, &request, forward), time)
             }
         };
         self.state.operation = Some((operation.clone(), operation.capture(&request)));
@@ -75,7 +71,7 @@ impl<F: Frontends> Exchange<'_, F> {
         Ok(())
     }
 
-    fn decode_body(&mut self, request: &Incoming<'_>) -> Result<OwnedValue, Failure> {
+    fn decode_body(&mut self, request: &Incoming<'_>) -> Fallible<OwnedValue> {
         if request.body.is_empty() {
             return Ok(OwnedValue::Dict(Vec::new()));
         }
@@ -91,12 +87,10 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// `part`: what errors call it.
-    pub fn read_form(&mut self, part: &str, bytes: &[u8], charset: Charset) -> Result<Form, Failure> {
+    pub fn read_form(&mut self, part: &str, bytes: &[u8], charset: Charset) -> Fallible<Form> {
         let fields_max = self.clients().config.gateway.form_fields_max as usize;
-        let env = self.env();
-        let form = Form::read(bytes, charset, fields_max);
-        let form = form.map_err(|error| Failure::of_form(part, error))?;
-        env.budget.spend(bytes.len() * DECODE_NS + form.field_count() * FIELD_NS);
+        let form = Form::read(bytes, charset, fields_max).map_err(|error| Failure::of_form(part, error))?;
+        self.env().budget.spend(bytes.len() * DECODE_NS + form.field_count() * FIELD_NS);
         Ok(form)
     }
 
@@ -106,7 +100,7 @@ impl<F: Frontends> Exchange<'_, F> {
         operation: &Arc<Operation>,
         verb: Verb,
         wamp: &Wamp,
-    ) -> Result<(), Failure> {
+    ) -> Fallible {
         let made = wamp.eval(request)?;
         let options = made.options.as_dict().unwrap_or_default().iter();
         let options = options.map(|(key, value)| (key.as_str(), Field::Value(value)));
@@ -118,18 +112,13 @@ impl<F: Frontends> Exchange<'_, F> {
         self.state.operation = Some((operation.clone(), operation.capture(request)));
         self.submit(
             request.head,
-            &hosted::Submission { verb, uri: &made.uri, options: &options, payload },
+            &Submission { verb, uri: &made.uri, options: &options, payload },
             wamp.timeout,
         )
     }
 
     /// Calls or publishes in the connection's session, and waits so long for the answer; zero is the default.
-    pub fn submit(
-        &mut self,
-        head: &Request<'_>,
-        request: &hosted::Submission<'_>,
-        time: Duration,
-    ) -> Result<(), Failure> {
+    pub fn submit(&mut self, head: &Request<'_>, request: &Submission<'_>, time: Duration) -> Fallible {
         let mut options = ArrayVec::<_, OPTIONS_MAX>::new();
         if request.verb == Verb::Publish {
             options.push(("acknowledge", Field::Bool(true)));
@@ -151,14 +140,10 @@ impl<F: Frontends> Exchange<'_, F> {
         self.state.style.patience = if time.is_zero() { cx.clients.config.gateway.timeout } else { time };
         self.state.style.is_endless =
             self.state.style.streams && Procedure::of(request.uri).is_some_and(Procedure::is_stream);
-        if !hosted::submit(
-            self.sessions,
-            self.session_slot(),
-            &hosted::Submission { options: &options, ..*request },
-        ) {
-            return Err(Failure::invalid_body(
-                "arguments must be a list or a dictionary, and not nested too deeply",
-            ));
+        if !hosted::submit(self.sessions, self.session_slot(), &Submission { options: &options, ..*request })
+        {
+            let cause = "arguments must be a list or a dictionary, and not nested too deeply";
+            return Err(Failure::invalid_body(cause));
         }
         self.wait(Step::Submitted, self.state.style.patience);
         Ok(())
@@ -190,7 +175,7 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// Sends a result in the form that the operation gives it. `more`: it is progressive.
-    pub fn send_result(&mut self, result: OwnedValue, more: bool) -> Result<(), Failure> {
+    pub fn send_result(&mut self, result: OwnedValue, more: bool) -> Fallible {
         let Some((operation, mut values)) = self.state.operation.take() else { return Ok(()) };
         values.set(Input::Result, result);
         let (status, media, body) = self.render(operation.on_result(&values)?);
@@ -199,7 +184,7 @@ impl<F: Frontends> Exchange<'_, F> {
         Ok(())
     }
 
-    fn send_error(&mut self, error: &OwnedValue) -> Result<(), Failure> {
+    fn send_error(&mut self, error: &OwnedValue) -> Fallible {
         let uri = error.get("error_uri").and_then(OwnedValue::as_str).unwrap_or("bad_gateway");
         let mut status = status_of(uri);
         if let Some((operation, mut values)) = self.state.operation.take() {

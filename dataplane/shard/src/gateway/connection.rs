@@ -5,7 +5,7 @@ use crate::conn::{Conn, Phase};
 use crate::gateway::endpoints::Endpoints;
 use crate::gateway::forward::Forwards;
 use crate::gateway::login::Login;
-use crate::gateway::outcome::{Failure, Token};
+use crate::gateway::outcome::{Failure, Fallible, Token};
 use crate::gateway::respond::Style;
 use crate::output::Output;
 use crate::service::Sessions;
@@ -162,7 +162,7 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// Takes the current request one step further. Returns false if it has to wait.
-    fn read(&mut self, bytes: &mut &[u8]) -> Result<bool, Failure> {
+    fn read(&mut self, bytes: &mut &[u8]) -> Fallible<bool> {
         let body = match self.state.step {
             Step::Head if !bytes.is_empty() => return self.read_head(bytes),
             Step::LoggedIn => None,
@@ -182,7 +182,7 @@ impl<F: Frontends> Exchange<'_, F> {
         Ok(true)
     }
 
-    fn read_head(&mut self, bytes: &mut &[u8]) -> Result<bool, Failure> {
+    fn read_head(&mut self, bytes: &mut &[u8]) -> Fallible<bool> {
         self.state.style.reset();
         self.state.permit = None;
         let was_idle = self.state.reader.is_idle();
@@ -267,7 +267,7 @@ impl<F: Frontends> Exchange<'_, F> {
     pub fn abandon(&mut self) {
         if let Step::Parked(token) = self.state.step {
             self.endpoints.abandon(token);
-            self.forwards.abandon(self.sessions, token);
+            self.abandon_forward(token);
         }
         self.log_out();
     }

@@ -4,7 +4,7 @@ use crate::conn::http_side::{CALL_PATH, PUBLISH_PATH};
 use crate::gateway::actions::DECODE_NS;
 use crate::gateway::connection::Exchange;
 use crate::gateway::hosted;
-use crate::gateway::outcome::{Failure, INVALID_BODY};
+use crate::gateway::outcome::{Failure, Fallible, INVALID_BODY};
 use crate::gateway::respond::Style;
 use crate::gateway::routing::{content, named_charset, named_media};
 use crate::service::frontends::Frontends;
@@ -35,11 +35,7 @@ impl<'h> Direct<'h> {
         call.or_else(|| Some((Verb::Publish, path.strip_prefix(PUBLISH_PATH)?)))
     }
 
-    pub fn read(
-        (verb, uri): (Verb, &'h str),
-        head: &Request<'h>,
-        style: &mut Style,
-    ) -> Result<Self, Failure> {
+    pub fn read((verb, uri): (Verb, &'h str), head: &Request<'h>, style: &mut Style) -> Fallible<Self> {
         let invalid = |part: &str| Failure::new(400, "invalid_request", format!("{part} is malformed"));
         let media = named_media(head)?;
         let serializer = media.serializer().unwrap_or(Serializer::Json);
@@ -68,12 +64,7 @@ impl<'h> Direct<'h> {
 }
 
 impl<F: Frontends> Exchange<'_, F> {
-    pub fn run_direct(
-        &mut self,
-        head: &Request<'_>,
-        direct: &Direct<'_>,
-        body: &[u8],
-    ) -> Result<(), Failure> {
+    pub fn run_direct(&mut self, head: &Request<'_>, direct: &Direct<'_>, body: &[u8]) -> Fallible {
         let Direct { verb, serializer, .. } = *direct;
         let (media, body) = content(direct.media, body);
         let [args, kwargs] = match (media, body) {
@@ -107,7 +98,7 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 }
 
-fn open_envelope(serializer: Serializer, body: &[u8]) -> Result<[Option<Cow<'_, [u8]>>; 2], Failure> {
+fn open_envelope(serializer: Serializer, body: &[u8]) -> Fallible<[Option<Cow<'_, [u8]>>; 2]> {
     const PARTS: [&str; 2] = ["args", "kwargs"];
     let envelope = OwnedValue::decode(serializer, body).map_err(Failure::invalid_body)?;
     if !envelope.as_dict().is_some_and(|all| all.iter().all(|(key, _)| PARTS.contains(&key.as_str()))) {

@@ -6,8 +6,10 @@
 //! ```
 //! Invariant: a connection has at most one password with the logins thread, so each answer finds its request.
 
+use crate::conn::conns::Conns;
 use crate::conn::logins::logins_max;
 use crate::gateway::Gateway;
+use crate::gateway::connection::Exchange;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Outcome, Token};
 use crate::gateway::routing::named_charset;
@@ -23,6 +25,7 @@ use identity::{ConnId, Origin, Slot};
 use model::metrics::Counter;
 use model::security::order::{ADMIN_REALM, Asker, Order};
 use model::uplink::{Class, Request};
+use router::context::Context;
 use router::env::ShardEnv;
 use router::uplink::Waiter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,28 +55,32 @@ struct Parked {
     logins: Vec<(&'static str, String, Password)>,
 }
 
-impl Endpoints {
+impl<F: Frontends> Exchange<'_, F> {
     /// Answers a request, or returns `None` to park it.
-    pub(super) fn begin(
+    pub fn begin_endpoint(
         &mut self,
-        sessions: &mut Sessions<impl Frontends>,
         token: Token,
         request: &Incoming<'_>,
         endpoint: &Endpoint,
     ) -> Option<Outcome> {
         // A wave of ordinary requests waits as other logins do.
         let bytes = request.body.len() + request.head.query.len() + request.head.cookies().len();
-        let share = logins_max(&sessions.router.cx.env) as usize;
+        let share = logins_max(self.env()) as usize;
         let parked_max =
             if bytes <= LOGIN_PLACE_BYTES { share.max(PARKED_LONG_MAX) } else { PARKED_LONG_MAX };
-        if self.parked.len() >= parked_max || self.checks_for(sessions.conn(token.slot).id) {
+        if self.endpoints.parked.len() >= parked_max
+            || self.endpoints.checks_for(self.sessions.conn(token.slot).id)
+        {
             return Some(unavailable());
         }
-        let refusal =
-            Parked::read(token, request, endpoint).map(|parked| self.advance(sessions, parked)).err();
-        refusal.inspect(|refusal| log_refusal(sessions, request.peer, refusal, None))
-    }
+        let parked = Parked::read(token, request, endpoint);
+        let refusal = parked.map(|parked| self.endpoints.advance(self.sessions, parked)).err();
 
+        refusal.inspect(|refusal| log_refusal(&mut self.sessions.router.cx, request.peer, refusal, None))
+    }
+}
+
+impl Endpoints {
     /// Forgets a parked request whose client has left or whose time is over.
     pub(super) fn abandon(&mut self, token: Token) {
         self.parked.remove(&token.number);
@@ -120,11 +127,8 @@ impl Gateway {
     }
 
     #[cold]
-    pub fn password_checked(
-        &mut self,
-        sessions: &mut Sessions<impl Frontends>,
-        Answer { conn, outcome }: Answer,
-    ) {
+    pub fn password_checked(&mut self, sessions: &mut Sessions<impl Frontends>, answer: Answer) {
+        let Answer { conn, outcome } = answer;
         let Some((number, keyword)) = self.endpoints.checks.remove(&(conn.slot, conn.generation)) else {
             return;
         };
@@ -175,7 +179,7 @@ impl Gateway {
     }
 
     fn answer(&mut self, sessions: &mut Sessions<impl Frontends>, parked: &Parked, outcome: Outcome) {
-        log_refusal(sessions, parked.peer, &outcome, parked.cause.as_deref());
+        log_refusal(&mut sessions.router.cx, parked.peer, &outcome, parked.cause.as_deref());
         self.finish(sessions, parked.token, outcome);
     }
 }
@@ -198,21 +202,15 @@ impl Parked {
         if realm == ADMIN_REALM {
             return Err(error(403, "access_denied", "the gateway does not serve this realm"));
         }
-        let order = |procedure, kwargs| Self {
-            token,
-            peer: request.peer,
-            cause: None,
-            realm: realm.clone(),
-            procedure,
-            kwargs,
-            logins: Vec::new(),
+        let order = |procedure, kwargs| {
+            let (peer, realm) = (request.peer, realm.clone());
+            Self { token, peer, cause: None, realm, procedure, kwargs, logins: Vec::new() }
         };
         let of_browser = |procedure, provider: &str| {
             let (query, cookies) = (parse_form(request.head.query.as_bytes()), request.head.cookies());
-            Ok(order(
-                procedure,
-                vec![("provider", provider.into()), ("query", query), ("cookies", (*cookies).into())],
-            ))
+            let kwargs =
+                vec![("provider", provider.into()), ("query", query), ("cookies", (*cookies).into())];
+            Ok(order(procedure, kwargs))
         };
         match endpoint {
             Endpoint::Token => order("oauth2.token", Vec::new()).with_form(request),
@@ -239,11 +237,8 @@ impl Parked {
         // A parameter without a value counts as omitted (RFC 6749, 3.2).
         let field = |name: &str| form.get(name)?.as_str().filter(|text| !text.is_empty());
         let login = |keyword, name: &str, password: &str| {
-            Some((
-                keyword,
-                field(name)?.to_owned(),
-                Password { text: field(password)?.to_owned(), unescaped: None },
-            ))
+            let password = Password { text: field(password)?.to_owned(), unescaped: None };
+            Some((keyword, field(name)?.to_owned(), password))
         };
         if field("grant_type") == Some("password") {
             let missing = || error(400, "invalid_request", "username or password is missing");
@@ -272,19 +267,13 @@ impl std::fmt::Debug for Parked {
 }
 
 /// Logs an outcome if it is an error. `cause` replaces the texts that are vague on purpose.
-fn log_refusal(
-    sessions: &mut Sessions<impl Frontends>,
-    peer: Origin,
-    outcome: &Outcome,
-    cause: Option<&str>,
-) {
+fn log_refusal(cx: &mut Context<Conns>, peer: Origin, outcome: &Outcome, cause: Option<&str>) {
     let Outcome::Response { status: 400.., body, .. } = outcome else { return };
     let Ok(error) = OwnedValue::decode(Serializer::Json, body) else { return };
     let [Some(code), Some(text)] = ["error", "error_description"].map(|key| error.get(key)?.as_str()) else {
         return;
     };
     let text = cause.filter(|_| matches!(code, "invalid_client" | "invalid_grant")).unwrap_or(text);
-    let cx = &mut sessions.router.cx;
     cx.clients.log_refusal(&cx.env, peer, &format_args!("OAuth2 {code}: {text}"));
 }
 

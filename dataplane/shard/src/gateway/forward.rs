@@ -4,7 +4,7 @@ use crate::gateway::Gateway;
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted::{self, Submission};
 use crate::gateway::incoming::Incoming;
-use crate::gateway::outcome::{Failure, Outcome, Token};
+use crate::gateway::outcome::{Failure, Fallible, Outcome, Token};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::request::Verb;
@@ -25,11 +25,10 @@ pub(crate) struct Forwards {
     open: BTreeMap<u64, Token>,
 }
 
-impl Forwards {
+impl<F: Frontends> Exchange<'_, F> {
     /// Answers a request, or returns `None` to park it.
-    pub(super) fn begin(
+    pub fn begin_forward(
         &mut self,
-        sessions: &mut Sessions<impl Frontends>,
         token: Token,
         request: &Incoming<'_>,
         forward: &Forward,
@@ -38,29 +37,27 @@ impl Forwards {
             Ok(argument) => OwnedValue::list([argument]).to_bytes(Serializer::MsgPack),
             Err(failure) => return Some(Outcome::Failed(failure)),
         };
-        let cx = &mut sessions.router.cx;
+        let cx = &mut self.sessions.router.cx;
         cx.env.budget.spend(REQUEST_NS + args.len());
         if cx.clients.config.listeners.iter().all(|listener| args.len() > listener.message_max as usize) {
             return Some(Outcome::Failed(Problem::TooLarge.into()));
         }
         let realm = cx.routes.realm_of(RealmId::of(&request.route.realm));
-        sessions.router.dealer.call_bridge(cx, token.number, realm, &args);
-        self.open.insert(token.number, token);
+        self.sessions.router.dealer.call_bridge(cx, token.number, realm, &args);
+        self.forwards.open.insert(token.number, token);
         None
     }
 
     /// Forgets a parked request whose client has left or whose time is over.
-    pub(super) fn abandon(&mut self, sessions: &mut Sessions<impl Frontends>, token: Token) {
-        if self.open.remove(&token.number).is_some() {
-            sessions.router.dealer.cancel_own(&mut sessions.router.cx, token.number);
+    pub fn abandon_forward(&mut self, token: Token) {
+        if self.forwards.open.remove(&token.number).is_some() {
+            self.sessions.router.dealer.cancel_own(&mut self.sessions.router.cx, token.number);
         }
     }
-}
 
-impl<F: Frontends> Exchange<'_, F> {
     /// Returns true if the request may be forwarded; otherwise the connection waits for the decision.
     /// The session asks by a call without effect, so grants, limits and the authorizer apply as to any other.
-    pub fn authorize_forward(&mut self, route: &Route) -> Result<bool, Failure> {
+    pub fn authorize_forward(&mut self, route: &Route) -> Fallible<bool> {
         if self.state.permit.as_ref() == Some(&route.spec) {
             return Ok(true);
         }
@@ -68,11 +65,8 @@ impl<F: Frontends> Exchange<'_, F> {
             return Err(Failure::route_changed());
         }
         let (uri, payload) = (route.forward_uri(), Payload { args: None, kwargs: None });
-        hosted::submit(
-            self.sessions,
-            self.session_slot(),
-            &Submission { verb: Verb::Call, uri: &uri, options: &[], payload },
-        );
+        let request = Submission { verb: Verb::Call, uri: &uri, options: &[], payload };
+        hosted::submit(self.sessions, self.session_slot(), &request);
         self.state.permit = Some(route.spec.clone());
         let time = self.clients().config.gateway.timeout;
         self.wait(Step::Authorizing, time);
@@ -95,7 +89,7 @@ impl Gateway {
     }
 }
 
-fn argument(request: &Incoming<'_>, forward: &Forward) -> Result<OwnedValue, Failure> {
+fn argument(request: &Incoming<'_>, forward: &Forward) -> Fallible<OwnedValue> {
     let ForwardRequest { method, url, mut headers, body } = forward.eval(request)?;
     // The client's coding goes with the client's body.
     if body.is_some() {
@@ -158,16 +152,13 @@ fn outcome(BridgeAnswer { error, value, .. }: BridgeAnswer) -> Outcome {
         return if status < Some(400) { Outcome::Result(value) } else { Outcome::Error(value) };
     };
     let text = value.as_str().unwrap_or_default().to_owned();
+    let unavailable = |text| Failure::new(503, wamp::UNAVAILABLE, text);
     Outcome::Failed(match error {
         RouterError::NoSuchProcedure => {
-            Failure::new(503, wamp::UNAVAILABLE, "the bridge is down, or no upstream.realm names this realm")
+            unavailable("the bridge is down, or no upstream.realm names this realm".into())
         }
-        RouterError::Unavailable | RouterError::NoAvailableCallee => {
-            Failure::new(503, wamp::UNAVAILABLE, text)
-        }
-        RouterError::Custom(uri) if uri == "signalbox.error.too_many_requests" => {
-            Failure::new(503, wamp::UNAVAILABLE, text)
-        }
+        RouterError::Unavailable | RouterError::NoAvailableCallee => unavailable(text),
+        RouterError::Custom(uri) if uri == "signalbox.error.too_many_requests" => unavailable(text),
         RouterError::Timeout => Failure::new(504, wamp::TIMEOUT, text),
         RouterError::InvalidArgument => Failure::new(400, "invalid_request", text),
         RouterError::PayloadTooLarge => Problem::TooLarge.into(),

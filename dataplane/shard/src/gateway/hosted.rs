@@ -111,13 +111,8 @@ pub(super) fn take_reply(sessions: &mut Sessions<impl Frontends>, id: ConnId) ->
         sessions.relieve(id.slot);
         return Some(reply);
     }
-    let is_open = sessions
-        .router
-        .cx
-        .clients
-        .get(id)
-        .is_some_and(|conn| matches!(conn.phase, Phase::Login | Phase::Open));
-    (!is_open).then(|| ended(Cause::Unavailable, TRY_LATER))
+    let phase = sessions.router.cx.clients.get(id).map(|conn| conn.phase);
+    (!matches!(phase, Some(Phase::Login | Phase::Open))).then(|| ended(Cause::Unavailable, TRY_LATER))
 }
 
 pub(crate) fn welcome(cx: &mut Context<Conns>, slot: Slot, joining: &Joining) {

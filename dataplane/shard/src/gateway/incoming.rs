@@ -35,19 +35,8 @@ impl<F: Frontends> Exchange<'_, F> {
     pub fn incoming<'a>(&mut self, head: &'a Request<'a>, route: &'a Route, path: &'a str) -> Incoming<'a> {
         let (id, is_foreign) = (self.env().global_id(), self.state.style.is_foreign);
         let (peer, is_tls) = (self.conn().origin, self.conn().tls.is_some());
-        Incoming {
-            head,
-            route,
-            path,
-            body: &[],
-            peer,
-            is_tls,
-            is_foreign,
-            id,
-            content: None,
-            query: None,
-            member: None,
-        }
+        let (body, content, query, member) = (&[], None, None, None);
+        Incoming { head, route, path, body, peer, is_tls, is_foreign, id, content, query, member }
     }
 }
 

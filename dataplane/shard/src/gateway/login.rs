@@ -2,7 +2,7 @@
 
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted::{self, Visitor};
-use crate::gateway::outcome::Failure;
+use crate::gateway::outcome::{Failure, Fallible};
 use crate::gateway::respond::Style;
 use crate::service::frontends::Frontends;
 use apispec::Security;
@@ -62,15 +62,12 @@ enum Scheme {
 impl<'h> Shown<'h> {
     /// Finds the credentials that `security` asks for; without it, any. Browsers add cookies and passwords to
     /// the requests of every page, so those of foreign pages are ignored.
-    pub fn read(head: &Request<'h>, security: Option<&Security>, style: &mut Style) -> Result<Self, Failure> {
+    pub fn read(head: &Request<'h>, security: Option<&Security>, style: &mut Style) -> Fallible<Self> {
         let is_foreign = style.is_foreign;
         let authorization = head.header("authorization");
         let of = |scheme| move |secret: &'h str| (scheme, Cow::Borrowed(secret));
-        let basic = || {
-            authorization
-                .filter(|it| !is_foreign && after_scheme(it, "basic").is_some())
-                .map(of(Scheme::Basic))
-        };
+        let is_basic = |header: &&str| !is_foreign && after_scheme(header, "basic").is_some();
+        let basic = || authorization.filter(is_basic).map(of(Scheme::Basic));
         let bearer = || after_scheme(authorization?, "bearer").map(of(Scheme::Bearer));
         let key = |name: &str| {
             head.header(name).map(|key| after_scheme(key, "bearer").unwrap_or(key)).map(of(Scheme::ApiKey))
@@ -132,7 +129,7 @@ impl<F: Frontends> Exchange<'_, F> {
         realm: Option<&str>,
         serializer: Serializer,
         shown: &Shown<'_>,
-    ) -> Result<bool, Failure> {
+    ) -> Fallible<bool> {
         let origin = self.conn().origin;
         let cx = &self.sessions.router.cx;
         let (config, now) = (&cx.clients.config, cx.env.now);
@@ -164,23 +161,13 @@ impl<F: Frontends> Exchange<'_, F> {
         };
         session.slot.0 += slots.start;
         let tls = self.conn().tls_identity().filter(|_| !shown.is_foreign);
-        hosted::open(
-            self.sessions,
-            session,
-            Visitor { host: self.slot, realm: &realm, serializer, presented, tls, is_foreign_page },
-        );
+        let visitor = Visitor { host: self.slot, realm: &realm, serializer, presented, tls, is_foreign_page };
+        hosted::open(self.sessions, session, visitor);
         let Shown { scheme, is_foreign, .. } = *shown;
         let shown = Shown { scheme, secret: shown.secret.to_string().into(), is_foreign };
-        self.state.login = Some(Login {
-            session,
-            serializer,
-            realm,
-            origin,
-            shown,
-            is_foreign_page,
-            since: now,
-            member: None,
-        });
+        let login =
+            Login { session, serializer, realm, origin, shown, is_foreign_page, since: now, member: None };
+        self.state.login = Some(login);
         self.wait(Step::LoggingIn, time);
         Ok(false)
     }
@@ -225,7 +212,7 @@ impl<F: Frontends> Exchange<'_, F> {
 
     /// The client that has logged in. A realm without users takes everybody for anonymous, whatever
     /// they show, which only an open route accepts.
-    pub fn member(&self, is_open: bool) -> Result<Rc<Member>, Failure> {
+    pub fn member(&self, is_open: bool) -> Fallible<Rc<Member>> {
         let member = self.state.login.as_ref().and_then(|login| login.member.clone());
         member.filter(|member| is_open || !member.identity.is_anonymous()).ok_or_else(|| {
             unauthenticated("this path needs a user, but the realm took the client for anonymous")
@@ -235,10 +222,8 @@ impl<F: Frontends> Exchange<'_, F> {
 
 /// The rest of a header that begins with this scheme of authentication.
 pub(super) fn after_scheme<'h>(header: &'h str, scheme: &str) -> Option<&'h str> {
-    header
-        .split_once(' ')
-        .filter(|(named, _)| named.eq_ignore_ascii_case(scheme))
-        .map(|(_, rest)| rest.trim())
+    let (named, rest) = header.split_once(' ')?;
+    named.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }
 
 fn missing(security: Option<&Security>, is_foreign: bool) -> Failure {

@@ -9,6 +9,9 @@ use std::borrow::Cow;
 
 pub(super) const INVALID_BODY: &str = "invalid_body";
 
+/// The result of a step in serving a request.
+pub(super) type Fallible<T = ()> = Result<T, Failure>;
+
 /// Names a parked request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Token {
@@ -22,15 +25,12 @@ pub(crate) struct Token {
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// Sent as it is. Names of headers are in lower case.
-    Response {
-        status: u16,
-        headers: Headers,
-        body: Vec<u8>,
-    },
+    Response { status: u16, headers: Headers, body: Vec<u8> },
     /// `action.result`, for the operation's `on_result`.
     Result(OwnedValue),
     /// `action.error`, for the operation's `on_error`.
     Error(OwnedValue),
+    /// An error in the gateway's own shape.
     Failed(Failure),
 }
 

@@ -3,7 +3,7 @@
 use crate::conn::hosted::{Body, Reply};
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted;
-use crate::gateway::outcome::{Failure, Outcome};
+use crate::gateway::outcome::{Failure, Fallible, Outcome};
 use crate::service::frontends::Frontends;
 use base::uri::wamp;
 use codec::http::media_type;
@@ -25,7 +25,7 @@ impl<F: Frontends> Exchange<'_, F> {
         true
     }
 
-    fn handle_reply(&mut self, reply: Reply, from: Serializer) -> Result<(), Failure> {
+    fn handle_reply(&mut self, reply: Reply, from: Serializer) -> Fallible {
         let (step, is_direct) = (self.state.step, self.state.operation.is_none());
         match reply {
             Reply::Joined { authextra } => self.joined(authextra),
@@ -40,11 +40,10 @@ impl<F: Frontends> Exchange<'_, F> {
             Reply::Result { .. } if step == Step::Authorizing => self.state.step = Step::LoggedIn,
             _ if !matches!(step, Step::Authorizing | Step::Submitted | Step::Streaming) => {}
             Reply::Result { request, more, body } => {
-                match is_direct {
-                    true => self.pass_result(from, body.payload(), more)?,
-                    false => {
-                        self.send_result(tree(("request_id", request.into()), from, &body, more)?, more)?
-                    }
+                if is_direct {
+                    self.pass_result(from, body.payload(), more)?;
+                } else {
+                    self.send_result(tree(("request_id", request.into()), from, &body, more)?, more)?;
                 }
                 self.env().pool.put_back(body.bytes);
             }
@@ -76,15 +75,11 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// Sends a result without decoding its payload.
-    fn pass_result(&mut self, from: Serializer, payload: Payload<'_>, more: bool) -> Result<(), Failure> {
+    fn pass_result(&mut self, from: Serializer, payload: Payload<'_>, more: bool) -> Fallible {
         let to = self.state.style.serializer;
         let mut room = self.env().pool.buffer();
-        let payload = match from == to {
-            true => payload,
-            false => {
-                transcode::payload(from, payload, to, &mut room).map_err(|_| Failure::untranslatable())?
-            }
-        };
+        let payload = if from == to { Ok(payload) } else { transcode::payload(from, payload, to, &mut room) };
+        let payload = payload.map_err(|_| Failure::untranslatable())?;
         let (no_args, no_kwargs) = (NO_ARGS, NO_KWARGS);
         let args = payload.args.map_or(Field::Value(&no_args), Field::Encoded);
         let kwargs = payload.kwargs.map_or(Field::Value(&no_kwargs), Field::Encoded);
@@ -103,11 +98,9 @@ impl<F: Frontends> Exchange<'_, F> {
 }
 
 /// A result or an error as expressions see it. `more`: it is progressive.
-fn tree(first: (&str, OwnedValue), from: Serializer, body: &Body, more: bool) -> Result<OwnedValue, Failure> {
+fn tree(first: (&str, OwnedValue), from: Serializer, body: &Body, more: bool) -> Fallible<OwnedValue> {
     let part = |bytes: Option<&[u8]>, absent| {
-        bytes.map_or(Ok(absent), |bytes| {
-            OwnedValue::decode(from, bytes).map_err(|_| Failure::untranslatable())
-        })
+        bytes.map_or(Ok(absent), |it| OwnedValue::decode(from, it)).map_err(|_| Failure::untranslatable())
     };
     let (args, kwargs) = (part(body.payload().args, NO_ARGS)?, part(body.payload().kwargs, NO_KWARGS)?);
     let attributes = unpacked(&body.ppt).filter_map(|(key, field)| match field {

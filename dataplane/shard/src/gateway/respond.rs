@@ -1,7 +1,7 @@
 //! Writes responses: whole ones, errors, and streams of progressive results.
 
 use crate::gateway::connection::{Exchange, Step};
-use crate::gateway::outcome::Failure;
+use crate::gateway::outcome::{Failure, Fallible};
 use crate::service::frontends::Frontends;
 use apispec::Headers;
 use codec::http::answer::{self, Manner};
@@ -102,12 +102,7 @@ impl Style {
     }
 
     /// Chooses the format of the response.
-    pub fn negotiate(
-        &mut self,
-        head: &Request<'_>,
-        provides: &[Serializer],
-        may_stream: bool,
-    ) -> Result<(), Failure> {
+    pub fn negotiate(&mut self, head: &Request<'_>, provides: &[Serializer], may_stream: bool) -> Fallible {
         let accept = head.header("accept");
         self.streams = may_stream && !self.is_head && accept.is_some_and(|it| it.contains(EVENT_STREAM));
         if !self.streams {
@@ -225,9 +220,8 @@ impl<F: Frontends> Exchange<'_, F> {
     /// Sends an error in the gateway's own shape, with the payload of the WAMP error that caused it.
     pub fn fail(&mut self, failure: &Failure, cause: Option<&OwnedValue>) {
         let mut fields = vec![("code", Field::Str(&failure.code)), ("message", Field::Str(&failure.message))];
-        fields.extend(
-            ["args", "kwargs"].into_iter().filter_map(|key| Some((key, Field::Value(cause?.get(key)?)))),
-        );
+        let part = |key| Some((key, Field::Value(cause?.get(key)?)));
+        fields.extend(["args", "kwargs"].into_iter().filter_map(part));
         let mut body = Vec::new();
         encode::dict(Serializer::Json, &mut body, &fields);
         self.state.style.forget_content();

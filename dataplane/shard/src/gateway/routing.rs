@@ -6,7 +6,7 @@ use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::direct::Direct;
 use crate::gateway::incoming::Incoming;
 use crate::gateway::login::Shown;
-use crate::gateway::outcome::Failure;
+use crate::gateway::outcome::{Failure, Fallible};
 use crate::service::frontends::Frontends;
 use apispec::{Action, Charset, Input, Media, Method, Route, Security};
 use codec::http::{HeaderRoom, Problem, Request, answer};
@@ -28,12 +28,7 @@ struct Body<'r, 'b> {
 impl<F: Frontends> Exchange<'_, F> {
     /// Serves a request as far as possible. After waiting for its login or its body (`whole`) it starts over,
     /// so it always runs by the current routes.
-    pub fn serve<'b>(
-        &mut self,
-        head: &[u8],
-        whole: Option<Cow<'b, [u8]>>,
-        rest: &mut &'b [u8],
-    ) -> Result<(), Failure> {
+    pub fn serve<'b>(&mut self, head: &[u8], whole: Option<Cow<'b, [u8]>>, rest: &mut &'b [u8]) -> Fallible {
         forwarded::follow_proxy(&mut self.sessions.router.cx.clients, self.slot, head);
         let mut room = HeaderRoom::default();
         let head = Request::parse(head, &mut room)?;
@@ -53,7 +48,7 @@ impl<F: Frontends> Exchange<'_, F> {
         }
     }
 
-    fn serve_direct(&mut self, head: &Request<'_>, path: &str, body: Body<'_, '_>) -> Result<(), Failure> {
+    fn serve_direct(&mut self, head: &Request<'_>, path: &str, body: Body<'_, '_>) -> Fallible {
         let target = Direct::target(path).ok_or(Problem::Path)?;
         if head.method != "POST" {
             return self.list_methods(head, "POST, OPTIONS");
@@ -72,13 +67,7 @@ impl<F: Frontends> Exchange<'_, F> {
         Ok(())
     }
 
-    fn serve_route(
-        &mut self,
-        head: &Request<'_>,
-        route: &Route,
-        path: &str,
-        body: Body<'_, '_>,
-    ) -> Result<(), Failure> {
+    fn serve_route(&mut self, head: &Request<'_>, route: &Route, path: &str, body: Body<'_, '_>) -> Fallible {
         let mut request = self.incoming(head, route, path);
         if *route.realm == *ADMIN_REALM {
             return Err(Problem::Path.into());
@@ -135,7 +124,7 @@ impl<F: Frontends> Exchange<'_, F> {
         Body { mut whole, rest }: Body<'_, 'b>,
         bytes_max: usize,
         time: Duration,
-    ) -> Result<Option<Cow<'b, [u8]>>, Failure> {
+    ) -> Fallible<Option<Cow<'b, [u8]>>> {
         if whole.is_none() {
             let cx = &mut self.sessions.router.cx;
             let message_max = cx.clients.listener(self.slot).message_max as usize;
@@ -153,7 +142,7 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     /// Answers OPTIONS, or refuses another method that the path does not have.
-    fn list_methods(&mut self, head: &Request<'_>, allow: &str) -> Result<(), Failure> {
+    fn list_methods(&mut self, head: &Request<'_>, allow: &str) -> Fallible {
         let style = &mut self.state.style;
         style.suggest("allow", allow);
         if head.method != "OPTIONS" {
@@ -170,7 +159,7 @@ impl<F: Frontends> Exchange<'_, F> {
 }
 
 /// The format that a request names for its body. Browsers name `text/plain` unless told otherwise.
-pub(super) fn named_media(head: &Request<'_>) -> Result<Media, Failure> {
+pub(super) fn named_media(head: &Request<'_>) -> Fallible<Media> {
     match head.header("content-type") {
         Some(named) if !named.get(..10).is_some_and(|start| start.eq_ignore_ascii_case("text/plain")) => {
             Media::parse(named).ok_or_else(unsupported_media)

@@ -141,34 +141,26 @@ impl<F: Frontends> Serving<'_, F> {
     /// Reads the next part of a request. Returns false if more bytes are needed.
     fn next_request(&mut self, slot: Slot, bytes: &mut &[u8]) -> Result<bool, Problem> {
         let connection = self.state.connection(slot);
-        match connection.step {
-            Step::Body(target, content) => match connection.reader.body(bytes)? {
-                None => Ok(false),
-                Some(body) => {
-                    self.serve_request(slot, target, content, &body);
-                    Ok(true)
-                }
-            },
-            _ => {
-                let was_idle = connection.reader.is_idle();
-                let bytes_max = self.sessions.router.cx.env.config.limits.http_head_max as usize;
-                let head = connection.reader.head_in_place(bytes, bytes_max)?;
-                if was_idle && (head.is_some() || !connection.reader.is_idle()) {
-                    let cx = &mut self.sessions.router.cx;
-                    cx.clients.set_deadline(&cx.env, slot, cx.clients.config.timeouts.login);
-                }
-                let Some(head) = head else { return Ok(false) };
-                let cx = &mut self.sessions.router.cx;
-                if is_for_gateway(&cx.clients, cx.clients.listener(slot), &head) {
-                    connection.held = [&head[..], std::mem::take(bytes)].concat();
-                    connection.step = Step::Misdirected;
-                    return Ok(false);
-                }
-                forwarded::follow_proxy(&mut cx.clients, slot, &head);
-                self.take_head(slot, &Head::parse(&head)?)?;
-                Ok(true)
-            }
+        if let Step::Body(target, content) = connection.step {
+            let Some(body) = connection.reader.body(bytes)? else { return Ok(false) };
+            self.serve_request(slot, target, content, &body);
+            return Ok(true);
         }
+        let (cx, was_idle) = (&mut self.sessions.router.cx, connection.reader.is_idle());
+        let head = connection.reader.head_in_place(bytes, cx.env.config.limits.http_head_max as usize)?;
+        if was_idle && (head.is_some() || !connection.reader.is_idle()) {
+            cx.clients.set_deadline(&cx.env, slot, cx.clients.config.timeouts.login);
+        }
+        let Some(head) = head else { return Ok(false) };
+        if is_for_gateway(&cx.clients, cx.clients.listener(slot), &head) {
+            connection.held = [&head[..], std::mem::take(bytes)].concat();
+            connection.step = Step::Misdirected;
+            return Ok(false);
+        }
+        forwarded::follow_proxy(&mut cx.clients, slot, &head);
+        self.take_head(slot, &Head::parse(&head)?)?;
+
+        Ok(true)
     }
 
     /// Handles a well-formed request head. Errors are answered before the connection is closed.
@@ -189,13 +181,8 @@ impl<F: Frontends> Serving<'_, F> {
         }
         let is_preflight = admits && head.method == Method::Options && head.length.is_none();
         if let Some(target) = head.target.filter(|_| is_preflight) {
-            let mut out = Vec::new();
-            answer::preflight(
-                &self.state.connection(slot).manner,
-                cx.env.unix_ms(),
-                target.method(),
-                &mut out,
-            );
+            let (manner, mut out) = (&self.state.connection(slot).manner, Vec::new());
+            answer::preflight(manner, cx.env.unix_ms(), target.method(), &mut out);
             self.answer_request(slot, &out);
             return Ok(());
         }
@@ -285,62 +272,51 @@ impl<F: Frontends> Serving<'_, F> {
             Ok(opening) => opening,
             Err(problem) => return self.refuse_with(slot, problem, true),
         };
-        match self.open_transport(slot, kind, opening) {
-            None => self.refuse_with(slot, Problem::Unavailable, true),
-            Some(id) => {
-                let cx = &mut self.sessions.router.cx;
-                cx.clients.keep_credentials(Slot(id.slot), credentials);
-                let transport = cx.clients.at(Slot(id.slot));
-                transport.origin = transport.origin.for_page(self.state.connection(slot).is_foreign_page);
-                let body = http::opened(opening, id);
-                self.answer(slot, "200 OK", media_type(Serializer::Json), body.as_bytes());
-            }
-        }
+        let Some(id) = self.open_transport(slot, kind, opening) else {
+            return self.refuse_with(slot, Problem::Unavailable, true);
+        };
+        self.sessions.router.cx.clients.keep_credentials(Slot(id.slot), credentials);
+        let transport = self.sessions.conn(Slot(id.slot));
+        transport.origin = transport.origin.for_page(self.state.connection(slot).is_foreign_page);
+        self.answer(slot, "200 OK", media_type(Serializer::Json), http::opened(opening, id).as_bytes());
     }
 
     /// Handles a transport's response to the current request. Ignores it if the connection has ended, which
     /// the transport is told separately.
     pub(crate) fn handle_response(&mut self, conn: ConnId, tell: TransportAnswer, bytes: &[u8]) {
+        use TransportAnswer::{Accepted, Begin, Empty, End, Events, Messages, Refused};
         let slot = conn.slot;
         if !self.sessions.router.cx.clients.get(conn).is_some_and(|conn| conn.phase == Phase::Http) {
             return;
         }
         let is_204 = settings(self.sessions).is_some_and(|http| http.accepts_without_content);
+        let interval = ping_interval(self.sessions);
         let connection = self.state.connection(slot);
         if !matches!(connection.step, Step::Asked | Step::Stream) {
             return;
         }
         match tell {
-            TransportAnswer::Messages(_) | TransportAnswer::Events => connection.carrying = true,
-            TransportAnswer::Begin => {}
-            TransportAnswer::Accepted
-            | TransportAnswer::Empty
-            | TransportAnswer::Refused(_)
-            | TransportAnswer::End => connection.asked = None,
+            Messages(_) | Events => connection.carrying = true,
+            Begin => {}
+            Accepted | Empty | Refused(_) | End => connection.asked = None,
         }
-        let mut out = Vec::new();
+        let (cx, mut out) = (&mut self.sessions.router.cx, Vec::new());
         match tell {
-            TransportAnswer::Accepted if !is_204 => self.answer(slot, "202 Accepted", "", &[]),
-            TransportAnswer::Accepted | TransportAnswer::Empty => {
-                self.answer(slot, "204 No Content", "", &[])
-            }
-            TransportAnswer::Refused(problem) => self.refuse_with(slot, problem, true),
-            TransportAnswer::Messages(serializer) => {
-                self.answer(slot, "200 OK", media_type(serializer), bytes)
-            }
-            TransportAnswer::Begin => {
+            Accepted if !is_204 => self.answer(slot, "202 Accepted", "", &[]),
+            Accepted | Empty => self.answer(slot, "204 No Content", "", &[]),
+            Refused(problem) => self.refuse_with(slot, problem, true),
+            Messages(serializer) => self.answer(slot, "200 OK", media_type(serializer), bytes),
+            Begin => {
                 connection.step = Step::Stream;
-                answer::begin_stream(&connection.manner, self.sessions.router.cx.env.unix_ms(), &mut out);
-                let (interval, cx) = (ping_interval(self.sessions), &mut self.sessions.router.cx);
+                answer::begin_stream(&connection.manner, cx.env.unix_ms(), &mut out);
                 cx.clients.push_bytes(&mut cx.env, slot, &out);
                 cx.clients.set_deadline(&cx.env, slot, interval);
             }
-            TransportAnswer::Events => {
+            Events => {
                 answer::stream(&connection.manner, bytes, &mut out);
-                let cx = &mut self.sessions.router.cx;
                 cx.clients.push_bytes(&mut cx.env, slot, &out);
             }
-            TransportAnswer::End => {
+            End => {
                 answer::stream(&connection.manner, bytes, &mut out);
                 answer::end_stream(&connection.manner, &mut out);
                 // Before HTTP/1.1 a stream ends with its connection.

@@ -93,12 +93,8 @@ impl Staged {
     /// Removes the messages that were sent. Returns their length in the queue.
     pub fn commit(&mut self) -> usize {
         self.at = self.next;
-        while self
-            .buf
-            .segments
-            .get(self.at.segment)
-            .is_some_and(|segment| segment.as_slice().len() == self.at.offset)
-        {
+        let segments = &self.buf.segments;
+        while segments.get(self.at.segment).is_some_and(|it| it.as_slice().len() == self.at.offset) {
             self.at = Cursor { segment: self.at.segment + 1, offset: 0 };
         }
         std::mem::take(&mut self.under_way)

@@ -56,15 +56,10 @@ impl Transport {
 }
 
 impl<F: Frontends> Serving<'_, F> {
-    /// Opens a transport for the client connected in slot `connection`.
-    pub(crate) fn open_transport(
-        &mut self,
-        connection: Slot,
-        kind: Kind,
-        opening: Opening,
-    ) -> Option<TransportId> {
+    /// Opens a transport for the client connected in `slot`.
+    pub(crate) fn open_transport(&mut self, slot: Slot, kind: Kind, opening: Opening) -> Option<TransportId> {
         let cx = &mut self.sessions.router.cx;
-        let conn = cx.clients.at(connection);
+        let conn = cx.clients.at(slot);
         let (listener, origin) = (conn.listener, conn.origin);
         if cx.env.draining || cx.clients.has_no_room(&cx.env, usize::from(listener)).is_some() {
             cx.env.metrics.count(Counter::ConnectionsRefused);
@@ -175,7 +170,7 @@ impl<F: Frontends> Serving<'_, F> {
         if has_violated {
             return self.respond(from, TransportAnswer::Refused(Problem::Violation), &[]);
         }
-        if self.sessions.flow(id, false) == Flow::Continue {
+        if self.sessions.pushback.flow(&mut self.sessions.router.cx, id, false) == Flow::Continue {
             self.respond(from, TransportAnswer::Accepted, &[]);
         } else if let Some(transport) = self.state.open.get_mut(slot) {
             transport.held = Some(from);
@@ -261,20 +256,19 @@ impl<F: Frontends> Serving<'_, F> {
 
     /// Sends queued messages if a request waits for them, or closes a transport with nothing left to send.
     pub(crate) fn ready(&mut self, slot: Slot) {
-        let Some(conn) = self.sessions.router.cx.clients.find(slot) else { return };
+        let cx = &mut self.sessions.router.cx;
+        let Some(conn) = cx.clients.find(slot) else { return };
         let (serializer, phase, queued) = (conn.serializer, conn.phase, conn.out.bytes());
         let Some(transport) = self.state.open.get_mut(slot) else { return };
         if transport.serving.is_some() {
             return;
         }
         if transport.staged.is_empty() && queued > 0 && transport.waiting.is_some() {
-            transport.staged = Staged::new(
-                self.sessions.router.cx.clients.stage_queue(&mut self.sessions.router.cx.env, slot),
-            );
+            transport.staged = Staged::new(cx.clients.stage_queue(&mut cx.env, slot));
         }
         if transport.staged.is_empty() {
             // A polling client gets time to close the transport itself; others see the end of the stream.
-            let lingers = transport.kind == Kind::LongPoll && !self.sessions.router.cx.env.draining;
+            let lingers = transport.kind == Kind::LongPoll && !cx.env.draining;
             if phase == Phase::Flushing && queued == 0 && !lingers {
                 self.sessions.forget(slot);
             }
@@ -292,7 +286,7 @@ impl<F: Frontends> Serving<'_, F> {
                 TransportAnswer::Messages(serializer)
             }
         };
-        self.sessions.router.cx.env.metrics.add(Counter::BytesSent, bytes.len() as u64);
+        cx.env.metrics.add(Counter::BytesSent, bytes.len() as u64);
         self.respond(to, tell, &bytes);
     }
 
@@ -309,8 +303,7 @@ impl<F: Frontends> Serving<'_, F> {
         if self.sessions.conn(slot).deadline <= tick && !self.handle_deadline(slot) {
             return;
         }
-        let conn = self.sessions.conn(slot);
-        let deadline = conn.deadline;
+        let deadline = self.sessions.conn(slot).deadline;
         let until = self.state.open.get(slot).and_then(|transport| transport.poll_until);
         self.sessions.router.cx.clients.schedule(slot, until.map_or(deadline, |until| until.min(deadline)));
     }
@@ -377,24 +370,17 @@ impl<F: Frontends> Serving<'_, F> {
 fn last_event(close_code: u16) -> (&'static str, String) {
     match close_code {
         code if INTENDED.contains(&code) => {
-            ("session_terminated", "{\"message\":\"the session has ended\"}".to_owned())
+            ("session_terminated", r#"{"message":"the session has ended"}"#.into())
         }
-        EXPIRED => ("transport_error", "{\"message\":\"no session began in time\"}".to_owned()),
+        EXPIRED => ("transport_error", r#"{"message":"no session began in time"}"#.into()),
         code => {
-            let text = format!("{{\"message\":\"the router closed the transport\",\"code\":{code}}}");
+            let text = format!(r#"{{"message":"the router closed the transport","code":{code}}}"#);
             ("transport_error", text)
         }
     }
 }
 
 fn settings<F>(sessions: &Sessions<F>) -> &Settings {
-    &sessions
-        .router
-        .cx
-        .clients
-        .config
-        .http
-        .as_ref()
-        .expect("transports exist only if HTTP is configured")
-        .settings
+    let http = sessions.router.cx.clients.config.http.as_ref();
+    &http.expect("transports exist only if HTTP is configured").settings
 }

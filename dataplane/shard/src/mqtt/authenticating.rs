@@ -62,21 +62,16 @@ pub(super) fn log_in(
 }
 
 /// The realm is that of the listener, of a user name `REALM/user`, of TLS, or of the configuration.
-fn realm_and_user<'n>(
-    sessions: &mut Sessions<impl WithMqtt>,
-    slot: Slot,
-    user_name: &'n str,
-) -> (String, &'n str) {
-    let conn = sessions.conn(slot);
-    let server_name = conn.tls_identity().and_then(|tls| tls.server_name);
+fn realm_and_user<'n>(sessions: &Sessions<impl WithMqtt>, slot: Slot, given: &'n str) -> (String, &'n str) {
+    let server_name = sessions.router.cx.clients.peek(slot).tls_identity().and_then(|tls| tls.server_name);
     let fixed = &sessions.router.cx.clients.listener(slot).mqtt_realm;
     let may_be =
         |name: &str| if fixed.is_empty() { sessions.find_realm(name).is_ok() } else { name == fixed };
-    if let Some((realm, user)) = user_name.split_once('/').filter(|(realm, _)| may_be(realm)) {
+    if let Some((realm, user)) = given.split_once('/').filter(|(realm, _)| may_be(realm)) {
         return (realm.to_owned(), user);
     }
     let default = if fixed.is_empty() { &sessions.router.cx.clients.config.mqtt.realm } else { fixed };
-    (server_name.filter(|name| may_be(name)).unwrap_or_else(|| default.clone()), user_name)
+    (server_name.filter(|name| may_be(name)).unwrap_or_else(|| default.clone()), given)
 }
 
 fn check_offer(
@@ -87,10 +82,8 @@ fn check_offer(
     offer: Offer,
 ) -> Result<(), Error> {
     if user.len() > NAME_BYTES_MAX {
-        return Err(Error::new(
-            Reason::NOT_AUTHORIZED,
-            format!("a user name may have {NAME_BYTES_MAX} bytes"),
-        ));
+        let words = format!("a user name may have {NAME_BYTES_MAX} bytes");
+        return Err(Error::new(Reason::NOT_AUTHORIZED, words));
     }
     let tls = sessions.conn(slot).tls_identity();
     let mut hello = sessions.hello(slot, (realm, session), tls);
@@ -123,9 +116,9 @@ pub(super) fn handle_auth(
     let method = method.ok_or_else(|| Error::protocol("AUTH must name the method that CONNECT had"))?;
     match (reason, mqtt.greeting.as_mut().map(|greeting| greeting.challenge.take())) {
         (Reason::CONTINUE_AUTHENTICATION, Some(Some(challenge))) => {
-            let signature = secret(properties.auth_data.unwrap_or_default());
-            sessions
-                .request_login(slot, Step::Authenticate(challenge, Proof { signature, ..Proof::default() }));
+            let proof =
+                Proof { signature: secret(properties.auth_data.unwrap_or_default()), ..Proof::default() };
+            sessions.request_login(slot, Step::Authenticate(challenge, proof));
         }
         (Reason::REAUTHENTICATE, None) => {
             mqtt.greeting.insert(Box::default()).answer.auth_method = properties.auth_method;
@@ -138,9 +131,7 @@ pub(super) fn handle_auth(
             let session = (session.realm, session.id);
             check_offer(sessions, slot, session, &user, offer)?;
         }
-        _ => {
-            return Err(Error::protocol("this AUTH neither answers a challenge nor begins a new exchange"));
-        }
+        _ => return Err(Error::protocol("this AUTH neither answers a challenge nor begins a new exchange")),
     }
     input::hold(&mut sessions.router.cx, slot);
     Ok(())
@@ -195,21 +186,12 @@ fn send_auth(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice)
     if sessions.router.cx.clients.send_packet(&mut sessions.router.cx.env, slot, &Packet::Auth(notice)) {
         input::release(&mut sessions.router.cx, slot);
     } else {
-        ending::close(
-            sessions,
-            slot,
-            Reason::PACKET_TOO_LARGE,
-            "AUTH exceeds the client's maximum packet size",
-        );
+        let words = "AUTH exceeds the client's maximum packet size";
+        ending::close(sessions, slot, Reason::PACKET_TOO_LARGE, words);
     }
 }
 
-pub(super) fn refuse_login(
-    sessions: &mut Sessions<impl WithMqtt>,
-    slot: Slot,
-    refusal: Refusal,
-    words: &str,
-) {
+pub(super) fn refuse(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, refusal: Refusal, words: &str) {
     let mqtt = client_of(sessions, slot);
     // Some libraries try again after a lost connection, but never after a CONNACK that refuses them.
     if refusal == Refusal::Busy && mqtt.stage == Stage::Login {

@@ -157,12 +157,8 @@ pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, session
     };
     let connack = Connack { session_present, reason: Reason::SUCCESS, properties };
     if !cx.clients.send_packet(&mut cx.env, slot, &Packet::Connack(connack)) {
-        return ending::close(
-            sessions,
-            slot,
-            Reason::PACKET_TOO_LARGE,
-            "CONNACK exceeds the client's maximum packet size",
-        );
+        let words = "CONNACK exceeds the client's maximum packet size";
+        return ending::close(sessions, slot, Reason::PACKET_TOO_LARGE, words);
     }
     cx.clients.mqtt(slot).stage = Stage::Connected;
     keep_alive::begin_keep_alive(&mut sessions.router.cx, slot);

@@ -123,9 +123,7 @@ pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, end: End<'
         End::Leave { cause, message } => {
             close(sessions, slot, reason_of(cause), if message.is_empty() { cause.uri() } else { message });
         }
-        End::LoginRefused { refusal, message } => {
-            authenticating::refuse_login(sessions, slot, refusal, message)
-        }
+        End::LoginRefused { refusal, message } => authenticating::refuse(sessions, slot, refusal, message),
         End::Expired(message) => close(sessions, slot, Reason::MAXIMUM_CONNECT_TIME, message),
         End::Revoked(message) => close(sessions, slot, Reason::NOT_AUTHORIZED, message),
         End::Slow(message) => {

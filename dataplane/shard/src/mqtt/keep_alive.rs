@@ -4,8 +4,7 @@
 
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Stage, log};
-use crate::conn::vitals;
-use crate::conn::vitals::{EXAMINE_NS, Vitals};
+use crate::conn::vitals::{self, EXAMINE_NS, Vitals};
 use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
 use crate::service::Sessions;
@@ -38,7 +37,7 @@ pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
 
 /// Takes what the kernel knows of a connection with a session.
 pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vitals: Vitals) {
-    if outranked::end_if_input_is_read(sessions, id.slot, vitals) {
+    if outranked::end_if_all_is_read(sessions, id.slot, vitals) {
         return;
     }
     let cx = &mut sessions.router.cx;

@@ -66,11 +66,7 @@ fn look_for_input(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
 }
 
 /// Ends an outranked connection that has no input left. Returns whether it has.
-pub(super) fn end_if_input_is_read(
-    sessions: &mut Sessions<impl WithMqtt>,
-    slot: Slot,
-    vitals: Vitals,
-) -> bool {
+pub(super) fn end_if_all_is_read(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, vitals: Vitals) -> bool {
     let conn = sessions.conn(slot);
     let is_held = conn.postpone.is_some() || conn.mqtt.as_ref().is_some_and(|mqtt| mqtt.holds > 0);
     let ends = sessions.frontends.mqtt().outranked.by_slot.contains_key(&slot) && !vitals.unread && !is_held;
@@ -101,7 +97,7 @@ pub(super) fn check_outranked(sessions: &mut Sessions<impl WithMqtt>) {
 /// Lets the successor of an ending connection go on. A will that goes through the disk delays it again.
 pub(super) fn end_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     if let Some(&(name, ..)) = sessions.frontends.mqtt().outranked.by_slot.get(&slot) {
-        sessions.frontends.mqtt().takeovers.barriers.end(name, sessions.router.cx.env.now);
+        sessions.frontends.mqtt().takeovers.barriers.set_end(name, sessions.router.cx.env.now);
         takeover::schedule_barriers(sessions);
     }
 }

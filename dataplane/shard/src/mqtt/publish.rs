@@ -129,15 +129,12 @@ pub(super) fn route_message(
         Qos::One => cx.clients.mqtt(slot).flow.owes_nothing() && !cx.routes.cache.at(route).delays_acks(),
         Qos::Two => false,
     };
+    let publish = Publication::new(slot, realm, uri, route);
     if is_prompt && !delivery.retain && !disclose {
-        return Ok(publish_run(
-            &mut sessions.router,
-            &Publication::new(slot, realm, uri, route),
-            received,
-            rest,
-        ));
+        return Ok(publish_run(&mut sessions.router, &publish, received, rest));
     }
-    publish_alone(sessions, Publication::new(slot, realm, uri, route), received, disclose).map(|()| 0)
+
+    publish_alone(sessions, publish, received, disclose).map(|()| 0)
 }
 
 /// Publishes a message that is retained, discloses its publisher, or is acknowledged by the broker.

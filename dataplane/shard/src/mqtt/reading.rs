@@ -66,10 +66,8 @@ impl<'a> Received<'a> {
         self.message.topic = match properties.topic_alias {
             None => check_topic(publish.topic)?,
             Some(alias) if alias > alias_max => {
-                return Err(Error::new(
-                    Reason::TOPIC_ALIAS_INVALID,
-                    format!("the highest topic alias is {alias_max}"),
-                ));
+                let words = format!("the highest topic alias is {alias_max}");
+                return Err(Error::new(Reason::TOPIC_ALIAS_INVALID, words));
             }
             Some(alias) if publish.topic.is_empty() => {
                 let unknown = || Error::protocol(format!("topic alias {alias} has not been set"));
@@ -77,10 +75,8 @@ impl<'a> Received<'a> {
                 &parts.topic
             }
             Some(_) if publish.topic.len() > URI_BYTES_MAX => {
-                return Err(Error::new(
-                    Reason::TOPIC_NAME_INVALID,
-                    format!("a topic may have {URI_BYTES_MAX} bytes"),
-                ));
+                let words = format!("a topic may have {URI_BYTES_MAX} bytes");
+                return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
             }
             Some(alias) => {
                 let topic = check_topic(publish.topic)?;
@@ -103,10 +99,8 @@ impl<'a> Received<'a> {
     #[inline]
     pub fn check(&self) -> Result<(), Error> {
         if !self.has_format(self.message.payload) {
-            return Err(Error::new(
-                Reason::PAYLOAD_FORMAT_INVALID,
-                "the payload is marked as UTF-8 but is not",
-            ));
+            let words = "the payload is marked as UTF-8 but is not";
+            return Err(Error::new(Reason::PAYLOAD_FORMAT_INVALID, words));
         }
         if self.message.delivery.properties.len() > PROPERTIES_BYTES_MAX {
             let words = format!("the properties of a message may have {PROPERTIES_BYTES_MAX} bytes");

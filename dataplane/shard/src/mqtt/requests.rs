@@ -55,14 +55,10 @@ pub(super) fn route_request(
         Turn::Again(_) => calls_of(&mut sessions.router.cx.clients, slot).progress,
     };
     if progress == Progress::Asked {
-        progress = match try_call(sessions, slot, (realm, uri), received, turn) {
+        let (outcome, cx) = (try_call(sessions, slot, (realm, uri), received, turn), &mut sessions.router.cx);
+        progress = match outcome {
             // Another MQTT client may answer instead.
-            Err(error)
-                if error.reason == Reason::NOT_AUTHORIZED
-                    && is_heard(&mut sessions.router.cx, realm, uri) =>
-            {
-                Progress::NoCall
-            }
+            Err(it) if it.reason == Reason::NOT_AUTHORIZED && is_heard(cx, realm, uri) => Progress::NoCall,
             outcome => outcome?,
         };
         turn = Turn::Again(None);
@@ -109,10 +105,9 @@ fn try_call(
     let Message { ref delivery, payload, .. } = received.message;
     let frame = Some(received.frame);
     let request = Screened { what: Request::Call, policy: Match::Exact, uri, retain: false, payload, frame };
-    let passage = if sessions.needs_check(slot) {
-        screening::screen(sessions, slot, &request, turn)?
-    } else {
-        Passage::ByGrants
+    let passage = match sessions.needs_check(slot) {
+        true => screening::screen(sessions, slot, &request, turn)?,
+        false => Passage::ByGrants,
     };
     let flags = match passage {
         Passage::Waits => return Ok(Progress::Asked),
@@ -217,13 +212,7 @@ pub(crate) fn answer(conns: &mut Conns, slot: Slot, request: u64, answering: &An
 }
 
 /// Responds with an error of the router.
-pub(super) fn fail_request(
-    conns: &mut Conns,
-    slot: Slot,
-    request: u64,
-    error: RouterError<&str>,
-    text: &str,
-) {
+pub(super) fn fail(conns: &mut Conns, slot: Slot, request: u64, error: RouterError<&str>, text: &str) {
     let (from, args) = (Serializer::Json, OwnedValue::list([text]).to_bytes(Serializer::Json));
     let payload = &Payload { args: Some(&args), kwargs: None };
     answer(conns, slot, request, &Answering { kind: Answer::Error(error), ppt: &[], from, payload });

@@ -70,11 +70,8 @@ pub(super) fn screen(
         Turn::Again(verdict) => verdict,
     };
     check_rules(sessions, slot, what, (policy, uri), retain, payload)?;
-    let Some(mut action) =
-        authorizer::undecided_action(&sessions.router.cx, slot, permission, policy, uri, &[])
-    else {
-        return Ok(Passage::ByGrants);
-    };
+    let undecided = authorizer::undecided_action(&sessions.router.cx, slot, permission, policy, uri, &[]);
+    let Some(mut action) = undecided else { return Ok(Passage::ByGrants) };
     if retain {
         action.options = OwnedValue::dict([("retain", true)]).to_bytes(Serializer::MsgPack);
     }
@@ -87,12 +84,8 @@ pub(super) fn screen(
         },
     };
     input::hold(&mut sessions.router.cx, slot);
-    authorizer::hold_back(
-        sessions,
-        slot,
-        &frame.map_or_else(Vec::new, |frame| [&[frame.first], frame.body].concat()),
-        fate,
-    );
+    let packet = frame.map_or_else(Vec::new, |frame| [&[frame.first], frame.body].concat());
+    authorizer::hold_back(sessions, slot, &packet, fate);
     Ok(Passage::Waits)
 }
 

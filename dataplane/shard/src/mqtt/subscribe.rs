@@ -40,18 +40,16 @@ pub(super) fn handle_filters(
     frame: Frame<'_>,
     rest: &mut &[u8],
 ) -> Result<(), Error> {
-    let mut filters = read_filters(&mut sessions.router.cx, slot, frame)?;
-    let env = &sessions.router.cx.env;
+    let cx = &mut sessions.router.cx;
+    let (mut filters, env) = (read_filters(cx, slot, frame)?, &cx.env);
     let joins = !env.nodes.live().is_empty() && env.lines.of_slot(slot).is_none() && !filters.unsubscribes();
     while joins
         && filters.asked.len() < JOINED_FILTERS
-        && let Some(Ok(Some((next, length)))) =
-            input::packet_max(&mut sessions.router.cx, slot).map(|max| Frame::read(rest, max))
+        && let Some(Ok(Some((next, length)))) = input::packet_max(cx, slot).map(|max| Frame::read(rest, max))
         && next.kind() == Kind::Subscribe
-        && let Ok(Filters { answer: Some((_, id)), asked, .. }) =
-            read_filters(&mut sessions.router.cx, slot, next)
+        && let Ok(Filters { answer: Some((_, id)), asked, .. }) = read_filters(cx, slot, next)
     {
-        sessions.count(Counter::MessagesReceived);
+        cx.env.metrics.count(Counter::MessagesReceived);
         filters.later.push((id, filters.asked.len()));
         filters.asked.extend(asked);
         *rest = &rest[length..];
@@ -98,11 +96,8 @@ pub(super) fn restore_filters(
     filters: Vec<(String, Wanted)>,
 ) {
     let ask = |(filter, wanted)| AskedFilter { filter, wanted, retain_handling: RetainHandling::Never };
-    begin_filters(
-        sessions,
-        slot,
-        Filters { asked: filters.into_iter().map(ask).collect(), ..Filters::default() },
-    );
+    let asked = filters.into_iter().map(ask).collect();
+    begin_filters(sessions, slot, Filters { asked, ..Filters::default() });
 }
 
 fn begin_filters(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, filters: Filters) {
@@ -136,7 +131,7 @@ pub(super) fn continue_filters(sessions: &mut Sessions<impl WithMqtt>, slot: Slo
             Err(error) => traffic::decide_filter(&mut sessions.router.cx.clients, slot, Err(error)),
         }
         if let Some(filters) =
-            filters_of(&mut sessions.router.cx, slot).filter(|filters| filters.reasons.len() == decided)
+            filters_of(&mut sessions.router.cx, slot).filter(|it| it.reasons.len() == decided)
         {
             filters.awaits_broker = true;
             return input::hold(&mut sessions.router.cx, slot);

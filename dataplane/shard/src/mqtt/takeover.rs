@@ -56,14 +56,12 @@ struct Round {
 
 #[derive(Debug)]
 enum Asker {
+    /// A connection of this shard.
     Slot(Slot),
     /// Another shard with its token. It has no rival here.
     Shard(ShardId, u64),
     /// The slot and the id of a circuit with the token of its node, and the answer so far.
-    Node {
-        guest: (Slot, u64, u64),
-        rivals: Vec<u8>,
-    },
+    Node { guest: (Slot, u64, u64), rivals: Vec<u8> },
 }
 
 /// Ends other connections with the client id of a new session, then goes on with its CONNECT.
@@ -134,12 +132,8 @@ pub(crate) fn claims_from_shard(
     let (rivals, own) = (compare(sessions, packed), sessions.router.cx.env.token());
     if rivals.is_empty() && await_will(sessions, own, packed) {
         let (asker, shards, nodes) = (Asker::Shard(from, token), ShardSet::EMPTY, NodeSet::EMPTY);
-        sessions
-            .frontends
-            .mqtt()
-            .takeovers
-            .rounds
-            .insert(own, Round { asker, shards, nodes, awaits_will: true });
+        let round = Round { asker, shards, nodes, awaits_will: true };
+        sessions.frontends.mqtt().takeovers.rounds.insert(own, round);
     } else {
         send(&mut sessions.router.cx.env, from, token, true, &rivals);
     }
@@ -197,12 +191,9 @@ pub(crate) fn claims_from_node(
     }
     match circuit.role {
         Role::Guest => {
-            let asker = Asker::Node {
-                guest: (circuit.slot, circuit.id, frame.id),
-                rivals: compare(sessions, packed),
-            };
+            let (guest, rivals) = ((circuit.slot, circuit.id, frame.id), compare(sessions, packed));
             let token = sessions.router.cx.env.token();
-            begin_round(sessions, token, asker, NodeSet::EMPTY, packed);
+            begin_round(sessions, token, Asker::Node { guest, rivals }, NodeSet::EMPTY, packed);
         }
         Role::Lane(at) => {
             if let Some(node) = sessions.router.cx.relay.node_of(at) {
@@ -245,15 +236,10 @@ fn take_answer(
 }
 
 fn meet_rival(sessions: &mut Sessions<impl WithMqtt>, ClientIdClaim { name, rank }: ClientIdClaim) {
-    let Some((slot, _)) = sessions.frontends.mqtt().client_ids.get(name).filter(|(_, own)| *own < rank)
-    else {
-        return;
-    };
+    let Mqtt { client_ids, takeovers, .. } = sessions.frontends.mqtt();
+    let Some((slot, _)) = client_ids.get(name).filter(|(_, own)| *own < rank) else { return };
     match &mut sessions.router.cx.clients.mqtt(slot).greeting {
-        Some(greeting)
-            if sessions.frontends.mqtt().takeovers.rounds.contains_key(&greeting.round)
-                && !greeting.has_outbid =>
-        {
+        Some(greeting) if takeovers.rounds.contains_key(&greeting.round) && !greeting.has_outbid => {
             greeting.has_outbid = true;
             announce(sessions, slot, name, Some(rank));
         }

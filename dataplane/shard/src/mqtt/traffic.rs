@@ -81,25 +81,18 @@ fn take_each_notice(sessions: &mut Sessions<impl WithMqtt>) {
 }
 
 fn flow_notice(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: Notice) {
+    let cx = &mut sessions.router.cx;
     match notice {
-        Notice::Room => sessions.router.broker.resume_pages(&mut sessions.router.cx, slot),
+        Notice::Room => sessions.router.broker.resume_pages(cx, slot),
         Notice::Response(response) => requests::respond(&mut sessions.router, slot, &response),
         Notice::Filter => {
-            input::release(&mut sessions.router.cx, slot);
+            input::release(cx, slot);
             subscribe::continue_filters(sessions, slot, Turn::First);
         }
-        Notice::Ended { token } => sessions.router.broker.drop_copy(&mut sessions.router.cx, slot, token),
-        Notice::Answered => input::release(&mut sessions.router.cx, slot),
+        Notice::Ended { token } => sessions.router.broker.drop_copy(cx, slot, token),
+        Notice::Answered => input::release(cx, slot),
         Notice::Stored { id, step } => queue::store_step(sessions, slot, id, step),
-        Notice::Refused(refused) => {
-            log::refused_filter(
-                &mut sessions.router.cx.clients,
-                &sessions.router.cx.env,
-                slot,
-                &refused.0,
-                &refused.1,
-            );
-        }
+        Notice::Refused(it) => log::refused_filter(&mut cx.clients, &cx.env, slot, &it.0, &it.1),
         Notice::Fault(error) => ending::close(sessions, slot, error.reason, &error.words),
     }
 }
@@ -118,7 +111,7 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
             answers::answer_owed(conns, env, slot, request, if is_settled { Ok(()) } else { Err(error) });
         }
         Tell::Refused { what: Request::Call, request, error, text } => {
-            requests::fail_request(conns, slot, request, error, text);
+            requests::fail(conns, slot, request, error, text);
         }
         Tell::Subscribed { .. } | Tell::Ended { .. } => decide_filter(conns, slot, Ok(())),
         Tell::Refused { what: what @ (Request::Subscribe | Request::Unsubscribe), error, text, .. } => {

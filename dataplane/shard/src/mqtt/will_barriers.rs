@@ -33,11 +33,7 @@ impl WillBarriers {
         }
     }
 
-    pub fn end(&mut self, name: Name, now: Instant) {
-        self.set_end(name, now);
-    }
-
-    fn set_end(&mut self, name: Name, end: Instant) {
+    pub fn set_end(&mut self, name: Name, end: Instant) {
         let start = self.by_name.entry(name).or_insert(WillBarrier { end, rounds: Vec::new() });
         self.ends.reschedule(name, Some(std::mem::replace(&mut start.end, end)), Some(end));
     }

@@ -261,10 +261,9 @@ impl Pushback {
         if cx.clients.get(id).is_some() {
             answers::withhold_answers(&mut cx.clients, &mut cx.env, id.slot, false);
         }
-        if !hold.is_some_and(|hold| hold.paused) {
-            return;
+        if hold.is_some_and(|hold| hold.paused) {
+            self.unpause(cx, id);
         }
-        self.unpause(cx, id);
     }
 
     /// A session that has left its own connection has nothing to read.

@@ -11,8 +11,7 @@
 use base::ids::RealmId;
 use codec::transport::Framing;
 use codec::wamp::Serializer;
-use identity::DISCLOSED_BYTES_MAX;
-use identity::Origin;
+use identity::{DISCLOSED_BYTES_MAX, Origin};
 use model::resume::{ResumeToken, TOKEN_BYTES};
 use router::values::extra::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

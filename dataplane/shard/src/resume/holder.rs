@@ -80,12 +80,8 @@ impl<F: Frontends> Resuming<'_, F> {
             ToHolder::Message => self.holder_message(slot, carrier, bytes),
             ToHolder::TooLarge => {
                 let Some((message_max, beginning)) = bytes.split_first_chunk::<4>() else { return };
-                refused::refuse_too_large(
-                    self.sessions,
-                    slot,
-                    beginning,
-                    u32::from_le_bytes(*message_max) as usize,
-                );
+                let message_max = u32::from_le_bytes(*message_max) as usize;
+                refused::refuse_too_large(self.sessions, slot, beginning, message_max);
             }
             ToHolder::Taken => {
                 if let Some(away) = &mut self.sessions.conn(slot).away {
@@ -178,14 +174,10 @@ impl<F: Frontends> Resuming<'_, F> {
             cx.env.feeder = cx.env.feeder_of(holder);
         }
         messages::handle_message(self.sessions, slot, bytes);
-        let is_short = self.sessions.router.cx.is_short_of_memory() || self.sessions.is_held(holder);
-        let Some(away) = self.sessions.router.cx.clients.get(holder).and_then(|conn| conn.away.as_mut())
-        else {
-            return;
-        };
-        if away.carrier != Some(carrier) {
-            return;
-        }
+        let cx = &mut self.sessions.router.cx;
+        let is_short = cx.is_short_of_memory() || self.sessions.pushback.is_held(cx, holder);
+        let away = cx.clients.get(holder).and_then(|conn| conn.away.as_mut());
+        let Some(away) = away.filter(|away| away.carrier == Some(carrier)) else { return };
         if !is_short {
             let handled = (bytes.len() as u32).to_le_bytes();
             return self.send_to_tunnel(carrier, ToTunnel::Handled, &handled);
@@ -203,7 +195,7 @@ impl<F: Frontends> Resuming<'_, F> {
             return;
         }
         for id in std::mem::take(&mut self.state.unacked_holders) {
-            if self.sessions.is_held(id) {
+            if self.sessions.pushback.is_held(&mut self.sessions.router.cx, id) {
                 self.state.unacked_holders.push(id);
                 continue;
             }
@@ -268,17 +260,13 @@ impl<F: Frontends> Resuming<'_, F> {
     pub(crate) fn check_holder(&mut self, id: ConnId) {
         let cx = &mut self.sessions.router.cx;
         cx.clients.park(&mut cx.env, id.slot);
-        let tick = cx.env.tick;
-        let conn = cx.clients.at(id.slot);
-        let Some(away) = &conn.away else { return };
-        if away.carrier.is_some() {
-            return cx.clients.set_deadline(&cx.env, id.slot, CARRIED_INTERVAL);
+        let Some(away) = &cx.clients.at(id.slot).away else { return };
+        let left = away.until.saturating_sub(cx.env.tick);
+        match away.carrier {
+            Some(_) => cx.clients.set_deadline(&cx.env, id.slot, CARRIED_INTERVAL),
+            None if left > 0 => cx.clients.set_deadline(&cx.env, id.slot, TICK * left),
+            None => self.state.expired.push_back(id),
         }
-        if away.until > tick {
-            let left = TICK * (away.until - tick);
-            return cx.clients.set_deadline(&cx.env, id.slot, left);
-        }
-        self.state.expired.push_back(id);
     }
 
     /// Ends detached sessions whose window has expired.

@@ -27,9 +27,12 @@ enum Near {
     Asking { slot: Slot },
     /// A connection of this shard that carries a session.
     Conn { slot: Slot },
-    /// A connection of another node, with its tunnel number there.
-    Guest { slot: Slot, circuit: u64, id: u64 },
+    /// A connection of another node.
+    Guest(Guest),
 }
+
+/// The slot and the id of a circuit, and the number of a tunnel on its node.
+type Guest = (Slot, u64, u64);
 
 /// The location of the holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,9 +85,8 @@ impl<F: Frontends> Resuming<'_, F> {
         let (peer_message_max, serializer) = (conn.peer_message_max, conn.serializer);
         let (framing, origin) = (conn.framing, conn.origin);
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
-        self.state
-            .tunnels
-            .insert(number, Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false });
+        let tunnel = Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false };
+        self.state.tunnels.insert(number, tunnel);
         cx.clients.set_deadline(&cx.env, slot, ASK_TIME);
         let realm = cx.routes.realms[joining.realm].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
@@ -150,9 +152,9 @@ impl<F: Frontends> Resuming<'_, F> {
             return;
         };
         match (tunnel.near, op) {
-            (Near::Guest { slot, circuit, id }, _) => {
+            (Near::Guest(guest), _) => {
                 let cx = &mut self.sessions.router.cx;
-                let reached = cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), op, bytes);
+                let reached = cx.relay.send_to_tunnel(&mut cx.env, guest, op, bytes);
                 if matches!(op, ToTunnel::Refused | ToTunnel::End) {
                     self.remove_tunnel(number);
                 } else if !reached {
@@ -275,7 +277,7 @@ impl<F: Frontends> Resuming<'_, F> {
 
     fn remove_tunnel(&mut self, number: u64) -> Option<Tunnel> {
         let tunnel = self.state.tunnels.remove(&number)?;
-        if let Near::Guest { circuit, id, .. } = tunnel.near {
+        if let Near::Guest((_, circuit, id)) = tunnel.near {
             self.state.guests.remove(&(circuit, id));
         }
         Some(tunnel)
@@ -296,9 +298,9 @@ impl<F: Frontends> Resuming<'_, F> {
                 self.sessions.conn(slot).tunnel = 0;
                 self.sessions.hang_up(slot, RESTART_CODE);
             }
-            Near::Guest { slot, circuit, id } => {
+            Near::Guest(guest) => {
                 let (cx, code) = (&mut self.sessions.router.cx, RESTART_CODE.to_le_bytes());
-                cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::End, &code);
+                cx.relay.send_to_tunnel(&mut cx.env, guest, ToTunnel::End, &code);
             }
         }
         self.send_to_holder_at(tunnel.far, number, ToHolder::Gone, &[]);
@@ -337,27 +339,20 @@ impl<F: Frontends> Resuming<'_, F> {
     }
 
     /// Forwards a message from another node's connection to a holder. Returns false if it is malformed.
-    pub(crate) fn guest_to_holder(
-        &mut self,
-        (slot, circuit, id): (Slot, u64, u64),
-        op: ToHolder,
-        bytes: &[u8],
-    ) -> bool {
+    pub fn guest_to_holder(&mut self, guest @ (_, circuit, id): Guest, op: ToHolder, bytes: &[u8]) -> bool {
         if op == ToHolder::Ask {
-            return self.guest_asks_for_session((slot, circuit, id), bytes);
+            return self.guest_asks_for_session(guest, bytes);
         }
         let Some(number) = self.state.guests.get(&(circuit, id)).copied() else { return true };
-        if op == ToHolder::Gone {
-            if let Some(tunnel) = self.remove_tunnel(number) {
-                self.send_to_holder_at(tunnel.far, number, op, bytes);
-            }
-        } else {
+        if op != ToHolder::Gone {
             self.send_to_holder(number, op, bytes);
+        } else if let Some(tunnel) = self.remove_tunnel(number) {
+            self.send_to_holder_at(tunnel.far, number, op, bytes);
         }
         true
     }
 
-    fn guest_asks_for_session(&mut self, (slot, circuit, id): (Slot, u64, u64), bytes: &[u8]) -> bool {
+    fn guest_asks_for_session(&mut self, guest @ (_, circuit, id): Guest, bytes: &[u8]) -> bool {
         let Some(ask) = Ask::unpack(bytes) else { return false };
         let is_known = self.state.guests.contains_key(&(circuit, id));
         let is_full = self.state.tunnels.len() >= TUNNELS_MAX;
@@ -365,14 +360,13 @@ impl<F: Frontends> Resuming<'_, F> {
         let far = self.holder_of(ask.session, &ask.token).filter(|far| matches!(far, Far::Shard(_)));
         let Some(far) = far.filter(|_| !is_known && !is_full) else {
             let cx = &mut self.sessions.router.cx;
-            cx.relay.send_to_tunnel(&mut cx.env, (slot, circuit, id), ToTunnel::Refused, &[]);
+            cx.relay.send_to_tunnel(&mut cx.env, guest, ToTunnel::Refused, &[]);
             return !is_known;
         };
         let number = self.sessions.router.cx.env.token();
-        let near = Near::Guest { slot, circuit, id };
-        self.state
-            .tunnels
-            .insert(number, Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false });
+        let near = Near::Guest(guest);
+        let tunnel = Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false };
+        self.state.tunnels.insert(number, tunnel);
         self.state.guests.insert((circuit, id), number);
         self.send_to_holder(number, ToHolder::Ask, bytes);
         true

@@ -36,9 +36,9 @@ use std::time::Duration;
 
 /// The outcome of an action that is the authorizer's to decide.
 pub(crate) enum Ruling {
-    Allowed {
-        disclose: bool,
-    },
+    /// `disclose`: its receivers learn who sent it.
+    Allowed { disclose: bool },
+    /// The request is to be answered with this error.
     Refused(Refused),
     /// The request must wait in its hold queue.
     Asked,
@@ -80,10 +80,8 @@ pub(crate) fn rule_on(
 ) -> Ruling {
     let now = sessions.now();
     if let Some(verdict @ Verdict::Given { cache: true, .. }) = fresh {
-        let time = Duration::from_millis(
-            authorizer_of(&mut sessions.router.cx, slot).map_or(0, |it| it.cache_ms.into()),
-        );
-        queue_of(sessions, slot).cache(action.clone(), verdict, now + time);
+        let ms = authorizer_of(&mut sessions.router.cx, slot).map_or(0, |it| it.cache_ms.into());
+        queue_of(sessions, slot).cache(action.clone(), verdict, now + Duration::from_millis(ms));
     }
     let (name, counter) = describe(action.permission);
     let refusal = match fresh.or_else(|| queue_of(sessions, slot).cached(&action, now)) {
@@ -95,15 +93,10 @@ pub(crate) fn rule_on(
             if !is_kept || approve(sessions, slot, action) {
                 return Ruling::Allowed { disclose };
             }
-            (
-                RouterError::Unavailable,
-                "this session holds too much that the authoriser has allowed".to_owned(),
-            )
+            (RouterError::Unavailable, "this session holds too much that the authoriser has allowed".into())
         }
         Some(Verdict::Given { .. }) => (RouterError::NotAuthorized, forbidden(name, &action.uri)),
-        Some(Verdict::Absent) => {
-            (RouterError::AuthorizationFailed, "the authoriser gave no answer".to_owned())
-        }
+        Some(Verdict::Absent) => (RouterError::AuthorizationFailed, "the authoriser gave no answer".into()),
         Some(Verdict::Failed) => (RouterError::AuthorizationFailed, "the authoriser has failed".to_owned()),
     };
     sessions.count(counter);
@@ -149,11 +142,8 @@ fn pass(
     let set_passing =
         |passing| rights.iter().flat_map(|it| &it.approvals).for_each(|it| it.borrow_mut().passing = passing);
     set_passing(PermissionSet::of([permission, disclosure]));
-    let outcome = if disclose {
-        request.disclosed(|it| sessions.route(slot, it))
-    } else {
-        sessions.route(slot, request)
-    };
+    let mut route = |request: &Request<'_>| sessions.route(slot, request);
+    let outcome = if disclose { request.disclosed(route) } else { route(request) };
     set_passing(PermissionSet::default());
     outcome
 }
@@ -170,11 +160,8 @@ fn approve(sessions: &mut Sessions<impl Frontends>, slot: Slot, action: Action) 
         queue.swept_at = Some(now);
         drop_unused_approvals(sessions, slot);
     }
-    let approvals = sessions.session(slot).approvals();
-    approvals
-        .filter(|it| it.borrow().len() < count_max)
-        .map(|it| it.borrow_mut().insert(action, now))
-        .is_some()
+    let approvals = sessions.session(slot).approvals().filter(|it| it.borrow().len() < count_max);
+    approvals.map(|it| it.borrow_mut().insert(action, now)).is_some()
 }
 
 fn drop_unused_approvals<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot) {
@@ -403,11 +390,8 @@ pub(crate) fn has_authorizer(cx: &mut Context<Conns>, slot: Slot) -> bool {
 
 /// Returns a session to the quick path if nothing of it waits any more.
 fn resume_quick_path(sessions: &mut Sessions<impl Frontends>, slot: Slot) {
-    let clients = &mut sessions.router.cx.clients;
-    if !clients.has_session(slot)
-        || sessions.holds.is_busy(slot)
-        || has_authorizer(&mut sessions.router.cx, slot)
-    {
+    let cx = &mut sessions.router.cx;
+    if !cx.clients.has_session(slot) || sessions.holds.is_busy(slot) || has_authorizer(cx, slot) {
         return;
     }
     close_queue(sessions, slot);
@@ -441,7 +425,7 @@ pub(crate) fn is_holding(sessions: &Sessions<impl Frontends>, slot: Slot) -> boo
 }
 
 pub(crate) fn has_ready_queues(sessions: &Sessions<impl Frontends>) -> bool {
-    sessions.holds.has_ready()
+    !sessions.holds.ready.is_empty()
 }
 
 /// The action to ask the authorizer about, and whether the request has effects that last.
@@ -458,10 +442,9 @@ fn undecided(router: &mut Router<Conns>, slot: Slot, request: &Request<'_>) -> O
             let given = Arguments::read(options.serializer(), *payload).ok()?;
             let options = given.named("publish_options").map(|it| it.to_bytes(options.serializer()));
             let (topic, options) = (given.at(0)?.as_str()?, options.unwrap_or_default());
-            return Some((
-                undecided_action(&router.cx, slot, Permission::Publish, Match::Exact, topic, &options)?,
-                true,
-            ));
+            let action =
+                undecided_action(&router.cx, slot, Permission::Publish, Match::Exact, topic, &options);
+            return Some((action?, true));
         }
         Verb::Call => (Permission::Call, Match::Exact, request.is_progressive()),
         Verb::Unsubscribe | Verb::Unregister => return None,
@@ -475,7 +458,7 @@ fn set(entries: &mut Vec<(String, OwnedValue)>, key: &str, value: OwnedValue) {
 }
 
 /// The words and the counter for a refusal.
-fn describe(permission: Permission) -> (&'static str, Counter) {
+pub(super) fn describe(permission: Permission) -> (&'static str, Counter) {
     match permission {
         Permission::Publish => ("publish to", Counter::ForbiddenPublishes),
         Permission::Subscribe => ("subscribe to", Counter::ForbiddenSubscribes),

@@ -70,17 +70,8 @@ pub(crate) fn end_in_realm(
     if sessions.router.cx.routes.realms[realm].sessions > 0 {
         let (reason, message, silent) = (reason.to_owned(), message.to_owned(), whom == SessionFilter::All);
         let (except, counter, limit, asker) = (0, None, 0, None);
-        sessions.meta.endings.push(Ending {
-            realm,
-            whom,
-            except,
-            reason,
-            message,
-            silent,
-            counter,
-            limit,
-            asker,
-        });
+        let ending = Ending { realm, whom, except, reason, message, silent, counter, limit, asker };
+        sessions.meta.endings.push(ending);
     }
 }
 
@@ -122,15 +113,10 @@ fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut Endin
     false
 }
 
-fn is_target<F: Frontends>(
-    sessions: &Sessions<F>,
-    slot: Slot,
-    EndingProgress { ending, before, .. }: &EndingProgress,
-) -> bool {
+fn is_target<F: Frontends>(sessions: &Sessions<F>, slot: Slot, progress: &EndingProgress) -> bool {
+    let EndingProgress { ending, before, .. } = progress;
     let Some(conn) = sessions.router.cx.clients.find(slot) else { return false };
-    let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else {
-        return false;
-    };
+    let Some(session) = conn.session.as_deref().filter(|_| conn.phase == Phase::Open) else { return false };
     let Session { id, realm, join_order, ref identity, .. } = *session;
     let is_whom = match &ending.whom {
         SessionFilter::All | SessionFilter::Refused => true,

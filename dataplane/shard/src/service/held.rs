@@ -68,11 +68,8 @@ pub(crate) enum Fate {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    Given {
-        allow: bool,
-        disclose: bool,
-        cache: bool,
-    },
+    /// The authorizer's answer.
+    Given { allow: bool, disclose: bool, cache: bool },
     /// The authorizer raised an error, or its answer cannot be read.
     Failed,
     /// It gave no answer.
@@ -83,11 +80,8 @@ impl Verdict {
     pub fn read(answer: &OwnedValue) -> Self {
         let flag = |key| answer.get(key).and_then(OwnedValue::as_bool);
         let (disclose, cache) = (flag("disclose") == Some(true), flag("cache") == Some(true));
-        answer.as_bool().or(flag("allow")).map_or(Self::Failed, |allow| Self::Given {
-            allow,
-            disclose,
-            cache,
-        })
+        let allow = answer.as_bool().or(flag("allow"));
+        allow.map_or(Self::Failed, |allow| Self::Given { allow, disclose, cache })
     }
 }
 
@@ -121,10 +115,6 @@ impl HoldQueues {
             queue.is_outdated = true;
             self.ready.push_back(*slot);
         }
-    }
-
-    pub fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
     }
 
     pub fn len(&self) -> usize {

@@ -40,10 +40,8 @@ impl<F: Frontends> Sessions<F> {
             return Err((Cause::ShuttingDown, SHUTTING_DOWN.to_owned()));
         }
         if !is_valid(name, UriRule::Loose) {
-            return Err((
-                Cause::InvalidRealmName,
-                format!("HELLO.Realm {:?} is not a valid URI", shorten(name)),
-            ));
+            let text = format!("HELLO.Realm {:?} is not a valid URI", shorten(name));
+            return Err((Cause::InvalidRealmName, text));
         }
         Ok(())
     }
@@ -125,13 +123,13 @@ impl<F: Frontends> Sessions<F> {
 
     /// Makes the session of a client of any protocol. The caller tells the client and the meta API.
     pub(crate) fn open_session(&mut self, slot: Slot, joining: &Joining, identity: Rc<Identity>) {
-        let Joining { id, realm, features, resumable, .. } = *joining;
+        let Joining { id, realm, resumable, .. } = *joining;
         debug_assert!(is_wamp_id(id));
         let strict =
             self.router.cx.routes.realms[realm].settings.as_ref().is_some_and(|settings| settings.strict);
         let (rules, version) = self.rules_of(realm, &identity.authrole);
         let is_off = rules.off.has(Feature::SessionResumption);
-        let mut session = Session::new(id, identity, realm, strict, features, (rules, version));
+        let mut session = Session::new(joining, identity, strict, (rules, version));
         session.join_order = self.router.cx.env.token();
         session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
@@ -155,10 +153,7 @@ impl<F: Frontends> Sessions<F> {
 pub(crate) fn check_anonymous(settings: &Settings, loopback: bool) -> Result<(), JoinError> {
     let name = &settings.name;
     match settings.anonymous {
-        Anonymous::Nobody => {
-            let text = format!("realm {name} admits no anonymous sessions");
-            Err((Cause::NoMethod, text))
-        }
+        Anonymous::Nobody => Err((Cause::NoMethod, format!("realm {name} admits no anonymous sessions"))),
         Anonymous::Loopback if !loopback => {
             let text = format!(
                 "realm {name} admits anonymous sessions from loopback addresses only, and web pages only \

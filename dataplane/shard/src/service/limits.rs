@@ -84,11 +84,8 @@ impl<F: Frontends> Sessions<F> {
         let Some((_, max, counter, subject)) = exceeded else { return true };
         self.limited.forget(slot);
         self.count(counter);
-        self.abort(
-            slot,
-            Cause::SessionLimit,
-            &format!("this {subject} has reached its limit of sessions ({max})"),
-        );
+        let text = format!("this {subject} has reached its limit of sessions ({max})");
+        self.abort(slot, Cause::SessionLimit, &text);
         false
     }
 

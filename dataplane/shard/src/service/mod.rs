@@ -9,7 +9,6 @@
 
 pub(crate) mod authorizer;
 pub(crate) mod endings;
-mod flow;
 pub(crate) mod frontends;
 pub(crate) mod held;
 pub(crate) mod joining;
@@ -19,7 +18,6 @@ pub(crate) mod logins;
 mod permissions;
 pub(crate) mod procedures;
 pub(crate) mod questions;
-pub(crate) mod remote;
 mod requests;
 mod rotation;
 mod rules;
@@ -50,8 +48,8 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(crate) struct Sessions<F> {
     pub router: Router<Conns>,
-    meta: Meta,
-    pushback: Pushback,
+    pub meta: Meta,
+    pub pushback: Pushback,
     pub frontends: F,
     rotations: KeyRotations,
     /// Sessions being ended together, in order of arrival.
@@ -68,10 +66,9 @@ pub(crate) struct Sessions<F> {
 
 impl<F: Frontends> Sessions<F> {
     pub(crate) fn new(router: Router<Conns>, frontends: F) -> Self {
-        let meta = Meta::new(&router.cx.env.hasher);
         Self {
+            meta: Meta::new(&router.cx.env.hasher),
             router,
-            meta,
             pushback: Pushback::default(),
             rotations: KeyRotations::default(),
             endings: VecDeque::new(),
@@ -165,21 +162,20 @@ impl<F: Frontends> Sessions<F> {
 
     /// When a query, a pause, a question or a login runs out next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        [
-            self.meta.deadline(),
-            self.pushback.deadline(self.now()),
-            self.questions.deadline(),
-            users::next_expiry(self),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        let (pause, login) = (self.pushback.deadline(self.now()), users::next_expiry(self));
+
+        [self.meta.deadline(), pause, self.questions.deadline(), login].into_iter().flatten().min()
     }
 
-    /// Ends the pauses and queries whose time is over.
-    pub(crate) fn timeout(&mut self) {
-        self.pushback.end_holds(&mut self.router);
-        self.meta.end_late_queries(&mut self.router);
+    /// Notes that output of a connection was taken, which may resume its senders.
+    #[inline]
+    pub(crate) fn relieve(&mut self, slot: Slot) {
+        self.pushback.relieve(&mut self.router.cx, slot);
+    }
+
+    /// Resumes the publishers that waited for the store.
+    pub(crate) fn resume_depositors(&mut self) {
+        self.pushback.resume_depositors(&mut self.router.cx);
     }
 
     /// Lets the logins that waited for this request go on.

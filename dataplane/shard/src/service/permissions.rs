@@ -2,8 +2,8 @@
 
 use crate::conn::outbound::Outbound;
 use crate::feed::RealmPolicy;
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::service::{Sessions, authorizer};
 use crate::session::request::{Request, Verb};
 use base::ids::{Match, RouteKind};
 use codec::wamp::OwnedValue;
@@ -173,20 +173,16 @@ impl<F: Frontends> Sessions<F> {
     ) -> bool {
         let cx = &mut self.router.cx;
         let realm = cx.clients.session(slot).realm;
-        let (verb, permission, least, action) = match kind {
-            RouteKind::Topic => (Verb::Subscribe, Permission::Subscribe, Coverage::Part, "subscribe to"),
-            RouteKind::Procedure => (Verb::Register, Permission::Register, Coverage::Whole, "register"),
+        let (verb, permission, least) = match kind {
+            RouteKind::Topic => (Verb::Subscribe, Permission::Subscribe, Coverage::Part),
+            RouteKind::Procedure => (Verb::Register, Permission::Register, Coverage::Whole),
         };
         let coverage = cx.coverage(slot, realm, permission, (policy, uri));
         if coverage == Coverage::Whole || coverage == least {
             return true;
         }
-        let is_topic = kind == RouteKind::Topic;
-        cx.env.metrics.count(if is_topic {
-            Counter::ForbiddenSubscribes
-        } else {
-            Counter::ForbiddenRegisters
-        });
+        let (action, counter) = authorizer::describe(permission);
+        cx.env.metrics.count(counter);
         cx.refuse(slot, verb, request, RouterError::NotAuthorized, &forbidden(action, uri));
         false
     }

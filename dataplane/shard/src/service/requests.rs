@@ -42,10 +42,9 @@ impl<F: Frontends> Sessions<F> {
 
     /// Applies limits and the authorizer to a request whose turn has come, and routes it.
     pub(crate) fn screen(&mut self, slot: Slot, request: &Request<'_>) -> Result<(), Violation> {
-        if self.admit_request(slot, request)? {
-            authorizer::authorize(self, slot, request, None)
-        } else {
-            Ok(())
+        match self.admit_request(slot, request)? {
+            true => authorizer::authorize(self, slot, request, None),
+            false => Ok(()),
         }
     }
 
@@ -149,11 +148,8 @@ impl<F: Frontends> Sessions<F> {
         let retain = retain.map(|ttl| Retention { ttl, backdating: None });
         let publish =
             Publish { publisher: slot, realm, topic, route, extra: &extra, request, exclude_me, retain };
-        self.router.broker.publish(
-            cx,
-            &publish,
-            Batch::Events(from, &mut [Plain { id: 0, payload: *payload }]),
-        );
+        let events = &mut [Plain { id: 0, payload: *payload }];
+        self.router.broker.publish(cx, &publish, Batch::Events(from, events));
         if is_guarded {
             self.note_use(slot, RouteKind::Topic, topic, near);
         } else if near != guess {
@@ -213,12 +209,8 @@ impl<F: Frontends> Sessions<F> {
     /// Whether a CALL continues a call in progress, in which case it repeats that call's id.
     #[inline]
     fn continues(&mut self, slot: Slot, request: u64) -> bool {
-        let session = self.session(slot);
-        session.strict
-            && matches!(
-                self.router.dealer.state_of(slot, request),
-                CallState::InParts | CallState::Unfinished
-            )
+        let is_open = |state| matches!(state, CallState::InParts | CallState::Unfinished);
+        self.session(slot).strict && is_open(self.router.dealer.state_of(slot, request))
     }
 
     /// Checks that request ids in a strict realm are 1, 2, 3 ... 2^53, 1 (WAMP, basic profile, "IDs").

@@ -213,14 +213,15 @@ pub(super) fn take_renewal(sessions: &mut Sessions<impl Frontends>, slot: Slot, 
         _ => Err((RouterError::Unavailable, "too many logins wait")),
     };
     let Some(caller) = sessions.users.renewals.remove(&id) else { return };
-    let user = match renewed {
-        Ok(user) => *user,
-        Err((error, text)) => {
-            return sessions.router.dealer.answer_error(&mut sessions.router.cx, caller, error, text);
+    match renewed {
+        Ok(user) => {
+            renew_user(sessions, slot, *user);
+            Meta::answer_value(&mut sessions.router, caller, None, &Part::default());
         }
-    };
-    renew_user(sessions, slot, user);
-    Meta::answer_value(&mut sessions.router, caller, None, &Part::default());
+        Err((error, text)) => {
+            sessions.router.dealer.answer_error(&mut sessions.router.cx, caller, error, text)
+        }
+    }
 }
 
 /// Gives a session the time and the groups of a later login of its user.
@@ -259,8 +260,6 @@ fn end_login<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, end: End<'_>)
 
 /// Table sizes for the leak check.
 pub(super) fn user_remains(sessions: &Sessions<impl Frontends>) -> [(&'static str, usize); 2] {
-    [
-        ("sessions of users", sessions.users.sessions.len()),
-        ("logins that expire", sessions.users.expiries.len()),
-    ]
+    let users = &sessions.users;
+    [("sessions of users", users.sessions.len()), ("logins that expire", users.expiries.len())]
 }

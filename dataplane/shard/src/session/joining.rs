@@ -3,8 +3,7 @@
 use crate::session::features::Features;
 use auth::values::{Challenge, UserChanges};
 use codec::wamp::OwnedValue;
-use identity::Identity;
-use identity::Revocation;
+use identity::{Identity, Revocation};
 use model::resume::ResumeToken;
 use model::security::folded;
 use router::sessions::Claimed;

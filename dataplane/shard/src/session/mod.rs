@@ -1,6 +1,7 @@
 //! A session: its identity, features and rules.
 
 use crate::session::features::Features;
+use crate::session::joining::Joining;
 use codec::wamp::OwnedValue;
 use identity::Identity;
 use model::features::Feature;
@@ -69,19 +70,13 @@ pub(crate) struct Session {
 const _: () = assert!(size_of::<Session>() <= 160);
 
 impl Session {
-    pub fn new(
-        id: u64,
-        identity: Rc<Identity>,
-        realm: RealmIndex,
-        strict: bool,
-        announced: Features,
-        (rules, version): (Rc<SessionRules>, u32),
-    ) -> Self {
+    /// `rules`: those of its role, and their version.
+    pub fn new(joining: &Joining, who: Rc<Identity>, strict: bool, rules: (Rc<SessionRules>, u32)) -> Self {
         let mut session = Self {
-            id,
+            id: joining.id,
             join_order: 0,
-            identity,
-            realm,
+            identity: who,
+            realm: joining.realm,
             strict,
             last_topic: 0,
             last_procedure: 0,
@@ -89,9 +84,9 @@ impl Session {
             may_call: 0,
             rights: None,
             last_request: 0,
-            announced,
-            features: announced,
-            rules: rules.clone(),
+            announced: joining.features,
+            features: joining.features,
+            rules: rules.0.clone(),
             rules_at: 0,
             unrestricted_at: 0,
             testaments: Vec::new(),
@@ -101,7 +96,8 @@ impl Session {
             is_detached: false,
             may_skip_ids: false,
         };
-        session.apply_rules(rules, version);
+        session.apply_rules(rules.0, rules.1);
+
         session
     }
 
@@ -139,9 +135,8 @@ impl Session {
     /// In a strict realm, using a feature that the client has not announced is a violation.
     pub fn check_announced(&self, message: &str, feature: Features, name: &str) -> Result<(), Violation> {
         if self.strict && !self.features.has(feature) {
-            return Err(Violation::new(format!(
-                "{message} asks for {name}, which this client did not announce"
-            )));
+            let text = format!("{message} asks for {name}, which this client did not announce");
+            return Err(Violation::new(text));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Parses the options and details of requests. A known key with a value of the wrong type is a protocol
 //! violation in a strict realm and ignored in a compatible one. Null counts as absent in both.
 
+use crate::session::request::{Request, name_of};
 use base::ids::Match;
 use codec::wamp::{Dict, Value};
 use model::share::Invoke;
@@ -81,7 +82,7 @@ pub(crate) fn is_progress(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOpti
 }
 
 /// Reads the options of REGISTER except for the matching policy.
-pub(super) fn register_options(dict: &Dict<'_>, strict: bool) -> Result<RegisterOptions, BadOption> {
+fn register_options(dict: &Dict<'_>, strict: bool) -> Result<RegisterOptions, BadOption> {
     if dict.is_empty() {
         return Ok(RegisterOptions::default());
     }
@@ -114,44 +115,46 @@ fn invoke(options: Options<'_>) -> Result<Invoke, BadOption> {
     }
 }
 
-/// Whether SUBSCRIBE requests the retained events of its topic.
-pub(super) fn get_retained(dict: &Dict<'_>, strict: bool) -> Result<bool, BadOption> {
-    Options { message: "SUBSCRIBE", dict, strict }.flag("get_retained", false)
-}
-
-/// The hash of the node key in SUBSCRIBE, if there is one.
-pub(super) fn node_key(dict: &Dict<'_>, strict: bool) -> Result<Option<u64>, BadOption> {
-    match dict.get("nkey") {
-        Some(Value::Str(text)) => Ok(Some(key_number(text.as_bytes()))),
-        Some(_) if strict => Options { message: "SUBSCRIBE", dict, strict }.bad("nkey", "a string"),
-        _ => Ok(None),
+impl Request<'_> {
+    pub fn register_options(&self, strict: bool) -> Result<RegisterOptions, BadOption> {
+        register_options(self.options, strict)
     }
-}
 
-/// The matching policy of SUBSCRIBE or REGISTER.
-pub(super) fn policy(options: &Dict<'_>, message: &str, strict: bool) -> Result<Match, BadOption> {
-    match options.get("match") {
-        Some(Value::Str(name)) if *name == *"exact" => Ok(Match::Exact),
-        Some(Value::Str(name)) if *name == *"prefix" => Ok(Match::Prefix),
-        Some(Value::Str(name)) if *name == *"wildcard" => Ok(Match::Wildcard),
-        // Other names are refused even in compatible realms, because another policy would deliver the wrong
-        // events.
-        Some(value) if strict || matches!(value, Value::Str(_)) => {
-            Err(BadOption(format!("{message}.Options.match must be \"exact\", \"prefix\" or \"wildcard\"")))
+    /// Whether a subscription wants retained events, and the hash of its node key.
+    pub fn subscribe_options(&self, strict: bool) -> Result<(bool, Option<u64>), BadOption> {
+        let options = Options { message: "SUBSCRIBE", dict: self.options, strict };
+        let get_retained = options.flag("get_retained", false)?;
+        match self.options.get("nkey") {
+            Some(Value::Str(text)) => Ok((get_retained, Some(key_number(text.as_bytes())))),
+            Some(_) if strict => options.bad("nkey", "a string"),
+            _ => Ok((get_retained, None)),
         }
-        _ => Ok(Match::Exact),
+    }
+
+    /// The matching policy of a subscription or registration.
+    pub fn policy(&self, strict: bool) -> Result<Match, BadOption> {
+        let options = Options { message: name_of(self.verb), dict: self.options, strict };
+        match self.options.get("match") {
+            Some(Value::Str(name)) if *name == *"exact" => Ok(Match::Exact),
+            Some(Value::Str(name)) if *name == *"prefix" => Ok(Match::Prefix),
+            Some(Value::Str(name)) if *name == *"wildcard" => Ok(Match::Wildcard),
+            // Other names are refused even in compatible realms, because another policy would deliver the
+            // wrong events.
+            Some(value) if strict || matches!(value, Value::Str(_)) => {
+                options.bad("match", "\"exact\", \"prefix\" or \"wildcard\"")
+            }
+            _ => Ok(Match::Exact),
+        }
     }
 }
 
 /// CANCEL.Options.mode; `killnowait` by default.
 pub(crate) fn cancel_mode(dict: &Dict<'_>, strict: bool) -> Result<CancelMode, BadOption> {
     let Some(value) = dict.get("mode") else { return Ok(CancelMode::KillNoWait) };
+    let options = Options { message: "CANCEL", dict, strict };
     let modes = [CancelMode::Skip, CancelMode::Kill, CancelMode::KillNoWait];
     match modes.into_iter().find(|mode| is_text(&value, mode.name())) {
-        None if strict => {
-            let text = "CANCEL.Options.mode must be \"skip\", \"kill\" or \"killnowait\"";
-            Err(BadOption(text.to_owned()))
-        }
+        None if strict => options.bad("mode", "\"skip\", \"kill\" or \"killnowait\""),
         mode => Ok(mode.unwrap_or(CancelMode::KillNoWait)),
     }
 }

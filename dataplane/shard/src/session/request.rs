@@ -4,19 +4,17 @@
 //! demand: most requests have none, and permissions are checked before a bad option can end the session.
 
 use crate::session::features::Features;
-use crate::session::options::{self, call_key, call_terms};
-use crate::session::rules::{self, is_set};
+use crate::session::options::{call_key, call_terms};
+use crate::session::rules::is_set;
 use crate::session::{Session, delivery};
-use base::ids::Match;
 use base::limits::AUDIENCE_ENTRIES_MAX;
 use codec::wamp::{Dict, Message, Payload, Serializer};
-use model::features::FeatureSet;
 use model::metrics::Counter;
 use router::context::Violation;
 use router::env::ShardEnv;
 use router::mesh::Terms;
 use router::values::extra::{self, Extra, PublishOptions, Refused};
-use router::values::options::{BadOption, RegisterOptions, idempotency_key, passthru};
+use router::values::options::{BadOption, idempotency_key, passthru};
 
 pub(crate) use router::context::Request as Verb;
 
@@ -39,7 +37,7 @@ pub(crate) struct Request<'a> {
     pub id: u64,
     pub uri: &'a str,
     pub payload: &'a Payload<'a>,
-    options: &'a Dict<'a>,
+    pub(super) options: &'a Dict<'a>,
 }
 
 impl<'a> Request<'a> {
@@ -107,30 +105,6 @@ impl<'a> Request<'a> {
     /// Passes the same request to `handle` as one that [discloses](Self::discloses) its sender.
     pub fn disclosed<T>(&self, handle: impl FnOnce(&Request<'_>) -> T) -> T {
         handle(&Request { options: &self.options.with_flag("disclose_me", &mut Vec::new()), ..*self })
-    }
-
-    /// The features that its options ask for.
-    pub fn features(&self) -> FeatureSet {
-        match self.verb {
-            Verb::Publish => rules::publish_features(self.options),
-            Verb::Call => rules::call_features(self.options),
-            Verb::Subscribe | Verb::Unsubscribe => rules::subscribe_features(self.options),
-            Verb::Register | Verb::Unregister => rules::register_features(self.options),
-        }
-    }
-
-    /// The matching policy of a subscription or registration.
-    pub fn policy(&self, strict: bool) -> Result<Match, BadOption> {
-        options::policy(self.options, name_of(self.verb), strict)
-    }
-
-    /// Whether a subscription wants retained events, and the hash of its node key.
-    pub fn subscribe_options(&self, strict: bool) -> Result<(bool, Option<u64>), BadOption> {
-        Ok((options::get_retained(self.options, strict)?, options::node_key(self.options, strict)?))
-    }
-
-    pub fn register_options(&self, strict: bool) -> Result<RegisterOptions, BadOption> {
-        options::register_options(self.options, strict)
     }
 
     #[inline(always)]

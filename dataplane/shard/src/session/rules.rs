@@ -1,5 +1,6 @@
 //! The features that the options of a WAMP message ask for.
 
+use crate::session::request::{Request, Verb};
 use codec::wamp::message::has_codec;
 use codec::wamp::{Dict, Value};
 use model::features::{Feature, FeatureSet};
@@ -25,26 +26,43 @@ fn has_any(options: &Dict<'_>, keys: &[&str]) -> bool {
     options.iter().any(|(key, value)| !value.is_null() && keys.contains(&&*key))
 }
 
-pub(super) fn publish_features(options: &Dict<'_>) -> FeatureSet {
-    features_where([
-        (is_set(options, "retain"), Feature::EventRetention),
-        (is_set(options, "disclose_me"), Feature::PublisherIdentification),
-        (matches!(options.get("exclude_me"), Some(Value::Bool(false))), Feature::PublisherExclusion),
-        (is_passthru(options), Feature::PayloadPassthruMode),
-        (has_any(options, &extra::LISTS), Feature::SubscriberBlackwhiteListing),
-        (has_any(options, &["rkey"]), Feature::ShardedSubscription),
-    ])
-}
-
-pub(super) fn call_features(options: &Dict<'_>) -> FeatureSet {
-    features_where([
-        (is_set(options, "progress"), Feature::ProgressiveCallInvocations),
-        (is_set(options, "receive_progress"), Feature::ProgressiveCallResults),
-        (is_set(options, "disclose_me"), Feature::CallerIdentification),
-        (matches!(options.get("timeout"), Some(Value::UInt(ms)) if ms > 0), Feature::CallTimeout),
-        (is_passthru(options), Feature::PayloadPassthruMode),
-        (has_any(options, &["runmode", "rkey", "_routing_key"]), Feature::ShardedRegistration),
-    ])
+impl Request<'_> {
+    /// The features that its options ask for.
+    pub fn features(&self) -> FeatureSet {
+        let options = self.options;
+        match self.verb {
+            Verb::Publish => features_where([
+                (is_set(options, "retain"), Feature::EventRetention),
+                (is_set(options, "disclose_me"), Feature::PublisherIdentification),
+                (matches!(options.get("exclude_me"), Some(Value::Bool(false))), Feature::PublisherExclusion),
+                (is_passthru(options), Feature::PayloadPassthruMode),
+                (has_any(options, &extra::LISTS), Feature::SubscriberBlackwhiteListing),
+                (has_any(options, &["rkey"]), Feature::ShardedSubscription),
+            ]),
+            Verb::Call => features_where([
+                (is_set(options, "progress"), Feature::ProgressiveCallInvocations),
+                (is_set(options, "receive_progress"), Feature::ProgressiveCallResults),
+                (is_set(options, "disclose_me"), Feature::CallerIdentification),
+                (matches!(options.get("timeout"), Some(Value::UInt(ms)) if ms > 0), Feature::CallTimeout),
+                (is_passthru(options), Feature::PayloadPassthruMode),
+                (has_any(options, &["runmode", "rkey", "_routing_key"]), Feature::ShardedRegistration),
+            ]),
+            Verb::Subscribe | Verb::Unsubscribe => features_where([
+                (is_pattern(options), Feature::PatternBasedSubscription),
+                (is_set(options, "get_retained"), Feature::EventRetention),
+                (has_any(options, &["nkey"]), Feature::ShardedSubscription),
+            ]),
+            Verb::Register | Verb::Unregister => features_where([
+                (is_pattern(options), Feature::PatternBasedRegistration),
+                (
+                    options.get("invoke").is_some_and(|it| !is_text(&it, "single")),
+                    Feature::SharedRegistration,
+                ),
+                (is_set(options, "disclose_caller"), Feature::CallerIdentification),
+                (is_set(options, "forward_timeout"), Feature::CallTimeout),
+            ]),
+        }
+    }
 }
 
 pub(crate) fn answer_features(options: &Dict<'_>) -> FeatureSet {
@@ -53,22 +71,4 @@ pub(crate) fn answer_features(options: &Dict<'_>) -> FeatureSet {
 
 fn is_pattern(options: &Dict<'_>) -> bool {
     options.get("match").is_some_and(|policy| is_text(&policy, "prefix") || is_text(&policy, "wildcard"))
-}
-
-pub(super) fn subscribe_features(options: &Dict<'_>) -> FeatureSet {
-    features_where([
-        (is_pattern(options), Feature::PatternBasedSubscription),
-        (is_set(options, "get_retained"), Feature::EventRetention),
-        (has_any(options, &["nkey"]), Feature::ShardedSubscription),
-    ])
-}
-
-pub(super) fn register_features(options: &Dict<'_>) -> FeatureSet {
-    let is_shared = options.get("invoke").is_some_and(|policy| !is_text(&policy, "single"));
-    features_where([
-        (is_pattern(options), Feature::PatternBasedRegistration),
-        (is_shared, Feature::SharedRegistration),
-        (is_set(options, "disclose_caller"), Feature::CallerIdentification),
-        (is_set(options, "forward_timeout"), Feature::CallTimeout),
-    ])
 }

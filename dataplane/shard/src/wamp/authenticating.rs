@@ -29,29 +29,21 @@ pub(super) fn begin_login(
     joining: Joining,
     former: Former,
 ) {
-    let methods = match details.get("authmethods") {
-        Some(Value::List(methods)) => {
-            let named = |method: Value<'_>| method.as_str().and_then(Method::named);
-            let mut offered = methods.iter().take(METHODS_MAX).peekable();
-            let is_empty = offered.peek().is_none();
-            let mut known = Vec::new();
-            for method in offered.filter_map(named) {
-                // Each is looked for in all sources of the realm.
-                if !known.contains(&method) {
-                    known.push(method);
-                }
+    let mut methods = Vec::new();
+    if let Some(Value::List(offered)) = details.get("authmethods") {
+        for method in offered.iter().take(METHODS_MAX).filter_map(|it| it.as_str().and_then(Method::named)) {
+            // Each is looked for in all sources of the realm.
+            if !methods.contains(&method) {
+                methods.push(method);
             }
-            if known.is_empty() && !is_empty {
-                return sessions.refuse_login(slot, Refusal::NoMethod);
-            }
-            known
         }
-        _ => Vec::new(),
-    };
-    let none = Dict::empty(details.serializer());
+        if methods.is_empty() && offered.iter().next().is_some() {
+            return sessions.refuse_login(slot, Refusal::NoMethod);
+        }
+    }
     let extra = match details.get("authextra") {
         Some(Value::Dict(extra)) => extra,
-        _ => none,
+        _ => Dict::empty(details.serializer()),
     };
     // They are kept until the client answers, so strangers could fill the memory with long ones.
     let texts = [
@@ -84,12 +76,7 @@ pub(super) fn begin_login(
 }
 
 /// Passes on the answer to a challenge, which can be answered once.
-pub(super) fn authenticate(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    signature: &str,
-    extra: &Dict<'_>,
-) {
+pub(super) fn prove(sessions: &mut Sessions<impl Frontends>, slot: Slot, signature: &str, extra: &Dict<'_>) {
     let login = sessions.conn(slot).login.as_mut();
     let Some(challenge) = login.and_then(|login| login.challenge.take()) else {
         return sessions.violation(slot, "AUTHENTICATE without a CHALLENGE");

@@ -68,11 +68,8 @@ fn request_burst(
     let is_done = match kind {
         RouteKind::Topic => {
             let Some(route) = cx.routes.topic_near(&mut cx.env, realm, uri, &mut near) else { return 0 };
-            sessions.router.broker.publish(
-                cx,
-                &Publish::new(slot, realm, uri, route),
-                Batch::Events(from, burst),
-            );
+            let publish = Publish::new(slot, realm, uri, route);
+            sessions.router.broker.publish(cx, &publish, Batch::Events(from, burst));
             true
         }
         RouteKind::Procedure => {

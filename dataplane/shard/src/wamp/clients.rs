@@ -17,13 +17,8 @@ use router::values::options::unpacked;
 use router::values::{Answer, Answering, TRUST};
 
 #[inline]
-pub(crate) fn invocation(
-    conns: &mut Conns,
-    env: &mut ShardEnv,
-    slot: Slot,
-    invocation: &Invocation<'_>,
-) -> Sent {
-    let Invocation { request, registration, ref details, more, from, payload } = *invocation;
+pub(crate) fn invocation(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, call: &Invocation<'_>) -> Sent {
+    let Invocation { request, registration, ref details, more, from, payload } = *call;
     let mut send = |fields: &[(&str, Field<'_>)]| {
         pass_payload(conns, env, slot, Class::Invocation, from, payload, |to, out, payload| {
             encode::invocation(to, out, request, registration, fields, *payload);

@@ -16,14 +16,9 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<
         End::Abort { cause, message, logged } => {
             sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &logged);
             sessions.end_session(slot);
+            let details = [("message", Field::Str(message))];
             sessions.router.cx.clients.reply(&mut sessions.router.cx.env, slot, |serializer, out| {
-                encode::dict_uri(
-                    serializer,
-                    out,
-                    code::ABORT,
-                    &[("message", Field::Str(message))],
-                    cause.uri(),
-                );
+                encode::dict_uri(serializer, out, code::ABORT, &details, cause.uri());
             });
         }
         End::Leave { cause, message } => say_goodbye(sessions, slot, cause.uri(), message),

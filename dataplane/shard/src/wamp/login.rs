@@ -28,18 +28,13 @@ const AGENT: &str = concat!("Signalbox-", env!("CARGO_PKG_VERSION"));
 
 /// Handles HELLO (WAMP, basic profile, "Session Establishment"). Opens a new session or resumes the one
 /// that HELLO names, in realms with users after a login.
-pub(super) fn handle_hello(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    realm: &str,
-    details: &Dict<'_>,
-) {
+pub(super) fn begin(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str, details: &Dict<'_>) {
     sessions.finish_leaving(slot);
     match admit(sessions, slot, realm, details) {
-        Ok((joining, former)) => match sessions.needs_login(joining.realm) && joining.user.is_none() {
-            true => authenticating::begin_login(sessions, slot, details, joining, former),
-            false => sessions.join(slot, joining, former),
-        },
+        Ok((joining, former)) if sessions.needs_login(joining.realm) && joining.user.is_none() => {
+            authenticating::begin_login(sessions, slot, details, joining, former);
+        }
+        Ok((joining, former)) => sessions.join(slot, joining, former),
         Err((cause, text)) => sessions.abort(slot, cause, &text),
     }
 }

@@ -1,13 +1,13 @@
 //! Dispatches the messages of a client.
 
-use crate::conn::Phase;
+use crate::conn::{Conn, Phase};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::held::Fate;
 use crate::session::request::{Request, Verb};
 use crate::wamp::{authenticating, bursts, ending, login, refused, requests, sequence};
 use base::uri::wamp;
-use codec::wamp::{Dict, Message, Payload, Plain, Serializer, Traffic, decode, take_traffic};
+use codec::wamp::{Dict, Message, Payload, Plain, Traffic, decode, take_traffic};
 use identity::Slot;
 use model::metrics::Counter;
 use router::context::Violation;
@@ -19,31 +19,21 @@ pub(crate) fn handle_message(sessions: &mut Sessions<impl Frontends>, slot: Slot
 
 /// Handles the first message, or the burst that begins with it. Returns how many these are.
 #[inline]
-pub(crate) fn handle_messages(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    messages: &[&[u8]],
-) -> usize {
-    let conn = sessions.conn(slot);
-    let (phase, serializer) = (conn.phase, conn.serializer);
+pub(crate) fn handle_messages(sessions: &mut Sessions<impl Frontends>, slot: Slot, batch: &[&[u8]]) -> usize {
+    let Conn { phase, serializer, .. } = *sessions.conn(slot);
     if phase == Phase::Open
         && !sessions.needs_check(slot)
-        && let count @ 1.. = take_traffic(serializer, messages, Unrestricted { sessions, slot })
+        && let count @ 1.. = take_traffic(serializer, batch, Unrestricted { sessions, slot })
     {
         return count;
     }
-    other_message(sessions, slot, phase, serializer, messages[0]);
+    other_message(sessions, slot, batch[0]);
     1
 }
 
 /// Handles any message in any phase.
-fn other_message(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    phase: Phase,
-    serializer: Serializer,
-    bytes: &[u8],
-) {
+fn other_message(sessions: &mut Sessions<impl Frontends>, slot: Slot, bytes: &[u8]) {
+    let Conn { phase, serializer, .. } = *sessions.conn(slot);
     let message = match decode(serializer, bytes) {
         Ok(message) => message,
         Err(error) => return refused::undecodable(sessions, slot, bytes, error),
@@ -78,12 +68,10 @@ fn traced_uri<'a>(message: &'a Message<'a>) -> Option<&'a str> {
 fn login_message(sessions: &mut Sessions<impl Frontends>, slot: Slot, message: &Message<'_>) {
     let is_logging_in = sessions.conn(slot).login.is_some();
     match message {
-        Message::Hello { realm, details } if !is_logging_in => {
-            login::handle_hello(sessions, slot, realm, details)
-        }
+        Message::Hello { realm, details } if !is_logging_in => login::begin(sessions, slot, realm, details),
         Message::Abort { .. } => sessions.hang_up(slot, 1000),
         Message::Authenticate { signature, extra } if is_logging_in => {
-            authenticating::authenticate(sessions, slot, signature, extra);
+            authenticating::prove(sessions, slot, signature, extra);
         }
         other if is_logging_in => {
             sessions.violation(slot, &format!("{} where the login expects none", other.name()));

@@ -108,9 +108,7 @@ fn send_answers(conns: &mut Conns, env: &mut ShardEnv, slot: Slot) {
     let owed_max = usize::from(conns.config.mqtt.receive_max);
     while let Some(Owed { kind, id, outcome }) = conns.mqtt(slot).flow.busy().answers.take(owed_max) {
         match outcome {
-            Some(Err(error)) => {
-                push_ack(conns, env, slot, Ack { kind, id, reason: error.reason }, &error.words)
-            }
+            Some(Err(it)) => push_ack(conns, env, slot, Ack { kind, id, reason: it.reason }, &it.words),
             _ => push_ack(conns, env, slot, Ack::new(kind, id), ""),
         }
     }

@@ -169,8 +169,6 @@ impl Conn {
 
     /// Whether reading the client frees memory: it has a backlog and does not publish.
     pub fn only_acknowledges(&self) -> bool {
-        self.mqtt
-            .as_ref()
-            .is_some_and(|it| it.flow.backlog_bytes() > 0 && it.flow.published != self.last_heard)
+        self.backlog_bytes() > 0 && self.mqtt.as_ref().is_some_and(|it| it.flow.published != self.last_heard)
     }
 }

@@ -16,22 +16,8 @@ use std::collections::BTreeSet;
 const ROOMY_BYTES: usize = 256 << 10;
 
 /// See [`Clients::messages`](router::context::Clients::messages).
-pub(crate) fn deliver_run(
-    conns: &mut Conns,
-    env: &mut ShardEnv,
-    run: &Run<'_>,
-    receivers: &[Receiver],
-    retained: bool,
-) {
-    if retained {
-        deliver_as::<true>(conns, env, run, receivers);
-    } else {
-        deliver_as::<false>(conns, env, run, receivers);
-    }
-}
-
 #[inline(always)]
-fn deliver_as<const RETAINED: bool>(
+pub(crate) fn deliver_run<const RETAINED: bool>(
     conns: &mut Conns,
     env: &mut ShardEnv,
     run: &Run<'_>,
@@ -161,9 +147,7 @@ pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, ack: A
     let mut release = Ack::new(Kind::Pubrel, id);
     match window.awaited(id) {
         // A queue sends its own PUBREL, once the first PUBREC is stored.
-        None | Some(Kind::Pubcomp) if goes_on && is_persistent => {
-            return Ok(());
-        }
+        None | Some(Kind::Pubcomp) if goes_on && is_persistent => return Ok(()),
         None => release.reason = Reason::PACKET_ID_NOT_FOUND,
         Some(awaited) if awaited == kind || goes_on && awaited == Kind::Pubcomp => {
             window.advance(id, goes_on.then_some(Kind::Pubcomp));
@@ -171,20 +155,14 @@ pub(crate) fn take_ack(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, ack: A
                 notify(conns, slot, Notice::Ended { token });
             }
             if is_persistent {
-                notify(
-                    conns,
-                    slot,
-                    Notice::Stored { id, step: if goes_on { Step::Received } else { Step::Done } },
-                );
+                let step = if goes_on { Step::Received } else { Step::Done };
+                notify(conns, slot, Notice::Stored { id, step });
                 return Ok(());
             }
         }
         Some(awaited) => {
-            return Err(Error::protocol(format!(
-                "packet {id} awaits {}, not {}",
-                awaited.name(),
-                kind.name()
-            )));
+            let words = format!("packet {id} awaits {}, not {}", awaited.name(), kind.name());
+            return Err(Error::protocol(words));
         }
     }
     if goes_on {

@@ -149,12 +149,8 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     }
     let queued = cx.clients.at(slot).queued_bytes();
     if queued > 0 && queued + json.len() > cx.env.config.slow_receiver.queue_max as usize {
-        return give_up(
-            router,
-            caller,
-            RouterError::Custom(INTERRUPTED),
-            "this session reads too slowly; call again",
-        );
+        let text = "this session reads too slowly; call again";
+        return give_up(router, caller, RouterError::Custom(INTERRUPTED), text);
     }
     answer_json(router, caller, Answer::Progress, json.as_bytes(), None);
 }
@@ -220,17 +216,11 @@ fn give_up(router: &mut Router<Conns>, Caller { owner, request }: Caller, error:
     }
 }
 
-fn answer_json(
-    router: &mut Router<Conns>,
-    caller: Caller,
-    kind: Answer<'_>,
-    value: &[u8],
-    kwargs: Option<&str>,
-) {
+fn answer_json(router: &mut Router<Conns>, to: Caller, kind: Answer<'_>, value: &[u8], kwargs: Option<&str>) {
     let args = [b"[", value, b"]"].concat();
     let payload = &Payload { args: Some(&args), kwargs: kwargs.map(str::as_bytes) };
     let answering = Answering { kind, ppt: &[], from: Serializer::Json, payload };
-    router.dealer.answer(&mut router.cx, caller, &answering);
+    router.dealer.answer(&mut router.cx, to, &answering);
 }
 
 /// The positional and the keyword arguments; null if absent.

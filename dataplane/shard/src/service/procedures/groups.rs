@@ -24,8 +24,8 @@ pub(super) fn serve_group(
     calling: &Calling<'_>,
 ) -> Result<bool, Refused> {
     let result = match name {
-        "group.join" => join_groups(router, slot, calling)?,
-        "group.leave" => leave_groups(router, slot, calling)?,
+        "group.join" => join(router, slot, calling)?,
+        "group.leave" => leave(router, slot, calling)?,
         "group.broadcast" => broadcast(router, slot, calling, false)?,
         "group.broadcast_local" => broadcast(router, slot, calling, true)?,
         _ => return Ok(false),
@@ -34,7 +34,7 @@ pub(super) fn serve_group(
     Ok(true)
 }
 
-fn join_groups(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
+fn join(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
     let groups = group_names(&mut router.cx, slot, calling)?;
     let (broker, cx) = (&mut router.broker, &mut router.cx);
     if cx.clients.at(slot).is_hosted() {
@@ -48,11 +48,7 @@ fn join_groups(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) ->
     Ok(joins(groups.iter().map(|group| (group, broker.join_group(cx, slot, group)))))
 }
 
-fn leave_groups(
-    router: &mut Router<Conns>,
-    slot: Slot,
-    calling: &Calling<'_>,
-) -> Result<OwnedValue, Refused> {
+fn leave(router: &mut Router<Conns>, slot: Slot, calling: &Calling<'_>) -> Result<OwnedValue, Refused> {
     let groups = group_names(&mut router.cx, slot, calling)?;
     let (broker, cx) = (&mut router.broker, &mut router.cx);
     let left: Vec<_> =
@@ -96,13 +92,10 @@ fn group_names(cx: &mut Context<Conns>, slot: Slot, calling: &Calling<'_>) -> Re
 
 fn group_name<'a>(cx: &mut Context<Conns>, slot: Slot, name: Option<&'a str>) -> Result<&'a str, Refused> {
     let rule = cx.routes.uri_rule(cx.clients.session(slot).realm);
-    match name {
-        Some(name) if name.len() <= NAME_BYTES_MAX && is_valid(&topic(name), rule) => Ok(name),
-        _ => refuse(
-            RouterError::InvalidArgument,
-            format!("a group is a URI of at most {NAME_BYTES_MAX} bytes"),
-        ),
-    }
+    let name = name.filter(|name| name.len() <= NAME_BYTES_MAX && is_valid(&topic(name), rule));
+    let text = || format!("a group is a URI of at most {NAME_BYTES_MAX} bytes");
+
+    name.ok_or_else(|| (RouterError::InvalidArgument, text()))
 }
 
 /// The result with each group's last count.

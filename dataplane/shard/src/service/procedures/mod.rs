@@ -7,7 +7,6 @@ pub(crate) mod orders;
 pub(crate) mod testaments;
 
 use crate::service::frontends::Frontends;
-use crate::service::procedures::testaments::scope;
 use crate::service::{Sessions, users};
 use base::ids::RouteKind;
 use base::uri::order_name;
@@ -54,23 +53,24 @@ fn serve(
     }
     let given = Arguments::read(calling.from, *calling.payload)?;
     sessions.permit_router_call(slot, procedure, &given)?;
+    let answer_empty = |router| {
+        Meta::answer_value(router, calling.caller, None, &Part::default());
+        Ok(None)
+    };
     if procedure.starts_with(apispec::Route::FORWARD_PREFIX) && sessions.conn(slot).is_hosted() {
-        Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());
-        return Ok(None);
+        return answer_empty(&mut sessions.router);
     }
     let session = sessions.session(slot);
     let (me, realm) = (session.id, session.realm);
     let query = match procedure {
-        "wamp.session.add_testament" | "wamp.session.flush_testaments" => {
-            if procedure == "wamp.session.add_testament" {
-                testaments::add_testament(sessions, slot, &given)?;
-            } else {
-                let scope = scope(&given)?;
-                let testaments = &mut sessions.session(slot).testaments;
-                testaments.retain(|(kept, _)| *kept != scope);
-            }
-            Meta::answer_value(&mut sessions.router, calling.caller, None, &Part::default());
-            return Ok(None);
+        "wamp.session.add_testament" => {
+            testaments::add_testament(sessions, slot, &given)?;
+            return answer_empty(&mut sessions.router);
+        }
+        "wamp.session.flush_testaments" => {
+            let scope = testaments::scope(&given)?;
+            session.testaments.retain(|(kept, _)| *kept != scope);
+            return answer_empty(&mut sessions.router);
         }
         "wamp.session.renew_token" => {
             return users::renew_login(sessions, calling.caller, &given).map(|()| Some(Route::Nowhere));
@@ -81,8 +81,6 @@ fn serve(
     let Some(query) = query else {
         return refuse(RouterError::NoSuchProcedure, format!("the router has no procedure {procedure}"));
     };
-    Ok(sessions
-        .meta
-        .ask(&mut sessions.router, Asker::Session(calling.caller), realm, query)
-        .map(Route::Asked))
+    let asker = Asker::Session(calling.caller);
+    Ok(sessions.meta.ask(&mut sessions.router, asker, realm, query).map(Route::Asked))
 }

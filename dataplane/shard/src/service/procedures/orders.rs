@@ -86,18 +86,14 @@ pub(crate) fn order_ended(router: &mut Router<Conns>, caller: Caller, outcome: O
             return router.dealer.answer(&mut router.cx, caller, &answering);
         }
         Err(Failure::Refused { uri, text, .. }) => (RouterError::from_uri(uri), text),
-        Err(Failure::TimedOut) => (
-            RouterError::Unavailable,
-            "the control plane has not answered in time; it may or may not have done this",
-        ),
-        Err(Failure::LinkLost) => (
-            RouterError::Unavailable,
-            "the control plane is away; it may or may not have done this. Try again later",
-        ),
+        Err(Failure::TimedOut) => (RouterError::Unavailable, LATE),
+        Err(Failure::LinkLost) => (RouterError::Unavailable, AWAY),
     };
     router.dealer.answer_error(&mut router.cx, caller, error, text);
 }
 
+const LATE: &str = "the control plane has not answered in time; it may or may not have done this";
+const AWAY: &str = "the control plane is away; it may or may not have done this. Try again later";
 /// Open calls of one session.
 const ORDERS_OF_SESSION_MAX: usize = 16;
 const _: () = assert!(SPEC_BYTES_MAX <= ORDER_ARGUMENTS_BYTES_MAX);

@@ -78,7 +78,7 @@ pub(super) fn add_testament(
     }
     publish.extend(kwargs.cloned());
     let publish = OwnedValue::List(publish).to_bytes(cx.clients.at(slot).serializer);
-    check_testament(sessions, slot, &publish)?;
+    check_publish(sessions, slot, &publish)?;
     let testaments = &mut sessions.session(slot).testaments;
     let bytes = testaments.iter().map(|(_, publish)| publish.len()).sum::<usize>() + publish.len();
     if testaments.len() >= TESTAMENTS_MAX || bytes > TESTAMENTS_BYTES_MAX {
@@ -106,11 +106,7 @@ pub(crate) fn disclose_testament(cx: &mut Context<Conns>, slot: Slot, at: usize)
 }
 
 /// Checks that the session may publish the testament, since an error could not be reported later.
-fn check_testament(
-    sessions: &mut Sessions<impl Frontends>,
-    slot: Slot,
-    publish: &[u8],
-) -> Result<(), Refused> {
+fn check_publish(sessions: &mut Sessions<impl Frontends>, slot: Slot, publish: &[u8]) -> Result<(), Refused> {
     let serializer = sessions.conn(slot).serializer;
     let message =
         decode(serializer, publish).map_err(|error| (RouterError::InvalidArgument, error.to_string()))?;

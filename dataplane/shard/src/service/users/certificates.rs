@@ -92,11 +92,8 @@ pub(crate) fn recheck_certificates(sessions: &mut Sessions<impl Frontends>) -> O
             (true, _) => {}
             (false, true) => revoking::revoke(sessions, slot, Revocation::Certificate),
             (false, false) => {
-                cx.clients.refused(
-                    &cx.env,
-                    slot,
-                    &"the listener's authorities or revocation lists have changed",
-                );
+                let reason = "the listener's authorities or revocation lists have changed";
+                cx.clients.refused(&cx.env, slot, &reason);
                 return Some(slot);
             }
         }
