@@ -31,7 +31,7 @@ pub use message::{Message, decode};
 pub use owned::OwnedValue;
 pub use serializer::Serializer;
 pub use traffic::{BURST_MAX, Plain, Traffic, take_traffic};
-pub use value::{Dict, List, Payload, Text, Value};
+pub use value::{Dict, DictBuf, List, Payload, Text, Value};
 
 #[cfg(test)]
 mod tests;

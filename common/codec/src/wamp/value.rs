@@ -36,6 +36,20 @@ pub struct Dict<'a> {
     pub(super) bytes: &'a [u8],
 }
 
+/// A copy of a [`Dict`] that owns its bytes.
+#[derive(Debug)]
+pub struct DictBuf(Serializer, Vec<u8>);
+
+impl DictBuf {
+    pub fn of(dict: &Dict<'_>) -> Self {
+        Self(dict.serializer, dict.bytes.to_vec())
+    }
+
+    pub fn dict(&self) -> Dict<'_> {
+        Dict { serializer: self.0, bytes: &self.1 }
+    }
+}
+
 /// An encoded list, checked to be well formed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct List<'a> {

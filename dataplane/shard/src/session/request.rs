@@ -8,7 +8,7 @@ use crate::session::options::{call_key, call_terms};
 use crate::session::rules::is_set;
 use crate::session::{Session, delivery};
 use base::limits::AUDIENCE_ENTRIES_MAX;
-use codec::wamp::{Dict, Message, Payload, Serializer};
+use codec::wamp::{Dict, DictBuf, Message, Payload};
 use model::metrics::Counter;
 use router::context::Violation;
 use router::env::ShardEnv;
@@ -177,25 +177,23 @@ pub(crate) struct OwnedRequest {
     verb: Verb,
     id: u64,
     uri: String,
-    options: (Serializer, Vec<u8>),
+    options: DictBuf,
     payload: [Option<Vec<u8>>; 2],
 }
 
 impl OwnedRequest {
     pub fn of(&Request { verb, id, uri, payload, options }: &Request<'_>) -> Box<Self> {
         let payload = [payload.args, payload.kwargs].map(|part| part.map(Vec::from));
-        let options = (options.serializer(), options.bytes().to_vec());
-        Box::new(Self { verb, id, uri: uri.to_owned(), options, payload })
+        Box::new(Self { verb, id, uri: uri.to_owned(), options: DictBuf::of(options), payload })
     }
 
     pub fn bytes_len(&self) -> usize {
         let payload: usize = self.payload.iter().flatten().map(Vec::len).sum();
-        size_of::<Self>() + self.uri.len() + self.options.1.len() + payload
+        size_of::<Self>() + self.uri.len() + self.options.dict().bytes().len() + payload
     }
 
     pub fn borrowed<T>(&self, handle: impl FnOnce(&Request<'_>) -> T) -> T {
-        let options = Dict::check(self.options.0, &self.options.1).expect("they were checked on arrival");
         let [args, kwargs] = self.payload.each_ref().map(Option::as_deref);
-        handle(&Request::new(self.verb, self.id, &options, &self.uri, &Payload { args, kwargs }))
+        handle(&Request::new(self.verb, self.id, &self.options.dict(), &self.uri, &Payload { args, kwargs }))
     }
 }

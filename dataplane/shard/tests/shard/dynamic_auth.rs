@@ -239,6 +239,17 @@ fn the_authoriser_decides_what_no_grant_or_denial_does() {
 }
 
 #[test]
+fn a_held_request_may_have_options_deeper_than_those_of_a_call() {
+    everywhere(|realm| {
+        let (guest, deep) = (realm.guest(), (0..105).fold(json!(1), |inner, _| json!([inner])));
+        for (code, answer) in [(32, 33), (64, 65)] {
+            let request = json!([code, code, {"x": deep}, "a.b"]);
+            assert_eq!(realm.request(guest, request, json!(true))[0], answer);
+        }
+    });
+}
+
+#[test]
 fn a_cached_verdict_holds_for_equal_requests_until_it_expires() {
     everywhere(|realm| {
         let ann = realm.guest();

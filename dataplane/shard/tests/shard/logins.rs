@@ -54,7 +54,7 @@ fn rig() -> Rig {
     let key = VerifyingKey {
         id: "k".into(),
         algorithm: "EdDSA".into(),
-        jwk: json!({ "x": x }).to_string(),
+        jwk: json!({ "kty": "OKP", "crv": "Ed25519", "x": x }).to_string(),
         ..VerifyingKey::default()
     };
     rig.secure(&SecurityChange::Realm(Box::new(RealmSecurity {
