@@ -155,7 +155,7 @@ pub fn pack(dict: &Dict<'_>, publisher: &Disclosed<'_>, strict: bool) -> Result<
     }
     if flag("disclose_me", &dict.get("disclose_me").unwrap_or(Value::Null), false, strict)? {
         flags |= DISCLOSE;
-        out.extend_from_slice(&pack_publisher(publisher)[2..]);
+        put_publisher(&mut out, publisher);
     }
     let packed = passthru(dict, "PUBLISH", strict)?;
     if !packed.is_empty() {
@@ -187,10 +187,15 @@ pub fn pack(dict: &Dict<'_>, publisher: &Disclosed<'_>, strict: bool) -> Result<
 
 /// Packs options that only disclose the publisher.
 pub fn pack_publisher(publisher: &Disclosed<'_>) -> Vec<u8> {
-    let (mut packed, mut out) = (Vec::new(), DISCLOSE.to_le_bytes().to_vec());
-    publisher.pack(&mut packed);
-    put_bytes(&mut out, &packed);
+    let mut out = DISCLOSE.to_le_bytes().to_vec();
+    put_publisher(&mut out, publisher);
     out
+}
+
+fn put_publisher(out: &mut Vec<u8>, publisher: &Disclosed<'_>) {
+    let mut packed = Vec::new();
+    publisher.pack(&mut packed);
+    put_bytes(out, &packed);
 }
 
 /// Packs an audience without sessions of these roles, which must be sorted. Empty if there are no roles.

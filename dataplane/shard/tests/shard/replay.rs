@@ -109,6 +109,30 @@ fn a_repeated_subscription_is_replayed_again() {
 }
 
 #[test]
+fn a_subscription_that_is_repeated_during_its_replay_ends_on_the_latest_values() {
+    let topics = [0, 1, 10, 100, 101, 102].map(|n| format!(r#""d.{n}""#));
+    for turns in 0..5 {
+        let (mut rig, _) = retaining(1);
+        let [(service, _), (publisher, _)] =
+            [r#"{"subscriber":{}}"#, r#"{"publisher":{}}"#].map(|roles| join(&mut rig, 0, "realm1", roles));
+        rig.receive(service, &frames(&[SUBSCRIBE]));
+        for _ in 0..turns {
+            (0..rig.shards()).for_each(|shard| rig.turn(shard));
+        }
+        for (topic, value) in topics.iter().flat_map(|topic| [(topic, "first"), (topic, "last")]) {
+            rig.receive(publisher, &frames(&[&format!(r#"[16,1,{{"retain":true}},{topic},["{value}"]]"#)]));
+        }
+        rig.receive(service, &frames(&[SUBSCRIBE]));
+        settle(&mut rig);
+        let events = messages(&mut rig, service);
+        for topic in &topics {
+            let latest = events.iter().rfind(|event| event.contains(topic)).expect("an event");
+            assert!(latest.contains("last"), "after {turns} turns: {latest}");
+        }
+    }
+}
+
+#[test]
 fn a_replay_that_ends_early_leaves_nothing_behind() {
     for (nodes, turns) in [1, 2].into_iter().flat_map(|nodes| (0..5).map(move |turns| (nodes, turns))) {
         let (mut rig, publisher) = retaining(nodes);

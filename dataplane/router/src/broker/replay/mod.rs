@@ -174,7 +174,8 @@ impl Replays {
         is_current: bool,
     ) {
         let Some((key, replay)) = self.asking(table, id) else { return };
-        if is_current {
+        // Held events are older, so it must not overtake them.
+        if is_current && replay.held.is_empty() {
             replay.seen.insert(found.publication);
             return send_held(cx, table, key, found, true);
         }
