@@ -96,6 +96,7 @@ pub struct Channel<W> {
     pending_bytes: [usize; Class::COUNT],
     deadlines: Deadlines<u64>,
     opened: u64,
+    orders: VecDeque<Request>,
     queue: VecDeque<Request>,
 }
 
@@ -139,12 +140,20 @@ impl<W> Channel<W> {
 
     /// Queues a message, or drops it if there is no uplink.
     pub fn send(&mut self, request: Request) {
-        if self.link.is_some() {
-            self.queue.push_back(request);
+        match request {
+            _ if self.link.is_none() => {}
+            Request::Order { .. } => self.orders.push_back(request),
+            _ => self.queue.push_back(request),
         }
     }
 
-    /// The next queued messages for the current uplink, in order.
+    /// The next order. Orders overtake everything else, because logins wait for some of them.
+    #[inline]
+    pub fn take_order(&mut self) -> Option<Request> {
+        self.orders.pop_front()
+    }
+
+    /// The next other messages for the current uplink, in order.
     #[inline]
     pub fn take_batch(&mut self) -> Option<Vec<Request>> {
         if self.queue.is_empty() {
@@ -210,8 +219,8 @@ impl<W> Channel<W> {
 
 impl<W> Default for Channel<W> {
     fn default() -> Self {
-        let (pending, pending_bytes, deadlines, queue) = Default::default();
-        Self { link: None, pending, pending_bytes, deadlines, opened: 0, queue }
+        let (pending, pending_bytes, deadlines, orders, queue) = Default::default();
+        Self { link: None, pending, pending_bytes, deadlines, opened: 0, orders, queue }
     }
 }
 

@@ -402,6 +402,7 @@ impl Retained {
             topic.events.retain(|kept| kept.is_live(now));
             self.bytes = self.bytes + topic.bytes() - before;
             if topic.events.is_empty() {
+                self.storing.forget(&key);
                 self.remove(&key);
             }
         }
@@ -532,6 +533,21 @@ mod tests {
         assert_eq!(found(&retained, Match::Exact, "a", &ANYBODY, later), []);
         assert!(put(&mut retained, (RealmIndex(1), "b"), kept(7, None), later, few));
         assert_eq!(retained.len(), 1, "the expired topic is removed");
+    }
+
+    #[test]
+    fn an_expired_topic_leaves_no_update_behind() {
+        let (mut retained, now) = (Retained::default(), Instant::now());
+        put(
+            &mut retained,
+            (RealmIndex(1), "a"),
+            Kept { until: Some(now + TICK), ..kept(1, None) },
+            now,
+            BOUNDS,
+        );
+        assert!(retained.has_updates());
+        retained.sweep(now + 2 * TICK);
+        assert!(!retained.has_updates());
     }
 
     #[test]

@@ -19,20 +19,25 @@ impl<C: SessionTable> Router<C> {
         if let Some(up) = self.cx.relay.next_reach_report(&mut self.cx.env) {
             return Some(up);
         }
+        let (shard, link) = (self.cx.env.me, self.cx.env.control.link());
+        let send =
+            |requests| Some(FeedUp::Send { link: link?, message: ToControl::Requests { shard, requests } });
+        if let Some(order) = self.cx.env.control.take_order() {
+            return send(vec![order]);
+        }
         if self.cx.env.claims.has_reports()
             && let Some(up) = self.take_claims()
         {
             return Some(up);
         }
-        let (shard, link) = (self.cx.env.me, self.cx.env.control.link()?);
-        let send = |requests| FeedUp::Send { link, message: ToControl::Requests { shard, requests } };
-        let up = self.cx.env.control.take_batch().map(send);
+        let link = link?;
+        let up = self.cx.env.control.take_batch().and_then(send);
         let up = up.or_else(|| self.cx.env.lines.channel.take_feed(shard, link));
         if up.is_some() || !self.broker.retained.has_updates() {
             return up;
         }
         // Updates are taken one by one, as late as possible, so that each has its topic's latest events.
-        Some(send(vec![self.broker.next_retained_update(&mut self.cx)?]))
+        send(vec![self.broker.next_retained_update(&mut self.cx)?])
     }
 
     /// The next frame of claims. New claims go before those of a resync, which therefore only has to be

@@ -9,6 +9,7 @@ use auth::values::Answer;
 use base::ids::{ShardId, ShardSet};
 use crossbeam_channel::{TryRecvError, TrySendError};
 use model::metrics::Counter;
+use model::uplink::Answer;
 use shard::Machine;
 use shard::feed::FeedDown;
 use std::io;
@@ -105,15 +106,12 @@ impl<M: Machine> Turn<M> {
             };
             let snapshot = matches!(down, FeedDown::Snapshot(_));
             let drain = matches!(down, FeedDown::Drain);
-            let long = matches!(
-                down,
-                FeedDown::Snapshot(_)
-                    | FeedDown::Delta(_)
-                    | FeedDown::Routes { .. }
-                    | FeedDown::Retained(_)
-                    | FeedDown::Answers(_)
-                    | FeedDown::Inbox(_)
-            );
+            let long = match &down {
+                FeedDown::Answers(answers) => !matches!(answers[..], [Answer::Order { .. }]),
+                FeedDown::Snapshot(_) | FeedDown::Delta(_) | FeedDown::Routes { .. } => true,
+                FeedDown::Retained(_) | FeedDown::Inbox(_) => true,
+                _ => false,
+            };
             if matches!(down, FeedDown::Stats) {
                 self.count_time();
             }

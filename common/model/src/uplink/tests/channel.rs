@@ -1,3 +1,4 @@
+use crate::security::order::Order;
 use crate::uplink::{Channel, Class, Failure, Pending, Request, UplinkId};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -22,6 +23,19 @@ fn call(bytes: usize) -> impl FnOnce(u64) -> Request {
 
 fn waiters<W>(ended: impl IntoIterator<Item = Pending<W>>) -> Vec<W> {
     ended.into_iter().map(|request| request.waiter).collect()
+}
+
+#[test]
+fn orders_overtake_other_requests() {
+    let (mut channel, now) = (linked(), Instant::now());
+    let order = |id| {
+        let (asker, procedure, args, kwargs) = Default::default();
+        Request::Order { id, order: Box::new(Order { asker, procedure, args, kwargs }) }
+    };
+    let first = channel.request(now, Class::Internal, "a", ping);
+    let second = channel.request(now, Class::Admin, "b", order);
+    assert_eq!((channel.take_order(), channel.take_order()), (Some(order(second)), None));
+    assert_eq!(channel.take_batch(), Some(vec![ping(first)]));
 }
 
 #[test]
