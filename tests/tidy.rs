@@ -157,6 +157,7 @@ const SHARD_PARTS: &[&str] = &[
 const COMPOSITION: &[&str] = &[
     "dataplane/shard/src/lib.rs",
     "dataplane/shard/src/dispatch.rs",
+    "dataplane/shard/src/dispatch/control.rs",
     "dataplane/shard/src/dispatch/remote.rs",
     "dataplane/shard/src/protocols.rs",
     "dataplane/shard/src/machine.rs",

@@ -15,6 +15,7 @@ mod dispatch;
 pub mod env;
 pub mod error;
 pub mod jobs;
+pub mod locks;
 pub mod mesh;
 pub mod meta;
 pub mod relay;

@@ -1,8 +1,9 @@
 //! A shard's messages to the uplink thread, and who waits for its requests to the control plane.
 
-use crate::broker::storing::{Key, Waiting};
-use crate::coordination::OpenCall;
+use crate::locks::LockCall;
 use crate::mesh::Caller;
+use crate::values::RealmIndex;
+use crate::values::subjects::Subjects;
 use base::ids::{BootEpoch, NodeId, ShardId, SnapshotVersion};
 use bytes::Bytes;
 use model::metrics::Metrics;
@@ -35,6 +36,27 @@ pub enum Waiter {
     Store(Key, Vec<Waiting>),
     /// Retained events that are stored in pieces.
     StorePiece,
+}
+
+/// A call that the control plane has not ended.
+#[derive(Debug, Default)]
+pub struct OpenCall {
+    /// `None` for the shard's own calls.
+    pub caller: Option<Caller>,
+    pub session: Option<u64>,
+    /// The subjects of a stream, whose permissions are checked for each result.
+    pub stream: Option<Box<Subjects>>,
+    pub lock: Option<LockCall>,
+}
+
+/// A retained topic.
+pub type Key = (RealmIndex, Box<str>);
+
+/// A publication whose publisher waits for the store, and the shard of that publisher.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Waiting {
+    pub shard: ShardId,
+    pub publication: u64,
 }
 
 /// From a shard to the uplink thread.

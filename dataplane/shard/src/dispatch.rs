@@ -1,5 +1,6 @@
 //! Hands each input to its part of the shard, and continues deferred work.
 
+mod control;
 mod remote;
 
 use crate::conn::handshake::Opened;

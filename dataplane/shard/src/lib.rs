@@ -14,7 +14,6 @@
 
 pub(crate) mod config;
 pub(crate) mod conn;
-mod control;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
 pub mod feed;

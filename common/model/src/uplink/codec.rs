@@ -8,11 +8,11 @@
 //! Only this module cuts long messages and joins them. Invariants: the parts of a message are sent in order;
 //! those of different messages may alternate, unless both are batches of one shard or changes of security.
 
+use super::frames::{Down, LinkError, RetainedTopic, Up};
 use super::messages::{
     Answer, BATCH_BYTES, ErrorMessage, MESSAGE_BYTES_MAX, ORDER_ARGUMENTS_BYTES_MAX, Request, ToControl,
     ToData,
 };
-use super::{Down, LinkError, RetainedTopic, Up};
 use crate::security::order::Reply;
 use base::ids::ShardId;
 use base::limits::LINK_FRAME_BYTES_MAX;

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::history::History;
-use crate::share::Invoke;
-use crate::snapshot::Anonymous;
+use crate::share::{Invoke, Share};
+use crate::snapshot::{Anonymous, Delta, Realm};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId, SnapshotVersion};
 
 const REALM: RealmId = RealmId(0x1122_3344_5566_7788);
 const SHARD: ShardId = ShardId(3);

@@ -3,7 +3,7 @@
 //! A new kind of request is a new variant of [`Request`]: the codec carries it in a shard's batch. The names
 //! of variants and the order of their fields are on the wire, so released ones never change.
 
-use super::{Down, RetainedTopic, Up};
+use super::frames::{Down, RetainedTopic, Up};
 use crate::security::SecurityChange;
 use crate::security::order::{Order, Reply};
 use base::ids::ShardId;

@@ -3,8 +3,10 @@ mod codec;
 
 use super::*;
 use crate::history::History;
-use crate::share::Invoke;
-use crate::snapshot::Anonymous;
+use crate::share::{Invoke, Share};
+use crate::snapshot::{Anonymous, Delta, Realm};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, SHARDS_MAX, ShardId, SnapshotVersion};
+use base::limits::{LINK_FRAME_BYTES_MAX, URI_BYTES_MAX};
 use proptest::prelude::*;
 
 fn id() -> impl Strategy<Value = u64> {

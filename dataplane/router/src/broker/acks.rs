@@ -4,12 +4,12 @@
 use crate::broker::Broker;
 use crate::broker::deposits::Deposited;
 use crate::broker::retained::reached_limit;
-use crate::broker::storing::Waiting;
 use crate::context::{Clients, Context, Request, Tell};
 use crate::env::IdMap;
 use crate::env::nodes::NodeSet;
 use crate::error::RouterError;
 use crate::mesh::{Item, Owner, RetainedItem};
+use crate::uplink::Waiting;
 use foldhash::fast::RandomState;
 use identity::Slot;
 use model::metrics::Counter;

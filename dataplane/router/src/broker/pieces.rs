@@ -9,7 +9,8 @@
 //! Invariants: one topic is written at a time, and other updates wait for it; `bytes` is that of all pieces.
 
 use crate::broker::kept::digest;
-use crate::broker::storing::{Key, TopicUpdate};
+use crate::broker::storing::TopicUpdate;
+use crate::uplink::Key;
 use crate::values::RealmIndex;
 use base::limits::{RETAINED_BYTES_MAX, URI_BYTES_MAX};
 use std::collections::{BTreeMap, VecDeque};

@@ -11,15 +11,12 @@
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};
-use crate::uplink::{Channel, Outcome, Waiter};
+use crate::uplink::{Channel, Key, Outcome, Waiter, Waiting};
 use crate::values::RealmIndex;
-use base::ids::ShardId;
 use model::uplink::{Class, Failure, Pending};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Instant;
-
-pub type Key = (RealmIndex, Box<str>);
 
 #[derive(Debug)]
 pub(crate) struct TopicUpdate {
@@ -33,13 +30,6 @@ pub(crate) struct TopicUpdate {
     pub ttl_ms: u64,
     /// Request number for the answer; 0 if none is needed.
     pub number: u64,
-}
-
-/// A publication whose publisher waits for the store, and the shard of that publisher.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Waiting {
-    pub shard: ShardId,
-    pub publication: u64,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +132,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base::ids::ShardId;
 
     fn key(topic: &str) -> Key {
         (RealmIndex(1), topic.into())

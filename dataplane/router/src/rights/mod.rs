@@ -12,6 +12,7 @@ pub mod rechecks;
 pub mod router;
 
 use crate::env::text::shorten;
+use crate::values::subjects::Subjects;
 use approvals::Approvals;
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
@@ -144,6 +145,11 @@ impl RealmRights {
 }
 
 impl Rights {
+    /// The URI of the first subject that these rights do not cover.
+    pub fn forbidden(&self, subjects: &Subjects) -> Option<String> {
+        subjects.forbidden(|is_granted, policy, uri| self.covers_calls(is_granted, policy, uri))
+    }
+
     /// Whether the session may do this with one URI.
     pub fn allows(&self, permission: Permission, uri: &str) -> bool {
         self.is_granted(permission, uri)

@@ -7,6 +7,7 @@ pub mod details;
 pub mod extra;
 pub mod options;
 pub mod properties;
+pub mod subjects;
 
 use crate::error::RouterError;
 use crate::mesh::{Batch, Caller, PublishedSpan, Terms};

@@ -9,7 +9,6 @@ use auth::values::Answer;
 use base::ids::{ShardId, ShardSet};
 use crossbeam_channel::{TryRecvError, TrySendError};
 use model::metrics::Counter;
-use model::uplink::Answer;
 use shard::Machine;
 use shard::feed::FeedDown;
 use std::io;
@@ -107,7 +106,7 @@ impl<M: Machine> Turn<M> {
             let snapshot = matches!(down, FeedDown::Snapshot(_));
             let drain = matches!(down, FeedDown::Drain);
             let long = match &down {
-                FeedDown::Answers(answers) => !matches!(answers[..], [Answer::Order { .. }]),
+                FeedDown::Answers(answers) => !matches!(answers[..], [model::uplink::Answer::Order { .. }]),
                 FeedDown::Snapshot(_) | FeedDown::Delta(_) | FeedDown::Routes { .. } => true,
                 FeedDown::Retained(_) | FeedDown::Inbox(_) => true,
                 _ => false,

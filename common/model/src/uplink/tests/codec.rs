@@ -2,6 +2,7 @@ use crate::security::SecurityChange;
 use crate::security::order::{Asker, Order, Reply};
 use crate::uplink::codec::{INCOMPLETE_MAX, ORDER_BYTES_MAX, PART_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::uplink::*;
+use base::ids::{RealmId, ShardId};
 use proptest::prelude::*;
 use std::collections::VecDeque;
 

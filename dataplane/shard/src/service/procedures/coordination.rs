@@ -9,14 +9,13 @@ use model::metrics::Counter;
 use model::uplink::{Class, Failure, MESSAGE_BYTES_MAX};
 use router::Router;
 use router::context::Context;
-use router::coordination::OpenCall;
-use router::coordination::locks::LockCall;
-use router::coordination::subjects::Subjects;
 use router::error::{Refused, RouterError, refuse};
+use router::locks::LockCall;
 use router::mesh::{Caller, CancelMode, Terms};
 use router::rights::forbidden;
 use router::sessions::SessionTable;
-use router::uplink::{Channel, Outcome, Waiter};
+use router::uplink::{Channel, OpenCall, Outcome, Waiter};
+use router::values::subjects::Subjects;
 use router::values::{Answer, Answering, Calling, Route};
 
 pub(super) fn call_coordination(
@@ -27,8 +26,8 @@ pub(super) fn call_coordination(
 ) -> Result<Option<Route>, Refused> {
     let cx = &mut router.cx;
     if let Some(rights) = &cx.clients.session(slot).rights
-        && Subjects::all(procedure).forbidden(rights).is_some()
-        && let Some(uri) = Subjects::of(procedure, &arguments(calling)?).forbidden(rights)
+        && rights.forbidden(&Subjects::all(procedure)).is_some()
+        && let Some(uri) = rights.forbidden(&Subjects::of(procedure, &arguments(calling)?))
         && !gives_up_its_own(router, slot, procedure, &arguments(calling)?)
     {
         router.cx.env.metrics.count(Counter::ForbiddenCalls);
@@ -144,7 +143,7 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     let Some(&slot) = cx.clients.ids().get(&caller.owner.session) else { return };
     let session = cx.clients.session(slot);
     session.renew_rights(&mut cx.routes.realms[session.realm].rights);
-    if let Some(uri) = session.rights.as_ref().and_then(|rights| stream?.forbidden(rights)) {
+    if let Some(uri) = session.rights.as_ref().and_then(|rights| rights.forbidden(stream?)) {
         return give_up(router, caller, RouterError::NotAuthorized, &forbidden("call", &uri));
     }
     let queued = cx.clients.at(slot).queued_bytes();

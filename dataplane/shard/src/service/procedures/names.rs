@@ -4,7 +4,7 @@ use crate::conn::conns::Conns;
 use identity::Slot;
 use model::names::{Ended, GRANTED, Grant, RELEASED, RESTORE, REVOKED};
 use router::Router;
-use router::coordination::OpenCall;
+use router::uplink::OpenCall;
 
 /// Applies an event about a name. False if the session must not get it: it has had this revocation.
 pub(super) fn name_event(router: &mut Router<Conns>, slot: Slot, topic: &str, json: &str) -> bool {

@@ -4,14 +4,9 @@
 //! Invariants: the end of a session is sent behind its calls. Each uplink begins with the sessions that are
 //! still alive, so no end is lost.
 
-pub mod locks;
-pub mod subjects;
-
-use crate::coordination::locks::{Lock, LockCall, Locks};
-use crate::coordination::subjects::Subjects;
 use crate::env::ShardEnv;
-use crate::mesh::Caller;
-use crate::uplink::{Channel, Waiter};
+use crate::locks::{Lock, LockCall, Locks};
+use crate::uplink::{Channel, OpenCall, Waiter};
 use model::coordination::{BUSY, UNAVAILABLE};
 use model::uplink::{Class, Request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,17 +29,6 @@ pub struct Coordination {
 struct User {
     realm: String,
     calls: BTreeSet<u64>,
-}
-
-/// A call that the control plane has not ended.
-#[derive(Debug, Default)]
-pub struct OpenCall {
-    /// `None` for the shard's own calls.
-    pub caller: Option<Caller>,
-    pub session: Option<u64>,
-    /// The subjects of a stream, whose permissions are checked for each result.
-    pub stream: Option<Box<Subjects>>,
-    pub lock: Option<LockCall>,
 }
 
 impl Coordination {

@@ -3,7 +3,6 @@
 //! A subject counts as a URI such as `signalbox.lock.write.NAME` or `signalbox.kv.read.NAMESPACE:KEY`, so
 //! grants and denials need no new form. A missing or malformed subject stands for all subjects.
 
-use crate::rights::Rights;
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
 use codec::wamp::OwnedValue;
@@ -51,16 +50,15 @@ impl Subjects {
         Self { procedure, scope, patterns }
     }
 
-    /// The URI of the first subject that these rights do not cover.
-    pub fn forbidden(&self, rights: &Rights) -> Option<String> {
+    /// The URI of the first subject that is not covered. `covers` is `Rights::covers_calls`.
+    pub fn forbidden(&self, covers: impl Fn(bool, Match, &str) -> bool) -> Option<String> {
         let Self { procedure, scope, patterns } = self;
-        let for_all = rights.covers_calls(false, Match::Exact, &format!("signalbox.{}", procedure.name));
+        let for_all = covers(false, Match::Exact, &format!("signalbox.{}", procedure.name));
         patterns.iter().find_map(|(policy, name)| {
             let uri = |access| format!("signalbox.{}.{access}.{scope}{name}", procedure.service());
-            let is_granted =
-                for_all || !procedure.writes && rights.covers_calls(false, *policy, &uri("write"));
+            let is_granted = for_all || !procedure.writes && covers(false, *policy, &uri("write"));
             let needed = uri(if procedure.writes { "write" } else { "read" });
-            (!rights.covers_calls(is_granted, *policy, &needed)).then_some(needed)
+            (!covers(is_granted, *policy, &needed)).then_some(needed)
         })
     }
 }
