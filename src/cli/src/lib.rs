@@ -64,7 +64,7 @@ impl Cli {
                 let options = Options { config: file.or(options.config), ..options };
                 return perform(Task::Check { elsewhere }, &options);
             }
-            Command::Config(ConfigCommand::Default) => Ok(model::config::default_text().into()),
+            Command::Config(ConfigCommand::Default) => Ok(model::config::default_text()),
             Command::Status => commands::status(&config()?),
             Command::Top { interval, count } => {
                 commands::top(&config()?, Duration::from_secs(interval), count)

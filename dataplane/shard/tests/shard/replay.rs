@@ -34,7 +34,7 @@ fn client(rig: &mut Rig, shard: usize, id: &str) -> usize {
 }
 
 fn retain(rig: &mut Rig, link: usize, n: usize, payload: &str) {
-    let message = Message { retain: true, ..Message::new(&format!("d/{n}"), payload, Qos::Zero) };
+    let message = Message { retain: true, ..Message::new(format!("d/{n}"), payload, Qos::Zero) };
     rig.receive(link, &encoded(&[Packet::Publish(message)]));
 }
 

@@ -6,6 +6,11 @@ use std::time::{Duration, Instant};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
+#[expect(clippy::disallowed_methods, reason = "any instant will do")]
+fn start() -> Instant {
+    Instant::now()
+}
+
 fn linked() -> Channel<&'static str> {
     let mut channel = Channel::default();
     assert_eq!(channel.set_link(Some(UplinkId(1))).count(), 0);
@@ -27,7 +32,7 @@ fn waiters<W>(ended: impl IntoIterator<Item = Pending<W>>) -> Vec<W> {
 
 #[test]
 fn orders_overtake_other_requests() {
-    let (mut channel, now) = (linked(), Instant::now());
+    let (mut channel, now) = (linked(), start());
     let order = |id| {
         let (asker, procedure, args, kwargs) = Default::default();
         Request::Order { id, order: Box::new(Order { asker, procedure, args, kwargs }) }
@@ -41,7 +46,7 @@ fn orders_overtake_other_requests() {
 #[test]
 fn repeated_and_unknown_answers_find_nothing() {
     let mut channel = linked();
-    let id = channel.request(Instant::now(), Class::Admin, "a", ping);
+    let id = channel.request(start(), Class::Admin, "a", ping);
     assert_eq!(channel.take_batch(), Some(vec![ping(id)]));
     assert!([0, id + 1, u64::MAX].into_iter().all(|unknown| channel.close(unknown).is_none()));
     assert_eq!(waiters(channel.close(id)), ["a"]);
@@ -50,7 +55,7 @@ fn repeated_and_unknown_answers_find_nothing() {
 
 #[test]
 fn each_class_has_its_own_bounds() {
-    let (mut channel, now) = (linked(), Instant::now());
+    let (mut channel, now) = (linked(), start());
     let mut last = 0;
     for count in 0..Class::Admin.requests_max() {
         assert!(channel.has_room(Class::Admin, 1));
@@ -68,7 +73,7 @@ fn each_class_has_its_own_bounds() {
 
 #[test]
 fn only_classes_with_a_time_limit_expire() {
-    let (mut channel, now) = (linked(), Instant::now());
+    let (mut channel, now) = (linked(), start());
     let id = channel.request(now, Class::Admin, "admin", ping);
     channel.request(now, Class::Coordination, "lock", ping);
     let deadline = channel.deadline().unwrap();
@@ -83,7 +88,7 @@ fn only_classes_with_a_time_limit_expire() {
 #[test]
 fn a_cancelled_request_counts_until_its_answer() {
     let mut channel = linked();
-    let id = channel.request(Instant::now(), Class::Coordination, "a", ping);
+    let id = channel.request(start(), Class::Coordination, "a", ping);
     assert_eq!(channel.waiter(id), Some(&"a"));
     [id, id, id + 4].into_iter().for_each(|id| channel.cancel(id));
     assert_eq!(channel.take_batch(), Some(vec![ping(id), Request::Cancel { id }]));
@@ -93,7 +98,7 @@ fn a_cancelled_request_counts_until_its_answer() {
 
 #[test]
 fn a_lost_link_fails_everything_and_the_next_carries_nothing_of_it() {
-    let (mut channel, now) = (linked(), Instant::now());
+    let (mut channel, now) = (linked(), start());
     let old = channel.request(now, Class::Admin, "sent", ping);
     channel.take_batch();
     channel.request(now, Class::Internal, "queued", ping);
@@ -110,7 +115,7 @@ fn a_lost_link_fails_everything_and_the_next_carries_nothing_of_it() {
 
 #[test]
 fn small_requests_share_a_batch_and_a_long_one_ends_it() {
-    let (mut channel, now) = (linked(), Instant::now());
+    let (mut channel, now) = (linked(), start());
     for bytes in [10, 10, 100_000, 100_000, 10] {
         channel.request(now, Class::Coordination, "a", call(bytes));
     }
@@ -123,7 +128,7 @@ proptest! {
     fn every_request_ends_once_and_travels_only_on_its_own_link(
         steps in prop::collection::vec((0..8_u8, any::<prop::sample::Index>()), 0..200),
     ) {
-        let (mut channel, mut now) = (Channel::<()>::default(), Instant::now());
+        let (mut channel, mut now) = (Channel::<()>::default(), start());
         let (mut ids, mut ended, mut of_link) = (vec![0], vec![0], BTreeSet::new());
         let classes = [Class::Admin, Class::Coordination, Class::Meta, Class::Internal];
         for (number, (step, index)) in (0..).zip(steps) {
