@@ -1,9 +1,9 @@
 //! Counts the instructions and allocations of a message in a shard. Neither depends on how busy the machine
 //! is, so both are gates.
 //!
-//! `cargo bench -p dataplane --bench steps --profile dist` runs each case under callgrind and fails if one
-//! exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs one
-//! case, for a profiler.
+//! `cargo bench -p dataplane --bench steps --profile release` runs each case under callgrind and fails if
+//! one exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs
+//! one case, for a profiler.
 
 mod mqtt;
 
@@ -50,7 +50,7 @@ const CASES: [Case; 23] = [
     ("mqtt-fan-out", 64, 1_620, |count| Load { subscribers: 100, ..QOS_0 }.step(count)),
     ("mqtt-qos1", 1, 5_880, |count| QOS_1.step(count)),
     ("mqtt-qos1-burst", 256, 258, |count| QOS_1.step(count)),
-    ("mqtt-qos1-window", 256, 1_430, |count| Load { window: 16, ..QOS_1 }.step(count)),
+    ("mqtt-qos1-window", 256, 1_410, |count| Load { window: 16, ..QOS_1 }.step(count)),
     ("mqtt-qos1-fan-out", 64, 4_940, |count| Load { subscribers: 100, ..QOS_1 }.step(count)),
 ];
 
