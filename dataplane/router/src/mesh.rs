@@ -169,6 +169,10 @@ pub struct Span {
     len: u32,
 }
 
+impl Span {
+    pub const EMPTY: Self = Self { start: 0, len: 0 };
+}
+
 /// The ranges of a payload, and its serializer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PayloadSpan {
@@ -185,8 +189,8 @@ pub struct PublishedSpan {
     /// The event's allowed receivers and details, packed.
     pub extra: Span,
     pub payload: PayloadSpan,
-    /// The event as another node encoded it, for subscribers of exactly this topic.
-    pub event: Option<Span>,
+    /// The event as another node encoded it, for subscribers of exactly this topic; otherwise empty.
+    pub event: Span,
     pub is_acknowledged: bool,
 }
 
@@ -469,7 +473,7 @@ mod tests {
             publication: 9,
             extra,
             payload: span,
-            event: None,
+            event: Span::EMPTY,
             is_acknowledged: false,
         };
         batch.push(Item::Publish { realm, published });

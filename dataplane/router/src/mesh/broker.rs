@@ -16,8 +16,9 @@ pub struct Address {
     pub was_denied: bool,
 }
 
-/// How the home shard retains an event.
+/// How the home shard retains an event. It is packed, because its padding would enlarge every item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(Rust, packed(4))]
 pub struct RetainTerms {
     /// A session that must not receive it, or 0.
     pub except: u64,

@@ -10,7 +10,7 @@ pub mod properties;
 pub mod subjects;
 
 use crate::error::RouterError;
-use crate::mesh::{Batch, Caller, PublishedSpan, Terms};
+use crate::mesh::{Batch, Caller, PublishedSpan, Span, Terms};
 use crate::values::delivery::Delivery;
 use crate::values::extra::Extra;
 use base::ids::{RealmId, ShardId};
@@ -59,9 +59,9 @@ impl<'a> Published<'a> {
     pub(crate) fn put(&self, batch: &mut Batch) -> PublishedSpan {
         let Self { publication, from, payload, is_acknowledged, .. } = *self;
         let (topic, extra) = (batch.put(self.topic.as_bytes()), batch.put(self.extra));
-        let (event, payload) = match self.encoded.map(|event| batch.put_event(from, event, payload)) {
-            Some((event, payload)) => (Some(event), payload),
-            None => (None, batch.put_payload(from, payload)),
+        let (event, payload) = match self.encoded {
+            Some(event) => batch.put_event(from, event, payload),
+            None => (Span::EMPTY, batch.put_payload(from, payload)),
         };
         PublishedSpan { topic, publication, extra, payload, event, is_acknowledged }
     }
@@ -74,7 +74,7 @@ impl<'a> Published<'a> {
             extra: batch.bytes(span.extra),
             from: span.payload.serializer,
             payload: batch.payload(span.payload),
-            encoded: span.event.map(|event| batch.bytes(event)),
+            encoded: (span.event != Span::EMPTY).then(|| batch.bytes(span.event)),
             is_acknowledged: span.is_acknowledged,
         }
     }
