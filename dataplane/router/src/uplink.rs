@@ -19,7 +19,7 @@ pub type Channel = model::uplink::Channel<Waiter>;
 /// How a request ended: with its result as JSON, or without one.
 pub type Outcome<'a> = Result<&'a str, Failure<'a>>;
 
-/// Who waits for a request.
+/// The receiver of the outcome of a request.
 #[derive(Debug)]
 pub enum Waiter {
     /// A client that has called an administrative procedure.

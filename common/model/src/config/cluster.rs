@@ -22,7 +22,7 @@ labels! {
         Static = "static",
         /// All addresses of `dns`.
         Dns = "dns",
-        /// Whoever answers in the group `multicast`: for development.
+        /// Nodes that answer in the group `multicast`; meant for development.
         Multicast = "multicast",
         /// The endpoints of the service `kubernetes`.
         Kubernetes = "kubernetes",

@@ -191,7 +191,7 @@ impl<W> Channel<W> {
         (std::iter::from_fn(|| self.close(*self.deadlines.peek_due(now)?)).collect(), failure)
     }
 
-    /// Who waits for a request, unless it was cancelled.
+    /// The waiter of a pending request, unless it was cancelled.
     pub fn waiter(&self, id: u64) -> Option<&W> {
         self.pending[class_index(id)].get(&id).filter(|it| !it.is_cancelled).map(|it| &it.waiter)
     }
