@@ -352,6 +352,10 @@ impl Machine for Shard {
         batch
     }
 
+    fn batch_bytes(batch: &Box<Batch>) -> usize {
+        batch.bytes_len()
+    }
+
     /// The queues to these shards are full. Connections that feed them are paused until a later call leaves
     /// them out.
     fn mesh_full(&mut self, now: Instant, full: ShardSet) {

@@ -25,6 +25,10 @@ pub trait Machine {
     fn mesh_in(&mut self, now: Instant, from: ShardId, batch: Self::Batch);
     fn mesh_ready(&self) -> ShardSet;
     fn take_batch(&mut self, to: ShardId) -> Self::Batch;
+    fn batch_bytes(_batch: &Self::Batch) -> usize {
+        0
+    }
+
     fn mesh_full(&mut self, now: Instant, full: ShardSet);
     fn feed(&mut self, now: Instant, down: FeedDown);
     fn take_feed(&mut self) -> Option<FeedUp>;

@@ -1,4 +1,5 @@
-//! The queues between the shards of a node: one bounded single-producer queue per ordered pair.
+//! The queues between the shards of a node: one single-producer queue per ordered pair, bounded in
+//! batches and in bytes.
 //!
 //! Each shard also has flags that the others write: which queues may hold batches, which shards wait for
 //! room, and whether the shard sleeps. A sleeping shard is woken once.
@@ -39,13 +40,40 @@ pub struct Mesh<B> {
     pub me: ShardId,
     flags: Arc<[Flags]>,
     /// By target; `None` for the shard itself.
-    senders: Vec<Option<Producer<B>>>,
+    senders: Vec<Option<Sender<B>>>,
     /// By source; `None` for the shard itself.
     receivers: Vec<Option<Consumer<B>>>,
     /// Sources with batches left over from the last turn.
     unfinished: ShardSet,
     /// Targets whose queue was full at the last attempt to send.
     full: ShardSet,
+}
+
+/// The sending end of a queue. It counts bytes in two halves, so that it seldom reads the receiver's position.
+struct Sender<B> {
+    queue: Producer<B>,
+    half_bytes_max: usize,
+    /// Bytes and batches of the half that is being filled.
+    bytes: usize,
+    batches: usize,
+    /// Set when a half is full: the next one begins once no more batches than these are queued.
+    queued_max: Option<usize>,
+}
+
+impl<B> Sender<B> {
+    #[inline]
+    fn has_room(&self) -> bool {
+        let queued = || self.queue.buffer().capacity() - self.queue.slots();
+        !self.queue.is_full() && self.queued_max.is_none_or(|most| queued() <= most)
+    }
+
+    fn push(&mut self, batch: B, bytes: usize) {
+        assert!(self.queue.push(batch).is_ok(), "the caller checks has_room");
+        (self.bytes, self.batches, self.queued_max) = (self.bytes + bytes, self.batches + 1, None);
+        if self.bytes >= self.half_bytes_max {
+            (self.bytes, self.queued_max) = (0, Some(std::mem::take(&mut self.batches)));
+        }
+    }
 }
 
 /// How to wake a shard that sleeps.
@@ -56,8 +84,9 @@ pub enum Wake {
     Waker,
 }
 
-/// Creates queues for `entries` batches between `wakers.len()` shards. Index `i` has the ends of shard `i`.
-pub fn mesh<B>(entries: usize, wakers: &[Waker]) -> Vec<Mesh<B>> {
+/// Creates queues for `entries` batches and about `bytes_max` bytes between `wakers.len()` shards. Index `i`
+/// has the ends of shard `i`.
+pub fn mesh<B>(entries: usize, bytes_max: usize, wakers: &[Waker]) -> Vec<Mesh<B>> {
     let shards = wakers.len();
     let flags: Arc<[Flags]> = wakers
         .iter()
@@ -82,7 +111,9 @@ pub fn mesh<B>(entries: usize, wakers: &[Waker]) -> Vec<Mesh<B>> {
     for from in 0..shards {
         for to in 0..shards {
             let (sender, receiver) = (from != to).then(|| RingBuffer::new(entries.max(1))).unzip();
-            ends[from].senders.push(sender);
+            let half_bytes_max = bytes_max / 2;
+            let new = |queue| Sender { queue, half_bytes_max, bytes: 0, batches: 0, queued_max: None };
+            ends[from].senders.push(sender.map(new));
             ends[to].receivers.push(receiver);
         }
     }
@@ -120,13 +151,12 @@ impl<B> Mesh<B> {
 
     #[inline]
     pub fn has_room(&self, to: ShardId) -> bool {
-        self.senders[to.index()].as_ref().is_some_and(|sender| !sender.is_full())
+        self.senders[to.index()].as_ref().is_some_and(Sender::has_room)
     }
 
     /// Queues a batch. Returns how to wake the target if it sleeps. Check [`Mesh::has_room`] first.
-    pub fn push(&mut self, to: ShardId, batch: B) -> Option<Wake> {
-        let sender = self.senders[to.index()].as_mut().expect("no shard sends to itself");
-        assert!(sender.push(batch).is_ok(), "the caller checks has_room");
+    pub fn push(&mut self, to: ShardId, batch: B, bytes: usize) -> Option<Wake> {
+        self.senders[to.index()].as_mut().expect("no shard sends to itself").push(batch, bytes);
         let flags = &self.flags[to.index()];
         flags.ready.insert(self.me);
         flags.wake()
@@ -245,7 +275,7 @@ mod tests {
 
     fn pair(entries: usize) -> (Mesh<u32>, Mesh<u32>) {
         let wakers = [Waker::new().expect("waker"), Waker::new().expect("waker")];
-        let mut ends = mesh(entries, &wakers).into_iter();
+        let mut ends = mesh(entries, 1_000, &wakers).into_iter();
         (ends.next().expect("first"), ends.next().expect("second"))
     }
 
@@ -256,7 +286,7 @@ mod tests {
     fn batches_arrive_in_order_and_remaining_ones_stay_ready() {
         let (mut a, mut b) = pair(8);
         for n in 0..5 {
-            assert!(a.push(B, n).is_none(), "no shard sleeps");
+            assert!(a.push(B, n, 1).is_none(), "no shard sleeps");
         }
         let mut got = Vec::new();
         assert_eq!(b.ready(), ShardSet::one(A));
@@ -269,21 +299,34 @@ mod tests {
     }
 
     #[test]
+    fn a_stalled_shard_is_sent_a_bounded_number_of_bytes() {
+        for (bytes, expected) in [(100, [10, 5]), (300, [4, 2]), (5_000, [2, 1])] {
+            let (mut a, mut b) = pair(256);
+            let mut fill = || std::iter::from_fn(|| a.has_room(B).then(|| a.push(B, 0, bytes))).count();
+            assert_eq!(fill(), expected[0]);
+            b.take(A, expected[1] - 1, drop);
+            assert_eq!(fill(), 0);
+            b.take(A, 1, drop);
+            assert_eq!(fill(), expected[1]);
+        }
+    }
+
+    #[test]
     fn a_sleeping_shard_is_woken_once() {
         let (mut a, b) = pair(8);
         assert!(b.begin_sleep());
-        assert!(matches!(a.push(B, 1), Some(Wake::Waker)), "no ring is set");
-        assert!(a.push(B, 2).is_none());
+        assert!(matches!(a.push(B, 1, 1), Some(Wake::Waker)), "no ring is set");
+        assert!(a.push(B, 2, 1).is_none());
         b.end_sleep();
         b.set_ring(Some(7));
         assert!(!b.begin_sleep(), "a batch is ready");
-        assert!(matches!(a.push(B, 3), Some(Wake::Ring(7))));
+        assert!(matches!(a.push(B, 3, 1), Some(Wake::Ring(7))));
     }
 
     #[test]
     fn a_shard_waiting_for_room_is_woken() {
         let (mut a, mut b) = pair(1);
-        a.push(B, 1);
+        a.push(B, 1, 1);
         assert!(!a.has_room(B));
         a.set_full(ShardSet::one(B));
         assert!(a.begin_sleep());
@@ -303,7 +346,7 @@ mod tests {
             let mut next = 0;
             while next < BATCHES {
                 if a.has_room(B) {
-                    if a.push(B, next).is_some() {
+                    if a.push(B, next, 1).is_some() {
                         a.waker(B).wake();
                     }
                     next += 1;

@@ -14,6 +14,7 @@ use auth::values::Request;
 use base::ids::{BootEpoch, SHARDS_MAX, ShardId};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use model::config::{Config, Listener, Timeouts, Transport};
+use router::env::neighbours::queue_bytes_max;
 use shard::Machine;
 use shard::feed::{FeedDown, FeedUp};
 use shard::secrets::ListenerTls;
@@ -152,7 +153,8 @@ pub fn spawn_machines<M: Machine + 'static>(
     let AllBound { sockets, places } = all;
     let wakers: Vec<Waker> =
         (0..shards).map(|_| Waker::new()).collect::<Result<_, _>>().map_err(SpawnError::Eventfd)?;
-    let meshes = mesh(plan.config.io.mesh_entries as usize, &wakers);
+    let queue_bytes_max = queue_bytes_max(plan.config.memory.max / shards as u64);
+    let meshes = mesh(plan.config.io.mesh_entries as usize, queue_bytes_max, &wakers);
     let plan = Arc::new(plan);
     let (up, feed_up) = bounded(FEED_UP_MAX);
     let (login, logins) = crossbeam_channel::unbounded();

@@ -5,7 +5,7 @@ pub(crate) mod claims;
 pub mod config;
 pub mod inbox;
 pub mod lines;
-pub(crate) mod neighbours;
+pub mod neighbours;
 pub mod nodes;
 pub mod pool;
 pub mod queue;
@@ -85,7 +85,7 @@ impl ShardEnv {
             budget: Budget::new(),
             long_input_at: now,
             pool: Pool::default(),
-            neighbours: Neighbours::new(config.shards),
+            neighbours: Neighbours::new(config.shards, config.memory_max),
             nodes: Nodes::default(),
             claims: Claims::default(),
             reports: VecDeque::new(),

@@ -3,13 +3,22 @@
 use crate::mesh::Batch;
 use base::ids::{ShardId, ShardSet};
 
-/// When more bytes than this wait for a shard, the connections that send to it are paused.
-pub(crate) const MESH_BACKLOG_MAX: usize = 1 << 20;
+/// Most bytes that wait in front of a full queue before the connections that send to it are paused.
+const BACKLOG_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of empty batches kept for reuse.
 const SPARE_BATCHES_MAX: usize = 16;
 
+/// The bytes at which the queue to another shard is full, given a shard's share of `memory.max`.
+///
+/// A shard that was stalled receives them at once, before it can pause any publisher. They must fit between
+/// the size at which a subscriber's queue pauses publishers and the size at which it overflows.
+pub fn queue_bytes_max(memory_max: u64) -> usize {
+    (memory_max / 64).clamp(128 << 10, 1 << 30) as usize
+}
+
 #[derive(Debug, Default)]
 pub struct Neighbours {
+    backlog_bytes_max: usize,
     #[expect(clippy::vec_box, reason = "batches travel between shards as boxes")]
     out: Vec<Box<Batch>>,
     #[expect(clippy::vec_box, reason = "batches travel between shards as boxes")]
@@ -27,8 +36,9 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    pub fn new(shards: usize) -> Self {
-        Self { out: (0..shards).map(|_| Box::default()).collect(), ..Self::default() }
+    pub fn new(shards: usize, memory_max: u64) -> Self {
+        let backlog_bytes_max = queue_bytes_max(memory_max).min(BACKLOG_BYTES_MAX);
+        Self { backlog_bytes_max, out: (0..shards).map(|_| Box::default()).collect(), ..Self::default() }
     }
 
     #[inline]
@@ -59,7 +69,7 @@ impl Neighbours {
     #[inline]
     pub fn is_backlogged(&self, shards: ShardSet) -> bool {
         let mut shards = ShardSet(shards.0 & self.full.0).iter();
-        shards.any(|shard| self.out[shard.index()].bytes_len() > MESH_BACKLOG_MAX)
+        shards.any(|shard| self.out[shard.index()].bytes_len() > self.backlog_bytes_max)
     }
 
     /// Bytes in all batches.

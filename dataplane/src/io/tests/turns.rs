@@ -57,7 +57,7 @@ impl Bench {
         let (up_sender, up) = bounded(1);
         let mut down = Vec::new();
         let mut turns: Vec<Turn<Rig>> = Vec::new();
-        for (index, mesh) in mesh(config.io.mesh_entries as usize, &wakers).into_iter().enumerate() {
+        for (index, mesh) in mesh(config.io.mesh_entries as usize, 1 << 20, &wakers).into_iter().enumerate() {
             let mut buffers =
                 Buffers::new(config.io.receive_buffers, config.io.receive_buffer_size).expect("buffers");
             let ring = Ring::new(config.io.ring_entries).expect("ring");

@@ -57,7 +57,8 @@ impl<M: Machine> Turn<M> {
             let batch = self.machine.take_batch(to);
             self.machine.metrics_mut().count(Counter::MeshBatches);
             self.machine.metrics_mut().count(Counter::MeshBatchesSent);
-            if let Some(wake) = self.mesh.push(to, batch) {
+            let bytes = M::batch_bytes(&batch);
+            if let Some(wake) = self.mesh.push(to, batch, bytes) {
                 self.wake(to, wake)?;
             }
         }
