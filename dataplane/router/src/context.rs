@@ -44,8 +44,8 @@ pub trait Clients {
     /// Sets whether more pages of retained messages follow for a session. Its live messages wait for them.
     fn expect_pages(&mut self, _env: &mut ShardEnv, _slot: Slot, _more: bool) {}
 
-    /// Whether a session can take a page of retained messages. If not, it resumes them when it can.
-    fn has_room(&mut self, _slot: Slot) -> bool {
+    /// Whether a session can take a page of retained events. If not, it tells the broker when it can.
+    fn has_room(&mut self, _env: &ShardEnv, _slot: Slot) -> bool {
         true
     }
 
@@ -184,8 +184,6 @@ pub enum Tell<'a> {
         reason: RouterError<&'a str>,
         message: &'a str,
     },
-    /// This number of events was lost.
-    Missed(u64),
     /// The caller has cancelled a call, or its time is over.
     Interrupt {
         request: u64,

@@ -247,7 +247,7 @@ impl Machine for Shard {
         if let Some(rest) = rest {
             cx.clients.at(conn.slot).out.append_all(rest);
         }
-        pushback.relieve(cx, conn.slot);
+        self.sessions.relieve(conn.slot);
         self.wake_transports();
         buf
     }
@@ -477,6 +477,7 @@ impl Machine for Shard {
             cx.clients.timers.deadline().map(|tick| cx.env.instant_of(tick)),
             cx.relay.deadline(),
             broker.acks.deadline(),
+            broker.replay_deadline(),
             dealer.deadline(),
             cx.env.control.deadline(),
             cx.coordination.deadline(),
@@ -494,6 +495,7 @@ impl Machine for Shard {
         self.sessions.meta.end_late_queries(router);
         router.relay_timeout();
         router.broker.end_late_acks(&mut router.cx);
+        router.broker.replay_timeout(&mut router.cx);
         self.expire_requests();
         mqtt::takeover::repeat_claims(&mut self.sessions);
         mqtt::takeover::lift_barriers(&mut self.sessions);
@@ -526,8 +528,8 @@ const JOBS: [Job<Shard>; 26] = [
         go_on: |it| it.sessions.router.broker.take_arrivals(&mut it.sessions.router.cx),
     },
     Job {
-        waits: |it| it.sessions.router.broker.has_searches(),
-        go_on: |it| it.sessions.router.broker.continue_searches(&mut it.sessions.router.cx),
+        waits: |it| it.sessions.router.broker.has_replays(),
+        go_on: |it| it.sessions.router.broker.continue_replays(&mut it.sessions.router.cx),
     },
     Job {
         waits: |it| it.sessions.router.broker.histories.has_discarded(),

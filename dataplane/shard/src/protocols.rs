@@ -132,11 +132,17 @@ impl Clients for Conns {
     }
 
     fn expect_pages(&mut self, env: &mut ShardEnv, slot: Slot, more: bool) {
-        outbox::set_replay(self, env, slot, more);
+        if self.is_mqtt(slot) {
+            outbox::set_replay(self, env, slot, more);
+        }
     }
 
-    fn has_room(&mut self, slot: Slot) -> bool {
-        outbox::has_page_room(self, slot)
+    fn has_room(&mut self, env: &ShardEnv, slot: Slot) -> bool {
+        if self.is_mqtt(slot) {
+            return outbox::has_page_room(self, slot);
+        }
+        // The rest of the queue is for the live events that wait behind the replay.
+        self.at(slot).out.bytes() < outbox::ROOMY_BYTES.min(env.config.slow_receiver.queue_max as usize / 4)
     }
 
     fn shared_message(&mut self, env: &mut ShardEnv, message: &Message<'_>, member: Receiver, token: u64) {

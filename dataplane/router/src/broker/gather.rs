@@ -140,7 +140,7 @@ impl Broker {
         if !self.replays.is_empty()
             && event.extra.is_some_and(|it| it.delivery.is_some_and(|it| it.retain) && !it.is_restricted())
         {
-            self.replays.note_renewed(cx, &mut self.table, index, published.topic);
+            self.replays.note_renewed(cx, index, published.topic);
         }
         if is_for_all {
             self.gathered.add_all(&self.table.topics[index as usize], publisher);

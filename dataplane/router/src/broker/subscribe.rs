@@ -279,8 +279,8 @@ impl Broker {
             let wanted = asked.and_then(|asked| asked.options);
             Filtered::set(&mut state.filtered, held.place, state.subscribers.len(), wanted);
         }
-        let is_paged = asked.is_some_and(|asked| asked.get_retained && asked.options.is_some());
-        if !is_paged {
+        let has_options = asked.is_some_and(|asked| asked.get_retained && asked.options.is_some());
+        if !has_options {
             cx.tell(slot, Tell::Subscribed { request, subscription });
         }
         if added {
@@ -293,14 +293,11 @@ impl Broker {
             self.set_node_key(cx, topic, slot, key);
         }
         if asked.is_some_and(|asked| asked.get_retained) {
-            self.replays.begin_replay(
-                cx,
-                &mut self.table,
-                &self.retained,
-                slot,
-                topic,
-                is_paged.then_some(request),
-            );
+            self.replays.begin_replay(cx, &mut self.table, (topic, slot), has_options.then_some(request));
+            if !has_options {
+                // Few retained events follow SUBSCRIBED at once, ahead of the answers to later requests.
+                self.continue_replays(cx);
+            }
         }
     }
 
@@ -310,7 +307,7 @@ impl Broker {
             self.table.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription))
         {
             let index = held.topic;
-            self.replays.begin_replay(cx, &mut self.table, &self.retained, slot, index, None);
+            self.replays.begin_replay(cx, &mut self.table, (index, slot), None);
         }
     }
 
@@ -377,7 +374,7 @@ impl Broker {
             subscribed.place = place;
         }
         if !self.replays.is_empty() {
-            self.replays.end_replay(cx, &mut self.table, slot, topic);
+            self.replays.end_replay(cx, &mut self.table, (topic, slot));
         }
         if has_keys {
             self.set_node_key(cx, topic, slot, None);

@@ -51,15 +51,14 @@ pub enum RetainedItem {
         publication: u64,
         refusal: Option<Span>,
     },
-    /// Asks for the retained events of a subscription: all, or one `page` after that topic. The answer is
-    /// `Found` for each, then `End`.
+    /// Asks for a page of the retained events of a subscription. The answer is `Found` for each, then `End`.
     Ask {
         id: ReplayId,
         route: RouteSpan,
         authid: Span,
         is_stored: bool,
         authrole: Span,
-        page: Option<Span>,
+        after: Span,
     },
     Found {
         id: ReplayId,

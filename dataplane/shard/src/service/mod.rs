@@ -167,10 +167,11 @@ impl<F: Frontends> Sessions<F> {
         [self.meta.deadline(), pause, self.questions.deadline(), login].into_iter().flatten().min()
     }
 
-    /// Notes that output of a connection was taken, which may resume its senders.
+    /// Notes that output of a connection was taken, which may resume its senders and its replays.
     #[inline]
     pub(crate) fn relieve(&mut self, slot: Slot) {
         self.pushback.relieve(&mut self.router.cx, slot);
+        self.router.broker.queue_drained(slot);
     }
 
     /// Resumes the publishers that waited for the store.

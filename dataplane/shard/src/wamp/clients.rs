@@ -109,7 +109,6 @@ pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: T
                 });
             }
         }
-        Tell::Missed(events) => conns.at(slot).add_losses(events),
         Tell::Interrupt { request, mode, timeout } => {
             let reason = if timeout { wamp::TIMEOUT } else { wamp::CANCELED };
             let options = [("mode", Field::Str(mode.name())), ("reason", Field::Str(reason))];

@@ -3,8 +3,10 @@
 use super::{frames, join, messages};
 use codec::mqtt::{Message, Packet, Qos, Subscribe, Unsubscribe, Version};
 use model::config::{Listener, Transport};
-use rig::Rig;
+use model::uplink::UplinkId;
 use rig::mqtt::{begin, decoded, encoded, hello};
+use rig::{Rig, Store};
+use shard::feed::FeedDown;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -81,10 +83,10 @@ fn subscribers_of_both_protocols_read_one_subscription_together() {
             rig.pass(Duration::from_secs(seconds));
             retain(&mut rig, publisher, 0, &format!("after {seconds} s"));
             settle(&mut rig);
+            rig.pass(Duration::from_millis(500));
+            settle(&mut rig);
             let flags: Vec<_> = received(&mut rig, device).iter().map(|message| message.retain).collect();
-            // The stored value of another node may overtake its live copy, but never follows it.
-            let may_overtake = nodes > 1 && seconds == 0;
-            assert!(flags == [false] || may_overtake && flags == [true, false], "{flags:?}");
+            assert_eq!(flags, [false]);
             assert_eq!(messages(&mut rig, service).len(), 1);
         }
         rig.check_empty();
@@ -161,4 +163,93 @@ fn a_replay_that_ends_early_leaves_nothing_behind() {
         assert_eq!(received(&mut rig, staying).pop().map(|message| message.topic).as_deref(), Some("live"));
         rig.check_empty();
     }
+}
+
+#[test]
+fn a_value_that_another_node_stores_late_reaches_subscribers_of_both_protocols() {
+    let (mut rig, publisher) = retaining(2);
+    rig.set_store(Store::Hangs);
+    [0, 1, TOPICS].into_iter().for_each(|n| retain(&mut rig, publisher, n, "late"));
+    settle(&mut rig);
+    let (device, (service, _)) =
+        (client(&mut rig, 3, "device"), join(&mut rig, 3, "realm1", r#"{"subscriber":{}}"#));
+    rig.receive(device, &encoded(&[subscribe()]));
+    rig.receive(service, &frames(&[SUBSCRIBE]));
+    settle(&mut rig);
+    assert_eq!((received(&mut rig, device).len(), messages(&mut rig, service).len()), (TOPICS, 1 + TOPICS));
+
+    rig.set_store(Store::Works);
+    rig.feed(&FeedDown::Linked(UplinkId(2)));
+    settle(&mut rig);
+    retain(&mut rig, publisher, 1, "live");
+    settle(&mut rig);
+    rig.pass(Duration::from_secs(1));
+    settle(&mut rig);
+    let expected = [(0, true), (1, false), (TOPICS, true)];
+    let mut got: Vec<_> = received(&mut rig, device).into_iter().map(|it| (it.topic, it.retain)).collect();
+    got.sort();
+    assert_eq!(got, expected.map(|(n, is_late)| (format!("d/{n}"), is_late)));
+    let events = messages(&mut rig, service);
+    assert_eq!(events.len(), expected.len(), "{events:?}");
+    for (n, is_late) in expected {
+        let event = events.iter().find(|event| event.contains(&format!(r#""d.{n}""#))).expect("an event");
+        assert_eq!(event.contains(r#""retained":true"#), is_late, "{event}");
+    }
+    rig.check_empty();
+}
+
+/// One node that retains far more than a client's queue holds, a publisher, and a subscriber that has asked
+/// for all of it and reads nothing.
+fn stalled(topics: usize) -> (Rig, usize, usize) {
+    let mut rig = Rig::new(2, |config| config.slow_receiver.queue_max = 256 << 10);
+    let [(service, _), (publisher, _)] =
+        [r#"{"subscriber":{}}"#, r#"{"publisher":{}}"#].map(|roles| join(&mut rig, 0, "realm1", roles));
+    (0..topics).for_each(|n| publish(&mut rig, publisher, n, "old"));
+    rig.links[service].stuck = true;
+    rig.receive(service, &frames(&[SUBSCRIBE]));
+    settle(&mut rig);
+    (rig, publisher, service)
+}
+
+fn publish(rig: &mut Rig, link: usize, n: usize, value: &str) {
+    rig.receive(link, &frames(&[&format!(r#"[16,1,{{"retain":true}},"d.{n}",["{value:>400}"]]"#)]));
+    rig.run();
+}
+
+/// The topics of the events that a subscriber gets once it reads again, each with whether its value is old.
+fn read_again(rig: &mut Rig, service: usize) -> Vec<(usize, bool)> {
+    rig.links[service].stuck = false;
+    (0..20).for_each(|_| settle(rig));
+    let read = |event: &String| {
+        assert!(!event.contains("_dropped"), "{event}");
+        let number = event.split(r#""d."#).nth(1).and_then(|rest| rest.split('"').next()?.parse().ok());
+        (number.expect("a topic"), event.contains("old"))
+    };
+    messages(rig, service)[1..].iter().map(read).collect()
+}
+
+#[test]
+fn a_slow_wamp_subscriber_gets_every_retained_event_and_then_the_live_ones() {
+    let topics = 25_000;
+    let (mut rig, publisher, service) = stalled(topics);
+    (0..10).for_each(|n| publish(&mut rig, publisher, topics + n, "new"));
+    let mut got = read_again(&mut rig, service);
+    got[..topics].sort_unstable();
+    assert!(got.into_iter().eq((0..topics + 10).map(|n| (n, n < topics))));
+    rig.check_empty();
+}
+
+#[test]
+fn live_events_that_outgrow_their_room_are_sent_and_no_older_value_follows() {
+    let (topics, renewed) = (3_000, 230);
+    let (mut rig, publisher, service) = stalled(topics);
+    (0..renewed).for_each(|n| publish(&mut rig, publisher, 13 * n, "new"));
+    publish(&mut rig, publisher, topics, "new");
+    (0..50).for_each(|n| publish(&mut rig, publisher, 13 * n + 1, "new"));
+    let got = read_again(&mut rig, service);
+    assert!(got.last().is_some_and(|(_, is_old)| *is_old), "live events waited no longer");
+    let last: std::collections::BTreeMap<_, _> = got.into_iter().collect();
+    let is_new = |n: usize| n == topics || n % 13 == 0 && n < 13 * renewed || n % 13 == 1 && n < 13 * 50;
+    assert!(last.into_iter().eq((0..=topics).map(|n| (n, !is_new(n)))));
+    rig.check_empty();
 }

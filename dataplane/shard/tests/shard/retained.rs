@@ -357,12 +357,10 @@ fn what_may_match_any_topic_is_looked_for_slice_by_slice() {
         // One turn of each shard: it has looked at a part of them only, and a live event comes meanwhile.
         let shards = place.shards();
         (0..shards).for_each(|shard| world.rig.turn(shard));
-        let mut got = Vec::new();
-        if quiet {
-            world.rig.run();
-            got = messages(&mut world.rig, at);
-            assert_eq!(got.len(), 1, "there is more to look at, in a turn of its own");
-        } else {
+        world.rig.finish_send(at, true);
+        let mut got = messages(&mut world.rig, at);
+        assert!(got.len() < TOPICS / 100, "there is more to look at, in later turns");
+        if !quiet {
             world.publish(r#"{"retain":true}"#, "t3.n7", "[2]");
         }
         world.pass_turns();

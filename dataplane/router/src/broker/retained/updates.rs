@@ -39,7 +39,10 @@ impl Broker {
                 let waiting = Waiting { shard: cx.env.me, publication };
                 self.report_stored(cx, waiting, refusal.map(|refusal| batch.text(refusal)));
             }
-            _ => self.replays.replay_item(cx, &mut self.table, &self.retained, from, batch, item),
+            _ => {
+                self.replays.replay_item(cx, &mut self.table, from, batch, item);
+                self.continue_replays(cx);
+            }
         }
     }
 
@@ -166,14 +169,8 @@ impl Broker {
         let Some(before) = before else { return };
         let latest = self.retained.latest(key, now);
         if latest.map(|kept| kept.publication) != before {
-            let (latest, cleared) =
-                (latest.cloned(), Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES));
-            self.replays.pass_late(
-                cx,
-                &mut self.table,
-                *realm,
-                &latest.as_ref().map_or(cleared, |kept| kept.published(topic)),
-            );
+            let cleared = Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES);
+            self.replays.pass_late(cx, *realm, &latest.map_or(cleared, |kept| kept.published(topic)));
         }
     }
 

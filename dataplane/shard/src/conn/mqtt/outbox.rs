@@ -13,7 +13,7 @@ use router::values::delivery::{Message, Receiver, Run};
 use std::collections::BTreeSet;
 
 /// A client with fewer queued bytes has room for messages that can wait elsewhere.
-const ROOMY_BYTES: usize = 256 << 10;
+pub(crate) const ROOMY_BYTES: usize = 256 << 10;
 
 /// See [`Clients::messages`](router::context::Clients::messages).
 #[inline(always)]
