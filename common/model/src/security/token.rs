@@ -183,8 +183,10 @@ pub fn verify_whole(
     let mut signers = keys.iter().filter(|key| parsed.is_signed_by(key)).peekable();
     signers.peek().ok_or(TokenError::Key)?;
     let expires_ms = time(&claims["exp"]).ok_or(TokenError::Time)?;
-    let is_early = |claim: &str| time(&claims[claim]).is_some_and(|time| time > unix_ms + LEEWAY_MS);
-    if expires_ms <= unix_ms || is_early("nbf") || is_early("iat") {
+    let is_ahead = |ms: f64| ms > (unix_ms + LEEWAY_MS) as f64;
+    // RFC 7519, 4.1.5: `nbf` is a number. Some issuers write `iat` in other forms, and it restricts nothing.
+    let is_early = !claims["nbf"].is_null() && claims["nbf"].as_f64().is_none_or(|it| is_ahead(it * 1_000.0));
+    if expires_ms <= unix_ms || is_early || time(&claims["iat"]).is_some_and(|ms| is_ahead(ms as f64)) {
         return Err(TokenError::Time);
     }
     let key = signers.find(is_for_realm).ok_or(TokenError::Audience)?;
@@ -441,12 +443,21 @@ mod tests {
     #[test]
     fn claims_follow_our_rules_and_not_the_library_s() {
         let keys = [key(1, "k1", "").1];
-        let claims = r#"{"aud":[1,"realm1"],"exp":1800000000.25,"nbf":"soon","sub":"ann","sub":"joe"}"#;
+        let claims = r#"{"aud":[1,"realm1"],"exp":1800000000.25,"nbf":-1,"sub":"ann","sub":"joe"}"#;
         let token = sign_by_hand(r#"{"alg":"EdDSA"}"#, claims);
         assert_eq!(verify(&token, &keys, "realm1", 1_800_000_000_249).unwrap().subject, "joe");
         assert_eq!(verify(&token, &keys, "realm1", 1_800_000_000_250), Err(TokenError::Time));
         for malformed in [format!("{token}=="), format!("{token}.{token}")] {
             assert_eq!(verify(&malformed, &keys, "realm1", NOW_MS), Err(TokenError::Malformed));
+        }
+    }
+
+    #[test]
+    fn a_start_that_cannot_be_read_has_not_come() {
+        for start in [r#""soon""#, r#""1""#, "true", "[1]", "1e13"] {
+            let claims = format!(r#"{{"aud":"realm1","exp":1900000000,"nbf":{start},"sub":"ann"}}"#);
+            let token = sign_by_hand(r#"{"alg":"EdDSA"}"#, &claims);
+            assert_eq!(verify(&token, &[key(1, "k1", "").1], "realm1", NOW_MS), Err(TokenError::Time));
         }
     }
 
