@@ -232,6 +232,32 @@ fn a_grant_that_is_not_in_force_says_so() {
     assert_eq!(add(&[]), text);
     run(&node, &["realm", "secure", "realm1"]);
     assert_eq!(add(&["--deny"]), "forbidden\n");
+    let starred = run(&node, &["grant", "add", "all", "call", "com.a.*", "--deny"]);
+    assert!(starred.starts_with("forbidden\nwarning: * is a plain character"), "{starred}");
+}
+
+#[test]
+fn a_key_that_its_realm_would_refuse_comes_with_a_warning() {
+    let node = Node::start();
+    run(&node, &["user", "add", "robot", "--no-password"]);
+    for (name, methods, is_refused) in [("a", "wampcra,password", true), ("b", "ticket", false)] {
+        run(&node, &["realm", "secure", "realm1", "--methods", methods]);
+        for command in [&["api-key", "add", "robot", name][..], &["ticket", "issue", "robot"]] {
+            let output = node.command(command).output().expect("the command runs");
+            let [secret, warning] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+            assert_eq!(secret.lines().count(), 1, "{warning}");
+            assert_eq!(warning.contains("--methods wampcra,password,ticket`"), is_refused, "{warning}");
+        }
+    }
+}
+
+#[test]
+fn a_command_says_when_its_default_realm_is_missing() {
+    let node = Node::with(Setup { tables: "[[realm]]\nname = \"shop\"\n".into(), ..Setup::default() });
+    for command in [&["user", "list"][..], &["session", "show", "sensor"]] {
+        assert!(refused(&node, command).contains("no realm realm1: see `signalbox realm list`"));
+    }
+    assert!(!refused(&node, &["session", "show", "sensor", "--realm", "shop"]).contains("realm1"));
 }
 
 #[test]

@@ -345,6 +345,8 @@ const REALMS: &[(&str, &str)] = &[
     ("ORIGIN", "origin"),
     ("SESSIONS", "sessions"),
 ];
+/// The realm of the default configuration.
+pub const DEFAULT_REALM: &str = "realm1";
 /// The environment variable with a token for commands.
 const TOKEN_VARIABLE: &str = "SIGNALBOX_TOKEN";
 const CONNECT_MAX: Duration = Duration::from_secs(3);

@@ -1,11 +1,13 @@
 //! Commands that call a procedure of the node, and what they print.
 
-use crate::commands::{OperatorError, Output, call, table};
+use crate::commands::{DEFAULT_REALM, OperatorError, Output, call, table};
 use base::time::iso_8601;
 use model::config::Config;
-use procedures::table::{CallProcedure, GrantCreate, SecurityIsEnabled};
+use procedures::table::{
+    ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, SecurityIsEnabled, TicketIssue,
+};
 use procedures::{Listing, Procedure, Request};
-use security::grant::mqtt_advice;
+use security::grant::{STAR, mqtt_advice};
 use serde_json::{Value, json};
 
 /// A procedure to call, and how to show its result.
@@ -39,9 +41,11 @@ pub enum Show {
 
 pub fn order(config: &Config, wanted: &Wanted) -> Output {
     let result = match wanted.show {
-        Show::Table(_) => perform_all(config, wanted.request.clone())?.rows.into(),
-        _ => perform(config, &wanted.request)?,
+        Show::Table(_) => perform_all(config, wanted.request.clone()).map(|all| all.rows.into()),
+        _ => perform(config, &wanted.request),
     };
+    let result = result.map_err(|error| with_realm_advice(config, &wanted.request, error))?;
+    warn_of_useless_ticket(config, &wanted.request);
     match wanted.show {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
@@ -64,9 +68,46 @@ pub(super) fn perform_all(config: &Config, mut request: Request) -> Result<Listi
     }
 }
 
-/// A warning after a grant whose URI is written as an MQTT topic.
+/// Commands are about the default realm unless they name one, and a node need not have it.
+fn with_realm_advice(config: &Config, request: &Request, error: OperatorError) -> OperatorError {
+    let lacks_default = |all: Listing| all.rows.iter().all(|realm| realm["uri"] != DEFAULT_REALM);
+    match error {
+        OperatorError::Refused(text)
+            if request.declaration.has_realm
+                && request.args.first().is_some_and(|realm| realm == DEFAULT_REALM)
+                && perform_all(config, RealmList::default().request()).is_ok_and(lacks_default) =>
+        {
+            OperatorError::Refused(format!(
+                "{text}. This node has no realm {DEFAULT_REALM}: see `signalbox realm list`, and use --realm"
+            ))
+        }
+        error => error,
+    }
+}
+
+/// Scripts read the new ticket or key from standard output, so the warning goes to standard error.
+fn warn_of_useless_ticket(config: &Config, request: &Request) {
+    let is_issued = request.is::<TicketIssue>() || request.is::<ApiKeyAdd>();
+    if let Some(realm) = request.args.first().and_then(Value::as_str).filter(|_| is_issued)
+        && let Ok(settings) = perform(config, &RealmGet {}.in_realm(realm))
+        && settings["authmethods"].as_array().is_some_and(|all| all.iter().all(|method| method != "ticket"))
+    {
+        let methods = cell(&settings["authmethods"]).replace(' ', "");
+        crate::print_message(&format!(
+            "warning: realm {realm} refuses tickets and API keys until \
+             `signalbox realm secure {realm} --methods {methods},ticket`"
+        ));
+    }
+}
+
+/// A warning after a grant whose URI is written as an MQTT topic or a shell pattern.
 fn misspelt(wanted: &Wanted) -> String {
     let Some([_, grant]) = wanted.grant() else { return String::new() };
+    if grant["uri"].as_str().is_some_and(|uri| uri.contains('*') && uri != STAR) {
+        return "warning: * is a plain character here; for all URIs below a.b write `a.b. --match prefix`, \
+                and for any one component leave it empty, with `--match wildcard`\n"
+            .to_owned();
+    }
     let is_of_topics = |name: &Value| name == "wamp.publish" || name == "wamp.subscribe";
     let has_topics = grant["permissions"].as_array().is_some_and(|all| all.iter().any(is_of_topics));
     let advice = grant["uri"].as_str().filter(|_| has_topics).and_then(mqtt_advice);

@@ -2,7 +2,7 @@
 //! that the commands become.
 
 use super::Secret;
-use crate::commands::{Show, Wanted};
+use crate::commands::{DEFAULT_REALM, Show, Wanted};
 use clap::{Args, Subcommand, ValueEnum};
 use procedures::{Procedure, table};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use std::io;
 #[derive(Debug, Args)]
 pub struct InRealm {
     /// The realm that the command is about
-    #[arg(short, long, default_value = "realm1")]
+    #[arg(short, long, default_value = DEFAULT_REALM)]
     realm: String,
     /// Print JSON
     #[arg(long)]
