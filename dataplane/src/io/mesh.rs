@@ -49,7 +49,7 @@ pub struct Mesh<B> {
     full: ShardSet,
 }
 
-/// The sending end of a queue. It counts bytes in two halves, so that it seldom reads the receiver's position.
+/// The sending end of a queue. It counts bytes in two halves, so it seldom reads the receiver's position.
 struct Sender<B> {
     queue: Producer<B>,
     half_bytes_max: usize,

@@ -153,7 +153,7 @@ table! {
         /// Batches that may wait in the queue from one shard to another.
         ///
         /// A turn sends at most one batch to each shard, so a shard may fall 256 turns behind before its
-        /// senders slow down.
+        /// senders slow down. They also do once a 64th of its share of `memory.max` waits for it.
         mesh_entries: u32 = 256, Integer(2, 65_536), Data;
         /// `SO_SNDBUF` of each connection; 0 leaves the size to the kernel.
         ///
