@@ -211,6 +211,8 @@ impl<B> Mesh<B> {
         }
         let own_flags = self.own_flags();
         own_flags.asleep.store(true, Ordering::SeqCst);
+        // A receiver clears the flag whenever it takes batches, even too few to make room.
+        self.full.iter().for_each(|to| self.flags[to.index()].room_wanted.insert(self.me));
         fence(Ordering::SeqCst);
         own_flags.ready.is_empty()
             && self.unfinished.is_empty()
@@ -336,6 +338,19 @@ mod tests {
         assert!(matches!(b.waiting_senders()[..], [(A, _)]));
         a.end_sleep();
         assert!(!a.begin_sleep(), "there is room for the waiting batch");
+    }
+
+    #[test]
+    fn a_shard_is_woken_although_the_first_batches_taken_made_no_room() {
+        let (mut a, mut b) = pair(256);
+        while a.has_room(B) {
+            a.push(B, 0, 100);
+        }
+        a.set_full(ShardSet::one(B));
+        b.take(A, 1, drop);
+        assert!(b.waiting_senders().is_empty() && a.begin_sleep());
+        b.take(A, 100, drop);
+        assert!(matches!(b.waiting_senders()[..], [(A, _)]));
     }
 
     #[test]
