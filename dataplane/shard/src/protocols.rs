@@ -142,7 +142,10 @@ impl Clients for Conns {
             return outbox::has_page_room(self, slot);
         }
         // The rest of the queue is for the live events that wait behind the replay.
-        self.at(slot).out.bytes() < outbox::ROOMY_BYTES.min(env.config.slow_receiver.queue_max as usize / 4)
+        let roomy = outbox::ROOMY_BYTES.min(env.config.slow_receiver.queue_max as usize / 4);
+        let conn = self.at(slot);
+        // A detached session waits with one event, whose sending resumes the replay.
+        conn.out.is_empty() || conn.out.bytes() < roomy && !conn.is_detached()
     }
 
     fn shared_message(&mut self, env: &mut ShardEnv, message: &Message<'_>, member: Receiver, token: u64) {

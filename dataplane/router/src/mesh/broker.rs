@@ -77,5 +77,6 @@ pub enum RetainedItem {
     Late {
         realm: RealmId,
         published: PublishedSpan,
+        except: u64,
     },
 }

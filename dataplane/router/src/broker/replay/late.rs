@@ -8,7 +8,7 @@
 //! briefly, and is dropped if its live copy has come.
 
 use crate::broker::kept::Kept;
-use crate::broker::replay::{Key, OwnedEvent, Replay, Replays};
+use crate::broker::replay::{Key, OwnedEvent, Replay, Replays, Seen};
 use crate::broker::{Broker, Table};
 use crate::context::{Clients, Context};
 use crate::mesh::{Item, RetainedItem};
@@ -39,15 +39,22 @@ impl Replays {
         self.asked_until.is_some_and(|until| now < until)
     }
 
-    /// Passes a value that another node has retained on to the shards with subscribers.
-    pub fn pass_late(&mut self, cx: &mut Context<impl Clients>, realm: RealmIndex, late: &Published<'_>) {
+    /// Passes a value that another node has retained on to the shards with subscribers. `except` is a
+    /// session that must not get it, or 0.
+    pub fn pass_late(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        realm: RealmIndex,
+        late: &Published<'_>,
+        except: u64,
+    ) {
         let Some(at) = cx.routes.any_topic(&mut cx.env, realm, late.topic, &mut 0) else { return };
         for shard in cx.routes.cache.at(at).shards.iter() {
             let (realm, batch) = (cx.routes.realms[realm].id, cx.env.mesh(shard));
             let published = late.put(batch);
-            batch.push(Item::Retained(RetainedItem::Late { realm, published }));
+            batch.push(Item::Retained(RetainedItem::Late { realm, published, except }));
         }
-        self.take_late(cx, (realm, cx.env.me), late);
+        self.take_late(cx, (realm, cx.env.me), late, except);
     }
 
     /// Keeps a late value for the replays that are past its topic.
@@ -56,6 +63,7 @@ impl Replays {
         cx: &Context<impl Clients>,
         (realm, home): (RealmIndex, ShardId),
         late: &Published<'_>,
+        except: u64,
     ) {
         if Extra::parse(late.extra).is_none_or(|extra| extra.is_restricted()) {
             return;
@@ -73,7 +81,7 @@ impl Replays {
                 .extend(all.filter(|(_, replay)| lacks(replay)).map(|(key, replay)| (*key, replay.number)));
         });
         if !replays.is_empty() {
-            let event = (late.topic.into(), Kept::of(late, 0, None));
+            let event = (late.topic.into(), Kept::of(late, except, None));
             self.late.push_back(Late { due: cx.env.now + LIVE_LEAD, event, replays });
         }
     }
@@ -81,10 +89,17 @@ impl Replays {
     fn send_late(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, late: Late) {
         let (topic, kept) = late.event;
         cx.env.budget.spend(late.replays.len() * REPLAY_NS);
-        for (key, number) in late.replays {
+        let is_sharded = Extra::parse(&kept.extra).is_some_and(|extra| extra.resource_key.is_some());
+        for (key @ (index, slot), number) in late.replays {
             let Some(replay) = self.all.get_mut(&key).filter(|it| it.number == number) else { continue };
+            // A subscriber with a node key cannot tell a missed event from one for another key.
+            if table.subscriber(slot).session == kept.except
+                || is_sharded && !table.topics[index as usize].keys.is_empty()
+            {
+                continue;
+            }
             replay.held.iter_mut().for_each(|held| held.forget_found(&topic));
-            self.send_retained(cx, table, key, &kept.published(&topic));
+            self.send_retained(cx, table, key, &kept.published(&topic), Seen::Late);
         }
     }
 }

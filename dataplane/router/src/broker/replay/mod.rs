@@ -49,6 +49,8 @@ pub(super) struct Replays {
     late: VecDeque<Late>,
     /// Size of all `seen` sets.
     seen: usize,
+    /// Memory of the live events that are held for all sessions.
+    held_bytes: usize,
     /// As a home shard: the pages that subscribers have asked for.
     searches: VecDeque<Search>,
     /// As a home shard: until when subscribers may wait for late values.
@@ -68,18 +70,35 @@ struct Replay {
     after: Box<str>,
     /// The SUBSCRIBE to confirm.
     request: Option<u64>,
-    /// Hashes of the topics on which the client has a newer value, and ids of publications that it has.
-    seen: BTreeSet<u64>,
+    seen: BTreeSet<Seen>,
     /// Set once it has finished: until when it lingers.
     until: Option<Instant>,
     /// `None` for a subscriber with options.
     held: Option<Held>,
 }
 
+/// What a subscriber has, and must not get from the replay.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Seen {
+    /// A newer value on the topic with this hash.
+    Topic(u64),
+    /// A publication that was replayed, or is held as a live event.
+    Publication(u64),
+    /// A publication that it got as a late value.
+    Late(u64),
+}
+
+impl Seen {
+    fn topic(cx: &Context<impl Clients>, topic: &str) -> Self {
+        Self::Topic(cx.env.hasher.hash_one(topic))
+    }
+}
+
 /// The subscriptions of a session that lack pages.
 #[derive(Debug, Default)]
 struct PageQueue {
-    topics: VecDeque<u32>,
+    /// By the numbers of their replays, which is the order of arrival.
+    topics: BTreeMap<u64, u32>,
     is_asking: bool,
     awaits_room: bool,
     /// Bytes found since the client last had room.
@@ -97,7 +116,7 @@ impl Replays {
     }
 
     pub fn len(&self) -> usize {
-        self.all.len() + self.queues.len() + self.seen
+        self.all.len() + self.queues.len() + self.seen + self.held_bytes
     }
 
     /// Starts the replay for a subscriber of the topic at `index`, and confirms `request` after one round.
@@ -119,7 +138,7 @@ impl Replays {
         let earlier = self.all.get_mut(&key).and_then(|replay| replay.held.as_mut()).map(Held::take_live);
         self.end_replay(cx, table, key);
         let held = table.wanted(slot, index).is_none().then(|| earlier.unwrap_or_default());
-        let seen: BTreeSet<u64> = held.iter().flat_map(Held::live_ids).collect();
+        let seen: BTreeSet<_> = held.iter().flat_map(Held::live_ids).map(Seen::Publication).collect();
         match held {
             Some(_) => table.topics[index as usize].holding += 1,
             None => cx.clients.expect_pages(&mut cx.env, slot, true),
@@ -127,7 +146,7 @@ impl Replays {
         self.seen += seen.len();
         let number = cx.env.token();
         self.all.insert(key, Replay { number, missing, request, seen, held, ..Replay::default() });
-        self.queues.entry(slot).or_default().topics.push_back(index);
+        self.queues.entry(slot).or_default().topics.insert(number, index);
         self.resume_pages(cx, table, slot);
         if self.all.get(&key).is_some_and(|replay| replay.token == 0) {
             self.confirm(cx, table, key);
@@ -163,7 +182,7 @@ impl Replays {
         if payload.bytes_len() > EMPTY_BYTES_MAX
             || space.format(topic).bytes(from, payload, &mut Vec::new()).is_none_or(|bytes| !bytes.is_empty())
         {
-            self.send_retained(cx, table, key, found);
+            self.send_retained(cx, table, key, found, Seen::Publication);
         }
     }
 
@@ -203,20 +222,20 @@ impl Replays {
     /// Goes on with the replays of a session as far as it has room.
     fn resume_pages(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, slot: Slot) {
         while let Some(queue) = self.queues.get_mut(&slot).filter(|it| !it.is_asking) {
-            let Some(&index) = queue.topics.front() else {
+            let Some(&index) = queue.topics.values().next() else {
                 self.queues.remove(&slot);
                 return cx.clients.expect_pages(&mut cx.env, slot, false);
             };
             let key = (index, slot);
             let replay = self.all.get_mut(&key).expect("a queue lists only running replays");
             if replay.missing.is_empty() && replay.held.as_ref().is_none_or(|held| !held.has_found()) {
-                queue.topics.pop_front();
+                queue.topics.pop_first();
                 self.finish_replay(cx, table, key);
             } else if !cx.clients.has_room(&cx.env, slot) {
                 queue.awaits_room = replay.held.is_some();
                 return;
             } else if let Some((topic, kept)) = replay.held.as_mut().and_then(Held::next_found) {
-                self.send_retained(cx, table, key, &kept.published(&topic));
+                self.send_retained(cx, table, key, &kept.published(&topic), Seen::Publication);
             } else {
                 (queue.is_asking, queue.round_bytes) = (true, 0);
                 self.ask_page(cx, table, key);
@@ -252,39 +271,41 @@ impl Replays {
     /// Stops the replay of a subscription, and drops the events that are held for it.
     pub(super) fn end_replay(&mut self, cx: &mut Context<impl Clients>, table: &mut Table, key: Key) {
         self.confirm(cx, table, key);
-        if self.remove_replay(table, key)
+        if let Some(number) = self.remove_replay(table, key)
             && let Some(queue) = self.queues.get_mut(&key.1)
         {
-            queue.topics.retain(|other| *other != key.0);
+            queue.topics.remove(&number);
             self.resume_pages(cx, table, key.1);
         }
     }
 
     /// Forgets the pages that a session which has ended has not read.
     pub(super) fn cancel_pages(&mut self, table: &mut Table, slot: Slot) {
-        for index in self.queues.remove(&slot).into_iter().flat_map(|queue| queue.topics) {
+        for index in self.queues.remove(&slot).into_iter().flat_map(|queue| queue.topics.into_values()) {
             self.remove_replay(table, (index, slot));
         }
     }
 
-    fn remove_replay(&mut self, table: &mut Table, key @ (index, slot): Key) -> bool {
-        let Some(replay) = self.all.remove(&key) else { return false };
+    /// Returns the number of the replay, if there was one.
+    fn remove_replay(&mut self, table: &mut Table, key @ (index, slot): Key) -> Option<u64> {
+        let replay = self.all.remove(&key)?;
         self.lingering.reschedule(key, replay.until, None);
         self.seen -= replay.seen.len();
         if let Some(held) = replay.held {
             table.topics[index as usize].holding -= 1;
             table.subscriber(slot).held_bytes -= held.live_bytes();
+            self.held_bytes -= held.live_bytes();
         }
-        true
+        Some(replay.number)
     }
 
     /// Notes that the subscribers with options of a topic get a live message that is retained too.
     #[cold]
     pub(super) fn note_renewed(&mut self, cx: &Context<impl Clients>, index: u32, topic: &str) {
-        let hash = cx.env.hasher.hash_one(topic);
+        let seen = Seen::topic(cx, topic);
         for (_, replay) in self.all.range_mut((index, Slot(0))..=(index, Slot::NONE)) {
             self.seen +=
-                usize::from(replay.held.is_none() && self.seen < SEEN_MAX && replay.seen.insert(hash));
+                usize::from(replay.held.is_none() && self.seen < SEEN_MAX && replay.seen.insert(seen));
         }
     }
 
@@ -295,12 +316,13 @@ impl Replays {
         table: &mut Table,
         key @ (index, slot): Key,
         found: &Published<'_>,
+        seen_as: fn(u64) -> Seen,
     ) {
         let Some(replay) = self.all.get_mut(&key).filter(|replay| replay.lacks(cx, found)) else { return };
         if replay.held.is_some() {
             // Only the live copy from another node can still follow.
             let may_follow = !cx.env.nodes.live().is_empty() && self.seen < SEEN_MAX / 2;
-            self.seen += usize::from(may_follow && replay.seen.insert(found.publication));
+            self.seen += usize::from(may_follow && replay.seen.insert(seen_as(found.publication)));
             order::send_event(cx, table, key, found, true);
         } else if table.may_get(cx, slot, index, found.topic)
             && let Some(wanted) = table.wanted(slot, index)
@@ -315,7 +337,9 @@ impl Replays {
 impl Replay {
     /// Whether the subscriber has neither this retained event nor a newer one on its topic.
     fn lacks(&self, cx: &Context<impl Clients>, found: &Published<'_>) -> bool {
-        !self.seen.contains(&found.publication) && !self.seen.contains(&cx.env.hasher.hash_one(found.topic))
+        let id = found.publication;
+        let reasons = [Seen::topic(cx, found.topic), Seen::Publication(id), Seen::Late(id)];
+        !reasons.iter().any(|seen| self.seen.contains(seen))
     }
 }
 

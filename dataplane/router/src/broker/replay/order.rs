@@ -1,7 +1,8 @@
 //! Keeps retained events ahead of live ones for a subscriber without options, and delivers each only once.
 //!
 //! The broker holds its live events until the replay has finished. Once they fill half of
-//! `slow_receiver.queue_max`, both kinds are sent as they come, so that the order costs no event.
+//! `slow_receiver.queue_max`, or those of all sessions an eighth of the shard's memory, both kinds are sent
+//! as they come. So the order costs no event.
 //!
 //! A page may overtake older live events from a third shard. So found events wait until every shard has
 //! answered one more message, which arrives behind those. An event that came both ways is delivered as a live
@@ -9,14 +10,13 @@
 
 use crate::broker::Table;
 use crate::broker::kept::Kept;
-use crate::broker::replay::{Key, OwnedEvent, Replays, SEEN_MAX};
+use crate::broker::replay::{Key, OwnedEvent, Replays, SEEN_MAX, Seen};
 use crate::context::{Clients, Context};
 use crate::values::extra::Extra;
 use crate::values::{Event, Published};
 use base::ids::Match;
 use identity::Slot;
 use std::collections::VecDeque;
-use std::hash::BuildHasher;
 
 /// Memory of a held event besides its bytes.
 const HELD_EVENT_BYTES: usize = 128;
@@ -77,17 +77,28 @@ impl Replays {
     ) -> bool {
         let Some(replay) = self.all.get_mut(&key) else { return false };
         let Some(held) = &mut replay.held else { return false };
-        if replay.seen.contains(&live.publication) {
+        let id = live.publication;
+        // An older event may have followed a late value. The subscriber must not end on that one.
+        let is_latest = || {
+            !replay.seen.contains(&Seen::topic(cx, live.topic))
+                && held.live.iter().all(|(topic, _)| **topic != *live.topic)
+        };
+        if replay.seen.contains(&Seen::Publication(id))
+            || replay.seen.contains(&Seen::Late(id)) && is_latest()
+        {
             return true;
         }
         if !held.is_released {
             let bytes = HELD_EVENT_BYTES + live.topic.len() + live.extra.len() + live.payload.bytes_len();
             let held_bytes = &mut table.subscriber(key.1).held_bytes;
-            if *held_bytes + bytes <= cx.env.config.slow_receiver.queue_max as usize / 2 {
+            if *held_bytes + bytes <= cx.env.config.slow_receiver.queue_max as usize / 2
+                && self.held_bytes + bytes <= cx.env.kept_bytes_max() / 2
+            {
                 held.live.push((live.topic.into(), Kept::of(live, 0, None)));
                 held.live_bytes += bytes;
                 *held_bytes += bytes;
-                self.seen += usize::from(replay.seen.insert(live.publication));
+                self.held_bytes += bytes;
+                self.seen += usize::from(replay.seen.insert(Seen::Publication(id)));
                 return true;
             }
             self.release_live(cx, table, key);
@@ -103,6 +114,7 @@ impl Replays {
         held.found.shrink_to_fit();
         let Held { live, live_bytes, .. } = held.take_live();
         table.subscriber(key.1).held_bytes -= live_bytes;
+        self.held_bytes -= live_bytes;
         for (topic, kept) in live {
             self.note_delivered(cx, key, &topic);
             send_event(cx, table, key, &kept.published(&topic), false);
@@ -112,7 +124,7 @@ impl Replays {
     /// Events do not say whether they are retained, so each live one supersedes the value of its topic.
     fn note_delivered(&mut self, cx: &Context<impl Clients>, key: Key, topic: &str) {
         if let Some(replay) = self.all.get_mut(&key).filter(|_| self.seen < SEEN_MAX) {
-            self.seen += usize::from(replay.seen.insert(cx.env.hasher.hash_one(topic)));
+            self.seen += usize::from(replay.seen.insert(Seen::topic(cx, topic)));
         }
     }
 }

@@ -78,9 +78,9 @@ impl Replays {
             }
             RetainedItem::Sync { id } => self.answer(cx, table, id, ""),
             RetainedItem::End { id, after } => self.shard_answered(cx, table, (id, from), batch.text(after)),
-            RetainedItem::Late { realm, ref published } => {
+            RetainedItem::Late { realm, ref published, except } => {
                 let realm = cx.routes.realm_of(realm);
-                self.take_late(cx, (realm, from), &Published::read(batch, published));
+                self.take_late(cx, (realm, from), &Published::read(batch, published), except);
             }
             RetainedItem::Retain { .. } | RetainedItem::Stored { .. } => {}
         }

@@ -170,7 +170,8 @@ impl Broker {
         let latest = self.retained.latest(key, now);
         if latest.map(|kept| kept.publication) != before {
             let cleared = Published::new(topic, 0, &[], Serializer::MsgPack, NO_BYTES);
-            self.replays.pass_late(cx, *realm, &latest.map_or(cleared, |kept| kept.published(topic)));
+            let (late, except) = latest.map_or((cleared, 0), |kept| (kept.published(topic), kept.except));
+            self.replays.pass_late(cx, *realm, &late, except);
         }
     }
 
