@@ -253,3 +253,42 @@ fn live_events_that_outgrow_their_room_are_sent_and_no_older_value_follows() {
     assert!(last.into_iter().eq((0..=topics).map(|n| (n, !is_new(n)))));
     rig.check_empty();
 }
+
+#[test]
+fn a_subscriber_ends_on_the_last_value_although_the_store_overtakes_the_relay() {
+    let (mut rig, _) = retaining(2);
+    let (publisher, _) = join(&mut rig, 0, "realm1", r#"{"publisher":{}}"#);
+    let (service, _) = join(&mut rig, 3, "realm1", r#"{"subscriber":{}}"#);
+    rig.receive(service, &frames(&[SUBSCRIBE]));
+    settle(&mut rig);
+    messages(&mut rig, service);
+    let retain = |value| format!(r#"[16,1,{{"retain":true}},"d.0",["{value}"]]"#);
+    rig.receive(publisher, &frames(&[&retain("first"), &retain("last")]));
+    rig.run_apart();
+    rig.pass(Duration::from_millis(200));
+    rig.run_apart();
+    assert!(messages(&mut rig, service).pop().is_some_and(|event| event.contains("last")));
+    settle(&mut rig);
+    let events = messages(&mut rig, service);
+    assert!(events.last().is_none_or(|event| event.contains("last")), "{events:?}");
+    rig.check_empty();
+}
+
+#[test]
+fn a_late_value_does_not_reach_the_subscribers_of_another_node_key() {
+    let (mut rig, _) = retaining(2);
+    let (publisher, _) = join(&mut rig, 0, "realm1", r#"{"publisher":{}}"#);
+    let workers = ["a", "b"].map(|key| {
+        let (worker, _) = join(&mut rig, 3, "realm1", r#"{"subscriber":{}}"#);
+        rig.receive(worker, &frames(&[&format!(r#"[32,1,{{"nkey":"{key}","get_retained":true}},"jobs"]"#)]));
+        settle(&mut rig);
+        assert_eq!(messages(&mut rig, worker).len(), 1);
+        worker
+    });
+    rig.receive(publisher, &frames(&[r#"[16,1,{"retain":true,"rkey":"x"},"jobs",[1]]"#]));
+    settle(&mut rig);
+    rig.pass(Duration::from_secs(1));
+    settle(&mut rig);
+    assert_eq!(workers.map(|worker| messages(&mut rig, worker).len()).iter().sum::<usize>(), 1);
+    rig.check_empty();
+}

@@ -215,3 +215,23 @@ fn a_client_gets_nothing_longer_than_its_new_transport_takes() {
         world.end();
     });
 }
+
+#[test]
+fn a_replay_of_retained_events_waits_for_a_client_that_is_away() {
+    let mut world = World::new(&PLACES[1], "realm1");
+    let (mut stays, mut other) = (world.join_to_stay(), world.join(true, &[]));
+    for n in 0..3_000 {
+        world.asks(&mut other, json!([16, null, {"retain": true}, format!("d.{n}"), [n, "x".repeat(400)]]));
+    }
+    world.hang(&mut stays);
+    world.asks(&mut stays, json!([32, null, {"match": "prefix", "get_retained": true}, "d."]));
+    world.drop(&stays);
+    world.wait(Duration::from_secs(30));
+    let mut heard = world.back(&mut stays, true);
+    world.wait(Duration::from_secs(30));
+    heard.extend(world.hears(&stays));
+    // Its queue may have been a little longer than a detached session's buffer.
+    let events = heard.iter().filter(|message| message[0] == 36).count();
+    assert!((2_900..=3_000).contains(&events), "{events}");
+    world.end();
+}
