@@ -249,7 +249,8 @@ fn live_events_that_outgrow_their_room_are_sent_and_no_older_value_follows() {
     let got = read_again(&mut rig, service);
     assert!(got.last().is_some_and(|(_, is_old)| *is_old), "live events waited no longer");
     let last: std::collections::BTreeMap<_, _> = got.into_iter().collect();
-    let is_new = |n: usize| n == topics || n % 13 == 0 && n < 13 * renewed || n % 13 == 1 && n < 13 * 50;
+    let is_new =
+        |n: usize| n == topics || n.is_multiple_of(13) && n < 13 * renewed || n % 13 == 1 && n < 13 * 50;
     assert!(last.into_iter().eq((0..=topics).map(|n| (n, !is_new(n)))));
     rig.check_empty();
 }
