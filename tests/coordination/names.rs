@@ -77,13 +77,15 @@ fn calls_follow_a_name_from_owner_to_owner() {
         assert_eq!(first.event()[4][0]["reason"], "freed");
         assert_eq!(first.ask_error(by_force), wamp::NOT_AUTHORIZED);
         assert_eq!(second.ask_error(call(name)), wamp::NO_SUCH_PROCEDURE);
-        own(&mut second, name, name);
+        let binding = own(&mut second, name, name);
         reach(&mut caller, name, &mut second);
+        // A node that has not heard of an eventual name grants it again, and revokes it later.
+        await_binding(&mut first, &binding);
 
         drop(second);
         own(&mut first, name, name);
         reach(&mut caller, name, &mut first);
-        assert!(first.arrived().is_empty());
+        assert_eq!(first.arrived(), [Value::Null; 0]);
     }
 }
 
