@@ -77,9 +77,11 @@ fn with_realm_advice(config: &Config, request: &Request, error: OperatorError) -
                 && request.args.first().is_some_and(|realm| realm == DEFAULT_REALM)
                 && perform_all(config, RealmList::default().request()).is_ok_and(lacks_default) =>
         {
-            OperatorError::Refused(format!(
-                "{text}. This node has no realm {DEFAULT_REALM}: see `signalbox realm list`, and use --realm"
-            ))
+            let advice = "name another with --realm, see `signalbox realm list`";
+            OperatorError::Refused(match text.contains("no realm") {
+                true => format!("{text}; {advice}"),
+                false => format!("{text}. There is no realm {DEFAULT_REALM:?}; {advice}"),
+            })
         }
         error => error,
     }
