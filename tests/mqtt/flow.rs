@@ -161,7 +161,14 @@ fn another_node_gets_messages_whole_and_once_and_acknowledgements_keep_their_ord
 
 #[test]
 fn a_small_window_holds_a_fast_publisher_back_on_any_node() {
-    let cluster = testkit::cluster::Cluster::start_with(2, &narrow("32MiB", "hold_max = \"1m\"\n"));
+    let setup = narrow("32MiB", "hold_max = \"1m\"\n");
+    let mut cluster = testkit::cluster::Cluster::with_room(2, 2, &setup.tables);
+    cluster.add_changed(|own| own.listener.clone_from(&setup.listener));
+    // A request to pause may enter a node at any shard, which a busy machine can stall while the publisher's
+    // shard goes on (CHANGELOG.md, "Known limits").
+    let cpu = setup.cores.split(',').next().expect("a CPU").to_owned();
+    cluster.add_changed(|own| (own.listener, own.cores) = (setup.listener.clone(), cpu));
+    cluster.await_members();
     for (node, topic) in cluster.nodes.iter().zip(["near", "far"]) {
         let (mut publisher, mut receiver) = (client(node), with_window(&cluster.nodes[0], 2));
         receiver.subscribe(topic, Qos::One);
