@@ -58,7 +58,7 @@ fn cut_torn_batch(disk: &mut impl Disk, files: &mut Vec<(Segment, u64)>) -> io::
         }
         bytes.resize((cut - segment.start) as usize, 0);
         if next_start.is_some() || length > bytes.len() as u64 || last.end < cut {
-            // What is cut off proved that the batch is durable. A mark proves it to the next start.
+            // Later bytes show that a batch was flushed. They are cut off here, so a mark replaces them.
             let mark = Record::End { start: cut, replay_from: last.replay_from };
             bytes.extend(Head::of(mark, &[]).write(segment.salt, cut));
         }

@@ -1,4 +1,4 @@
-//! What the log knows of one replica: its hard state, its entries, its snapshot, and where their bytes are.
+//! The in-memory index of one replica: hard state, entries, snapshot, and their positions in the log.
 
 use crate::log::extents::{Extent, Extents};
 use crate::log::values::{EntryId, HardState, Span};

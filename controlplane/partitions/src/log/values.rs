@@ -54,9 +54,9 @@ pub struct Snapshot<'a> {
     pub keep_from: u64,
 }
 
+/// A call that fails leaves the replica's contents unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// Nothing was changed, as with all errors here.
     #[error("this node has no replica {}", .0.0)]
     NoReplica(ReplicaId),
     #[error("entry {index} does not continue a log that is open from {first} to {next}")]

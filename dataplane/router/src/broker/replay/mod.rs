@@ -77,7 +77,7 @@ struct Replay {
     held: Option<Held>,
 }
 
-/// What a subscriber has, and must not get from the replay.
+/// Marks a retained event as outdated or already delivered, so the replay skips it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Seen {
     /// A newer value on the topic with this hash.

@@ -1,4 +1,4 @@
-//! Keeps retained events ahead of live ones for a subscriber without options, and delivers each only once.
+//! Keeps retained events ahead of live ones for a subscriber without options, and drops duplicates.
 //!
 //! The broker holds its live events until the replay has finished. Once they fill half of
 //! `slow_receiver.queue_max`, or those of all sessions an eighth of the shard's memory, both kinds are sent
@@ -28,7 +28,7 @@ pub(super) struct Held {
     live: Vec<OwnedEvent>,
     /// Its part of the subscriber's `held_bytes`.
     live_bytes: usize,
-    /// Live events wait no longer.
+    /// Live events are delivered at once.
     is_released: bool,
 }
 
