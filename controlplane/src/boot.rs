@@ -18,7 +18,7 @@ use drivers::io::bridge::BridgeSupervisor;
 use drivers::io::child::{DataCommand, Stop, Supervisor, SupervisorEnd, hurried, own_program, stopped};
 use drivers::io::driver::{Driver, Handle};
 use drivers::io::front::Front;
-use drivers::io::inbox::InboxHandle;
+use drivers::io::inbox::{InboxHandle, LoadError};
 use drivers::io::membership::{self, MembershipError};
 use drivers::io::packet::Listener;
 use drivers::io::placement::{self, control_cpus, shard_cpus};
@@ -59,6 +59,8 @@ pub enum BootError {
     Cpus { cpus: String, source: io::Error },
     #[error(transparent)]
     Store(#[from] OpenError),
+    #[error(transparent)]
+    Sessions(#[from] LoadError),
     #[error("the configuration has a realm that cannot be")]
     Realm(#[from] RealmError),
     #[error("cannot start the runtime")]
@@ -90,6 +92,7 @@ impl BootError {
             Self::Admin { .. } | Self::Membership(MembershipError::Listen { .. }) => status::CANNOT_LISTEN,
             Self::Membership(MembershipError::Kubernetes(_)) => status::FAILED,
             Self::Cpus { .. }
+            | Self::Sessions(LoadError::Cpus { .. })
             | Self::Realm(_)
             | Self::FirstToken(_)
             | Self::SecurityFile(_)
@@ -105,8 +108,10 @@ impl BootError {
     /// Advice for operators, if the error's text has none.
     pub fn advice(&self) -> Option<&'static str> {
         match self {
-            Self::Folder { source, .. } => Some(db::advice(source)),
-            Self::Store(error) => error.advice(),
+            Self::Folder { source, .. } | Self::Sessions(LoadError::Log { source, .. }) => {
+                Some(db::advice(source))
+            }
+            Self::Store(error) | Self::Sessions(LoadError::Legacy(error)) => error.advice(),
             _ => None,
         }
     }
@@ -185,7 +190,6 @@ async fn serve(
     let stopper = forward_signals(stop)?;
     let stop = stopper.subscribe();
     let hang_ups = take_hang_ups().map_err(BootError::Runtime)?;
-    let sessions = inbox::load(&config, NodeId(store.actor().node))?;
     let data_dir = config.data_dir.clone();
     let path = data_dir.join(lock::UPLINK_SOCKET);
     let listener = Listener::bind(&data_dir, lock::UPLINK_SOCKET)
@@ -199,8 +203,11 @@ async fn serve(
 
     let version_last = reserve_versions(&store, loaded.versions_reserved).await;
     let epoch = epoch(version_last, uuid::Uuid::new_v4().as_u64_pair().0);
+    let sessions = inbox::load(&config, (NodeId(store.actor().node), epoch))?;
     let (membership, mut cluster) = membership::start(&config, store.actor(), epoch).await?.unzip();
-    let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Coordination));
+    let partition_peers =
+        cluster.as_mut().map(|cluster| cluster.split_off(&[Channel::Partitions, Channel::Inbox]));
+    let peers = cluster.as_mut().map(|cluster| cluster.split_off(&[Channel::Coordination]));
     let (coordination, deliveries) = coordination::start(&config, NodeId(store.actor().node), peers)?;
     let node = LocalNode::new(std::process::id(), catalog, Policy::of(&config), version_last);
     let settings = cluster::Settings {
@@ -226,9 +233,9 @@ async fn serve(
     if !declared.is_empty() {
         control_plane.await_files();
     }
-    let peers = cluster.as_mut().map(|cluster| cluster.split_off(Channel::Inbox));
     let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
-    let inbox = inbox::start(sessions, peers, &mut driver, handle.clone());
+    let inbox =
+        inbox::start(sessions, partition_peers, &mut driver, handle.clone()).map_err(BootError::Runtime)?;
     let facts = Arc::new(Facts {
         pid: std::process::id(),
         started,
@@ -289,6 +296,7 @@ async fn serve(
         // The data plane keeps running, and other nodes keep its routes, as after a crash of the control
         // plane.
         stopped(&mut stop.clone()).await;
+        inbox.announce_stop();
         coordination.hand_over().await;
         settle(&handle, false, stop.clone()).await;
         unless_hurried(inbox.settle(), stop).await;
@@ -418,7 +426,7 @@ fn note_admin(data_dir: &Path, address: SocketAddr) {
 
 /// How long storing the last retained events may take.
 const SETTLE_MAX: Duration = Duration::from_secs(10);
-/// How long handing MQTT sessions to other nodes may take.
+/// How long handing the MQTT sessions of release 0.1.0 to other nodes may take.
 const DEPARTURE_MAX: Duration = Duration::from_secs(10);
 /// How long a good-bye to the cluster may take.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);

@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::sync::Arc;
 
+/// The first version of the uplink with [`Down::Available`] and [`Interest::Everything`].
+pub const PARTITIONS_UPLINK: u32 = 9;
 /// The inbox uses packet ids from 1 to this. Higher ones are the shard's.
 pub const PACKET_ID_MAX: u16 = 0x7fff;
 
@@ -24,7 +26,8 @@ pub enum Up {
     Synced(u64),
     /// Answered by [`Down::Opened`] or [`Down::Closed`].
     Open { connection: u64, open: Box<Open> },
-    /// Only after [`Down::Opened`]. Numbers rise, from 1.
+    /// Numbers rise, from 1. Only after [`Down::Opened`]; but a first request that is a [`Request::Close`]
+    /// also comes at once, to withdraw the opening.
     Request { connection: u64, number: u64, request: Request },
     /// Answers [`Down::Hand`] with outcomes for its first messages. The others are offered again later.
     Handed { ticket: u64, outcomes: Vec<Handed> },
@@ -50,6 +53,10 @@ pub struct Open {
     pub window: u16,
     pub will: Option<Will>,
 }
+
+/// Begins the name of a session that only keeps the will of a clean session, for the death of its node. With
+/// `clean_start` false the client is connected already, so the will of an earlier connection is dropped.
+pub const WILL_GUARD: &str = "\0will\0";
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Will {
@@ -105,6 +112,7 @@ pub struct Deposit {
     /// Sessions with an unshared filter that matches this URI get the message. None: only `shares` do.
     pub uri: Option<String>,
     pub shares: Vec<Share>,
+    /// With 0, the message only keeps its place among queued ones, for connected sessions.
     pub qos: u8,
     pub retain: bool,
     pub expires_ms: Option<u64>,
@@ -173,6 +181,9 @@ pub enum Down {
         group: Option<String>,
         messages: Vec<(u8, Body)>,
     },
+    /// Since uplink 9: whether the inbox takes deposits with QoS 0 and [will guards](WILL_GUARD) now. Each
+    /// uplink begins without.
+    Available(bool),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -181,6 +192,8 @@ pub enum Interest {
     Client(u64),
     /// Some persistent session has this filter with QoS 1 or 2.
     Filter { realm: RealmId, policy: Match, pattern: String, group: Option<String> },
+    /// Since uplink 9: some filters are not known yet, so any topic may have a persistent subscriber.
+    Everything,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -214,11 +227,11 @@ pub enum Reason {
     TakenOver,
     #[error("the session, its user or its realm was removed")]
     Removed,
-    #[error("the node that has the session does not answer; try again")]
+    #[error("the nodes that have the session do not answer; try again")]
     Unreachable,
     #[error("this node is cut off from most of the cluster; connect to another")]
     Minority,
-    #[error("the cluster has its maximum number of lasting sessions")]
+    #[error("the cluster has its maximum number of persistent sessions")]
     TooMany,
     #[error("the node has lost contact with the stored session; connect again")]
     Interrupted,

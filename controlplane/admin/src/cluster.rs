@@ -17,6 +17,7 @@ use model::security::order::Asker;
 use procedures::Page;
 use procedures::table::ListConflicts;
 use procedures::types::{self, Cluster, Conflicts, Member, Membership, NodeState, Peer, Relays, Wrote};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use store::conflict::{Conflict, Sibling};
@@ -84,7 +85,7 @@ pub async fn join(this: &Node, body: &[u8]) -> Result<types::Joining, Failure> {
 pub async fn leave(this: Node) -> Result<types::Left, Failure> {
     // A caller that hangs up must not leave the node half gone.
     let leaving = tokio::spawn(async move {
-        let (membership, began) = (membership(&this)?, Instant::now());
+        let membership = membership(&this)?;
         let view = membership.view().await.ok_or(Stopping)?;
         let has_others = view.members.iter().any(|it| matches!(it.state, State::Alive | State::Suspect));
         // The last node keeps the core, because nobody else could.
@@ -92,11 +93,13 @@ pub async fn leave(this: Node) -> Result<types::Left, Failure> {
             consensus::give_up_membership(&this.coordination).await?;
         }
         this.handle.leave().await.ok_or(Stopping)?;
-        let kept = this.inbox.depart(DEPARTURE_MAX.saturating_sub(began.elapsed())).await.ok_or(Stopping)?;
+        let kept = this.inbox.leave().await.ok_or(Stopping)?;
         membership.leave().await.ok_or(Stopping)?;
+        this.inbox.left().await;
         Ok(types::Left { left: true, kept_sessions: kept.sessions, kept_messages: kept.messages })
     });
-    leaving.await.map_err(|_| Stopping)?
+    let Ok(left) = tokio::time::timeout(ANSWER_MAX, leaving).await else { return Ok(types::Left::default()) };
+    left.map_err(|_| Stopping)?
 }
 
 pub async fn forget(this: &Node, node: &str) -> Result<types::Forgotten, Failure> {
@@ -123,6 +126,7 @@ fn membership(this: &Node) -> Result<&MembershipHandle, Failure> {
 fn render(view: &View<'_>, members: MembershipView) -> Cluster {
     let (status, data) = (view.cluster(), view.node.data_plane());
     let sum = |gauge| data.map_or(0, |data| cores::gauge(data, gauge).sum());
+    let detours = members.links.detours();
     let own = types::Node {
         relay: Some(view.control_plane.about().relay),
         data_epoch: data.map(|data| hex(data.epoch.0)),
@@ -147,11 +151,11 @@ fn render(view: &View<'_>, members: MembershipView) -> Cluster {
         broadcast: broadcast(status.broadcast),
         relays: Relays { open: sum(Gauge::RelayConnections), missing: sum(Gauge::RelayConnectionsMissing) },
     });
-    let nodes = [own].into_iter().chain(status.members.into_iter().map(row)).collect();
+    let nodes = [own].into_iter().chain(status.members.into_iter().map(|it| row(it, &detours))).collect();
     Cluster { configured: true, nodes, membership, ..Cluster::default() }
 }
 
-fn row(status: MemberStatus) -> types::Node {
+fn row(status: MemberStatus, detours: &BTreeMap<NodeId, NodeId>) -> types::Node {
     let seconds = |since: Instant| since.elapsed().as_secs();
     types::Node {
         relay: status.relay,
@@ -167,6 +171,7 @@ fn row(status: MemberStatus) -> types::Node {
             synced_seconds: status.synced.map(seconds),
             exchange_owed: status.owed,
             routes_whole: status.claims_whole,
+            detour_through: detours.get(&status.member.identity.id()).map(ToString::to_string),
         }),
         ..identity(&status.member.identity, status.member.state)
     }
@@ -240,8 +245,8 @@ fn broadcast(status: BroadcastStatus) -> types::Broadcasts {
     types::Broadcasts { peers, eager, missing, sent, delivered, duplicates, merged, refused, dropped }
 }
 
-/// How long leaving the core and handing MQTT sessions over may take; commands wait a little longer.
-const DEPARTURE_MAX: Duration = Duration::from_secs(50);
+/// A node that takes longer to leave goes on after its answer; commands wait a little longer.
+const ANSWER_MAX: Duration = Duration::from_secs(50);
 const NOT_CONFIGURED: &str = "this node is in no cluster: cluster.discovery is none";
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub async fn recover(raft_group: &CoordinationHandle, it: ConsensusRecover) -> R
     operate(raft_group, Operation::Recover { wall_ms: wall_us() / 1_000 }).await
 }
 
-fn node_id(text: String) -> Result<NodeId, Reply> {
+pub(super) fn node_id(text: String) -> Result<NodeId, Reply> {
     Uuid::parse_str(&text).map(|id| NodeId(id.into_bytes())).map_err(|_| invalid("a node id is a UUID"))
 }
 

@@ -34,6 +34,7 @@ mod node;
 mod openapi;
 pub mod orders;
 mod pages;
+mod partitions;
 mod passwords;
 mod realms;
 mod reply;

@@ -3,6 +3,7 @@
 mod consensus;
 mod links;
 mod mqtt;
+mod partitions;
 mod replication;
 mod text;
 
@@ -38,6 +39,7 @@ pub fn render(
     stored(&mut text, store);
     consensus::render(&mut text, raft_group);
     mqtt::render(&mut text, inbox);
+    partitions::render(&mut text, inbox);
     if let Some(members) = cluster {
         membership(&mut text, members);
         links::render(&mut text, members);

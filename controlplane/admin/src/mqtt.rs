@@ -2,7 +2,7 @@
 //!
 //! The inbox names a session by its client id, followed by NUL and the user if there is one.
 
-use crate::reply::{Stopping, invalid};
+use crate::reply::invalid;
 use crate::sessions::UserFilter;
 use base::ids::RealmId;
 use base64::Engine;
@@ -32,12 +32,12 @@ pub async fn delete(
     realm: &str,
     it: StoredSession,
 ) -> Result<(), Reply> {
-    let Listed { realm, client, owner, .. } = find(handle, inbox, realm, it).await?;
-    let silent = || {
-        let remedy = "if it is gone for good, use `signalbox cluster forget`";
-        Refusal::unavailable(format!("node {owner} has not confirmed the deletion; {remedy}")).into()
-    };
+    let Listed { realm, client, .. } = find(handle, inbox, realm, it).await?;
     inbox.delete(realm, client).await.then_some(()).ok_or_else(silent)
+}
+
+fn silent() -> Reply {
+    Refusal::unavailable("a partition of the sessions does not answer; see `signalbox partition list`").into()
 }
 
 pub async fn list(
@@ -51,8 +51,8 @@ pub async fn list(
     let after = URL_SAFE_NO_PAD.decode(page.after()).ok().and_then(|name| String::from_utf8(name).ok());
     let after = after.ok_or_else(|| invalid("after must be the id of a session"))?;
     let is_wanted = |session: &Listed| is_of(session, user) && page.finds(&session.client);
-    let sessions =
-        inbox.list(RealmId::of(&realm), after, "", page.limit(), is_wanted).await.ok_or(Stopping)?;
+    let sessions = inbox.list(RealmId::of(&realm), (after + "\0", ""), page.limit(), is_wanted);
+    let sessions = sessions.await.ok_or_else(silent)?;
     // Sessions outlive a realm that was taken out of the configuration.
     let is_unknown = handle.view(move |view| view.node.catalog().get(&realm).is_none());
     if sessions.is_empty() && is_unknown.await == Some(true) {
@@ -65,10 +65,11 @@ async fn find(handle: &Handle, inbox: &InboxHandle, realm: &str, it: StoredSessi
     let user = &UserFilter::new(handle, realm, it.user).await;
     let (client_id, user) = (it.client_id.as_str(), user.as_ref());
     let (realm, prefix) = (RealmId::of(realm), format!("{client_id}\0"));
-    let found = inbox.list(realm, client_id.to_owned(), &prefix, 2, |session| is_of(session, user));
-    let mut found = found.await.ok_or(Stopping)?;
-    let anonymous = inbox.get(realm, client_id.to_owned()).await;
-    found.extend(anonymous.filter(|session| is_of(session, user) && !client_id.contains('\0')));
+    let found = inbox.list(realm, (prefix.clone(), &prefix), 2, |session| is_of(session, user));
+    let mut found = found.await.ok_or_else(silent)?;
+    let first = inbox.list(realm, (client_id.to_owned(), client_id), 1, |_| true).await.ok_or_else(silent)?;
+    let is_anonymous = |it: &Listed| it.client == client_id && !client_id.contains('\0') && is_of(it, user);
+    found.extend(first.into_iter().filter(is_anonymous));
     if found.len() > 1 {
         return Err(invalid("several users have a session with this client id; name the user"));
     }

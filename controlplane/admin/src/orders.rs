@@ -10,7 +10,9 @@ use crate::audit::{AuditLog, Entry, outcome};
 use crate::console::lists::{self, survey};
 use crate::console::trace;
 use crate::reply::{Stopping, joining, own_order, value};
-use crate::{backup, cluster, consensus, coordination, inventory, mqtt, sessions, tokens, webhooks};
+use crate::{
+    backup, cluster, consensus, coordination, inventory, mqtt, partitions, sessions, tokens, webhooks,
+};
 use base::uri::wamp;
 use drivers::io::coordination::CoordinationHandle;
 use drivers::io::driver::Handle;
@@ -123,6 +125,11 @@ impl Orders {
             P::ConsensusTransfer(it, to) => to.encode(consensus::transfer(raft_group, it.node).await?),
             P::ConsensusRemove(it, to) => to.encode(consensus::remove(raft_group, it.node).await?),
             P::ConsensusRecover(it, to) => to.encode(consensus::recover(raft_group, it).await?),
+            P::PartitionList(_, to) => to.encode(partitions::list(inbox).await?),
+            P::PartitionMove(it, to) => to.encode(partitions::begin_move(inbox, it).await?),
+            P::PartitionPause(_, to) => to.encode(partitions::set_paused(inbox, true).await?),
+            P::PartitionResume(_, to) => to.encode(partitions::set_paused(inbox, false).await?),
+            P::PartitionRecover(it, to) => to.encode(partitions::recover(inbox, it).await?),
             P::SessionList(it, to) => to.encode(sessions::list(handle, realm, it).await?),
             P::SessionGet(it, to) => to.encode(sessions::get(handle, realm, it.session).await?),
             P::SessionTrace(it, to) => to.encode(trace::start(handle, call, it.request()).await?),

@@ -185,8 +185,13 @@ impl Coordinator {
                 self.store(StoreTask::Hear { peer: node, announcement: body.to_vec() });
                 Ok(())
             }
-            // Membership, coordination and MQTT sessions have tasks of their own.
-            Channel::Horizon | Channel::Swim | Channel::Coordination | Channel::Inbox => Ok(()),
+            Channel::Horizon => Ok(()),
+            // These have tasks of their own.
+            Channel::Swim
+            | Channel::Coordination
+            | Channel::Inbox
+            | Channel::Partitions
+            | Channel::Detour => Ok(()),
         };
         if let Err(reason) = taken {
             self.violation(node, channel, reason);
@@ -435,6 +440,10 @@ impl Coordinator {
         if self.joining.is_done() {
             self.send_peers();
         }
+    }
+
+    pub fn reached_data_planes(&self) -> impl Iterator<Item = (NodeId, BootEpoch)> {
+        self.reach.data_planes()
     }
 
     fn known(&self) -> Known<'_> {

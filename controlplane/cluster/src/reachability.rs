@@ -46,6 +46,10 @@ pub struct Known<'a> {
 }
 
 impl Reach {
+    pub fn data_planes(&self) -> impl Iterator<Item = (NodeId, BootEpoch)> {
+        self.rows.iter().map(|(node, (epoch, _))| (*node, *epoch))
+    }
+
     /// A node that is in no cluster has no list to send.
     pub fn new(is_clustered: bool) -> Self {
         let empty = || (!is_clustered).then(Vec::new);

@@ -12,7 +12,7 @@ mod bootstrap;
 mod context;
 mod disk;
 mod election;
-mod engine;
+pub mod engine;
 mod leadership;
 mod ledger;
 mod machine;

@@ -269,7 +269,7 @@ impl Replica {
         flushed.last().into_iter().for_each(|last| self.engine.handle(Input::Flushed(last.work)));
         let mut messages = flushed.into_iter().flat_map(|held| held.messages).peekable();
         while let Some(message) = messages.next() {
-            if !messages.peek().is_some_and(|next| supersedes(next, &message)) {
+            if !messages.peek().is_some_and(|next| next.supersedes(&message)) {
                 self.send(context, message);
             }
         }
@@ -355,13 +355,6 @@ impl Replica {
         }
         self.applied.snapshot(machine)
     }
-}
-
-/// One acknowledgement is enough for all the entries of a flush.
-fn supersedes(later: &Message, earlier: &Message) -> bool {
-    [later, earlier].iter().all(|message| message.kind == Kind::AppendReply && message.rejection.is_none())
-        && (later.to, later.term) == (earlier.to, earlier.term)
-        && later.index >= earlier.index
 }
 
 const HELD_MAX: usize = 65_536;

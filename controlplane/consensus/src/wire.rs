@@ -123,6 +123,15 @@ pub struct Message {
     pub entries: Vec<Entry>,
 }
 
+impl Message {
+    /// One acknowledgement is enough for all the entries of a flush.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        [self, earlier].iter().all(|message| message.kind == Kind::AppendReply && message.rejection.is_none())
+            && (self.to, self.term) == (earlier.to, earlier.term)
+            && self.index >= earlier.index
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     Append,
@@ -140,7 +149,7 @@ pub enum Kind {
 pub struct Entry {
     pub index: u64,
     pub term: u64,
-    /// The data is a [`Roster`]. Otherwise it is a [`Payload`], or empty at the start of a term.
+    /// The entry changes the members. Otherwise it has a payload, or is empty at the start of a term.
     pub is_roster: bool,
     pub data: Blob,
 }

@@ -1,26 +1,21 @@
-//! Persistent MQTT sessions, stored and forwarded, as a machine without IO.
-//!
-//! All state lives in mailboxes. A mailbox has one owner node, at most one copy, and an entry in the
-//! directory that every node keeps. It holds the queue of a session, and the messages that the session has
-//! published and their receivers have not yet taken.
+//! Persistent MQTT sessions on Raft partitions, as machines without IO.
 //!
 //! ```text
-//! shard ─ deposit ▶ publisher's mailbox ─ offer ▶ subscriber's mailbox ─ deliver ▶ shard
-//!                     └▶ copy        ◀─── taken ───  └▶ copy
+//! shard ─ deposit ▶ gateway ─ command ▶ the partition of each subscriber ─ event ▶ gateway ─ deliver ▶ shard
 //! ```
-//! Invariants: nothing leaves the node before all earlier changes are on its disk. Nothing leaves a mailbox
-//! before its copy has its changes and the linked nodes have its entry. Only the owner changes a mailbox.
+//! A session lives in the partition of its key ([`Partition`]), wherever its client connects. Each node's
+//! [`Gateway`] speaks for its shards, and knows only which partitions want which topics.
+//!
+//! Invariants: a shard gets no answer before a majority has flushed its request. Every command can be repeated
+//! without effect, so a gateway repeats all unanswered ones after any break.
 
-mod contents;
-mod directory;
-mod machine;
-mod mailbox;
-mod peers;
-mod record;
-mod shards;
-mod store;
+mod command;
+mod event;
+mod gateway;
+pub mod import;
+mod state;
 mod values;
-mod wire;
 
-pub use machine::Inbox;
-pub use values::{Counters, Listed, Queue, Settings, Status, WhenFull, Write};
+pub use gateway::{Answer, Gateway, Presence};
+pub use state::Partition;
+pub use values::{Counters, Listed, Queue, Settings, Status, WhenFull, ms};

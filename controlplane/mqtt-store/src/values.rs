@@ -1,34 +1,34 @@
-//! Settings and reports of the inbox.
+//! Settings and reports of the persistent sessions.
 
 use base::ids::{NodeId, RealmId};
 pub use model::config::WhenFull;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// 1 or 2, and equal on all nodes.
+    /// For `mqtt-legacy`: 1 or 2, and equal on all nodes.
     pub copies: u8,
     /// In the cluster.
     pub sessions_max: usize,
     pub filters_max: usize,
     pub queue_messages_max: usize,
     pub queue_bytes_max: u64,
-    /// All messages on this node, copies included. Names with filters, and wills, may each take as much
-    /// again.
+    /// This node's share of all messages. Names, filters and wills may take as much again.
     pub total_bytes_max: u64,
     pub queue_age_max: Duration,
     /// The maximum lifetime of a session without a connection.
     pub expiry_max: Duration,
     pub when_full: WhenFull,
-    /// Absence of a node before others take its place as owner or copy.
+    /// Absence of a node before its connections count as broken.
     pub stand_in_after: Duration,
-    /// Absence of an owner before its clients get new sessions.
+    /// Absence of a node before the others go on without its data.
     pub owner_wait: Duration,
 }
 
 impl Settings {
-    /// The bound of the directory, and that of this node's wills.
-    pub(super) fn table_bytes_max(&self) -> u64 {
+    /// The bound of names, filters and wills.
+    pub fn table_bytes_max(&self) -> u64 {
         self.total_bytes_max.max(1 << 20)
     }
 }
@@ -52,23 +52,21 @@ impl Default for Settings {
     }
 }
 
-/// One transaction: keys with their new values. None deletes.
-pub type Write = Vec<(Vec<u8>, Option<Vec<u8>>)>;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Listed {
     pub realm: RealmId,
     pub client: String,
     pub user: String,
+    /// The leader of its partition, and another voter.
     pub owner: NodeId,
     pub copy: Option<NodeId>,
     /// Each with its QoS.
     pub filters: Vec<(String, u8)>,
-    /// Known on the owner only.
+    /// None: the leader does not answer.
     pub queue: Option<Queue>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Queue {
     pub is_connected: bool,
     pub messages: usize,
@@ -80,21 +78,21 @@ pub struct Queue {
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Status {
-    /// In the cluster. All other figures are of this node.
+    /// In the cluster. All other figures are of the partitions that this node leads, unless they say otherwise.
     pub sessions: u64,
     pub owned: u64,
     pub connected: u64,
-    /// Mailboxes held for other nodes.
+    /// Sessions in the replicas that this node does not lead.
     pub copies: u64,
-    /// Own mailboxes that lack the second copy that the settings ask for.
+    /// Sessions whose partition lacks a working replica.
     pub short_of_copies: u64,
     /// Connected sessions that have messages and have acknowledged none for a minute.
     pub stalled: u64,
     /// Messages that wait for clients and groups.
     pub queued: u64,
-    /// Messages on their way to another mailbox.
+    /// Messages on their way to another partition.
     pub forwarding: u64,
-    /// Counts against [`Settings::total_bytes_max`].
+    /// Of all replicas; counts against [`Settings::total_bytes_max`].
     pub bytes: u64,
     pub counters: Counters,
 }
@@ -118,6 +116,25 @@ pub struct Counters {
     pub wills: u64,
     pub records_damaged: u64,
     pub frames_refused: u64,
+}
+
+impl Counters {
+    pub fn add(&mut self, more: &Self) {
+        self.deposited += more.deposited;
+        self.delivered += more.delivered;
+        self.refused += more.refused;
+        self.dropped_full += more.dropped_full;
+        self.dropped_expired += more.dropped_expired;
+        self.dropped_ended += more.dropped_ended;
+        self.dropped_skipped += more.dropped_skipped;
+        self.sessions_expired += more.sessions_expired;
+        self.sessions_lost += more.sessions_lost;
+        self.handed_over += more.handed_over;
+        self.stood_in += more.stood_in;
+        self.wills += more.wills;
+        self.records_damaged += more.records_damaged;
+        self.frames_refused += more.frames_refused;
+    }
 }
 
 /// Milliseconds, capped so that sums of times cannot overflow.

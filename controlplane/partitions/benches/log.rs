@@ -19,7 +19,7 @@ fn main() {
 }
 
 fn open(folder: &Path) -> Log<Folder> {
-    Log::open(Folder::open(folder).expect("the folder"), SEGMENT_BYTES, 7).expect("the log")
+    Log::open(Folder::new(folder), SEGMENT_BYTES, 7).expect("the log")
 }
 
 fn create(folder: &Path) -> Log<Folder> {

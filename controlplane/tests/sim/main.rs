@@ -2,5 +2,4 @@
 
 mod cluster;
 mod consensus;
-mod inbox;
 mod replica;

@@ -6,6 +6,7 @@ pub mod changes;
 pub mod cluster;
 pub mod consensus;
 mod orders;
+pub mod partitions;
 pub mod sessions;
 mod top;
 

@@ -3,6 +3,7 @@
 mod api;
 mod consensus;
 mod coordination;
+mod partition;
 mod realm_settings;
 mod secret;
 mod security;
@@ -131,6 +132,9 @@ pub enum Command {
     /// Show the consensus core, change its leader, remove a member, or recover from a lost majority
     #[command(subcommand)]
     Consensus(consensus::ConsensusCommand),
+    /// Show the partitions of persistent MQTT sessions, move a replica, pause the balancer, or recover
+    #[command(subcommand)]
+    Partition(partition::PartitionCommand),
     /// Repair the store of a node whose control plane is stopped
     #[command(subcommand)]
     Store(StoreCommand),
@@ -223,7 +227,7 @@ pub enum ClusterCommand {
         #[arg(value_name = "HOST:PORT", value_parser = target)]
         target: String,
     },
-    /// Hand MQTT sessions over and leave the cluster; the running node goes on alone
+    /// Move all replicas to other nodes and leave the cluster; the running node goes on alone
     Leave,
     /// Remove a node that is down or has left from the running node's list
     Forget {

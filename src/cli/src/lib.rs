@@ -100,6 +100,7 @@ impl Cli {
             Command::Cluster(ClusterCommand::Leave) => cluster::leave(&config()?),
             Command::Cluster(ClusterCommand::Forget { node }) => cluster::forget(&config()?, node),
             Command::Consensus(command) => command.run(&config()?),
+            Command::Partition(command) => command.run(&config()?),
             Command::Version => Ok(format!("signalbox {}\n", env!("CARGO_PKG_VERSION"))),
             Command::Completions { shell } => {
                 manual::print_completions(shell).map(|()| String::new()).map_err(commands::refused)

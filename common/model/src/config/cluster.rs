@@ -80,7 +80,7 @@ table! {
         }), Control;
         /// Give the same name to nodes that are likely to fail together, such as those in one rack or zone.
         ///
-        /// The voters of the consensus core are spread over the domains.
+        /// The voters of the consensus core and the replicas of each partition are spread over the domains.
         failure_domain: String = "", Text("at most 64 bytes of printable text", is_text), Control;
         /// Time between failure-detection probes. Each probe checks one other node.
         ///

@@ -10,6 +10,7 @@ use super::key::Table;
 use super::listener::Listener;
 use super::mqtt::Mqtt;
 use super::node::{self, Admin, Audit, Control, Io, Log, Memory, SnapshotConfig};
+use super::partitions::Partitions;
 use super::realm;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
@@ -49,6 +50,7 @@ pub const TABLES: &[&Table] = &[
     Aae::TABLE,
     Relay::TABLE,
     Consensus::TABLE,
+    Partitions::TABLE,
     Log::TABLE,
 ];
 
@@ -80,6 +82,7 @@ pub struct Config {
     pub aae: Aae,
     pub relay: Relay,
     pub consensus: Consensus,
+    pub partitions: Partitions,
     pub log: Log,
 }
 

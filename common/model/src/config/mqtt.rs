@@ -49,15 +49,12 @@ table! {
         ///
         /// MQTT 3 clients cannot set an expiry and get this one.
         session_expiry_max: Duration = "168h", Time(ms(0), YEAR), Now;
-        /// Number of nodes that store each persistent session. A message is acknowledged once it is on all
-        /// their disks.
+        /// Only matters while the cluster has a node of release 0.1.0: the number of nodes that store each
+        /// persistent session.
         ///
-        /// With 1, a session is unavailable while its node is down. With 2 it survives the loss of that
-        /// node's disk, and each acknowledgement waits for another node. Give all nodes the same value.
+        /// After that, every session has three replicas, or one on each node of a smaller cluster.
         session_copies: u8 = 1, Integer(1, 2), Now;
         /// Maximum number of persistent sessions in the whole cluster.
-        ///
-        /// Every node keeps the client ids and filters of all of them.
         sessions_max: u32 = 1000000, Integer(1, 100_000_000), Now;
         /// Maximum number of topic filters of one persistent session.
         session_filters_max: u32 = 10000, Integer(1, 10_000), Now;
@@ -71,14 +68,15 @@ table! {
         ///
         /// With `"refuse"` one offline client blocks every publisher that sends to it.
         queue_policy: WhenFull = "drop_oldest", Choice(WhenFull::NAMES), Now;
-        /// Maximum size of all messages that this node stores for persistent sessions.
+        /// Maximum size of this node's share of the messages of persistent sessions. A replica with three
+        /// voters counts a third, so the limits of all nodes add up.
         ///
-        /// They take space on disk and in the control plane's memory.
+        /// A node with three replicas of everything needs up to six times this much disk space.
         stored_bytes_max: u64 = "1GiB", Size(1 << 10, 1 << 38), Now;
-        /// How long a node may be unreachable before its sessions fail over to their second copies.
+        /// How long a silent node may hold up its partitions: others elect new leaders after half of this
+        /// time. The wills of its clients are published this long after it was declared down.
         stand_in_after: Duration = "4s", Time(ms(100), HOUR), Now;
-        /// How long a client is refused while no node that has its session is reachable. After that it gets a
-        /// new session.
+        /// How long a node may be away before its replicas are replaced on other nodes.
         ///
         /// Keep it above the time that a node takes to restart.
         owner_wait: Duration = "5m", Time(ms(0), YEAR), Now;

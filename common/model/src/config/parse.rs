@@ -9,6 +9,7 @@ use super::file::{Config, TABLES};
 use super::gateway::Gateway;
 use super::mqtt::Mqtt;
 use super::node::{Admin, Audit, Control, Io, Log, Memory, ROOT, SnapshotConfig};
+use super::partitions::Partitions;
 use super::reader::Source;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
@@ -56,6 +57,7 @@ impl Config {
             aae: Aae::read(&source.section(Aae::TABLE), Aae::default()),
             relay: Relay::read(&source.section(Relay::TABLE), Relay::default()),
             consensus: Consensus::read(&source.section(Consensus::TABLE), Consensus::default()),
+            partitions: Partitions::read(&source.section(Partitions::TABLE), Partitions::default()),
             log: Log::read(&source.section(Log::TABLE), Log::default()),
         };
         message_size::raise_defaults(&mut config, &source);

@@ -89,6 +89,7 @@ impl Config {
             self.aae.settings(),
             self.relay.settings(),
             self.consensus.settings(),
+            self.partitions.settings(),
             self.log.settings(),
         ];
         settings.extend(tables.into_iter().flatten());

@@ -5,27 +5,36 @@ use drivers::io::inbox::Report;
 use mqtt_store::Counters;
 use prometheus::proto::MetricType;
 
-pub fn render(text: &mut Text, Report { status, disk }: &Report) {
+pub fn render(text: &mut Text, Report { status, disk, counters: of_log, .. }: &Report) {
     text.head(
         "signalbox_mqtt_stored_sessions",
         MetricType::GAUGE,
-        "Persistent sessions that this node owns.",
+        "Persistent sessions in the partitions that this node leads.",
     );
     text.sample(&[("state", "online")], status.connected);
     text.sample(&[("state", "offline")], status.owned.saturating_sub(status.connected));
     for (name, help, value) in [
         ("signalbox_mqtt_queued_messages", "Messages in the queues of sessions.", status.queued),
-        ("signalbox_mqtt_forwarding_messages", "Messages on their way to other nodes.", status.forwarding),
-        ("signalbox_mqtt_stored_bytes", "Size of all stored messages.", status.bytes),
-        ("signalbox_mqtt_copies", "Copies kept for other nodes.", status.copies),
-        ("signalbox_mqtt_copies_missing", "Sessions that lack their second copy.", status.short_of_copies),
+        (
+            "signalbox_mqtt_forwarding_messages",
+            "Messages on their way to other partitions.",
+            status.forwarding,
+        ),
+        ("signalbox_mqtt_stored_bytes", "This node's share of the stored messages.", status.bytes),
+        ("signalbox_mqtt_copies", "Sessions in the replicas that others lead.", status.copies),
+        (
+            "signalbox_mqtt_copies_missing",
+            "Sessions whose partition lacks a replica.",
+            status.short_of_copies,
+        ),
         ("signalbox_mqtt_sessions_stalled", "Online sessions whose queue stands still.", status.stalled),
         ("signalbox_mqtt_disk_failing", "1 while writes fail.", disk.error.is_some().into()),
         ("signalbox_mqtt_file_damaged", "1 if the file was set aside at start.", disk.was_damaged.into()),
     ] {
         text.gauge(name, help, value);
     }
-    counters(text, &status.counters);
+    let frames_refused = status.counters.frames_refused + of_log.frames_refused;
+    counters(text, &Counters { frames_refused, ..status.counters.clone() });
     flush_times(text, "signalbox_mqtt_flush_seconds", "Time of a write of sessions, flush included.", disk);
 }
 
@@ -39,7 +48,7 @@ fn counters(text: &mut Text, counts: &Counters) {
         ("signalbox_mqtt_sessions_moved_total", "Sessions handed to another node.", counts.handed_over),
         ("signalbox_mqtt_stand_ins_total", "Copies that replaced a session of a dead node.", counts.stood_in),
         ("signalbox_mqtt_stored_wills_total", "Stored wills that became due.", counts.wills),
-        ("signalbox_mqtt_records_damaged_total", "Records left out at start.", counts.records_damaged),
+        ("signalbox_mqtt_records_damaged_total", "Stored messages lost to damage.", counts.records_damaged),
         ("signalbox_mqtt_frames_refused_total", "Unreadable frames of other nodes.", counts.frames_refused),
     ] {
         text.counter(name, help, count);

@@ -19,8 +19,12 @@ labels! {
         Horizon = "floor" as 5,
         /// The Raft group, names, locks and stores.
         Coordination = "coordination" as 6,
-        /// Persistent MQTT sessions and their messages.
+        /// Persistent MQTT sessions, while the cluster has a node of release 0.1.0.
         Inbox = "mqtt" as 7,
+        /// The Raft partitions and their clients.
+        Partitions = "partitions" as 8,
+        /// Frames of two other nodes that have no working link.
+        Detour = "detour" as 9,
     }
 }
 

@@ -373,6 +373,11 @@ impl Link {
         Some(peer_ms.saturating_add(since_ms).wrapping_sub(wall_ms).cast_signed())
     }
 
+    /// Whether the peer has been silent for `patience` although an answer is due.
+    pub fn is_stalled(&self, now: Instant, patience: Duration) -> bool {
+        self.pings.silent_at().is_some_and(|at| at + patience <= now + SILENCE_MAX)
+    }
+
     /// Smoothed round-trip time; none before the first answer.
     pub fn rtt(&self) -> Option<Duration> {
         self.pings.rtt

@@ -9,6 +9,7 @@
 //! wins; queues, buffers and waits are bounded.
 
 mod channel;
+pub mod detours;
 pub mod hello;
 pub mod link;
 pub mod pieces;

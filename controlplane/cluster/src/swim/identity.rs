@@ -358,7 +358,9 @@ const IDENTITY_BYTES_MAX: usize = 512;
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
 /// The lowest and highest protocol version that this build speaks. 0.1.0 speaks 1 to 4.
-pub const PROTOCOL: (u16, u16) = (4, 4);
+pub const PROTOCOL: (u16, u16) = (4, 5);
+/// The first version with partitions and detours.
+pub const PARTITIONS_PROTOCOL: u16 = 5;
 
 #[cfg(test)]
 pub mod tests {

@@ -248,6 +248,13 @@ impl Swim {
         }
     }
 
+    /// See [`View::is_only_seed`](crate::swim::View::is_only_seed).
+    pub fn is_only_seed(&self) -> bool {
+        let own = self.foca.identity().address;
+        let is_own = |it: &SocketAddr| *it == own || (it.ip().is_loopback() && it.port() == own.port());
+        !self.seeds.is_empty() && self.seeds.iter().all(is_own)
+    }
+
     /// Adds seeds named by an operator. False: there are too many.
     pub fn ask(&mut self, now: Instant, seeds: &[SocketAddr]) -> bool {
         self.effects.now = now;

@@ -56,6 +56,8 @@ pub struct View {
     pub epoch: u64,
     /// The address under which they know it.
     pub address: Option<SocketAddr>,
+    /// Discovery has found this node and no other.
+    pub is_only_seed: bool,
 }
 
 impl View {

@@ -26,7 +26,7 @@ mod timers;
 mod tests;
 
 pub use drop_reason::DropReason;
-pub use identity::PROTOCOL;
+pub use identity::{PARTITIONS_PROTOCOL, PROTOCOL};
 pub use machine::{Counts, ForgetError, Output, SEEDS_MAX, Swim};
 pub use member::{Change, MEMBERS_MAX, Member, State, View};
 pub use settings::Settings;

@@ -1,13 +1,14 @@
-//! Elections and log replication. Only this folder names the crate that does them.
+//! Elections and log replication, for the consensus core and for partitions. Only this folder names the crate
+//! that does them.
 
 mod log;
 mod message;
 mod tikv;
 
+pub use crate::roster::{MemberId, RaftMember, Roster};
+pub use crate::wire::{Blob, Entry, Kind, Message};
 pub use tikv::Engine;
 
-use crate::roster::{MemberId, Roster};
-use crate::wire::{Entry, Message};
 use serde::{Deserialize, Serialize};
 
 pub enum Input<'a> {

@@ -195,6 +195,12 @@ impl Engine {
         self.node.raft.prs().get(member).map_or(0, |progress| progress.matched)
     }
 
+    /// The data of an entry that is still in memory.
+    pub fn data(&self, index: u64) -> Option<&[u8]> {
+        let entry = self.node.store().after(index.checked_sub(1)?).first()?;
+        (entry.index == index).then_some(&entry.data)
+    }
+
     pub fn entries_after(&self, index: u64) -> Vec<Entry> {
         export_entries(self.node.store().after(index))
     }

@@ -12,7 +12,8 @@ pub struct ClusterEvents {
     pub links: Links,
     events: mpsc::Receiver<LinkEvent>,
     members: watch::Receiver<Members>,
-    measure: Interval,
+    /// Only the first receiver gets round-trip times.
+    measure: Option<Interval>,
 }
 
 /// An event of the cluster.
@@ -32,11 +33,11 @@ impl ClusterEvents {
         members.mark_changed();
         let mut measure = interval(MEASURE_PERIOD);
         measure.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { links, events, members, measure }
+        Self { links, events, members, measure: Some(measure) }
     }
 
-    /// Makes a second receiver, which alone gets the frames of `channel`. Both hear of members and links.
-    pub fn split_off(&mut self, channel: Channel) -> Self {
+    /// Makes a second receiver, which alone gets the frames of `channels`. Both hear of members and links.
+    pub fn split_off(&mut self, channels: &'static [Channel]) -> Self {
         let ((rest, rest_events), (split, split_events)) =
             (mpsc::channel(EVENTS_MAX), mpsc::channel(EVENTS_MAX));
         let mut events = std::mem::replace(&mut self.events, rest_events);
@@ -44,13 +45,13 @@ impl ClusterEvents {
             while let Some(event) = events.recv().await {
                 // Sending fails only while the control plane stops.
                 let _ = match &event {
-                    LinkEvent::Frame { channel: of, .. } if *of == channel => split.send(event).await,
+                    LinkEvent::Frame { channel, .. } if channels.contains(channel) => split.send(event).await,
                     LinkEvent::Frame { .. } => rest.send(event).await,
                     _ => rest.send(event.clone()).await.and(split.send(event).await),
                 };
             }
         });
-        Self::new(self.links.clone(), split_events, self.members.clone())
+        Self { measure: None, ..Self::new(self.links.clone(), split_events, self.members.clone()) }
     }
 
     /// An event of members or links that waits already.
@@ -74,7 +75,7 @@ impl ClusterEvents {
                 Some(event) => ClusterEvent::Peer(event),
                 None => pending().await,
             },
-            _ = self.measure.tick() => ClusterEvent::Links(self.links.links()),
+            Some(_) = async { Some(self.measure.as_mut()?.tick().await) } => ClusterEvent::Links(self.links.links()),
         }
     }
 }

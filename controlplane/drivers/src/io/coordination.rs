@@ -16,12 +16,13 @@ use crate::io::disk::Disk;
 use crate::io::driver::{next_event, sleep_until, spawn_vital};
 use crate::io::links::LinkEvent;
 use base::ids::NodeId;
+use cluster::links::detours::Paths;
 use cluster::links::{Channel, FRAME_BYTES_MAX};
 use consensus::{Consensus, Role};
 use coordination::{Coordination, Output, State};
 use model::config::{Config, Discovery};
 use model::security::order::Reply;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use store::db::{self, OpenError, consensus_log};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -49,7 +50,7 @@ pub fn start(
         config: config.consensus.clone(),
         inputs,
         cluster,
-        linked: BTreeSet::new(),
+        paths: Paths::default(),
         disk: Disk::new(log, |log, write| consensus_log::commit(log, &write.remove, &write.put)),
         deliveries,
         operations: BTreeMap::new(),
@@ -87,8 +88,7 @@ struct Task {
     inputs: mpsc::Receiver<Input>,
     /// None: the node is in no cluster.
     cluster: Option<ClusterEvents>,
-    /// Nodes whose links the machine knows of.
-    linked: BTreeSet<NodeId>,
+    paths: Paths,
     disk: Disk<consensus::Write>,
     deliveries: mpsc::Sender<Output>,
     /// Operators that wait for an answer; the Raft group bounds their number and time.
@@ -146,15 +146,13 @@ impl Task {
                 let living: Vec<_> = members.living().map(|member| member.identity.id()).collect();
                 self.machine.members(now, &living);
             }
-            ClusterEvent::Peer(LinkEvent::Up { node, .. }) => {
-                self.linked.insert(node);
-                self.machine.link_up(now, node);
-            }
-            ClusterEvent::Peer(LinkEvent::Down { node, .. }) if self.linked.remove(&node) => {
-                self.machine.link_down(now, node);
-            }
             ClusterEvent::Peer(LinkEvent::Frame { node, body, .. }) => self.machine.frame(now, node, &body),
-            ClusterEvent::Peer(_) | ClusterEvent::Links(_) => {}
+            ClusterEvent::Peer(event) => match event.follow(&mut self.paths) {
+                Some((node, true)) => self.machine.link_up(now, node),
+                Some((node, false)) => self.machine.link_down(now, node),
+                None => {}
+            },
+            ClusterEvent::Links(_) => {}
         }
     }
 
@@ -179,8 +177,8 @@ impl Task {
     fn send(&self, to: NodeId, frame: Vec<u8>) {
         if frame.len() > FRAME_BYTES_MAX {
             error!(node = %to, bytes = frame.len(), "a frame is too long for a link");
-        } else if let Some(cluster) = self.cluster.as_ref().filter(|_| self.linked.contains(&to)) {
-            cluster.links.send(to, Channel::Coordination, frame.into());
+        } else if let Some(cluster) = self.cluster.as_ref().filter(|_| self.paths.reaches(to)) {
+            cluster.links.send_any_way(to, Channel::Coordination, frame.into());
         }
     }
 

@@ -40,6 +40,13 @@ pub struct DiskStats {
     pub commit_time: Duration,
 }
 
+impl DiskStats {
+    pub fn count(&mut self, took: Duration) {
+        self.commit_buckets[COMMIT_MS.partition_point(|ms| Duration::from_millis(*ms) < took)] += 1;
+        self.commit_time += took;
+    }
+}
+
 impl<W: Send + Sync + 'static> Disk<W> {
     pub fn new(file: TableFile, apply: Apply<W>) -> Self {
         let stats = DiskStats { was_damaged: file.was_damaged(), ..DiskStats::default() };
@@ -64,8 +71,7 @@ impl<W: Send + Sync + 'static> Disk<W> {
             (&mut commit.result).await.unwrap_or_else(|error| Err(EngineError::Broken(error.into())));
         let (write, took) = (Arc::clone(&commit.write), commit.started.elapsed());
         self.commit = None;
-        self.stats.commit_buckets[COMMIT_MS.partition_point(|ms| Duration::from_millis(*ms) < took)] += 1;
-        self.stats.commit_time += took;
+        self.stats.count(took);
         let error = result.err().map(|error| chain(&error));
         match (&self.stats.error, &error) {
             (None, Some(error)) => error!(error, "cannot write the {}; trying again", self.subject),

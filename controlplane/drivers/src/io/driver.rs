@@ -25,7 +25,9 @@ use security::OrderId;
 use security::password::Job;
 use security::refusal::Refusal;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::io;
 use std::os::fd::OwnedFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -410,6 +412,7 @@ impl Driver {
             ClusterEvent::Members(members) => cluster.members(now, &members.members),
             ClusterEvent::Peer(LinkEvent::Up { node, .. }) => cluster.peer_up(now, node),
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => cluster.peer_down(now, node),
+            ClusterEvent::Peer(LinkEvent::Detour { .. }) => {}
             ClusterEvent::Peer(LinkEvent::Frame { node, channel, body }) => {
                 cluster.frame(now, node, channel, &body);
             }
@@ -603,6 +606,21 @@ pub(super) fn spawn_vital(name: &'static str, task: impl Future<Output = ()> + S
             std::process::exit(status::FAILED.into());
         }
     });
+}
+
+/// As [`spawn_vital`], on a thread of its own.
+pub(super) fn spawn_vital_thread(
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let run = move || {
+        if catch_unwind(AssertUnwindSafe(|| runtime.block_on(task))).is_err() {
+            error!("the control plane ends because its thread \"{name}\" has failed");
+            std::process::exit(status::FAILED.into());
+        }
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
 /// The next event of other nodes. Without a cluster it never resolves.

@@ -17,10 +17,12 @@ use crate::io::timer::sleep_until;
 use base::ids::NodeId;
 use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
+use cluster::links::detours::{Detours, PROBE_PERIOD, Paths, STALL_TIME};
 use cluster::links::link::{End, LinkConfig};
 use cluster::links::table::{ConnectionId, Live, Output, Table};
-use cluster::links::{Channel, DownReason, Hello, Link, Refusal};
-use cluster::swim::View;
+use cluster::links::{Channel, DownReason, FRAME_BYTES_MAX, Hello, Link, Refusal};
+use cluster::swim::identity::Identity;
+use cluster::swim::{PARTITIONS_PROTOCOL, View};
 use local::clock::wall_us;
 use std::collections::BTreeMap;
 use std::io;
@@ -43,6 +45,20 @@ pub enum LinkEvent {
     Frame { node: NodeId, channel: Channel, body: Bytes },
     /// The link is down; unsent frames are lost.
     Down { node: NodeId, reason: DownReason },
+    /// A detour to the node has begun or ended; see [`Links::send_any_way`].
+    Detour { node: NodeId, is_up: bool },
+}
+
+impl LinkEvent {
+    /// For a protocol that takes detours: the node that the event has made reachable (true) or unreachable.
+    pub fn follow(&self, paths: &mut Paths) -> Option<(NodeId, bool)> {
+        match *self {
+            Self::Up { node, .. } => Some((node, paths.link(node, true)?)),
+            Self::Down { node, .. } => Some((node, paths.link(node, false)?)),
+            Self::Detour { node, is_up } => Some((node, paths.detour(node, is_up)?)),
+            Self::Frame { .. } => None,
+        }
+    }
 }
 
 /// A membership packet that came over a link.
@@ -73,6 +89,7 @@ pub struct Links(Arc<Shared>);
 
 struct Shared {
     up: Mutex<BTreeMap<NodeId, (ConnectionId, Arc<Cell>)>>,
+    detours: Mutex<Detours>,
     counts: LinkCounts,
     close: mpsc::Sender<NodeId>,
     report: mpsc::Sender<Report>,
@@ -140,6 +157,28 @@ impl Links {
         queued
     }
 
+    /// As [`Links::send`], but through a third node if the link does not work.
+    pub fn send_any_way(&self, node: NodeId, channel: Channel, body: Bytes) -> bool {
+        let detour = lock(&self.0.detours).wrap(node, channel, &body);
+        match detour {
+            Some((helper, frame)) => self.send(helper, Channel::Detour, frame),
+            None => self.send(node, channel, body),
+        }
+    }
+
+    /// Whether bulk data for `node` should wait, so that other channels find room in the queue.
+    pub fn is_crowded(&self, node: NodeId) -> bool {
+        let first = self.detours().get(&node).copied().unwrap_or(node);
+        lock(&self.0.up)
+            .get(&first)
+            .is_some_and(|(_, cell)| lock(&cell.link).queued_bytes() > FRAME_BYTES_MAX)
+    }
+
+    /// The nodes that are reached through a third one, each with that one.
+    pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
+        lock(&self.0.detours).helpers()
+    }
+
     /// Closes the link to `node`; a new one is made while it is a live member.
     pub fn close(&self, node: NodeId) {
         // If the queue is full, the caller's next violation asks again.
@@ -175,8 +214,8 @@ pub fn start(
     let (close, closes) = mpsc::channel(CLOSES_MAX);
     let (report, reports) = mpsc::channel(REPORTS_MAX);
     tokio::spawn(accept(listener, report.clone()));
-    let (up, counts) = Default::default();
-    let shared = Arc::new(Shared { up, counts, close, report, events, swim });
+    let (up, detours, counts) = Default::default();
+    let shared = Arc::new(Shared { up, detours, counts, close, report, events, swim });
     let manager = Manager {
         table: Table::new(config.hello.node, Uuid::new_v4().as_u64_pair().0),
         config,
@@ -186,6 +225,8 @@ pub fn start(
         closes,
         reports,
         log_limiter: LogLimiter::new(1, LOG_INTERVAL),
+        detoured: BTreeMap::new(),
+        probe_at: None,
     };
     tokio::spawn(manager.run());
     (Links(shared), receiver)
@@ -229,6 +270,10 @@ struct Manager {
     reports: mpsc::Receiver<Report>,
     /// Our refusals, then those of peers.
     log_limiter: LogLimiter<{ 2 * Refusal::ALL.len() }>,
+    /// The detours that the receiver of events knows.
+    detoured: BTreeMap<NodeId, NodeId>,
+    /// None: there is no third node.
+    probe_at: Option<Instant>,
 }
 
 /// A connection that is open or being made.
@@ -247,10 +292,10 @@ impl Manager {
             if self.table.deadline().is_some_and(|at| at <= now) {
                 self.table.timeout(now);
             }
-            if self.drain().await.is_err() {
+            if self.drain().await.is_err() || self.tend_detours(now).await.is_err() {
                 return;
             }
-            let deadline = self.table.deadline();
+            let deadline = self.table.deadline().into_iter().chain(self.probe_at).min();
             tokio::select! {
                 changed = self.members.changed() => match changed {
                     Ok(()) => {
@@ -286,6 +331,30 @@ impl Manager {
                 }
                 Output::Close { connection } => self.order(connection, Order::Close),
             }
+        }
+        Ok(())
+    }
+
+    async fn tend_detours(&mut self, now: Instant) -> Result<(), Stopping> {
+        if self.probe_at.is_some_and(|at| now < at) {
+            return Ok(());
+        }
+        let (view, links) = (Arc::clone(&self.members.borrow()), Links(Arc::clone(&self.shared)));
+        let able =
+            view.living().map(|it| &it.identity).filter(|it| it.about.protocol.1 >= PARTITIONS_PROTOCOL);
+        let (working, troubled): (Vec<_>, Vec<_>) = able.map(Identity::id).partition(|node| {
+            lock(&self.shared.up).get(node).is_some_and(|(_, it)| !lock(&it.link).is_stalled(now, STALL_TIME))
+        });
+        self.probe_at = (working.len() + troubled.len() > 1).then_some(now + PROBE_PERIOD);
+        let probes = lock(&self.shared.detours).follow(now, &troubled, &working);
+        probes.into_iter().for_each(|(helper, probe)| _ = links.send(helper, Channel::Detour, probe));
+        let before = std::mem::replace(&mut self.detoured, links.detours());
+        for &node in before.keys().filter(|node| !self.detoured.contains_key(node)) {
+            self.shared.events.send(LinkEvent::Detour { node, is_up: false }).await?;
+        }
+        for (&node, through) in self.detoured.iter().filter(|(node, _)| !before.contains_key(node)) {
+            info!(%node, %through, "the link to a node does not work; Raft traffic takes a detour");
+            self.shared.events.send(LinkEvent::Detour { node, is_up: true }).await?;
         }
         Ok(())
     }

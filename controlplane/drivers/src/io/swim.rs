@@ -225,13 +225,14 @@ impl Task {
     fn publish(&mut self) {
         // Leaving, and members that are forgotten, cause no output.
         let view = Arc::clone(&self.ports.members.borrow());
-        let is_outdated =
-            (view.members.len(), view.left) != (self.swim.members().count(), self.swim.has_left());
+        let is_only_seed = self.swim.is_only_seed();
+        let is_outdated = (view.members.len(), view.left, view.is_only_seed)
+            != (self.swim.members().count(), self.swim.has_left(), is_only_seed);
         if std::mem::take(&mut self.has_changes) || is_outdated {
             let members = self.swim.members().cloned().collect();
             let (left, epoch) = (self.swim.has_left(), self.swim.identity().epoch);
             let address = Some(self.swim.identity().address);
-            self.ports.members.send_replace(Arc::new(View { members, left, epoch, address }));
+            self.ports.members.send_replace(Arc::new(View { members, left, epoch, address, is_only_seed }));
         }
     }
 }

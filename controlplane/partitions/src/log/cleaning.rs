@@ -51,18 +51,20 @@ impl<D: Disk> Log<D> {
         }
         let bytes = 2 * (HEAD_BYTES + data.len()) as u64;
         self.tables.insert(id, Table { position: self.journal.batch_start(), bytes, live });
+        self.tables_end = self.end();
     }
 
     pub(super) fn replay_from(&self) -> u64 {
         self.tables.values().map(|table| table.position).min().unwrap_or(self.journal.batch_start())
     }
 
-    /// Does one slice of tidying, if all changes are flushed. Returns whether it has left something to flush
+    /// Does one slice of tidying, if all tables are flushed. Returns whether it has left something to flush
     /// or to do.
     pub fn tidy(&mut self) -> Result<bool, LogError> {
-        if self.journal.unflushed_bytes() > 0 {
+        if self.flushed() < self.tables_end {
             return Ok(true);
         }
+        let begun = self.end();
         let (mut sparse, mut dead_bytes) = (BTreeSet::new(), 0);
         for (start, (bytes, live)) in self.old_segments() {
             if live == 0 {
@@ -77,7 +79,7 @@ impl<D: Disk> Log<D> {
         let due = self.journal.batch_start().saturating_sub(tables_bytes.max(self.segment_bytes));
         let old = self.tables.iter().filter(|(_, table)| table.position < due);
         for (_, id) in old.map(|(id, table)| (table.position, *id)).collect::<BTreeSet<_>>() {
-            if (self.journal.unflushed_bytes() as u64) < SLICE_BYTES_MAX {
+            if self.end() - begun < SLICE_BYTES_MAX {
                 self.write_table(id);
             }
         }
@@ -87,7 +89,7 @@ impl<D: Disk> Log<D> {
                 self.tables.iter().filter(|(_, table)| has_bytes(table)).map(|(id, _)| *id).collect();
             self.cleaning = Some(Cleaning { segments: sparse, replicas, next: (0, 0) });
         }
-        let Some(cleaning) = self.cleaning.take() else { return Ok(self.journal.unflushed_bytes() > 0) };
+        let Some(cleaning) = self.cleaning.take() else { return Ok(self.end() > begun) };
         self.cleaning = self.copy_slice(cleaning)?;
         Ok(true)
     }
@@ -96,7 +98,7 @@ impl<D: Disk> Log<D> {
     fn old_segments(&self) -> BTreeMap<u64, (u64, u64)> {
         // Without a table, recovery begins at the last batch.
         let last = self.journal.segments().last().map_or(0, |(start, _)| start);
-        let until = self.replay_from().min(last);
+        let until = self.replay_from().min(last).min(self.flushed());
         let old = self.journal.segments().take_while(|(_, end)| *end <= until);
         let mut old: BTreeMap<_, _> = old.map(|(start, end)| (start, (end - start, 0))).collect();
         for (start, bytes) in self.tables.values().flat_map(|table| &table.live) {

@@ -29,6 +29,36 @@ pub trait Disk {
     fn remove(&mut self, segment: Segment) -> io::Result<()>;
 }
 
+impl Disk for Box<dyn Disk + Send> {
+    fn list(&mut self) -> io::Result<Vec<(Segment, u64)>> {
+        (**self).list()
+    }
+
+    fn create(&mut self, segment: Segment) -> io::Result<()> {
+        (**self).create(segment)
+    }
+
+    fn read(&mut self, segment: Segment, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        (**self).read(segment, offset, into)
+    }
+
+    fn write(&mut self, segment: Segment, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        (**self).write(segment, offset, bytes)
+    }
+
+    fn truncate(&mut self, segment: Segment, bytes: u64) -> io::Result<()> {
+        (**self).truncate(segment, bytes)
+    }
+
+    fn flush(&mut self, segment: Segment) -> io::Result<()> {
+        (**self).flush(segment)
+    }
+
+    fn remove(&mut self, segment: Segment) -> io::Result<()> {
+        (**self).remove(segment)
+    }
+}
+
 /// A folder of segment files. Its owner must keep other processes out of it.
 #[derive(Debug)]
 pub struct Folder {
@@ -39,13 +69,9 @@ pub struct Folder {
 const OPEN_FILES_MAX: usize = 64;
 
 impl Folder {
-    /// Creates the folder if its parent exists and it does not.
-    pub fn open(path: &Path) -> io::Result<Self> {
-        if !path.is_dir() {
-            fs::DirBuilder::new().mode(0o700).create(path)?;
-        }
-        File::open(path.join(".."))?.sync_all()?;
-        Ok(Self { path: path.to_owned(), open: BTreeMap::new() })
+    /// The folder is made with its first segment.
+    pub fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), open: BTreeMap::new() }
     }
 
     fn path_of(&self, Segment { start, salt }: Segment) -> PathBuf {
@@ -72,6 +98,9 @@ fn segment_named(name: &str) -> Option<Segment> {
 impl Disk for Folder {
     fn list(&mut self) -> io::Result<Vec<(Segment, u64)>> {
         let mut all = Vec::new();
+        if !self.path.try_exists()? {
+            return Ok(all);
+        }
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let segment = entry.file_name().to_str().and_then(segment_named);
@@ -83,6 +112,12 @@ impl Disk for Folder {
     }
 
     fn create(&mut self, segment: Segment) -> io::Result<()> {
+        // Another handle may delete the earlier segments, whose space must then return.
+        self.open.clear();
+        if !self.path.is_dir() {
+            fs::DirBuilder::new().mode(0o700).create(&self.path)?;
+        }
+        File::open(self.path.join(".."))?.sync_all()?;
         File::options().write(true).create(true).truncate(false).mode(0o600).open(self.path_of(segment))?;
         File::open(&self.path)?.sync_all()
     }

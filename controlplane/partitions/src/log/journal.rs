@@ -7,27 +7,53 @@ use crate::log::disk::{Disk, Segment};
 use crate::log::record::{Head, Record};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Journal<D> {
     disk: D,
     /// Each segment with its end, by its start. The last one is written to.
     segments: BTreeMap<u64, (Segment, u64)>,
-    /// The last segment has no file yet.
-    is_file_due: bool,
     segment_bytes: u64,
     salt: u32,
-    /// The position of `buffer`; all before it is durable.
+    /// All before this position is durable.
     flushed: u64,
+    /// The batch at `flushed`, until a flush of it succeeds.
+    sealed: Option<Flush>,
+    /// The records behind it.
     buffer: Vec<u8>,
-    /// Length of the batch at the start of `buffer` whose flush has failed, or 0.
-    failed_bytes: usize,
+    /// An emptied buffer, kept for its memory.
+    spare: Vec<u8>,
     /// Segment and `replay_from` of the last batch, until an empty batch follows it on disk.
     unmarked: Option<(Segment, u64)>,
 }
 
-/// Capacity that the buffer keeps between flushes.
-const BUFFER_BYTES_KEPT: usize = 4 << 20;
+/// One batch of records on its way to the disk.
+#[derive(Clone, Debug)]
+pub struct Flush {
+    segment: Segment,
+    offset: u64,
+    bytes: Arc<Vec<u8>>,
+    replay_from: u64,
+}
+
+impl Flush {
+    pub fn bytes(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    /// Blocks until the batch is durable. `disk` may be another handle of the log's disk.
+    pub fn run(self, disk: &mut impl Disk) -> io::Result<()> {
+        if self.offset == 0 {
+            disk.create(self.segment)?;
+        }
+        disk.write(self.segment, self.offset, &self.bytes)?;
+        disk.flush(self.segment)
+    }
+}
+
+/// Capacity that a buffer keeps between flushes.
+const BUFFER_BYTES_KEPT: usize = 2 << 20;
 
 impl<D: Disk> Journal<D> {
     /// Continues these segments, each given with its end.
@@ -35,23 +61,27 @@ impl<D: Disk> Journal<D> {
         Self {
             disk,
             segments: segments.iter().map(|&(segment, end)| (segment.start, (segment, end))).collect(),
-            is_file_due: false,
             segment_bytes,
             salt,
             flushed: segments.last().map_or(0, |(_, end)| *end),
+            sealed: None,
             buffer: Vec::new(),
-            failed_bytes: 0,
+            spare: Vec::new(),
             unmarked: None,
         }
     }
 
     /// The position of the batch that takes further records.
     pub fn batch_start(&self) -> u64 {
-        self.flushed + self.failed_bytes as u64
+        self.flushed + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes.len() as u64)
     }
 
-    pub fn unflushed_bytes(&self) -> usize {
-        self.buffer.len()
+    pub fn flushed(&self) -> u64 {
+        self.flushed
+    }
+
+    pub fn end(&self) -> u64 {
+        self.batch_start() + self.buffer.len() as u64
     }
 
     /// Start and end of each segment.
@@ -67,45 +97,46 @@ impl<D: Disk> Journal<D> {
 
     /// Buffers a record, and returns the position of its data.
     pub fn push(&mut self, head: Head, data: &[u8]) -> u64 {
-        let start = self.flushed;
+        let start = self.batch_start();
         let is_full = |(last, _): (&u64, _)| start - last >= self.segment_bytes;
         if self.buffer.is_empty() && self.segments.last_key_value().is_none_or(is_full) {
             self.segments.insert(start, (Segment { start, salt: self.salt }, start));
-            self.is_file_due = true;
         }
         let (segment, end) = self.segments.values_mut().next_back().expect("one has just been added");
         self.buffer.extend_from_slice(&head.write(segment.salt, *end));
         self.buffer.extend_from_slice(data);
-        *end = self.flushed + self.buffer.len() as u64;
+        *end = start + self.buffer.len() as u64;
         *end - data.len() as u64
     }
 
-    /// Makes all records durable. After a failure they stay buffered, and the next call writes them again.
-    pub fn flush(&mut self, replay_from: u64) -> io::Result<()> {
-        while !self.buffer.is_empty() {
-            if self.failed_bytes == 0 {
-                self.push(Head::of(Record::End { start: self.flushed, replay_from }, &[]), &[]);
-                self.failed_bytes = self.buffer.len();
-            }
+    /// The next batch, or the last one again if its flush has not succeeded.
+    pub fn seal(&mut self, replay_from: u64) -> Option<Flush> {
+        if self.sealed.is_none() && !self.buffer.is_empty() {
+            self.push(Head::of(Record::End { start: self.flushed, replay_from }, &[]), &[]);
             let segment = self.segments.values().next_back().expect("a record has been pushed").0;
-            if self.is_file_due {
-                self.disk.create(segment)?;
-                self.is_file_due = false;
-            }
-            self.disk.write(segment, self.flushed - segment.start, &self.buffer[..self.failed_bytes])?;
-            self.disk.flush(segment)?;
-            self.flushed += self.failed_bytes as u64;
-            self.buffer.drain(..std::mem::take(&mut self.failed_bytes));
-            self.unmarked = Some((segment, replay_from));
+            let bytes = Arc::new(std::mem::replace(&mut self.buffer, std::mem::take(&mut self.spare)));
+            self.sealed = Some(Flush { segment, offset: self.flushed - segment.start, bytes, replay_from });
         }
-        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
-        Ok(())
+        self.sealed.clone()
+    }
+
+    pub fn set_flushed(&mut self) {
+        let Some(Flush { segment, bytes, replay_from, .. }) = self.sealed.take() else { return };
+        self.flushed += bytes.len() as u64;
+        self.unmarked = Some((segment, replay_from));
+        self.spare =
+            Arc::into_inner(bytes).filter(|it| it.capacity() <= BUFFER_BYTES_KEPT).unwrap_or_default();
+        self.spare.clear();
+    }
+
+    pub fn disk(&mut self) -> &mut D {
+        &mut self.disk
     }
 
     /// Writes an empty batch without flushing it. The next batch takes its place.
     pub fn mark(&mut self) -> io::Result<()> {
-        // The bytes of a failed batch serve as well.
-        let Some((segment, replay_from)) = self.unmarked.filter(|_| self.failed_bytes == 0) else {
+        // The bytes of a later batch serve as well.
+        let Some((segment, replay_from)) = self.unmarked.filter(|_| self.sealed.is_none()) else {
             return Ok(());
         };
         let (start, end) = (self.flushed, Record::End { start: self.flushed, replay_from });
@@ -117,7 +148,10 @@ impl<D: Disk> Journal<D> {
     /// Returns false if the bytes are gone: their segment is missing, too short or unreadable.
     pub fn read(&mut self, position: u64, into: &mut [u8]) -> io::Result<bool> {
         if let Some(at) = position.checked_sub(self.flushed) {
-            let buffered = self.buffer.get(at as usize..).and_then(|rest| rest.get(..into.len()));
+            let (at, sealed) = (at as usize, self.sealed.as_ref().map_or(&[][..], |it| &it.bytes));
+            let rest =
+                if at < sealed.len() { sealed.get(at..) } else { self.buffer.get(at - sealed.len()..) };
+            let buffered = rest.and_then(|rest| rest.get(..into.len()));
             return Ok(buffered.map(|bytes| into.copy_from_slice(bytes)).is_some());
         }
         let Some(start) = self.segment_of(position) else { return Ok(false) };

@@ -16,9 +16,12 @@ mod journal;
 mod record;
 mod recovery;
 mod replica;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod values;
 
 pub use disk::{Disk, Folder, Segment};
+pub use journal::Flush;
 pub use replica::Replica;
 pub use values::{DATA_BYTES_MAX, EntryId, HardState, LogError, ReplicaId, Snapshot, Span};
 
@@ -40,6 +43,8 @@ pub struct Log<D> {
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The latest table of each replica.
     tables: BTreeMap<ReplicaId, Table>,
+    /// The end of the last record that has replaced or removed a table.
+    tables_end: u64,
     cleaning: Option<Cleaning>,
     segment_bytes: u64,
 }
@@ -50,7 +55,7 @@ impl<D: Disk> Log<D> {
         let recovered = recovery::recover(&mut disk)?;
         let journal = Journal::new(disk, &recovered.segments, segment_bytes, salt);
         let (replicas, tables) = (recovered.replicas, BTreeMap::new());
-        let mut log = Self { journal, replicas, tables, cleaning: None, segment_bytes };
+        let mut log = Self { journal, replicas, tables, tables_end: 0, cleaning: None, segment_bytes };
         // These go with the first flush, so a node with a full disk can still start and read.
         log.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| log.write_table(id));
         Ok(log)
@@ -74,7 +79,14 @@ impl<D: Disk> Log<D> {
         self.tables.remove(&id);
         if self.replicas.remove(&id).is_some() {
             self.journal.push(Head::of(Record::Removal { replica: id }, &[]), &[]);
+            self.tables_end = self.journal.end();
         }
+    }
+
+    /// Ends a replica's being [suspect](Replica::is_suspect).
+    pub fn trust(&mut self, id: ReplicaId) {
+        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.is_suspect = false);
+        self.write_table(id);
     }
 
     pub fn set_hard_state(&mut self, id: ReplicaId, hard: HardState) -> Result<(), LogError> {
@@ -129,7 +141,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Reads a payload, an entry or the snapshot's state, in place of the contents of `into`.
+    /// Reads a payload, an entry or the snapshot's state, in place of the contents of `into`. Damaged bytes
+    /// are left there too.
     pub fn read(&mut self, id: ReplicaId, span: Span, into: &mut Vec<u8>) -> Result<(), LogError> {
         into.clear();
         for part in self.replicas.get(&id).ok_or(LogError::NoReplica(id))?.extents.parts(span) {
@@ -144,7 +157,16 @@ impl<D: Disk> Log<D> {
 
     /// The caller must bound this, by taking no more work while flushes fail.
     pub fn unflushed_bytes(&self) -> usize {
-        self.journal.unflushed_bytes()
+        (self.end() - self.flushed()) as usize
+    }
+
+    /// The changes so far are durable once [`Log::flushed`] has reached this position.
+    pub fn end(&self) -> u64 {
+        self.journal.end()
+    }
+
+    pub fn flushed(&self) -> u64 {
+        self.journal.flushed()
     }
 
     /// Freeing space takes some: the caller must refuse new payloads while a few segments still fit.
@@ -154,7 +176,22 @@ impl<D: Disk> Log<D> {
 
     /// Makes all changes durable, with one write and one flush. After a failure it may be called again.
     pub fn flush(&mut self) -> io::Result<()> {
-        self.journal.flush(self.replay_from())
+        while let Some(flush) = self.begin_flush() {
+            flush.run(self.journal.disk())?;
+            self.end_flush();
+        }
+        Ok(())
+    }
+
+    /// The work of [`Log::flush`], for another thread. The log can be used meanwhile, but only one flush may
+    /// run at a time. After a failure, the same work is returned again.
+    pub fn begin_flush(&mut self) -> Option<Flush> {
+        self.journal.seal(self.replay_from())
+    }
+
+    /// The last flush has succeeded.
+    pub fn end_flush(&mut self) {
+        self.journal.set_flushed();
     }
 
     /// Notes on disk that the last flush has ended. Until then, or the next flush, damage to its records

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 fn a_folder_keeps_its_entries_and_survives_the_loss_of_a_file() {
     let (parent, id) = (tempfile::tempdir().unwrap(), ReplicaId(1));
     let path = parent.path().join("log");
-    let open = || Log::open(Folder::open(&path).unwrap(), 1_000, 7).unwrap();
+    let open = || Log::open(Folder::new(&path), 1_000, 7).unwrap();
     let mut log = open();
     log.create(id);
     // More segments than stay open.

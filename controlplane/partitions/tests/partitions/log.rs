@@ -1,7 +1,7 @@
 //! The log against a model in memory, under faults of its disk.
 
-use crate::disk::SimDisk;
 use crate::each_seed;
+use partitions::log::testing::SimDisk;
 use partitions::log::{EntryId, HardState, Log, LogError, ReplicaId, Snapshot, Span};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The log on a simulated disk and on a real one, and the balancer on seeded clusters.
 
 mod balancer;
-mod disk;
 mod files;
 mod log;
 

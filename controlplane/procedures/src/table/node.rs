@@ -1,4 +1,4 @@
-//! Sessions, tokens, webhooks, backups, the consensus core and the lists of the console.
+//! Sessions, tokens, webhooks, backups, the consensus core, partitions and the lists of the console.
 
 use crate::arguments::{Field, Procedure};
 use crate::declaration::Access::{Operator, Read, ReadAll, ReadPrivate, Write};
@@ -59,6 +59,19 @@ procedures! {
     ConsensusRecover() { #[required] accept_data_loss: Option<bool> } -> Consensus
         = procedure("consensus.recover", Operator(First(0)))
         .route(Cluster, "POST /consensus/recover", "Recover from a lost majority");
+
+    PartitionList() -> Partitions = procedure("partition.list", ReadAll)
+        .route(Cluster, "GET /partitions", "List partitions");
+    PartitionMove(partition: String) { from: String, to: String } -> Partitions
+        = procedure("partition.move", Operator(First(1)))
+        .route(Cluster, "POST /partitions/{partition}/move", "Move a replica");
+    PartitionPause() -> Partitions = procedure("partition.pause", Operator(First(0)))
+        .route(Cluster, "POST /partitions/pause", "Pause the balancer");
+    PartitionResume() -> Partitions = procedure("partition.resume", Operator(First(0)))
+        .route(Cluster, "POST /partitions/resume", "Resume the balancer");
+    PartitionRecover() { #[required] accept_data_loss: Option<bool> } -> Partitions
+        = procedure("partition.recover", Operator(First(0)))
+        .route(Cluster, "POST /partitions/recover", "Recover partitions that have lost their majority");
 
     SessionList() { page: IdPage, filter: SessionFilter } -> types::Sessions
         = procedure("session.list", Read)

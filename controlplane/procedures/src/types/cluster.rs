@@ -103,6 +103,8 @@ json_types! {
         synced_seconds: Option<u64>,
         exchange_owed: bool,
         routes_whole: bool,
+        /// The link does not work, and Raft traffic goes through this node.
+        detour_through: Option<String>,
     }
 
     struct Conflicts { conflicts: Vec<Conflict>, total: u64, competing: u64 }
@@ -118,6 +120,7 @@ json_types! {
     enum Wrote { Value, Deletion }
 
     struct Joining { asked: Vec<String> }
+    /// `left` is false while replicas are still moving; ask again to wait for them.
     struct Left { left: bool, kept_sessions: u64, kept_messages: u64 }
     struct Forgotten { forgotten: String }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod coordination;
 mod node;
+mod partitions;
 mod realms;
 mod security;
 mod sessions;
@@ -12,6 +13,7 @@ pub use crate::json::{Object, Raw};
 pub use cluster::*;
 pub use coordination::*;
 pub use node::*;
+pub use partitions::*;
 pub use realms::*;
 pub use security::*;
 pub use sessions::*;

@@ -8,9 +8,9 @@
 use crate::db::engine::{Engine, EngineError, Row};
 use crate::db::env::{DATA_FILE, LmdbEngine};
 use crate::db::identity::Identity;
-use crate::db::inbox_file;
 use crate::db::reset::{self, FOLDER};
 use crate::db::table_file::{self, Names, Records};
+use crate::db::{inbox_file, partitions_table};
 use crate::lock::{CONTROL_LOCK, DATA_LOCK, Lock};
 use crate::record::{Object, place};
 use std::fs::File;
@@ -68,10 +68,11 @@ pub fn verify(path: &Path) -> Result<Summary, BackupError> {
 }
 
 /// Puts a backup in the place of a stopped node's store. Returns where the old store is now, if there was
-/// one. `tables`: the further files that the node starts with.
+/// one. `tables`: the further files that the node starts with. `write_log` may fill the folder of the partitions.
 pub fn restore(
     path: &Path,
     tables: &[(Names, Records)],
+    write_log: impl FnOnce(&Path) -> io::Result<()>,
     data_dir: &Path,
     now: SystemTime,
 ) -> Result<(Summary, Option<PathBuf>), BackupError> {
@@ -96,8 +97,11 @@ pub fn restore(
             File::options().write(true).create_new(true).mode(0o600).open(begun.join(DATA_FILE))?;
         io::copy(&mut File::open(path)?, &mut file)?;
         // Frees the pages of queued messages, which no node reads from this file.
-        table_file::write_all(&begun.join(DATA_FILE), inbox_file::NAMES, &vec![])
-            .map_err(io::Error::other)?;
+        for names in [inbox_file::NAMES, partitions_table::NAMES] {
+            table_file::write_all(&begun.join(DATA_FILE), names, &vec![]).map_err(io::Error::other)?;
+        }
+        let log = begun.join(partitions_table::FOLDER);
+        write_log(&log)?;
         for (names, records) in tables {
             table_file::write_all(&begun.join(names.file), *names, records).map_err(io::Error::other)?;
         }
@@ -106,8 +110,8 @@ pub fn restore(
         if file.metadata()?.uid() == 0 && owner.uid() != 0 {
             let (user, group) = (Some(owner.uid()), Some(owner.gid()));
             fchown(&file, user, group)?;
-            for (names, _) in tables {
-                lchown(begun.join(names.file), user, group)?;
+            for entry in std::fs::read_dir(&begun)?.chain(std::fs::read_dir(&log).into_iter().flatten()) {
+                lchown(entry?.path(), user, group)?;
             }
             for name in [RESTORED_FOLDER, CONTROL_LOCK, DATA_LOCK] {
                 lchown(data_dir.join(name), user, group)?;
@@ -136,7 +140,7 @@ mod tests {
         let file = dir.path().join("a");
         for bytes in [&b""[..], b"nonsense", &[0; 9_000]] {
             std::fs::write(&file, bytes).unwrap();
-            assert!(restore(&file, &[], &dir.path().join("data"), SystemTime::now()).is_err());
+            assert!(restore(&file, &[], |_| Ok(()), &dir.path().join("data"), SystemTime::now()).is_err());
         }
         assert!(verify(&dir.path().join("none")).is_err());
         assert!(!dir.path().join("data").exists());

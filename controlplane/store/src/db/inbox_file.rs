@@ -1,10 +1,13 @@
-//! The disk of persistent MQTT sessions: records in a [`TableFile`]. Each value ends with a checksum of the
-//! record.
+//! The persistent MQTT sessions of release 0.1.0: records in a [`TableFile`]. Each value ends with a checksum of
+//! the record.
 
 use crate::db::engine::EngineError;
+use crate::db::env::broken;
 use crate::db::error::OpenError;
-use crate::db::table_file::{Names, Records, TableFile};
+use crate::db::table_file::{Names, Records, TableFile, remove_if_present};
 use model::process::chain;
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use tracing::error;
 
@@ -24,6 +27,41 @@ pub fn open(folder: &Path) -> Result<(TableFile, Records, usize), OpenError> {
         }
     }
     Ok((file, without_checksums(records), damaged))
+}
+
+pub fn exists(folder: &Path) -> bool {
+    folder.join(NAMES.file).exists()
+}
+
+/// Renames the file, if there is one, so that no later start serves from it.
+pub fn freeze(folder: &Path) -> Result<(), OpenError> {
+    let path = folder.join(NAMES.file);
+    let rename =
+        || std::fs::rename(&path, folder.join(FROZEN.file)).and_then(|()| File::open(folder)?.sync_all());
+    if exists(folder) {
+        rename().map_err(|error| OpenError::Engine { path, source: broken(error) })
+    } else {
+        Ok(())
+    }
+}
+
+/// The sound records of a renamed file, if there is one, and the number of damaged ones.
+pub fn read_frozen(folder: &Path) -> Result<Option<(Records, usize)>, OpenError> {
+    if !folder.join(FROZEN.file).exists() {
+        return Ok(None);
+    }
+    let (mut file, records) = TableFile::open(folder, FROZEN)?;
+    let mut records = records.unwrap_or_else(|| {
+        file.set_aside();
+        Records::new()
+    });
+    let damaged = drop_damaged(&mut records);
+    Ok(Some((without_checksums(records), damaged)))
+}
+
+pub fn remove_frozen(folder: &Path) -> io::Result<()> {
+    remove_if_present(&folder.join(FROZEN.file))?;
+    File::open(folder)?.sync_all()
 }
 
 /// Puts records, and deletes those without a value, in one flushed transaction.
@@ -58,4 +96,5 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
 }
 
 pub const NAMES: Names = Names { file: "mqtt.mdb", table: "mqtt", subject: "file of MQTT sessions" };
+const FROZEN: Names = Names { file: "mqtt-migrating.mdb", ..NAMES };
 const CHECKSUM_BYTES: usize = 8;

@@ -20,6 +20,7 @@ mod identity;
 pub mod inbox_file;
 pub mod memory;
 mod open;
+pub mod partitions_table;
 mod quarantine;
 pub mod reset;
 mod scrub;

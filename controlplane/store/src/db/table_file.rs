@@ -142,13 +142,38 @@ pub fn write_all(file: &Path, names: Names, records: &Records) -> Result<(), Eng
     written.map_err(broken)
 }
 
+/// As [`write_all`], keeping the records that the table has.
+pub fn add(file: &Path, names: Names, records: &Records) -> Result<(), EngineError> {
+    let put = |rows: &Rows, txn: &mut RwTxn<'_>| {
+        records.iter().try_for_each(|(key, value)| rows.put(txn, key, value))
+    };
+    Table::open(file, names).map_err(broken)?.commit(put).map_err(broken)
+}
+
+/// As [`read_backup`], one record at a time.
+pub fn walk_backup(
+    backup: &Path,
+    names: Names,
+    mut take: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+) -> Result<(), EngineError> {
+    check(backup).map_err(broken)?;
+    let Table { env, rows } = match Table::open_to_read(backup, names) {
+        Err(heed::Error::Mdb(MdbError::NotFound)) => return Ok(()),
+        table => table.map_err(broken)?,
+    };
+    let txn = env.read_txn().map_err(broken)?;
+    let mut rows = rows.iter(&txn).map_err(broken)?;
+    rows.try_for_each(|row| row.map_err(broken).and_then(|(key, value)| take(key, value).map_err(broken)))
+}
+
 /// The table's records in a backup; none if the backup is older than the table.
 pub fn read_backup(backup: &Path, names: Names) -> Result<Records, EngineError> {
-    check(backup).map_err(broken)?;
-    match read(backup, names) {
-        Err(heed::Error::Mdb(MdbError::NotFound)) => Ok(Records::new()),
-        records => records.map_err(broken),
-    }
+    let mut records = Records::new();
+    walk_backup(backup, names, |key, value| {
+        records.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    })?;
+    Ok(records)
 }
 
 /// The rows of an open file.
@@ -165,6 +190,15 @@ impl Table {
             Ok(CommitOrAbort::<_, ()>::Commit(opener.create_database::<Bytes, Bytes>(txn, Some(table))?))
         });
         Ok(Self { rows: rows?.unwrap_commit(), env })
+    }
+
+    fn open_to_read(path: &Path, names: Names) -> heed::Result<Self> {
+        let env = open_env(path, EnvFlags::READ_ONLY)?;
+        let table = env.open_databases_and_commit(env.read_txn()?, |opener, txn| -> heed::Result<_> {
+            let table = opener.open_database::<Bytes, Bytes>(txn, Some(names.table))?;
+            Ok(CommitOrAbort::<_, ()>::Commit(table.ok_or(heed::Error::Mdb(MdbError::NotFound))?))
+        });
+        Ok(Self { rows: table?.unwrap_commit(), env })
     }
 
     fn commit(&mut self, write: impl Fn(&Rows, &mut RwTxn<'_>) -> heed::Result<()>) -> heed::Result<()> {
@@ -191,12 +225,7 @@ impl Table {
 
 /// The records of a file whose pages were checked.
 fn read(path: &Path, names: Names) -> heed::Result<Records> {
-    let env = open_env(path, EnvFlags::READ_ONLY)?;
-    let table = env.open_databases_and_commit(env.read_txn()?, |opener, txn| -> heed::Result<_> {
-        let table = opener.open_database::<Bytes, Bytes>(txn, Some(names.table))?;
-        Ok(CommitOrAbort::<_, ()>::Commit(table.ok_or(heed::Error::Mdb(MdbError::NotFound))?))
-    });
-    Table { rows: table?.unwrap_commit(), env }.read()
+    Table::open_to_read(path, names)?.read()
 }
 
 fn open_env(path: &Path, flags: EnvFlags) -> heed::Result<Env<WithoutTls>> {
@@ -208,7 +237,7 @@ fn open_env(path: &Path, flags: EnvFlags) -> heed::Result<Env<WithoutTls>> {
     unsafe { options.flags(flags | EnvFlags::NO_SUB_DIR | EnvFlags::NO_LOCK).open(path) }
 }
 
-fn remove_if_present(path: &Path) -> io::Result<()> {
+pub(super) fn remove_if_present(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result,

@@ -267,10 +267,13 @@ fn a_store_in_use_is_copied_and_put_back_under_a_new_epoch() {
 
     let now = std::time::SystemTime::now();
     let lock = crate::lock::Lock::take(&data_dir.join(crate::lock::CONTROL_LOCK)).unwrap();
-    assert!(matches!(backup::restore(&copy, &[], &data_dir, now), Err(backup::BackupError::Runs)));
+    assert!(matches!(
+        backup::restore(&copy, &[], |_| Ok(()), &data_dir, now),
+        Err(backup::BackupError::Runs)
+    ));
     drop(lock);
     std::fs::set_permissions(&copy, Permissions::from_mode(0o444)).unwrap();
-    let (_, aside) = backup::restore(&copy, &[], &data_dir, now).unwrap();
+    let (_, aside) = backup::restore(&copy, &[], |_| Ok(()), &data_dir, now).unwrap();
     assert!(aside.unwrap().join(DATA_FILE).exists());
     let mode = std::fs::metadata(data_dir.join(FOLDER).join(DATA_FILE)).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "the node can write it, and nobody else read it");

@@ -7,7 +7,7 @@ use crate::broker::Broker;
 use crate::broker::publish::Publish;
 use crate::context::{self, Clients, Context};
 use crate::env::ShardEnv;
-use crate::env::lines::Continuation;
+use crate::env::lines::{Continuation, Lines};
 use crate::error::RouterError;
 use crate::values::Published;
 use crate::values::delivery::{Delivery, Qos, Source};
@@ -50,7 +50,12 @@ impl Broker {
         let Published { topic, publication, extra, is_acknowledged: is_awaited, .. } = published;
         let delivery = published.delivery();
         let (has_persistent, shares) = (cx.routes.cache.at(at).has_persistent, self.shared.take_deposits());
-        let is_wanted = has_persistent && delivery.qos != Qos::Zero || !shares.is_empty();
+        let is_mqtt = delivery.source != Source::default();
+        if has_persistent && is_mqtt && delivery.qos != Qos::Zero {
+            cx.env.lines.note_deposited(slot, topic);
+        }
+        let is_queued = |lines: &Lines| delivery.qos != Qos::Zero || lines.follows_deposits(slot, topic);
+        let is_wanted = has_persistent && is_queued(&cx.env.lines) || !shares.is_empty();
         let is_held = delivery.qos == Qos::Two && cx.env.lines.of_slot(slot).is_some();
         let packet = request.filter(|_| is_held).map(|request| request as u16);
         if !is_wanted && packet.is_none() {
@@ -83,10 +88,10 @@ impl Broker {
         let continuation =
             if is_awaited { Continuation::Publication(publication) } else { Continuation::Nothing };
         cx.env.lines.request(line, request, continuation);
-        if is_awaited && cx.env.lines.is_crowded() {
+        if (is_awaited || delivery.qos == Qos::Zero) && cx.env.lines.is_crowded() {
             cx.env.crowded(INBOX);
         }
-        if delivery.source == Source::default() { Deposited::Timed } else { Deposited::Untimed }
+        if is_mqtt { Deposited::Untimed } else { Deposited::Timed }
     }
 }
 

@@ -153,7 +153,9 @@ impl Broker {
         run: &Run<'_>,
     ) -> bool {
         let route = cx.routes.cache.at(publish.route);
-        let is_deposited = route.has_persistent && run.delivery.qos != Qos::Zero;
+        let is_deposited = route.has_persistent
+            && (run.delivery.qos != Qos::Zero
+                || cx.env.lines.follows_deposits(publish.publisher, publish.topic));
         let takes_run = |index: &u32| {
             self.table
                 .topics
@@ -207,7 +209,7 @@ impl Broker {
         let Publish { publisher, realm, route: at, request, .. } = *publish;
         let route = cx.routes.cache.at(at);
         let (remote, has_groups) = (Remote::of(realm, route), !route.groups.is_empty());
-        let may_be_stored = route.has_persistent || has_groups;
+        let has_persistent = route.has_persistent;
         if is_delivered {
             remote.forward(cx, publisher, &published, false);
             return;
@@ -219,8 +221,8 @@ impl Broker {
             self.shared.share(cx, &self.table, publish, published);
         }
         let mut deposited = Deposited::No;
-        if (request.is_some() || !published.extra.is_empty()) && (may_be_stored || cx.env.lines.clients() > 0)
-        {
+        let has_options = request.is_some() || !published.extra.is_empty();
+        if has_persistent || has_options && (has_groups || cx.env.lines.clients() > 0) {
             deposited = self.deposit(cx, publish, published, &mut marked);
             if deposited == Deposited::Refused {
                 return;

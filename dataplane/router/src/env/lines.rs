@@ -1,4 +1,5 @@
 //! A shard's lines to the inbox: one for each connected persistent session, and one for all other publishers.
+//! The will of a clean session has a line too, its *guard*.
 //!
 //! ```text
 //! open ─▶ Opened ─▶ request ─▶ Done | Refused ─▶ ... ─▶ close ─▶ Closed
@@ -8,15 +9,23 @@
 
 use crate::env::inbox::InboxChannel;
 use base::ids::RealmId;
+use foldhash::fast::FixedState;
 use identity::Slot;
 use model::inbox::{Open, Request, Resumed, Up};
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::BuildHasher;
 
 #[derive(Debug, Default)]
 pub struct Lines {
     pub channel: InboxChannel,
     lines: BTreeMap<u64, Line>,
     by_slot: BTreeMap<Slot, u64>,
+    /// None: the will waits until the inbox is available.
+    guards: BTreeMap<Slot, Option<u64>>,
+    /// A bit for the hash of each topic on which the client has published through the inbox.
+    deposited_topics: BTreeMap<Slot, u64>,
+    /// See [`Down::Available`](model::inbox::Down::Available).
+    pub is_available: bool,
     /// The line of publishers that have no persistent session.
     common: Option<u64>,
     last_line: u64,
@@ -28,6 +37,8 @@ pub struct Lines {
 struct Line {
     /// The client's slot, until its connection ends.
     slot: Option<Slot>,
+    /// The slot of the client whose will the line guards.
+    guarded: Option<Slot>,
     /// Kept until the inbox has opened the line.
     open: Option<Box<Open>>,
     unanswered: VecDeque<(Up, Continuation)>,
@@ -73,6 +84,55 @@ impl Lines {
         connection
     }
 
+    /// Guards the will of the client in `slot`; without `open`, only once the inbox is available.
+    pub fn guard(&mut self, slot: Slot, open: Option<Open>) {
+        let line = open.map(|open| self.open(None, open));
+        line.and_then(|line| self.lines.get_mut(&line)).into_iter().for_each(|it| it.guarded = Some(slot));
+        self.guards.insert(slot, line);
+    }
+
+    /// The client whose will a line guards, and whether the inbox has stored the will.
+    pub fn guarded(&self, line: u64) -> Option<(Slot, bool)> {
+        self.lines.get(&line).and_then(|line| Some((line.guarded?, line.open.is_none())))
+    }
+
+    pub fn is_guarded(&self, slot: Slot) -> bool {
+        self.guards.contains_key(&slot)
+    }
+
+    /// The clients whose wills wait for the inbox.
+    pub fn unguarded(&self) -> Vec<Slot> {
+        self.guards.iter().filter(|(_, line)| line.is_none()).map(|(slot, _)| *slot).collect()
+    }
+
+    /// Makes the guard the line of its ending client, so that the will is stored before it is withdrawn.
+    pub fn end_guard(&mut self, slot: Slot) {
+        let Some(connection) = self.guards.remove(&slot).flatten() else { return };
+        let Some(line) = self.lines.get_mut(&connection) else { return };
+        line.slot = line.guarded.take().filter(|_| line.open.is_none());
+        match line.slot {
+            Some(slot) => _ = self.by_slot.insert(slot, connection),
+            None if self.channel.is_linked() => self.close(connection, None, false),
+            None => _ = self.remove(connection),
+        }
+    }
+
+    /// Notes that the client's messages with QoS 0 on this topic must not overtake queued ones.
+    pub fn note_deposited(&mut self, slot: Slot, topic: &str) {
+        if slot != Slot::NONE {
+            *self.deposited_topics.entry(slot).or_default() |= topic_bit(topic);
+        }
+    }
+
+    /// Whether a message with QoS 0 must go through the inbox to keep its place.
+    pub fn follows_deposits(&self, slot: Slot, topic: &str) -> bool {
+        self.is_available && self.deposited_topics.get(&slot).is_some_and(|it| it & topic_bit(topic) != 0)
+    }
+
+    pub fn forget_deposited(&mut self, slot: Slot) {
+        self.deposited_topics.remove(&slot);
+    }
+
     #[inline]
     pub fn of_slot(&self, slot: Slot) -> Option<u64> {
         self.by_slot.get(&slot).copied()
@@ -104,7 +164,7 @@ impl Lines {
         let Some(line) = self.lines.get_mut(&connection) else { return };
         let number = line.answered + line.unanswered.len() as u64 + 1;
         let up = Up::Request { connection, number, request };
-        if line.open.is_none() {
+        if line.open.is_none() || (line.is_closing && number == 1) {
             self.channel.send(&up);
         }
         self.bytes += request_bytes(&up);
@@ -185,6 +245,7 @@ impl Lines {
         if let Some(slot) = line.slot {
             self.by_slot.remove(&slot);
         }
+        self.guards.extend(line.guarded.map(|slot| (slot, None)));
         self.common.take_if(|common| *common == connection);
         continuations
     }
@@ -207,6 +268,8 @@ impl Lines {
                     *continuation = Continuation::Nothing;
                 }
             }
+            // A client whose will is not stored by now has stopped waiting.
+            line.open.iter_mut().filter(|_| line.guarded.is_some()).for_each(|open| open.clean_start = false);
             match line.open.clone() {
                 Some(open) => self.channel.send(&Up::Open { connection, open }),
                 None => line.unanswered.iter().for_each(|(up, _)| self.channel.send(up)),
@@ -241,6 +304,10 @@ impl Lines {
     pub fn clients(&self) -> usize {
         self.by_slot.len()
     }
+}
+
+fn topic_bit(topic: &str) -> u64 {
+    1 << (FixedState::default().hash_one(topic) % 64)
 }
 
 fn open_bytes(open: &Open) -> usize {

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 pub struct Interests {
     /// Keys of clients, each with the last list that named it. The filters are in their realms.
     clients: HashMap<u64, u32, RandomState>,
-    /// Persistent groups, likewise.
-    groups: BTreeMap<Interest, u32>,
+    /// Persistent groups and [`Interest::Everything`], likewise.
+    others: BTreeMap<Interest, u32>,
     /// The number of the latest list.
     list: u32,
     is_complete: bool,
@@ -25,6 +25,14 @@ pub struct Interests {
 impl Interests {
     pub fn has_client(&self, key: impl FnOnce() -> u64) -> bool {
         !self.clients.is_empty() && self.clients.contains_key(&key())
+    }
+
+    fn note(&mut self, interest: Interest, exists: bool) {
+        if exists {
+            self.others.insert(interest, self.list);
+        } else {
+            self.others.remove(&interest);
+        }
     }
 }
 
@@ -44,11 +52,13 @@ impl Routes {
                 self.change_group(index, id, (policy, pattern), |it| {
                     it.queue = exists.then(|| name[..].into())
                 });
-                if exists {
-                    self.interests.groups.insert(interest, list);
-                } else {
-                    self.interests.groups.remove(&interest);
+                self.interests.note(interest, exists);
+            }
+            Interest::Everything => {
+                if std::mem::replace(&mut self.folded.stores_all, exists) != exists {
+                    self.realms.iter_mut().for_each(|realm| realm.version += 1);
                 }
+                self.interests.note(interest, exists);
             }
             Interest::Filter { realm, policy, pattern, group: None } => {
                 let realm = self.realm_of(realm);
@@ -70,8 +80,8 @@ impl Routes {
         }
         let latest = self.interests.list;
         self.interests.clients.retain(|_, list| *list == latest);
-        for (group, list) in std::mem::take(&mut self.interests.groups) {
-            self.take_interest(group, list == latest);
+        for (interest, list) in std::mem::take(&mut self.interests.others) {
+            self.take_interest(interest, list == latest);
         }
         for realm in self.realms.iter_mut().filter(|realm| !realm.persistent.is_empty()) {
             realm.persistent.retain(|_, _, list| *list == latest);

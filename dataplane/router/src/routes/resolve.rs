@@ -37,6 +37,8 @@ pub struct Folded {
     ended: NodeSet,
     /// The nodes that requests may be sent to.
     pub live: NodeSet,
+    /// Any topic may have a persistent subscriber.
+    pub(super) stores_all: bool,
 }
 
 impl Folded {
@@ -263,7 +265,7 @@ pub(crate) fn resolve_topic(realm: &Realm, folded: &Folded, me: ShardId, uri: &s
     let has_history = topics.iter().any(|topic| realm.kept.contains(topic));
     let mut histories = realm.settings.iter().flat_map(|settings| &settings.histories);
     let needs_stamp = histories.any(|history| matches(&history.uri, history.policy, uri));
-    let mut has_persistent = false;
+    let mut has_persistent = folded.stores_all;
     if !realm.persistent.is_empty() {
         realm.persistent.for_each_match(uri, |_, _, _| has_persistent = true);
     }

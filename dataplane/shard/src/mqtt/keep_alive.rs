@@ -5,6 +5,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Stage, log};
 use crate::conn::vitals::{self, EXAMINE_NS, Vitals};
+use crate::mqtt::persistent::guards;
 use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
 use crate::service::Sessions;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 /// Handles the timer of a connection with a session.
 pub(crate) fn check(sessions: &mut Sessions<impl WithMqtt>, id: ConnId) {
+    guards::stop_waiting(sessions, id.slot);
     takeover::end_late_round(sessions, id.slot);
     let clients = &mut sessions.router.cx.clients;
     if clients.mqtt(id.slot).stage == Stage::Ended {

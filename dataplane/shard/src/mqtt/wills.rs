@@ -8,7 +8,7 @@ use crate::mqtt::{WithMqtt, client_of, ending, outranked, publish, takeover};
 use crate::service::Sessions;
 use crate::service::held::Verdict;
 use base::ids::Match;
-use codec::mqtt::{Error, PublishProperties, Reason};
+use codec::mqtt::{Error, PublishProperties, Qos, Reason};
 use identity::Slot;
 use model::metrics::Counter;
 use model::security::Permission;
@@ -47,6 +47,10 @@ fn screen_will(
     if cx.routes.topic_near(&mut cx.env, realm, uri, &mut 0).is_none() {
         let words = format!("this realm allows no publications to {:?}", shorten(uri));
         return Err(Error::new(Reason::TOPIC_NAME_INVALID, words));
+    }
+    if will.qos != Qos::Zero {
+        // The will of the client's last connection may be in the queues.
+        cx.env.lines.note_deposited(slot, uri);
     }
     let (retain, payload) = (will.retain, &*will.payload);
     let request =

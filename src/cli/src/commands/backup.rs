@@ -7,7 +7,10 @@ use consensus::{Consensus, Settings};
 use coordination::State;
 use local::clock::wall_us;
 use model::config::Config;
-use mqtt_store::Inbox;
+use mqtt_legacy::Inbox;
+use mqtt_store::Partition;
+use partitions::Restore;
+use partitions::log::Folder;
 use procedures::Procedure;
 use procedures::table::BackupCreate;
 use std::fs::File;
@@ -17,8 +20,8 @@ use std::path::Path;
 use std::time::{Instant, SystemTime};
 use store::db::backup::{self, Summary};
 use store::db::consensus_log::{self, Rows, read_backup};
-use store::db::inbox_file;
 use store::db::table_file::{self, Records};
+use store::db::{inbox_file, partitions_table};
 
 /// `file`: where to put it; none: it stays in the node's folder for backups.
 pub fn create(config: &Config, file: Option<&Path>) -> Output {
@@ -39,9 +42,16 @@ pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bo
         tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
     }
     if with_mqtt {
-        tables.push((inbox_file::NAMES, read_sessions(file)?));
+        tables.extend(
+            Some((inbox_file::NAMES, read_sessions(file)?)).filter(|(_, records)| !records.is_empty()),
+        );
     }
-    let restored = backup::restore(file, &tables, &config.data_dir, SystemTime::now());
+    let write_log = |folder: &Path| {
+        let node = NodeId(backup::verify(file).map_err(io::Error::other)?.node.into_bytes());
+        read_partitions(file, Some(folder))?.finish(node)
+    };
+    let write_log = |folder: &Path| if with_mqtt { write_log(folder) } else { Ok(()) };
+    let restored = backup::restore(file, &tables, write_log, &config.data_dir, SystemTime::now());
     let (summary, aside) = restored.map_err(refused)?;
     let mut text = format!("restored: {}", show(&summary));
     if let Some(aside) = aside {
@@ -76,7 +86,16 @@ fn read_consensus(file: &Path, summary: &Summary) -> Result<Consensus<State>, Op
     Ok(core)
 }
 
-/// Checks the MQTT sessions of a backup.
+/// Checks the partitions of a backup, and writes them to `folder` if that is given.
+fn read_partitions(file: &Path, folder: Option<&Path>) -> io::Result<Restore<Partition>> {
+    let disk = folder.map(|folder| Box::new(Folder::new(folder)) as _);
+    let mut restore = Restore::new(disk, wall_us() / 1_000, uuid::Uuid::new_v4().as_u64_pair().0)?;
+    let walked =
+        table_file::walk_backup(file, partitions_table::NAMES, |key, value| restore.take(key, value));
+    walked.map(|()| restore).map_err(io::Error::other)
+}
+
+/// Checks the MQTT sessions that a backup has in the form of release 0.1.0.
 fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
     let mut records = table_file::read_backup(file, inbox_file::NAMES).map_err(refused)?;
     if inbox_file::drop_damaged(&mut records) > 0 {
@@ -85,11 +104,16 @@ fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
     Ok(records)
 }
 
-/// Counts the MQTT sessions that the backup's node owned.
+/// Counts the MQTT sessions of the backup's node.
 fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> {
     let (node, records) =
         (NodeId(summary.node.into_bytes()), inbox_file::without_checksums(read_sessions(file)?));
-    Ok(Inbox::new(wall_us() / 1_000, node, 0, mqtt_store::Settings::default(), records).status().owned)
+    let owned =
+        Inbox::new(wall_us() / 1_000, node, 0, mqtt_store::Settings::default(), records).status().owned;
+    let damaged =
+        |error| OperatorError::Refused(format!("MQTT sessions in {} are damaged: {error}", file.display()));
+    let partitions = read_partitions(file, None).map_err(damaged)?;
+    Ok(owned + partitions.machines().map(|partition| partition.session_count() as u64).sum::<u64>())
 }
 
 pub fn verify(file: &Path) -> Output {

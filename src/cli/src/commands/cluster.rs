@@ -1,12 +1,16 @@
 //! `signalbox cluster ...`
 
-use crate::commands::{Output, call, lines, show_bytes, show_seconds};
+use crate::commands::{OperatorError, Output, call, lines, partitions, show_bytes, show_seconds};
 use local::clock::wall_us;
 use model::config::Config;
 use procedures::table::{ForgetNode, JoinCluster, LeaveCluster, ListConflicts, ShowCluster};
-use procedures::types::{Cluster, Conflicts, JoinTarget, Left, Membership, Node, NodeState, Relays, Sibling};
+use procedures::types::{
+    Cluster, Conflicts, JoinTarget, Left, Membership, Node, NodeState, Peer, Relays, Sibling,
+};
 use serde_json::json;
 use std::fmt::Write as _;
+use std::sync::mpsc;
+use std::time::Duration;
 use uuid::Uuid;
 
 pub fn members(config: &Config) -> Output {
@@ -28,7 +32,7 @@ pub fn join(config: &Config, target: String) -> Output {
 
 pub fn leave(config: &Config) -> Output {
     let left = "left the cluster; the node serves by itself and is not ready until it is started again\n";
-    Ok(match call(config, LeaveCluster {})? {
+    Ok(match leave_with_progress(config)? {
         Left { kept_sessions: 0, kept_messages: 0, .. } => left.to_owned(),
         Left { kept_sessions: sessions, kept_messages: messages, .. } => format!(
             "{left}not handed over: MQTT sessions {sessions}, messages {messages}. To save them, restart \
@@ -36,6 +40,27 @@ pub fn leave(config: &Config) -> Output {
         ),
     })
 }
+
+/// Prints the progress to standard error.
+fn leave_with_progress(config: &Config) -> Result<Left, OperatorError> {
+    let (done, outcome) = mpsc::channel();
+    let answers = std::iter::repeat_with(|| call(config, LeaveCluster {}));
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            answers.filter(|it| !matches!(it, Ok(Left { left: false, .. }))).map(|it| done.send(it)).next()
+        });
+        let mut shown = None;
+        loop {
+            if let Ok(outcome) = outcome.recv_timeout(PROGRESS_PERIOD) {
+                return outcome;
+            }
+            let before = std::mem::replace(&mut shown, partitions::replicas_left(config));
+            shown.iter().filter(|_| shown != before).for_each(|progress| crate::print_message(progress));
+        }
+    })
+}
+
+const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
 pub fn forget(config: &Config, node: Uuid) -> Output {
     call(config, ForgetNode { node: node.to_string() })?;
@@ -83,6 +108,7 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
         None if cluster.without.is_empty() => "yes".to_owned(),
         None => format!("yes, without the state of {}", cluster.without.join(", ")),
     };
+    let links = broken_links(&nodes);
     let mut states: Vec<(NodeState, usize)> = vec![];
     for node in nodes {
         match states.iter_mut().find(|(state, _)| *state == node.state) {
@@ -115,6 +141,7 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
     line("node", cluster.local);
     line("joined", joined);
     line("nodes", states.join(", "));
+    links.into_iter().for_each(|text| line("broken link", text));
     line("clocks", cluster.clocks);
     line("objects", format!("{}, digest {}", objects.records, objects.digest));
     let (own, others) = (claims.routes, claims.remote_routes);
@@ -125,6 +152,19 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
     line("broadcast", format!("{peers} peers, {eager} of them eager, {} owed", broadcast.missing));
     line("relays", relays);
     out
+}
+
+/// The live nodes without a working link to this one.
+fn broken_links(nodes: &[Node]) -> Vec<String> {
+    let live = nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect));
+    let text = |node: &Node| match node.peer.as_ref()? {
+        Peer { detour_through: Some(helper), .. } => {
+            Some(format!("to {}; Raft traffic goes through {helper}", node.id))
+        }
+        Peer { link_seconds: None, .. } => Some(format!("to {}", node.id)),
+        Peer { .. } => None,
+    };
+    live.filter_map(text).collect()
 }
 
 fn show_conflicts(Conflicts { conflicts, total, competing }: Conflicts, now_ms: u64) -> String {

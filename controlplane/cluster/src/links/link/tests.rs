@@ -132,8 +132,8 @@ fn frames_of_all_channels_arrive_both_ways() {
                 Event::Hello(_) => panic!("one hello is enough"),
             })
             .collect();
-        use Channel::{Broadcast, Claims, Coordination, Exchange, Horizon, Inbox, Swim};
-        assert_eq!(channels, [Swim, Broadcast, Claims, Exchange, Horizon, Coordination, Inbox]);
+        let others = Channel::ALL.into_iter().filter(|channel| *channel != Channel::Swim);
+        assert_eq!(channels, Vec::from_iter([Channel::Swim].into_iter().chain(others)));
     }
     assert_eq!(pair.ends.each_ref().map(Link::queued_bytes), [0, 0]);
 }

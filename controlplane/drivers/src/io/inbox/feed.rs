@@ -1,9 +1,9 @@
 //! The driver's end: passes uplinks, their packets, settings, deleted realms and revoked users to the task.
 
 use crate::control_plane::ControlPlane;
-use crate::io::inbox::{InboxHandle, settings};
+use crate::io::inbox::handle::InboxHandle;
 use crate::node::UplinkId;
-use base::ids::{RealmId, ShardId};
+use base::ids::{NodeId, RealmId, ShardId};
 use model::config::Config;
 use model::snapshot::Anonymous;
 use security::revoked::{ANONYMOUS, allows_anonymous};
@@ -14,44 +14,60 @@ pub struct InboxFeed {
     /// The uplink that the task knows.
     uplink: Option<UplinkId>,
     has_joined: bool,
+    reached: Vec<(NodeId, u64)>,
 }
 
 impl InboxFeed {
     pub(super) fn new(inbox: InboxHandle) -> Self {
-        Self { inbox, uplink: None, has_joined: false }
+        Self { inbox, uplink: None, has_joined: false, reached: Vec::new() }
     }
 
     /// Takes a packet of the linked data plane.
     pub fn take(&self, shard: ShardId, packet: Vec<u8>) {
-        self.inbox.tell(move |task, now| task.shards.take(&mut task.machine, now, shard, &packet));
+        self.inbox.tell(move |task| task.take_packet(shard, &packet));
     }
 
     pub fn configure(&self, config: &Config) {
-        let settings = settings(config);
-        self.inbox.tell(|task, now| task.machine.configure(now, settings));
         let closed = config.realms.iter().filter(|realm| realm.anonymous == Anonymous::Nobody);
-        let closed: BTreeSet<_> = closed.map(|realm| RealmId::of(&realm.name)).collect();
-        if !closed.is_empty() {
-            self.inbox.tell(move |task, now| {
-                task.machine.retain(now, |realm, user| user != ANONYMOUS || !closed.contains(&realm));
-            });
+        self.purge(closed.map(|realm| (RealmId::of(&realm.name), Some(ANONYMOUS.to_owned()))).collect());
+        let config = config.clone();
+        self.inbox.tell(move |task| task.configure(&config));
+    }
+
+    /// Ends the sessions of these realms, or of these users in them.
+    fn purge(&self, owners: Vec<(RealmId, Option<String>)>) {
+        if owners.is_empty() {
+            return;
         }
+        self.inbox.tell(|task| {
+            let Some(legacy) = task.migration.legacy() else { return task.gateway.purge(owners) };
+            let gone: BTreeSet<_> = owners.iter().map(|(realm, user)| (*realm, user.as_deref())).collect();
+            let stays =
+                |realm, user: &str| !gone.contains(&(realm, None)) && !gone.contains(&(realm, Some(user)));
+            legacy.machine.retain(legacy.now, stays);
+        });
     }
 
     /// Passes on the changes of the control plane since the last call.
     pub fn follow(&mut self, control_plane: &mut ControlPlane) {
-        let data = control_plane.node().data_plane();
-        let (uplink, shards) = data.map(|data| (data.uplink, data.shards)).unzip();
+        let data = control_plane.node().data_plane().map(|data| (data.uplink, data.shards, data.protocol));
+        let uplink = data.map(|(uplink, ..)| uplink);
         if std::mem::replace(&mut self.uplink, uplink) != uplink {
             control_plane.await_filters(uplink.is_some());
-            self.inbox.tell(move |task, now| task.shards.link(&mut task.machine, now, uplink.zip(shards)));
+            self.inbox.tell(move |task| task.link(data));
         }
         if !self.has_joined && control_plane.cluster().waiting().is_none() {
             self.has_joined = true;
-            self.inbox.tell(|task, now| {
-                task.machine.joined(now);
-                task.shards.joined_at = Some(now);
+            self.inbox.tell(|task| {
+                task.presence().has_joined = true;
+                task.shards.joined_at = Some(task.gateway.now());
             });
+        }
+        let reached = || control_plane.cluster().reached_data_planes().map(|(node, epoch)| (node, epoch.0));
+        if !reached().eq(self.reached.iter().copied()) {
+            self.reached = reached().collect();
+            let reached = reached().collect();
+            self.inbox.tell(|task| task.presence().reached = reached);
         }
         let mut removed = control_plane.security_mut().take_removed();
         // The configuration may have a realm with the name of a deleted one.
@@ -63,14 +79,6 @@ impl InboxFeed {
             }
             _ => true,
         });
-        if !removed.is_empty() {
-            self.inbox.tell(move |task, now| {
-                let gone: BTreeSet<_> =
-                    removed.iter().map(|(realm, user)| (RealmId::of(realm), user.as_deref())).collect();
-                task.machine.retain(now, |realm, user| {
-                    !gone.contains(&(realm, None)) && !gone.contains(&(realm, Some(user)))
-                });
-            });
-        }
+        self.purge(removed.into_iter().map(|(realm, user)| (RealmId::of(&realm), user)).collect());
     }
 }

@@ -1,100 +1,146 @@
-//! Access to the persistent MQTT sessions for other tasks.
+//! Access to the partitions' thread for other tasks: reports, and the way in which a node stops or leaves.
 
 use crate::io::disk::DiskStats;
-use crate::io::inbox::{Input, Task};
-use base::ids::{NodeId, RealmId};
-use mqtt_store::{Listed, Status};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use crate::io::inbox::task::{Input, Task};
+use base::ids::NodeId;
+use mqtt_store::Status;
+use partitions::PartitionView;
 use std::time::Duration;
-use store::db::StoreError;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// Calls return none once the task has ended.
+/// Calls return none once the thread has ended.
 #[derive(Clone)]
 pub struct InboxHandle {
-    pub(super) inputs: mpsc::UnboundedSender<Input>,
+    inputs: mpsc::UnboundedSender<Input>,
 }
 
-/// The state of the persistent sessions on this node, for operators.
+/// The state of the partitions and of the persistent sessions on this node, for operators.
 pub struct Report {
+    pub node: NodeId,
     pub status: Status,
     pub disk: DiskStats,
+    pub partitions: Vec<PartitionView>,
+    pub counters: partitions::Counters,
+    pub log_bytes: u64,
+    pub is_short_of_room: bool,
+    /// Sessions of release 0.1.0 are not in the partitions yet.
+    pub is_migrating: bool,
 }
 
 /// The sessions and messages that a leaving node could not hand over.
+#[derive(Default)]
 pub struct Kept {
     pub sessions: u64,
     pub messages: u64,
 }
 
 impl InboxHandle {
+    pub(super) fn new(inputs: mpsc::UnboundedSender<Input>) -> Self {
+        Self { inputs }
+    }
+
     pub async fn report(&self) -> Option<Report> {
-        self.run(|task, now| {
-            task.machine.timeout(now);
-            let mut status = task.machine.status();
-            status.counters.records_damaged += task.records_damaged as u64;
-            Report { status, disk: task.disk.stats().clone() }
+        self.run(|task| {
+            let (mut status, mut disk) = match task.migration.legacy() {
+                Some(legacy) => (legacy.machine.status(), legacy.disk.stats().clone()),
+                None => (task.gateway.status(), task.disk.stats.clone()),
+            };
+            let partitions = task.gateway.partitions();
+            status.counters.records_damaged += task.migration.records_damaged;
+            disk.error = disk.error.or(partitions.disk_error().map(str::to_owned));
+            disk.was_damaged = task.migration.was_damaged;
+            Report {
+                node: partitions.node(),
+                status,
+                disk,
+                partitions: partitions.view(),
+                counters: partitions.counters(),
+                log_bytes: partitions.disk_bytes(),
+                is_short_of_room: task.disk.is_short_of_room(partitions.now()),
+                is_migrating: !task.migration.is_done(),
+            }
         })
         .await
     }
 
-    /// The first wanted sessions of a realm whose names follow `after` and have `prefix`.
-    pub async fn list(
-        &self,
-        realm: RealmId,
-        mut after: String,
-        prefix: &str,
-        limit: usize,
-        is_wanted: impl Fn(&Listed) -> bool,
-    ) -> Option<Vec<Listed>> {
-        let mut found = Vec::new();
-        while found.len() < limit {
-            let prefix = prefix.to_owned();
-            let slice = self.run(move |task, _| {
-                let is_within =
-                    |session: &Listed| session.realm == realm && session.client.starts_with(&prefix);
-                let sessions = task.machine.sessions(Some((realm, &after)));
-                sessions.take_while(is_within).take(SLICE_SESSIONS).collect::<Vec<_>>()
-            });
-            let slice = slice.await?;
-            let Some(last) = slice.last() else { break };
-            after = last.client.clone();
-            found.extend(slice.into_iter().filter(&is_wanted).take(limit - found.len()));
-        }
-        self.add_queues(realm, &mut found).await;
-        Some(found)
+    /// The node is about to stop, so others take over its leaders.
+    pub fn announce_stop(&self) {
+        self.tell(|task| task.presence().is_stopping = true);
     }
 
-    /// None: no session has this name.
-    pub async fn get(&self, realm: RealmId, name: String) -> Option<Listed> {
-        let mut found = self.run(move |task, _| task.machine.session(realm, &name)).await??;
-        self.add_queues(realm, std::slice::from_mut(&mut found)).await;
-        Some(found)
-    }
-
-    /// Deletes a session and waits until it is gone. False: its owner or the disk does not answer.
-    pub async fn delete(&self, realm: RealmId, client: String) -> bool {
-        let name = client.clone();
-        let is_begun = self.run(move |task, now| task.machine.remove(now, realm, &name)).await == Some(true);
-        is_begun
-            && self.until(move |task| task.machine.session(realm, &client).is_none()).await
-            && self.flush().await
-    }
-
-    /// Tells the other nodes that this one is about to leave.
+    /// The node and its data plane are about to stop.
     pub fn announce_departure(&self) {
-        self.tell(|task, now| task.machine.announce_departure(now));
+        self.announce_stop();
+        self.tell(|task| {
+            task.migration.legacy().into_iter().for_each(|it| it.machine.announce_departure(it.now))
+        });
     }
 
-    /// Hands all mailboxes to the nodes that stay. Gives up after `time_max`, or when nothing moves any more.
-    pub async fn depart(&self, time_max: Duration) -> Option<Kept> {
-        self.tell(|task, now| task.machine.depart(now));
+    /// Before the control plane ends: waits a moment until other nodes lead and all is stored.
+    pub async fn settle(&self) {
+        self.announce_stop();
+        self.until(|task| match task.migration.legacy() {
+            Some(legacy) => !legacy.peers.has_links() || legacy.machine.status().forwarding == 0,
+            None => task.gateway.is_settled() && task.gateway.partitions().has_handed_over(),
+        })
+        .await;
+        self.flush().await;
+    }
+
+    /// As [`Self::settle`], once the data plane has ended too.
+    pub async fn depart(&self, time_max: Duration) {
+        if self.hand_over_legacy(time_max).await.is_some() {
+            return;
+        }
+        self.settle().await;
+        if let Some(sessions @ 1..) = self.run(|task| task.gateway.sessions_needing_this_node()).await {
+            warn!(sessions, "without this node, these MQTT sessions have no majority; they wait for it");
+        }
+    }
+
+    /// Moves all replicas to other nodes, for as long as that makes progress.
+    pub async fn leave(&self) -> Option<Kept> {
+        if let Some(kept) = self.hand_over_legacy(Duration::MAX).await {
+            return Some(kept);
+        }
+        self.tell(|task| task.presence().is_leaving = true);
+        let (mut before, mut moved) = (Vec::new(), Instant::now());
+        loop {
+            let (has_heir, views) = self.run(|task| task.gateway.partitions().evacuation()).await?;
+            // A copy of any size may take its time; the balancer cancels a move that cannot end.
+            if views != before || views.iter().any(PartitionView::is_copying) {
+                moved = Instant::now();
+            }
+            if views.is_empty() || !has_heir || moved.elapsed() >= STANDSTILL_MAX {
+                break;
+            }
+            before = views;
+            sleep(5 * POLL_INTERVAL).await;
+        }
+        self.run(|task| task.gateway.unmoved()).await.map(|(sessions, messages)| kept(sessions, messages))
+    }
+
+    /// The node has left its cluster, and serves by itself.
+    pub async fn left(&self) {
+        self.tell(|task| {
+            if task.gateway.forget_sets() {
+                task.shards.renew_uplink();
+                task.link(None);
+            }
+        });
+        self.flush().await;
+    }
+
+    /// Hands the mailboxes of release 0.1.0 to the nodes that stay. None: the node does not use them.
+    async fn hand_over_legacy(&self, time_max: Duration) -> Option<Kept> {
+        self.run(|task| task.migration.legacy().map(|it| it.machine.depart(it.now))).await??;
         let start = Instant::now();
         let (mut steps_last, mut moved) = (0, start);
-        while let steps @ 1.. = self.run(|task, _| task.machine.departure_steps()).await? {
+        while let steps @ 1.. =
+            self.run(|task| task.migration.legacy().map(|it| it.machine.departure_steps())).await??
+        {
             if std::mem::replace(&mut steps_last, steps) != steps {
                 moved = Instant::now();
             }
@@ -106,90 +152,70 @@ impl InboxHandle {
         }
         self.flush().await;
         let status = self.report().await?.status;
-        let (sessions, messages) = (status.owned, status.queued + status.forwarding);
-        if sessions + messages > 0 {
-            warn!(
-                sessions,
-                messages, "no other node took these MQTT sessions and messages; they wait for this one"
-            );
-        }
-        Some(Kept { sessions, messages })
+        Some(kept(status.owned, status.queued + status.forwarding))
     }
 
-    /// Gives up the sessions of a node that is gone for good.
+    /// Declares a node gone for good.
     pub async fn forget(&self, node: NodeId) {
-        self.run(move |task, now| task.machine.forget(now, node)).await;
+        self.tell(move |task| {
+            task.migration.forget(node);
+            task.gateway.partitions().forget(node);
+        });
         self.flush().await;
-    }
-
-    /// Before the process ends: waits a moment until messages have gone on to other nodes and all is stored.
-    pub async fn settle(&self) {
-        self.until(|task| !task.nodes.has_links() || task.machine.status().forwarding == 0).await;
-        self.flush().await;
-    }
-
-    /// Adds the sessions to a backup of the objects.
-    pub async fn back_up(&self, backup: PathBuf) -> Result<(), StoreError> {
-        self.run(|task, _| task.disk.back_up(backup)).await.ok_or(StoreError::Closed)?.await
-    }
-
-    /// Fills in the queues that other nodes have, as far as they answer in time.
-    async fn add_queues(&self, realm: RealmId, sessions: &mut [Listed]) {
-        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
-        for session in sessions.iter_mut().filter(|session| session.queue.is_none()) {
-            by_owner.entry(session.owner).or_default().push(session);
-        }
-        let (mut asked, deadline) = (Vec::new(), Instant::now() + WAIT_MAX);
-        for (owner, sessions) in by_owner {
-            let clients = sessions.iter().map(|session| session.client.clone()).collect();
-            let answer = self.run(move |task, _| task.nodes.ask(owner, realm, clients)).await;
-            asked.extend(answer.flatten().map(|answer| (sessions, answer)));
-        }
-        for (sessions, answer) in asked {
-            if let Ok(Ok(queues)) = timeout_at(deadline, answer).await {
-                sessions.into_iter().zip(queues).for_each(|(session, queue)| session.queue = queue);
-            }
-        }
     }
 
     /// Waits until the changes so far are on disk: they are in the write under way, or in the next.
-    async fn flush(&self) -> bool {
-        let Some(before) = self.run(|task, _| task.flushes).await else { return false };
-        self.until(move |task| task.flushes >= before + 2 || task.disk.is_idle() && task.failed.is_none())
-            .await
+    pub(super) async fn flush(&self) -> bool {
+        let flushes = |task: &mut Task| task.migration.legacy().map_or(0, |legacy| legacy.flushes);
+        let start = self.run(move |task| (flushes(task), task.gateway.partitions().log_position().end));
+        let Some((before, end)) = start.await else { return false };
+        self.until(move |task| match task.migration.legacy() {
+            Some(legacy) => legacy.flushes >= before + 2 || legacy.is_flushed(),
+            None => task.gateway.partitions().log_position().start >= end,
+        })
+        .await
     }
 
     /// Whether the condition comes true within [`WAIT_MAX`].
-    async fn until(&self, holds: impl Fn(&Task) -> bool + Clone + Send + 'static) -> bool {
+    pub(super) async fn until(&self, holds: impl Fn(&mut Task) -> bool + Clone + Send + 'static) -> bool {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
-            let holds = holds.clone();
-            match self.run(move |task, _| holds(task)).await {
-                Some(false) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            // So that a turn has followed the last input.
+            sleep(POLL_INTERVAL).await;
+            match self.run(holds.clone()).await {
+                Some(false) if Instant::now() < deadline => {}
                 result => return result == Some(true),
             }
         }
     }
 
-    pub(super) fn tell(&self, work: impl FnOnce(&mut Task, u64) + Send + 'static) {
+    pub(super) fn tell(&self, work: impl FnOnce(&mut Task) + Send + 'static) {
         // Fails only while the control plane stops.
         let _ = self.inputs.send(Box::new(work));
     }
 
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Task, u64) -> T + Send + 'static,
+        work: impl FnOnce(&mut Task) -> T + Send + 'static,
     ) -> Option<T> {
         let (reply, answer) = oneshot::channel();
-        self.tell(|task, now| _ = reply.send(work(task, now)));
+        self.tell(|task| _ = reply.send(work(task)));
         answer.await.ok()
     }
 }
 
-/// Sessions that a search looks at in one turn.
-const SLICE_SESSIONS: usize = 256;
+fn kept(sessions: u64, messages: u64) -> Kept {
+    if sessions + messages > 0 {
+        warn!(
+            sessions,
+            messages, "no other node took these MQTT sessions and messages; they wait for this one"
+        );
+    }
+    Kept { sessions, messages }
+}
+
 /// Longest wait for another node or the disk.
-const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Long enough to replace a missing copy, with the default of `mqtt.stand_in_after`.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Long enough for an election, with the default of `mqtt.stand_in_after`.
 const STANDSTILL_MAX: Duration = Duration::from_secs(6);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);

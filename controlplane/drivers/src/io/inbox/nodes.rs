@@ -1,149 +1,113 @@
-//! The pipes between the inbox and those of other nodes. They also carry operators' questions about queues.
+//! The other nodes as the partitions see them: members, paths, and frames.
 
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
-use crate::io::inbox::WAITING_BYTES_MAX;
-use crate::io::links::LinkEvent;
-use base::ids::{NodeId, RealmId};
-use base::pipe::{Pipe, PipeError};
-use bytes::Bytes;
+use crate::io::links::{LinkEvent, Members};
+use base::ids::NodeId;
 use cluster::links::Channel;
-use cluster::links::table::ConnectionId;
-use cluster::swim::State;
-use model::inbox::Body;
-use mqtt_store::{Inbox, Queue};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
-use tokio::sync::oneshot;
-use tracing::warn;
+use cluster::links::detours::Paths;
+use cluster::swim::{self, PARTITIONS_PROTOCOL, State};
+use model::config::{Cluster, Discovery};
+use mqtt_store::Partition;
+use partitions::{Member, Partitions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 pub struct Nodes {
     /// None: the node is in no cluster.
     pub cluster: Option<ClusterEvents>,
-    linked: BTreeMap<NodeId, Peer>,
-    /// When to offer packets again that a full link has refused.
-    pub retry_at: Option<u64>,
-}
-
-struct Peer {
-    /// The link on which the pipe began.
-    link: ConnectionId,
-    pipe: Pipe,
-    refused: Option<Bytes>,
-    /// Answers come in the order of the questions.
-    askers: VecDeque<oneshot::Sender<Queues>>,
-}
-
-/// The queue of each client that was asked for, if the node has it.
-pub type Queues = Vec<Option<Queue>>;
-
-#[derive(Serialize, Deserialize)]
-enum Message {
-    Frame(Body),
-    Question(RealmId, Vec<String>),
-    Answer(Queues),
+    pub members: Members,
+    has_seeds: bool,
+    has_met_another: bool,
+    /// Only to nodes that have partitions.
+    paths: Paths,
+    /// When each of those became unreachable, if it was reached since `started`.
+    lost_at: BTreeMap<NodeId, Instant>,
+    started: Instant,
+    /// When to offer frames again that a crowded link has refused.
+    pub retry_at: Option<Instant>,
 }
 
 impl Nodes {
-    pub fn new(cluster: Option<ClusterEvents>) -> Self {
-        Self { cluster, linked: BTreeMap::new(), retry_at: None }
+    pub fn new(cluster: Option<ClusterEvents>, config: &Cluster) -> Self {
+        let has_seeds = match config.discovery {
+            Discovery::None | Discovery::Multicast => false,
+            Discovery::Static => !config.seeds.is_empty(),
+            Discovery::Dns | Discovery::Kubernetes => true,
+        };
+        let (members, has_met_another, paths, lost_at, retry_at) = Default::default();
+        Self {
+            cluster,
+            members,
+            has_seeds,
+            has_met_another,
+            paths,
+            lost_at,
+            started: Instant::now(),
+            retry_at,
+        }
     }
 
-    pub fn take(&mut self, machine: &mut Inbox, now: u64, event: ClusterEvent) {
+    /// Returns whether members or paths have changed.
+    pub fn take(&mut self, partitions: &mut Partitions<Partition>, event: &ClusterEvent) -> bool {
         match event {
             ClusterEvent::Members(view) => {
-                // A node that has left or was replaced is a voter only while it has a mailbox or a copy.
-                let members = view
-                    .members
-                    .iter()
-                    .filter(|member| member.state != State::Left && !view.is_replaced(member));
-                machine.members(now, &members.map(|member| member.identity.id()).collect::<Vec<_>>());
+                let others = view.members.iter().filter(|member| member.state != State::Left && !view.left);
+                let member =
+                    |it: &swim::Member| Member { node: it.identity.id(), is_replaced: view.is_replaced(it) };
+                partitions.set_members(others.map(member).collect());
+                self.members = Members::clone(view);
             }
-            ClusterEvent::Peer(LinkEvent::Up { node, link, .. }) => {
-                self.unlink(machine, now, node);
-                let peer = Peer { link, pipe: Pipe::default(), refused: None, askers: VecDeque::new() };
-                self.linked.insert(node, peer);
-                machine.linked(now, node);
+            ClusterEvent::Peer(LinkEvent::Frame { node, channel: Channel::Partitions, body }) => {
+                partitions.frame(*node, body);
+                return false;
             }
-            ClusterEvent::Peer(LinkEvent::Down { node, .. }) => self.unlink(machine, now, node),
-            ClusterEvent::Peer(LinkEvent::Frame { node, body, .. }) => {
-                if let Some((peer, cluster)) = self.linked.get_mut(&node).zip(self.cluster.as_ref())
-                    && let Err(error) = peer.receive(machine, now, node, &body)
-                {
-                    warn!(%node, %error, "closing the link to a node because of its MQTT channel");
-                    cluster.links.close(node);
-                    self.unlink(machine, now, node);
-                }
-            }
-            ClusterEvent::Links(_) => {}
-        }
-    }
-
-    pub fn send(&mut self, machine: &mut Inbox, now: u64) {
-        let Some(cluster) = &self.cluster else { return };
-        self.retry_at = None;
-        for (node, Peer { link, pipe, refused, .. }) in &mut self.linked {
-            while pipe.waiting_bytes() < WAITING_BYTES_MAX
-                && let Some(frame) = machine.poll_frame(*node)
-            {
-                pipe.send(&Message::Frame(Body(frame.into())));
-            }
-            while let Some(packet) = refused.take().or_else(|| pipe.next_packet().map(Bytes::from)) {
-                if !cluster.links.send_on(*node, Some(*link), Channel::Inbox, packet.clone()) {
-                    (*refused, self.retry_at) = (Some(packet), Some(now + LINK_RETRY_MS));
-                    break;
+            ClusterEvent::Peer(LinkEvent::Frame { .. }) | ClusterEvent::Links(_) => return false,
+            ClusterEvent::Peer(LinkEvent::Up { hello, .. }) if hello.protocol.1 < PARTITIONS_PROTOCOL => {}
+            ClusterEvent::Peer(event) => {
+                if let Some((node, is_reachable)) = event.follow(&mut self.paths) {
+                    self.has_met_another = true;
+                    self.lost_at.insert(node, partitions.now());
+                    partitions.set_reachable(node, is_reachable);
                 }
             }
         }
+        true
     }
 
-    /// Asks the owner of sessions for their queues. None: it is not linked, or far behind with its answers.
-    pub fn ask(
-        &mut self,
-        owner: NodeId,
-        realm: RealmId,
-        clients: Vec<String>,
-    ) -> Option<oneshot::Receiver<Queues>> {
-        let peer = self.linked.get_mut(&owner).filter(|peer| peer.askers.len() < QUESTIONS_MAX)?;
-        let (asker, answer) = oneshot::channel();
-        peer.askers.push_back(asker);
-        peer.pipe.send(&Message::Question(realm, clients));
-        Some(answer)
+    pub fn send(&mut self, partitions: &mut Partitions<Partition>) {
+        let Some(ClusterEvents { links, .. }) = &self.cluster else { return };
+        let send =
+            |node, frame| !links.is_crowded(node) && links.send_any_way(node, Channel::Partitions, frame);
+        self.retry_at = partitions.transmit(send).then(|| partitions.now() + RETRY_PAUSE);
     }
 
-    pub fn has_links(&self) -> bool {
-        !self.linked.is_empty()
+    /// A node that has seeds and has met nobody may be cut off from sessions that exist.
+    pub fn may_found(&self) -> bool {
+        !self.has_seeds || self.has_met_another || self.members.is_only_seed || self.members.left
     }
 
-    fn unlink(&mut self, machine: &mut Inbox, now: u64, node: NodeId) {
-        if self.linked.remove(&node).is_some() {
-            machine.unlinked(now, node);
-        }
+    pub fn alive(&self) -> BTreeSet<NodeId> {
+        self.members.living().map(|member| member.identity.id()).collect()
+    }
+
+    pub fn reaches(&self, node: NodeId) -> bool {
+        self.paths.reaches(node)
+    }
+
+    /// Whether a node is reached, or was within `wait`, or this one has not run for that long.
+    pub fn may_return(&self, node: NodeId, wait: Duration) -> bool {
+        let is_recent = || self.lost_at.get(&node).unwrap_or(&self.started).elapsed() < wait;
+        self.reaches(node) || (self.cluster.is_some() && is_recent())
+    }
+
+    /// Whether a node of release 0.1.0 is alive, or was within `wait`.
+    pub fn has_old_member(&self, wait: Duration) -> bool {
+        let is_old = |it: &&swim::Member| it.identity.about.protocol.1 < PARTITIONS_PROTOCOL;
+        let counts = |it: &swim::Member| {
+            it.state.is_alive() || (it.since.elapsed() < wait && !self.members.is_replaced(it))
+        };
+        !self.members.left && self.members.members.iter().filter(is_old).any(counts)
     }
 }
 
-impl Peer {
-    fn receive(
-        &mut self,
-        machine: &mut Inbox,
-        now: u64,
-        from: NodeId,
-        packet: &[u8],
-    ) -> Result<(), PipeError> {
-        self.pipe.receive(packet)?;
-        while let Some(message) = self.pipe.next_message()? {
-            match message {
-                Message::Frame(frame) => machine.frame(now, from, &frame.0),
-                Message::Question(realm, clients) => {
-                    let queues = clients.iter().map(|client| machine.session(realm, client)?.queue);
-                    self.pipe.send(&Message::Answer(queues.collect()));
-                }
-                Message::Answer(queues) => _ = self.askers.pop_front().map(|asker| asker.send(queues)),
-            }
-        }
-        Ok(())
-    }
-}
-
-const LINK_RETRY_MS: u64 = 5;
-/// Unanswered questions to one node.
-const QUESTIONS_MAX: usize = 64;
+const RETRY_PAUSE: Duration = Duration::from_millis(1);

@@ -1,13 +1,13 @@
 //! The pipes between the inbox and the shards of the linked data plane.
 
 use crate::io::driver::{Event, Handle};
-use crate::io::inbox::WAITING_BYTES_MAX;
 use crate::node::UplinkId;
 use base::ids::ShardId;
-use base::pipe::Pipe;
+use base::pipe::{PACKET_BYTES_MAX, Pipe, WINDOW_PACKETS};
+use model::inbox;
 use model::uplink::{Down, ToData};
-use mqtt_store::Inbox;
 use std::error::Error;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::warn;
 
@@ -16,8 +16,8 @@ pub struct Shards {
     /// By shard.
     pipes: Vec<Pipe>,
     /// Since when the data plane waits for its filters, and admits no clients.
-    waits_since: Option<u64>,
-    pub joined_at: Option<u64>,
+    waits_since: Option<Instant>,
+    pub joined_at: Option<Instant>,
     /// Bounded by the windows of the pipes.
     jobs: mpsc::UnboundedSender<(UplinkId, Job)>,
 }
@@ -26,7 +26,8 @@ pub struct Shards {
 enum Job {
     Send(Vec<ToData>),
     AdmitClients,
-    Close(String),
+    /// With the way in which the data plane has broken the protocol, if it has.
+    Close(Option<String>),
 }
 
 impl Shards {
@@ -36,38 +37,41 @@ impl Shards {
         Self { uplink: None, pipes: Vec::new(), waits_since: None, joined_at: None, jobs }
     }
 
-    /// Replaces the uplink. `data`: the new one, if any, and its number of shards.
-    pub fn link(&mut self, machine: &mut Inbox, now: u64, data: Option<(UplinkId, u8)>) {
-        if self.uplink.take().is_some() {
-            machine.uplink_lost(now);
-        }
+    /// Replaces the uplink. `data`: the new one, if any, and its number of shards. Returns whether it had one.
+    pub fn link(&mut self, now: Instant, data: Option<(UplinkId, u8)>) -> bool {
+        let had_uplink = self.uplink.take().is_some();
         (self.pipes, self.waits_since) = (Vec::new(), None);
-        let Some((uplink, shards)) = data else { return };
-        (self.uplink, self.waits_since) = (Some(uplink), Some(now));
-        self.pipes.resize_with(shards.into(), Pipe::default);
-        let greeting = |shard| message(ShardId(shard), Pipe::GREETING.into());
-        self.ask(Job::Send((0..shards).map(greeting).collect()));
+        if let Some((uplink, shards)) = data {
+            (self.uplink, self.waits_since) = (Some(uplink), Some(now));
+            self.pipes.resize_with(shards.into(), Pipe::default);
+            let greeting = |shard| message(ShardId(shard), Pipe::GREETING.into());
+            self.ask(Job::Send((0..shards).map(greeting).collect()));
+        }
+        had_uplink
     }
 
-    pub fn take(&mut self, machine: &mut Inbox, now: u64, shard: ShardId, packet: &[u8]) {
+    /// Closes the uplink. On the next one the shards say hello, and repeat their unanswered requests.
+    pub fn renew_uplink(&self) {
+        self.ask(Job::Close(None));
+    }
+
+    /// False: the packet breaks the protocol, and the uplink is being closed.
+    pub fn take(&mut self, shard: ShardId, packet: &[u8], mut take: impl FnMut(inbox::Up)) -> bool {
         let mut read = || -> Result<(), Box<dyn Error>> {
             let pipe = self.pipes.get_mut(shard.index()).ok_or("a packet of no shard")?;
             pipe.receive(packet)?;
             while let Some(message) = pipe.next_message()? {
-                machine.up(now, shard, message);
+                take(message);
             }
             Ok(())
         };
-        if let Err(error) = read() {
-            self.ask(Job::Close(error.to_string()));
-            self.link(machine, now, None);
-        }
+        read().map_err(|error| self.ask(Job::Close(Some(error.to_string())))).is_ok()
     }
 
-    pub fn send(&mut self, machine: &mut Inbox) {
+    pub fn send(&mut self, mut poll: impl FnMut() -> Option<(ShardId, inbox::Down)>) {
         let has_room = |pipe: &Pipe| pipe.waiting_bytes() < WAITING_BYTES_MAX;
         let mut is_open = self.pipes.iter().all(has_room);
-        while is_open && let Some((shard, message)) = machine.poll_down() {
+        while is_open && let Some((shard, message)) = poll() {
             if let Some(pipe) = self.pipes.get_mut(shard.index()) {
                 pipe.send(&message);
                 is_open = has_room(pipe);
@@ -83,11 +87,9 @@ impl Shards {
     }
 
     /// Lets the data plane serve once its shards have the stored filters, or there can be none.
-    pub fn admit_clients(&mut self, machine: &Inbox, now: u64, is_alone: bool) {
+    pub fn admit_clients(&mut self, now: Instant, is_in_force: impl Fn(ShardId) -> bool) {
         let Some(deadline) = self.deadline() else { return };
-        let is_in_force = (0..self.pipes.len() as u8).all(|shard| machine.is_in_force(ShardId(shard)))
-            || is_alone && machine.status().sessions == 0;
-        if !is_in_force {
+        if !(0..self.pipes.len() as u8).map(ShardId).all(is_in_force) {
             if now < deadline {
                 return;
             }
@@ -97,8 +99,8 @@ impl Shards {
         self.ask(Job::AdmitClients);
     }
 
-    pub fn deadline(&self) -> Option<u64> {
-        Some(self.waits_since?.max(self.joined_at?) + FILTERS_WAIT_MS)
+    pub fn deadline(&self) -> Option<Instant> {
+        Some(self.waits_since?.max(self.joined_at?) + FILTERS_WAIT)
     }
 
     fn ask(&self, job: Job) {
@@ -117,7 +119,8 @@ async fn run_jobs(handle: Handle, mut jobs: mpsc::UnboundedReceiver<(UplinkId, J
     while let Some((uplink, job)) = jobs.recv().await {
         match job {
             Job::Send(packets) => handle.send(uplink, packets).await,
-            Job::Close(reason) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
+            Job::Close(Some(reason)) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
+            Job::Close(None) => _ = handle.events().send(Event::Closed(uplink)).await,
             Job::AdmitClients => {
                 let admitted = handle.run(move |driver| {
                     if driver.control_plane.node().uplink() == Some(uplink) {
@@ -131,4 +134,7 @@ async fn run_jobs(handle: Handle, mut jobs: mpsc::UnboundedReceiver<(UplinkId, J
 }
 
 /// Longest time for which a fault of MQTT sessions keeps all clients out.
-const FILTERS_WAIT_MS: u64 = 20_000;
+const FILTERS_WAIT: Duration = Duration::from_secs(20);
+/// A pipe in which this much waits takes no further output. It is more than a window, so such a pipe always
+/// gets a confirmation, which wakes the thread.
+pub const WAITING_BYTES_MAX: usize = 2 * WINDOW_PACKETS as usize * PACKET_BYTES_MAX;

@@ -1,9 +1,10 @@
 //! One connection: moves bytes between its socket and its [`Link`].
 
-use crate::io::links::{LinkEvent, Report, Shared, Stopping, SwimPacket, lock};
+use crate::io::links::{LinkEvent, Links, Report, Shared, Stopping, SwimPacket, lock};
 use crate::io::timer::sleep_until;
 use base::ids::NodeId;
 use bytes::Bytes;
+use cluster::links::detours::Received;
 use cluster::links::link::{End, Event};
 use cluster::links::table::ConnectionId;
 use cluster::links::{Channel, DownReason, Link, Refusal};
@@ -123,17 +124,31 @@ impl Connection {
         let counts = &self.shared.counts.channels[channel.index()];
         counts.frames_in.fetch_add(1, Relaxed);
         counts.bytes_in.fetch_add(body.len() as u64, Relaxed);
-        if channel != Channel::Swim {
-            let Err(refused) = self.shared.events.try_send(LinkEvent::Frame { node, channel, body }) else {
-                return Ok(());
-            };
-            return self.without_reading(self.shared.events.send(refused.into_inner())).await;
-        }
-        // As in a socket whose buffer is full.
-        if self.shared.swim.try_send(SwimPacket { node, from: self.address, packet: body }).is_err() {
-            counts.full_in.fetch_add(1, Relaxed);
+        match channel {
+            Channel::Swim => {
+                // As in a socket whose buffer is full.
+                if self.shared.swim.try_send(SwimPacket { node, from: self.address, packet: body }).is_err() {
+                    counts.full_in.fetch_add(1, Relaxed);
+                }
+            }
+            Channel::Detour => {
+                let received = lock(&self.shared.detours).receive(Instant::now(), node, &body);
+                match received {
+                    Received::Send(to, frame) => _ = Links(Arc::clone(&self.shared)).send(to, channel, frame),
+                    Received::Deliver(node, channel, body) => self.deliver(node, channel, body).await?,
+                    Received::Nothing => {}
+                }
+            }
+            _ => self.deliver(node, channel, body).await?,
         }
         Ok(())
+    }
+
+    async fn deliver(&self, node: NodeId, channel: Channel, body: Bytes) -> Result<(), Stopping> {
+        let Err(refused) = self.shared.events.try_send(LinkEvent::Frame { node, channel, body }) else {
+            return Ok(());
+        };
+        self.without_reading(self.shared.events.send(refused.into_inner())).await
     }
 
     /// Waits without reading, and tells the link so.

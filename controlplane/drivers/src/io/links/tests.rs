@@ -45,7 +45,7 @@ impl Host {
             Member { identity, state: cluster::swim::State::Alive, since: Instant::now() }
         };
         let members = others.iter().map(member).collect();
-        let view = View { members, left: false, epoch: self.epoch, address: None };
+        let view = View { members, epoch: self.epoch, ..View::default() };
         self.members.send_replace(Arc::new(view));
     }
 

@@ -36,7 +36,8 @@ pub(crate) fn deliver_run<const RETAINED: bool>(
             }
         }
         let Receiver { slot, wanted } = matching[0];
-        if run.delivery.is_deposited && wanted.is_persistent && qos != Qos::Zero && !RETAINED {
+        let has_queue = || matching.iter().any(|it| it.wanted.qos != Qos::Zero);
+        if run.delivery.is_deposited && wanted.is_persistent && !RETAINED && has_queue() {
             continue;
         }
         let sending = Sending { qos, retain, identifiers: &identifiers, ..Sending::default() };

@@ -2,7 +2,7 @@
 
 use crate::conn::conns::Conns;
 use crate::mqtt::persistent::filters::wanted_of;
-use crate::mqtt::persistent::{Restoring, stored_wills};
+use crate::mqtt::persistent::{Restoring, guards, stored_wills};
 use crate::mqtt::{WithMqtt, client_of, connect, ending, subscribe, wills};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
@@ -22,7 +22,7 @@ pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot)
     let mqtt = cx.clients.mqtt(slot);
     let (clean_start, expiry_s) = (mqtt.clean_start, mqtt.session_expiry_s);
     if expiry_s == 0 && !cx.routes.interests.has_client(|| client_key(realm, &client)) {
-        return connect::accept(sessions, slot, false);
+        return guards::accept_guarded(sessions, slot);
     }
     if !cx.env.lines.channel.is_linked() || cx.env.lines.is_full() {
         let words = "this node's control plane, which stores sessions, is away or busy; try again";
@@ -48,7 +48,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot
     if let (Some(line), 0, true) = (cx.env.lines.of_slot(slot), mqtt.session_expiry_s, mqtt.clean_start) {
         // The line has only discarded the stored session.
         cx.env.lines.close(line, None, false);
-        return connect::accept(sessions, slot, false);
+        return guards::accept_guarded(sessions, slot);
     }
     if let Some(greeting) = mqtt.greeting.as_mut().filter(|_| expiry_s < mqtt.session_expiry_s) {
         (mqtt.session_expiry_s, greeting.answer.session_expiry) = (expiry_s, Some(expiry_s));
@@ -69,6 +69,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot
 /// wills are published here, so they precede whatever the client's next connection publishes.
 pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     sessions.frontends.mqtt().persistent.restoring.remove(&slot);
+    sessions.router.cx.env.lines.end_guard(slot);
     let Some(line) = sessions.router.cx.env.lines.of_slot(slot) else { return };
     let mqtt = client_of(sessions, slot);
     let expiry_s = mqtt.session_expiry_s;

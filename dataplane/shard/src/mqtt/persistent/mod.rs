@@ -9,6 +9,7 @@
 
 pub(super) mod attach;
 pub(super) mod filters;
+pub(super) mod guards;
 pub(super) mod queue;
 mod stored_wills;
 
@@ -42,6 +43,7 @@ struct Restoring {
 /// Closes the lines that the inbox has not opened. Opened later, such a line could take the session from a
 /// newer connection on another node.
 pub(crate) fn inbox_lost(sessions: &mut Sessions<impl WithMqtt>) {
+    sessions.router.cx.env.lines.is_available = false;
     for line in sessions.router.cx.env.lines.unopened() {
         line_closed(sessions, line, Cause::Interrupted);
     }
@@ -74,8 +76,11 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
         Down::Opened { connection, opened } => {
             if let Some(slot) = cx.env.lines.opened(connection) {
                 attach::restore_session(sessions, slot, *opened);
+            } else if let Some((slot, _)) = cx.env.lines.guarded(connection) {
+                guards::stop_waiting(sessions, slot);
             }
         }
+        Down::Available(is_available) => guards::set_available(sessions, is_available),
         Down::Done { connection, number } => line_answered(sessions, connection, number, None),
         Down::Refused { connection, number } => {
             line_answered(sessions, connection, number.saturating_sub(1), None);
@@ -133,7 +138,10 @@ fn take_continuation(
 /// Ends the client of a line. It gets no answers to its open packets, so it repeats them when it is back.
 fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) {
     let lines = &mut sessions.router.cx.env.lines;
-    let (slot, continuations) = (lines.slot(line), lines.remove(line));
+    let (slot, guarded, continuations) = (lines.slot(line), lines.guarded(line), lines.remove(line));
+    if let Some(guarded) = guarded {
+        guards::guard_closed(sessions, guarded, cause);
+    }
     if let Some(slot) = slot {
         let mqtt = client_of(sessions, slot);
         let reason = match cause {
@@ -158,4 +166,4 @@ fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) 
     }
 }
 
-const OVER_QUOTA: &str = "a subscriber's queue is full, or the node has no room for more messages";
+const OVER_QUOTA: &str = "a subscriber's queue is full, or its partition has no room or no majority";

@@ -1,0 +1,259 @@
+//! The commands in a partition's log, format 1. Fields and variants count by position, so new ones go to the
+//! end. Each command concerns the node that has proposed it, its *origin*.
+
+use crate::import::Import;
+use base::ids::{NodeId, RealmId};
+use model::inbox::{Filter, Share, client_key};
+use partitions::log::Span;
+use partitions::{PartitionId, Payload};
+use serde::{Deserialize, Serialize};
+
+/// A connection of one of the origin's shards.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct Line {
+    pub shard: u8,
+    pub connection: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Command<'a> {
+    /// A publication that comes straight from its publisher's node.
+    Deposit {
+        line: Line,
+        number: u64,
+        /// None: the line is the shard's common one.
+        sender: Option<Sender>,
+        /// The last request of the line that was refused. It may not have come here, and the shard may repeat it.
+        refused_last: u64,
+        /// It is taken even if a queue is full, because other partitions take it.
+        is_promised: bool,
+        #[serde(borrow)]
+        envelope: Envelope<&'a str>,
+        payload: Payload,
+    },
+    Request {
+        key: u64,
+        line: Line,
+        number: u64,
+        refused_last: u64,
+        step: Step,
+    },
+    /// A delivery with QoS 0 has left for the shard.
+    Passed {
+        key: u64,
+        line: Line,
+        packet: u16,
+    },
+    Open(Box<Opening>),
+    /// A common line, so that it is recognised after a restart of the gateway.
+    Common(Line),
+    /// The epoch of the origin's data plane, if it has one. The lines of any other have ended.
+    DataPlane(Option<u64>),
+    /// All lines of a shard. The others have ended.
+    Resume {
+        shard: u8,
+        serial: u64,
+        lines: Vec<(u64, Resuming)>,
+    },
+    /// The first messages that another partition has for this one.
+    Offer {
+        source: PartitionId,
+        items: Vec<(u64, Envelope<String>, Payload)>,
+    },
+    Remove {
+        key: u64,
+        ticket: u64,
+    },
+    /// Ends the sessions of realms, or of users in them.
+    Purge {
+        ticket: u64,
+        owners: Vec<(RealmId, Option<String>)>,
+    },
+    /// Drops the oldest messages of the queues above `level`, up to `bytes` in all.
+    Trim {
+        level: u64,
+        bytes: u64,
+    },
+    /// Moves a session's contents to the session with the same key in another partition.
+    Absorb {
+        key: u64,
+        heir: PartitionId,
+    },
+    Import(Import<Payload>),
+    Upkeep(Upkeep),
+}
+
+/// Commands of the leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Upkeep {
+    /// Handles expired timers.
+    Tick,
+    Configure(Limits),
+    NodeGone(NodeId),
+    /// The target has taken the messages up to this sequence.
+    Forwarded(PartitionId, u64),
+    /// These wills are published, or too late.
+    WillsDone(Vec<(u64, u64)>),
+    /// The first messages of a group, each with the persistent member that is to get it, if any.
+    Handed {
+        key: u64,
+        outcomes: Vec<(Span, Option<(u64, PartitionId)>)>,
+        is_over: bool,
+    },
+    /// Replaces a run of messages by a page that has them all.
+    Pack {
+        key: u64,
+        first: Span,
+        last: Span,
+        count: u32,
+        page: Payload,
+    },
+    /// Replaces a page by its messages.
+    Unpack {
+        key: u64,
+        page: Span,
+        items: Vec<(Options, Payload)>,
+    },
+    /// A migration goes on without this node.
+    NoImport(NodeId),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Step {
+    Acknowledged(u16),
+    Received(u16),
+    Skipped(u16),
+    Hold(u16),
+    Free(u16),
+    /// Stores a publication together with its packet id, and has the partition forward it.
+    Forward {
+        packet: Option<u16>,
+        envelopes: Vec<(PartitionId, Envelope<String>)>,
+        payload: Payload,
+    },
+    Subscribe(Vec<Filter>),
+    Unsubscribe(Vec<String>),
+    Sent {
+        packet: u16,
+        options: Options,
+        payload: Payload,
+    },
+    Close {
+        expiry_s: Option<u32>,
+        with_will: bool,
+    },
+}
+
+/// A publication and its receivers in one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Envelope<S> {
+    pub realm: RealmId,
+    /// Sessions with an unshared filter that matches it get the message.
+    pub uri: Option<S>,
+    pub shares: Vec<Share>,
+    pub bequest: Option<Box<Bequest>>,
+    pub qos: u8,
+    pub retain: bool,
+    pub expires_ms: Option<u64>,
+    /// The key of the publisher's session, if that is in this partition.
+    pub publisher: Option<u64>,
+}
+
+/// For the session that [absorbs](Command::Absorb) another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Bequest {
+    Filters(u64, Vec<Filter>),
+    /// With its subscription identifiers.
+    Message(u64, Vec<u32>),
+}
+
+/// How a message is delivered to one session.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Options {
+    pub qos: u8,
+    pub retain: bool,
+    pub expires_ms: u64,
+    pub identifiers: Vec<u32>,
+}
+
+/// A connection of a persistent session as a publisher. Those of one session have the same id, and a later one
+/// has a greater generation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Sender {
+    pub id: u64,
+    pub generation: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Opening {
+    pub line: Line,
+    pub realm: RealmId,
+    pub client: String,
+    pub user: String,
+    pub clean_start: bool,
+    pub expiry_s: u32,
+    pub window: u16,
+    /// With its delay in seconds.
+    pub will: Option<(u32, Payload)>,
+    /// The generation of a connection that has had its time to end by itself.
+    pub evicts: Option<u64>,
+    /// The client is connected already, so the wills of earlier connections must not be published any more.
+    pub is_late: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Resuming {
+    /// It holds a session here, and its shard has the deliveries up to this sequence.
+    Holds(u64),
+    /// The same, if this is its partition.
+    MayHold(u64),
+    /// It stays as it is.
+    Stays,
+}
+
+/// The leader's settings, and the room on its node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Limits {
+    pub filters_max: usize,
+    pub queue_messages_max: usize,
+    pub queue_bytes_max: u64,
+    pub table_bytes_max: u64,
+    pub queue_age_max_ms: u64,
+    pub expiry_max_s: u32,
+    pub policy: Policy,
+    pub room: Room,
+    pub are_tables_full: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Policy {
+    DropOldest,
+    DropNewest,
+    Refuse,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Room {
+    Plenty,
+    /// Only for short queues that are being delivered, so that absent clients cannot stop the others.
+    Reserve,
+    None,
+}
+
+impl Envelope<&str> {
+    pub fn into_owned(self) -> Envelope<String> {
+        let Self { realm, uri, shares, bequest, qos, retain, expires_ms, publisher } = self;
+        Envelope { realm, uri: uri.map(str::to_owned), shares, bequest, qos, retain, expires_ms, publisher }
+    }
+}
+
+/// The name under which a shared subscription's own queue is stored. No client id has NUL.
+pub fn group_name(group: &str) -> String {
+    [GROUP_PREFIX, group].concat()
+}
+
+pub fn group_key(realm: RealmId, group: &str) -> u64 {
+    client_key(realm, &group_name(group))
+}
+
+pub const GROUP_PREFIX: &str = "\0group\0";

@@ -1,0 +1,335 @@
+//! Sends the requests of a line to the partitions, and answers them in their order.
+//!
+//! A deposit goes straight to the partitions of its receivers, so one commit stores and delivers it. A QoS 2
+//! message of a persistent session must be stored together with its packet id. So it goes to the publisher's
+//! partition, which forwards it, and the later messages of that connection follow it there.
+
+use crate::command::{Command, Envelope, Line, Options, Step, group_key};
+use crate::event::Tell;
+use crate::gateway::Gateway;
+use crate::gateway::attachments::Attachments;
+use crate::gateway::lines::{Kind, LineState, Pending, Route};
+use crate::gateway::routes::Place;
+use crate::state::Partition;
+use crate::values::WhenFull;
+use model::inbox::{Delivery, Deposit, Down, REQUESTS_MAX, Reason, Request};
+use partitions::{Batch, PartitionId, Partitions};
+
+impl Gateway {
+    pub(super) fn request(&mut self, line: Line, number: u64, request: Request) {
+        let Some(state) = self.lines.get_mut(&line) else { return };
+        match state.kind {
+            Kind::Opening(_) if matches!(request, Request::Close { .. }) => self.abandon(line, Reason::Asked),
+            Kind::Opening(_) | Kind::Closing { .. } => {}
+            _ if state.pending.len() >= REQUESTS_MAX => self.abandon(line, Reason::Interrupted),
+            // A close that was sent before the line was open comes again.
+            _ if state.pending.back().is_some_and(|last| last.number >= number) => {}
+            _ => {
+                state.pending.push_back(Pending { number, request, route: None, is_refused: false });
+                self.advance(line);
+            }
+        }
+    }
+
+    /// Submits what it can, and answers what is done.
+    pub(super) fn advance(&mut self, line: Line) {
+        let Some(mut state) = self
+            .lines
+            .get_mut(&line)
+            .map(|state| std::mem::replace(state, LineState::new(Kind::Unplaced, 0)))
+        else {
+            return;
+        };
+        let is_alive = self.submit(line, &mut state);
+        self.answer_from(line, &mut state);
+        *self.lines.get_mut(&line).expect("it was only lent") = state;
+        if !is_alive {
+            self.abandon(line, Reason::Interrupted);
+        }
+    }
+
+    /// A node that has not heard of any partitions must first have heard the others.
+    pub(super) fn knows_routes(&self) -> bool {
+        let has_heard = || self.presence.has_joined && self.partitions.are_all_known();
+        self.attachments.are_all_listed() && (self.attachments.primary().is_some() || has_heard())
+    }
+
+    pub(super) fn unblock(&mut self) {
+        std::mem::take(&mut self.blocked).into_iter().for_each(|line| self.advance(line));
+    }
+
+    /// False: the line cannot go on.
+    fn submit(&mut self, line: Line, state: &mut LineState) -> bool {
+        match state.kind {
+            Kind::Session(place, _) if self.attachments[place].is_down && !state.pending.is_empty() => {
+                return false;
+            }
+            Kind::Unplaced => {
+                return state.pending.is_empty() || self.attachments.iter().all(|it| !it.is_down);
+            }
+            _ => {}
+        }
+        while let Some(next) = state.pending.get(state.submitted) {
+            let goes_on = match &next.request {
+                Request::Deposit(_) => self.prepare_deposit(line, state),
+                // Its will must be stored before it is withdrawn.
+                Request::Close { .. } => !has_direct_deposits(state),
+                _ => true,
+            };
+            if !goes_on {
+                break;
+            }
+            let pending = &state.pending[state.submitted];
+            state.awaited(pending).for_each(|place| {
+                send(&mut self.attachments, &mut self.partitions, (line, place), state, pending)
+            });
+            state.submitted += 1;
+        }
+        true
+    }
+
+    /// Routes the next deposit, or refuses it. False: it must wait.
+    fn prepare_deposit(&mut self, line: Line, state: &mut LineState) -> bool {
+        let at = state.submitted;
+        if !self.knows_routes() && state.pending[at].route.is_none() {
+            if self.attachments.iter().all(|it| it.is_listed || !it.is_down) {
+                self.blocked.insert(line);
+                return false;
+            }
+            self.refuse(state, at);
+        }
+        // Probes for the later ones go out at once too.
+        let end = if self.settings.when_full == WhenFull::Refuse { state.pending.len() } else { at + 1 };
+        while state.routed.max(at) < end && self.knows_routes() {
+            state.routed = state.routed.max(at) + 1;
+            self.route(line, state, state.routed - 1);
+        }
+        let Pending { route: Some(route), is_refused: false, .. } = &state.pending[at] else { return true };
+        let is_first_forwarded =
+            route.is_forwarded && matches!(state.kind, Kind::Session(_, it) if !it.uses_outbox);
+        if route.probes.iter().flatten().next().is_some()
+            || (is_first_forwarded && has_direct_deposits(state))
+        {
+            return false;
+        }
+        if let Kind::Session(_, claim) = &mut state.kind {
+            claim.uses_outbox |= is_first_forwarded;
+        }
+        true
+    }
+
+    fn route(&mut self, line: Line, state: &mut LineState, at: usize) {
+        let Pending { number, request: Request::Deposit(deposit), route: None, is_refused: false } =
+            &state.pending[at]
+        else {
+            return;
+        };
+        let mut route = Route::default();
+        deposit.uri.iter().for_each(|uri| self.routes.matching(deposit.realm, uri, &mut route.targets));
+        for share in &deposit.shares {
+            let group = || self.attachments.by_hash(group_key(deposit.realm, &share.group));
+            route.shares.extend(share.member.map_or_else(group, |key| self.home(key)));
+        }
+        route.targets.extend_from_slice(&route.shares);
+        route.targets.sort_unstable();
+        route.targets.dedup();
+        let follows = || {
+            state
+                .pending
+                .range(state.submitted..at)
+                .rev()
+                .find_map(|it| it.route.as_ref())
+                .is_some_and(|it| it.is_forwarded)
+        };
+        route.is_forwarded = matches!(state.kind, Kind::Session(_, claim) if claim.uses_outbox || deposit.packet.is_some() || follows());
+        // All receivers get a message, or none does.
+        let needs_probe = self.settings.when_full == WhenFull::Refuse
+            && route.targets.len() > usize::from(!route.is_forwarded);
+        route.probes = needs_probe.then(|| route.targets.to_vec());
+        let is_down = |place: &Place| self.attachments[*place].is_down;
+        let is_hopeless = (needs_probe || !route.is_forwarded) && route.targets.iter().any(is_down);
+        for &place in route.probes.iter().flatten().filter(|_| !is_hopeless) {
+            self.tell(place, &probe(line, *number, deposit, &route, (place, &state.kind)));
+        }
+        state.pending[at].route = Some(route);
+        if is_hopeless {
+            self.refuse(state, at);
+        }
+    }
+
+    fn refuse(&mut self, state: &mut LineState, at: usize) {
+        state.pending[at].is_refused = true;
+        state.refused_last = state.refused_last.max(state.pending[at].number);
+        self.counters.refused += 1;
+    }
+
+    pub(super) fn refuse_stuck(&mut self, line: Line) {
+        let Some(mut state) = self.lines.remove(&line) else { return };
+        for at in 0..state.pending.len() {
+            let pending = &state.pending[at];
+            let Some(route) = pending.route.as_ref().filter(|_| !pending.is_refused) else { continue };
+            let direct = state.awaited(pending).filter(|_| !route.is_forwarded);
+            if direct
+                .chain(route.probes.iter().flatten().copied())
+                .any(|place| self.attachments[place].is_down)
+            {
+                self.refuse(&mut state, at);
+            }
+        }
+        self.lines.insert(line, state);
+        self.advance(line);
+    }
+
+    pub(super) fn send_again(&mut self, line: Line, places: &[Place]) {
+        let Some(state) = self.lines.get(&line) else { return };
+        let mut probes = Vec::new();
+        for (at, pending) in state.pending.iter().enumerate() {
+            for place in state.awaited(pending).filter(|place| at < state.submitted && places.contains(place))
+            {
+                send(&mut self.attachments, &mut self.partitions, (line, place), state, pending);
+            }
+            if let (Request::Deposit(deposit), Some(route)) = (&pending.request, &pending.route) {
+                let asked = route.probes.iter().flatten().filter(|place| places.contains(place));
+                probes.extend(
+                    asked.map(|&it| (it, probe(line, pending.number, deposit, route, (it, &state.kind)))),
+                );
+            }
+        }
+        probes.into_iter().for_each(|(place, probe)| self.tell(place, &probe));
+    }
+
+    /// Notes an answer of a partition. The caller [advances](Self::advance) the line.
+    pub(super) fn note_done(&mut self, place: Place, line: Line, number: u64) {
+        let Some(state) = self.lines.get_mut(&line).filter(|state| !matches!(state.kind, Kind::Unplaced))
+        else {
+            return;
+        };
+        match state.done.iter_mut().find(|(known, _)| *known == place) {
+            Some((_, last)) => *last = number.max(*last),
+            None => state.done.push((place, number)),
+        }
+    }
+
+    /// `has_room` is none for the refusal of a request that was submitted.
+    pub(super) fn note_verdict(&mut self, place: Place, line: Line, number: u64, has_room: Option<bool>) {
+        let Some(state) = self.lines.get_mut(&line).filter(|state| !matches!(state.kind, Kind::Unplaced))
+        else {
+            return;
+        };
+        let Ok(at) = state.pending.binary_search_by_key(&number, |pending| pending.number) else { return };
+        let pending = &mut state.pending[at];
+        let probes = pending.route.as_mut().and_then(|route| route.probes.as_mut());
+        match (has_room, probes) {
+            (Some(true), Some(probes)) => probes.retain(|asked| *asked != place),
+            (Some(false), Some(probes)) if probes.contains(&place) => pending.is_refused = true,
+            (None, _) => pending.is_refused = true,
+            (Some(_), _) => {}
+        }
+        state.refused_last = state.refused_last.max(if pending.is_refused { number } else { 0 });
+    }
+
+    pub(super) fn answer(&mut self, line: Line) {
+        if let Some(mut state) = self.lines.remove(&line) {
+            self.answer_from(line, &mut state);
+            self.lines.insert(line, state);
+        }
+    }
+
+    fn answer_from(&mut self, Line { shard, connection }: Line, state: &mut LineState) {
+        let mut done = None;
+        while state.submitted > 0 && state.awaited(&state.pending[0]).next().is_none() {
+            let Pending { number, route, is_refused, .. } =
+                state.pending.pop_front().expect("it was submitted");
+            (state.submitted, state.routed) = (state.submitted - 1, state.routed.saturating_sub(1));
+            done = (!is_refused).then_some(number);
+            self.counters.deposited += u64::from(route.is_some() && !is_refused);
+            if is_refused {
+                self.shards.send(shard, Down::Refused { connection, number });
+            }
+        }
+        done.into_iter().for_each(|number| self.shards.send(shard, Down::Done { connection, number }));
+        if state.pending.is_empty() {
+            state.pending.shrink_to(if matches!(state.kind, Kind::Common) {
+                COMMON_REQUESTS_KEPT
+            } else {
+                0
+            });
+        }
+    }
+}
+
+fn has_direct_deposits(state: &LineState) -> bool {
+    let is_direct = |pending: &&Pending| pending.route.as_ref().is_some_and(|route| !route.is_forwarded);
+    state
+        .pending
+        .range(..state.submitted)
+        .filter(is_direct)
+        .any(|pending| state.awaited(pending).next().is_some())
+}
+
+fn envelope<'a>(deposit: &'a Deposit, route: &Route, (place, kind): (Place, &Kind)) -> Envelope<&'a str> {
+    let Deposit { realm, ref uri, ref shares, qos, retain, expires_ms, .. } = *deposit;
+    let shares =
+        shares.iter().zip(&route.shares).filter(|(_, it)| **it == place).map(|(it, _)| it.clone()).collect();
+    let publisher =
+        if let Kind::Session(own, claim) = kind { (*own == place).then_some(claim.key) } else { None };
+    Envelope { realm, uri: uri.as_deref(), shares, bequest: None, qos, retain, expires_ms, publisher }
+}
+
+fn probe(line: Line, number: u64, deposit: &Deposit, route: &Route, target: (Place, &Kind)) -> Tell {
+    Tell::Probe(line, number, envelope(deposit, route, target).into_owned(), deposit.body.0.len() as u32)
+}
+
+fn send(
+    attachments: &mut Attachments,
+    partitions: &mut Partitions<Partition>,
+    (line, place): (Line, Place),
+    state: &LineState,
+    Pending { number, request, route, .. }: &Pending,
+) {
+    let (number, refused_last) = (*number, state.refused_last.min(number - 1));
+    let claim = if let Kind::Session(_, claim) = state.kind { Some(claim) } else { None };
+    if let (Request::Deposit(deposit), Some(route @ Route { is_forwarded: false, .. })) = (request, route) {
+        let (sender, is_promised) = (claim.map(|claim| claim.sender), route.probes.is_some());
+        let envelope = envelope(deposit, route, (place, &state.kind));
+        return attachments.send(partitions, place, |batch| {
+            let payload = batch.payload(&deposit.body.0);
+            Command::Deposit { line, number, sender, refused_last, is_promised, envelope, payload }
+        });
+    }
+    let Some(claim) = claim else { return };
+    let command = |step| Command::Request { key: claim.key, line, number, refused_last, step };
+    if let Request::Acknowledged(packet) = *request {
+        return attachments.send_lazily(partitions, place, claim.window, command(Step::Acknowledged(packet)));
+    }
+    let mut envelopes = Vec::new();
+    if let (Request::Deposit(deposit), Some(route)) = (request, route) {
+        let of = |&target: &Place| {
+            (attachments[target].id, envelope(deposit, route, (target, &state.kind)).into_owned())
+        };
+        envelopes.extend(route.targets.iter().map(of));
+    }
+    attachments.send(partitions, place, |batch| command(step(request, envelopes, batch)));
+}
+
+fn step(request: &Request, envelopes: Vec<(PartitionId, Envelope<String>)>, batch: &mut Batch) -> Step {
+    match *request {
+        Request::Deposit(Deposit { packet, ref body, .. }) => {
+            Step::Forward { packet, envelopes, payload: batch.payload(&body.0) }
+        }
+        Request::Subscribe(ref filters) => Step::Subscribe(filters.clone()),
+        Request::Unsubscribe(ref texts) => Step::Unsubscribe(texts.clone()),
+        Request::Hold(packet) => Step::Hold(packet),
+        Request::Free(packet) => Step::Free(packet),
+        Request::Received(packet) => Step::Received(packet),
+        Request::Acknowledged(packet) => Step::Acknowledged(packet),
+        Request::Skipped(packet) => Step::Skipped(packet),
+        Request::Sent(Delivery { packet, qos, retain, ref identifiers, ref body, .. }) => {
+            let options = Options { qos, retain, expires_ms: 0, identifiers: identifiers.clone() };
+            Step::Sent { packet, options, payload: batch.payload(&body.0) }
+        }
+        Request::Close { expiry_s, with_will } => Step::Close { expiry_s, with_will },
+    }
+}
+
+const COMMON_REQUESTS_KEPT: usize = 4_096;

@@ -1,0 +1,115 @@
+//! Which partitions have which interests. A node knows no more of the sessions that it has no replica of.
+
+use base::ids::RealmId;
+use base::pattern::PatternMap;
+use foldhash::HashMap;
+use model::inbox::Interest;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A partition's index in the gateway's tables.
+pub type Place = u16;
+pub type Places = SmallVec<[Place; 8]>;
+
+/// Each with the number of the partition's list that named the interest last.
+type Marks = SmallVec<[(Place, u16); 4]>;
+
+#[derive(Default)]
+pub struct Routes {
+    clients: HashMap<u64, Marks>,
+    filters: BTreeMap<RealmId, PatternMap<Marks>>,
+    groups: BTreeMap<Interest, Marks>,
+    /// Interests that have appeared or vanished since the last look.
+    pub news: Vec<(Interest, bool)>,
+    /// The keys of clients that have a session in several partitions.
+    pub twins: BTreeSet<u64>,
+}
+
+impl Routes {
+    /// `list`: none if the interest has vanished.
+    pub fn set(&mut self, interest: Interest, place: Place, list: Option<u16>) {
+        let change = |marks: &mut Marks| {
+            let existed = !marks.is_empty();
+            marks.retain(|(marked, _)| *marked != place);
+            marks.extend(list.map(|list| (place, list)));
+            (existed, marks.len())
+        };
+        let (existed, count) = match &interest {
+            Interest::Client(key) => {
+                let (existed, count) = change(self.clients.entry(*key).or_default());
+                if count == 0 {
+                    self.clients.remove(key);
+                }
+                let _ = if count > 1 { self.twins.insert(*key) } else { self.twins.remove(key) };
+                (existed, count)
+            }
+            Interest::Filter { realm, policy, pattern, group: None } => {
+                let patterns = self.filters.entry(*realm).or_default();
+                let mut marks = patterns.remove(*policy, pattern).unwrap_or_default();
+                let changed = change(&mut marks);
+                if !marks.is_empty() {
+                    patterns.insert(*policy, pattern, marks);
+                } else if patterns.is_empty() {
+                    self.filters.remove(realm);
+                }
+                changed
+            }
+            Interest::Filter { .. } | Interest::Everything => {
+                let mut marks = self.groups.remove(&interest).unwrap_or_default();
+                let changed = change(&mut marks);
+                self.groups.extend((!marks.is_empty()).then(|| (interest.clone(), marks)));
+                changed
+            }
+        };
+        if existed != (count > 0) {
+            self.news.push((interest, count > 0));
+        }
+    }
+
+    /// Drops the interests of a partition that this list has not named.
+    pub fn end_list(&mut self, place: Place, list: u16) {
+        let is_stale = |marks: &Marks| marks.iter().any(|it| it.0 == place && it.1 != list);
+        self.select(is_stale).into_iter().for_each(|interest| self.set(interest, place, None));
+    }
+
+    pub fn all(&self) -> Vec<Interest> {
+        self.select(|_| true)
+    }
+
+    fn select(&self, is_wanted: impl Fn(&Marks) -> bool) -> Vec<Interest> {
+        let clients = self.clients.iter().filter(|(_, marks)| is_wanted(marks));
+        let mut found: Vec<_> = clients.map(|(key, _)| Interest::Client(*key)).collect();
+        for (&realm, patterns) in &self.filters {
+            let wanted = patterns.iter().filter(|(.., marks)| is_wanted(marks));
+            let interest = |(policy, it, _): (_, &str, _)| Interest::Filter {
+                realm,
+                policy,
+                pattern: it.into(),
+                group: None,
+            };
+            found.extend(wanted.map(interest));
+        }
+        found.extend(self.groups.iter().filter(|(_, marks)| is_wanted(marks)).map(|(it, _)| it.clone()));
+        found
+    }
+
+    pub fn client_count(&self) -> usize {
+        self.clients.len()
+    }
+
+    pub fn places_of(&self, key: u64) -> impl Iterator<Item = Place> {
+        self.clients.get(&key).into_iter().flatten().map(|(place, _)| *place)
+    }
+
+    /// It may name a place twice.
+    pub fn matching(&self, realm: RealmId, uri: &str, places: &mut Places) {
+        if let Some(patterns) = self.filters.get(&realm) {
+            patterns.for_each_match(uri, |_, _, marks| places.extend(marks.iter().map(|(place, _)| *place)));
+        }
+    }
+
+    pub fn has_group(&self, its_realm: RealmId, name: &str) -> bool {
+        let is_it = |it: &Interest| matches!(it, Interest::Filter { realm, group: Some(group), .. } if *realm == its_realm && group == name);
+        self.groups.keys().any(is_it)
+    }
+}

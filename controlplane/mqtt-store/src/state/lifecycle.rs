@@ -1,0 +1,204 @@
+//! The beginning and the end of sessions: expiry, wills, removal, and making room.
+
+use crate::command::{Bequest, Envelope, Options};
+use crate::state::Partition;
+use crate::state::core::{Core, envelope_of};
+use crate::state::queue::Item;
+use crate::state::session::Session;
+use base::ids::RealmId;
+use model::inbox::{Interest, PACKET_ID_MAX, Reason};
+use partitions::PartitionId;
+use partitions::log::Span;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+impl Partition {
+    /// Enters a session in the indexes. Its messages count in the usage already.
+    pub(super) fn insert(&mut self, session: Box<Session>) {
+        let (core, owner) = (&mut self.core, (session.realm, session.key));
+        session.filters.iter().for_each(|filter| core.index.replace(owner, None, Some(filter)));
+        core.index.table_bytes += weight(&session) + session.will.map_or(0, |(_, span)| span.bytes.into());
+        core.timers.extend(session.timer_ms.map(|due| (due, session.key)));
+        core.holders.extend(session.holder.iter().map(|it| ((it.node, it.line), session.key)));
+        if session.is_of_client() {
+            core.index.count(Interest::Client(session.key), true);
+            self.names.insert((session.realm, session.name.clone()));
+        }
+        core.effects
+            .groups
+            .extend((core.effects.is_leading && session.group().is_some()).then_some(session.key));
+        self.sessions.insert(session.key, session);
+    }
+
+    /// Ends a session and publishes its will.
+    pub(super) fn end(&mut self, key: u64, reason: Reason) {
+        let Some(mut session) = self.sessions.remove(&key) else { return };
+        let core = &mut self.core;
+        session.dismiss(core, reason);
+        publish_will(&mut session, core);
+        for sent in std::mem::take(&mut session.to_repeat) {
+            core.usage.remove(&sent.item);
+            core.effects.count(|it| &mut it.dropped_ended, u64::from(!sent.is_received));
+        }
+        std::iter::from_fn(|| session.queue.pop()).for_each(|item| core.give_back(session.realm, item, true));
+        session
+            .filters
+            .iter()
+            .for_each(|filter| core.index.replace((session.realm, key), Some(filter), None));
+        core.index.table_bytes -= weight(&session);
+        session.timer_ms.into_iter().for_each(|due| _ = core.timers.remove(&(due, key)));
+        core.effects.groups.remove(&key);
+        if session.is_of_client() {
+            core.index.count(Interest::Client(key), false);
+            self.names.remove(&(session.realm, session.name));
+        }
+    }
+
+    /// Ends a session without its will.
+    pub(super) fn remove(&mut self, key: u64) {
+        self.sessions.get_mut(&key).into_iter().for_each(|session| session.set_will(&mut self.core, None));
+        self.end(key, Reason::Removed);
+    }
+
+    pub(super) fn purge(&mut self, owners: &[(RealmId, Option<String>)]) {
+        let owners: BTreeSet<_> = owners.iter().map(|(realm, user)| (*realm, user.as_deref())).collect();
+        let is_owned =
+            |it: &Session| [None, Some(&*it.user)].iter().any(|user| owners.contains(&(it.realm, *user)));
+        // A group's queue has no user.
+        let goes =
+            |it: &Session| is_owned(it) && (it.group().is_none() || owners.contains(&(it.realm, None)));
+        let keys: Vec<u64> =
+            self.sessions.values().filter(|it| goes(it)).map(|session| session.key).collect();
+        keys.into_iter().for_each(|key| self.remove(key));
+    }
+
+    /// Ends a session's connection.
+    pub(super) fn detach(&mut self, key: u64, reason: Reason) {
+        self.sessions.get_mut(&key).into_iter().for_each(|session| session.dismiss(&mut self.core, reason));
+        self.review(key, reason);
+    }
+
+    /// Publishes the will and ends the session if their time has come.
+    pub(super) fn review(&mut self, key: u64, reason: Reason) {
+        let Some(session) = self.sessions.get_mut(&key) else { return };
+        let (core, is_empty) = (&mut self.core, session.queue.front().is_none());
+        let is_due = |time: Option<u64>, now_ms| time.is_some_and(|time| time <= now_ms);
+        let is_expired = is_due(session.expires_ms(), core.now_ms);
+        if is_expired
+            && session.heir.is_some()
+            && (!is_empty || core.outbox.has_through(session.forwarded_last))
+        {
+            session.left_ms = core.now_ms;
+        } else if is_expired || (is_empty && session.group().is_some()) {
+            let counts = is_expired && session.expiry_s > 0 && session.heir.is_none();
+            core.effects.count(|it| &mut it.sessions_expired, counts.into());
+            return self.end(key, reason);
+        } else if is_due(session.will_ms(), core.now_ms) {
+            publish_will(session, core);
+        }
+        session.schedule(core);
+        core.effects.to_pack.extend((core.effects.is_leading && session.wants_packing()).then_some(key));
+    }
+
+    /// Handles a slice of the expired timers. Returns the work.
+    pub(super) fn tick(&mut self) -> usize {
+        let (now_ms, mut work) = (self.core.now_ms, 0);
+        while work < TICK_WORK_MAX
+            && let Some(&(_, key)) = self.core.timers.first().filter(|(due, _)| *due <= now_ms)
+        {
+            self.core.timers.pop_first();
+            let Some(session) = self.sessions.get_mut(&key) else { continue };
+            work += SESSION_WORK + session.queue.items().count();
+            session.timer_ms = None;
+            session.expire_items(&mut self.core);
+            self.review(key, Reason::Asked);
+        }
+        if self.sweep_ms().is_some_and(|due| due <= now_ms) {
+            self.swept_ms = now_ms;
+            self.senders.retain(|_, sender| sender.is_recent(now_ms));
+            let expired = self.core.outbox.expire(&mut self.core.usage, now_ms);
+            self.core.effects.count(|it| &mut it.dropped_expired, expired);
+        }
+        work
+    }
+
+    fn sweep_ms(&self) -> Option<u64> {
+        let has_any = !self.senders.is_empty() || !self.core.outbox.is_empty();
+        has_any.then_some(self.swept_ms.saturating_add(SWEEP_PERIOD_MS))
+    }
+
+    pub(super) fn tick_ms(&self) -> Option<u64> {
+        self.core.timers.first().map(|(due, _)| *due).into_iter().chain(self.sweep_ms()).min()
+    }
+
+    /// Takes from the longest queues first, and never a queue's last message.
+    pub(super) fn trim(&mut self, level: u64, mut bytes: u64) {
+        let mut long: Vec<_> =
+            self.sessions.values_mut().filter(|it| it.queue.fill().weight() > level).collect();
+        long.sort_by_key(|session| Reverse(session.queue.fill().weight()));
+        for session in long {
+            let before = session.queue.fill().messages;
+            while bytes > 0
+                && session.queue.fill().weight() > level
+                && session.queue.fill().messages > 1
+                && let Some(dropped) = session.queue.drop_oldest(&mut self.core.usage)
+            {
+                bytes = bytes.saturating_sub(dropped.weight());
+            }
+            if let dropped @ 1.. = before - session.queue.fill().messages {
+                session.note_full(&mut self.core, dropped as u64);
+            }
+        }
+    }
+
+    /// The session keeps its filters for a while, until the nodes know them from the heir.
+    pub(super) fn absorb(&mut self, key: u64, heir: PartitionId) {
+        let Some(session) =
+            self.sessions.get_mut(&key).filter(|it| it.heir.is_none() && heir != self.core.id)
+        else {
+            return;
+        };
+        let core = &mut self.core;
+        session.dismiss(core, Reason::Interrupted);
+        session.set_will(core, None);
+        (session.heir, session.left_ms, session.expiry_s) = (Some(heir), core.now_ms, ABSORBING_S);
+        let options = Options { expires_ms: core.capped(None), ..Options::default() };
+        let bequest = Some(Box::new(Bequest::Filters(key, session.filters.clone())));
+        let envelope = Envelope { bequest, ..envelope_of(session.realm, &options) };
+        let item = Item::new(Span::default(), options, None, false);
+        core.usage.add(&item);
+        core.forward(heir, envelope, item);
+        session.forwarded_last = core.outbox.sequence_last;
+        session.flight = Default::default();
+        for sent in std::mem::take(&mut session.to_repeat) {
+            // The others are packets that a shard has sent, or have reached the client.
+            if sent.packet <= PACKET_ID_MAX && !sent.is_received {
+                session.bequeath(core, heir, sent.item);
+            } else {
+                core.usage.remove(&sent.item);
+            }
+        }
+        session.deliver(core);
+        session.schedule(core);
+    }
+}
+
+fn publish_will(session: &mut Session, core: &mut Core) {
+    let Some((_, span)) = session.will else { return };
+    session.set_will(core, None);
+    let item = Item::new(span, Options { expires_ms: core.capped(None), ..Options::default() }, None, false);
+    core.usage.add(&item);
+    core.outbox.push_will((session.realm, session.key), item);
+    core.effects.count(|it| &mut it.wills, 1);
+}
+
+/// The share of a session in the table bytes, without its filters and its will.
+fn weight(session: &Session) -> u64 {
+    SESSION_BYTES + 2 * (session.name.len() + session.user.len()) as u64
+}
+
+const SESSION_BYTES: u64 = 512;
+pub const SESSION_WORK: usize = 20;
+const TICK_WORK_MAX: usize = 20_000;
+const SWEEP_PERIOD_MS: u64 = 600_000;
+const ABSORBING_S: u32 = 5;

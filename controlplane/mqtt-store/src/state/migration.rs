@@ -1,0 +1,200 @@
+//! Takes [imports](crate::import) into a partition.
+
+use crate::event::Event;
+use crate::import::{self, Import, Message, Rank, Receiver};
+use crate::state::queue::Item;
+use crate::state::session::{Holder, Sent, Session, Watermark, flight_of};
+use crate::state::{DataPlane, Partition};
+use base::ids::NodeId;
+use model::inbox::{PACKET_ID_MAX, client_key};
+use partitions::log::Span;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Migration {
+    /// The nodes without which the partition serves nobody, each with whether its sessions are here.
+    awaited: BTreeMap<NodeId, bool>,
+    active: BTreeSet<NodeId>,
+    /// The id of each node's last complete export.
+    done: BTreeMap<NodeId, u64>,
+    /// Id and rank of the imported sessions, by key.
+    origins: BTreeMap<u64, (u64, Rank)>,
+    /// The last sequence of each stream of messages.
+    taken: BTreeMap<(u64, u64), u64>,
+}
+
+impl Migration {
+    pub fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.awaited.keys().copied()
+    }
+
+    pub fn is_running(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    pub fn give_up(&mut self, node: NodeId) {
+        self.awaited.remove(&node);
+        if self.awaited.is_empty() && self.active.is_empty() {
+            (self.origins, self.taken) = Default::default();
+        }
+    }
+
+    /// Of a node that comes after the others, only the sessions that it served count. Its copies are outdated.
+    fn takes(&self, node: NodeId, is_owner: bool) -> bool {
+        self.active.contains(&node) && (is_owner || self.awaited.contains_key(&node))
+    }
+}
+
+impl Partition {
+    pub(super) fn import(&mut self, node: NodeId, import: Import<Span>) {
+        let migration = &mut self.migration;
+        match import {
+            Import::Begin(id, nodes) if migration.done.get(&node) != Some(&id) => {
+                let is_first =
+                    migration.done.is_empty() && migration.active.is_empty() && self.data_planes.is_empty();
+                if is_first || migration.is_running() {
+                    for named in nodes.into_iter().chain([node]).filter(|it| !migration.done.contains_key(it))
+                    {
+                        migration.awaited.entry(named).or_default();
+                    }
+                }
+                migration.active.insert(node);
+            }
+            Import::Session(session) if migration.takes(node, session.is_owner) => {
+                self.import_session(node, *session)
+            }
+            Import::Message(message) if migration.takes(node, message.is_owner) => {
+                self.import_message(*message)
+            }
+            Import::Common(holder) if migration.awaited.contains_key(&node) => {
+                if let Some(data_plane) = self.data_plane_of(&holder) {
+                    data_plane.commons.insert(holder.line, watermark(&holder));
+                }
+            }
+            Import::SessionsDone => {
+                migration.awaited.get_mut(&node).into_iter().for_each(|is_here| *is_here = true)
+            }
+            Import::End(id) => {
+                migration.active.remove(&node);
+                migration.done.insert(node, id);
+                migration.give_up(node);
+            }
+            Import::Mark => {
+                let are_sessions_here = migration.awaited.values().all(|is_here| *is_here);
+                self.core.effects.emit(node, &Event::Imported(are_sessions_here));
+            }
+            Import::Begin(..) | Import::Session(_) | Import::Message(_) | Import::Common(_) => {}
+        }
+    }
+
+    /// None: the holder's data plane has been replaced.
+    fn data_plane_of(&mut self, holder: &import::Holder) -> Option<&mut DataPlane> {
+        let new = || DataPlane { epoch: holder.epoch, ..DataPlane::default() };
+        Some(self.data_planes.entry(holder.node).or_insert_with(new)).filter(|it| it.epoch == holder.epoch)
+    }
+
+    fn import_session(&mut self, node: NodeId, imported: import::Session<Span>) {
+        let key = client_key(imported.realm, &imported.client);
+        match self.migration.origins.get(&key).copied() {
+            Some((_, rank)) if rank >= imported.rank => return,
+            Some((id, _)) => {
+                self.discard(key);
+                self.migration.taken.retain(|(receiver, _), _| *receiver != id);
+            }
+            None => {}
+        }
+        self.migration.origins.insert(key, (imported.id, imported.rank));
+        self.migration
+            .taken
+            .extend(imported.taken.iter().map(|&(source, last)| ((imported.id, source), last)));
+        let holder = imported.holder.filter(|holder| {
+            let is_free = !self.core.holders.contains_key(&(holder.node, holder.line));
+            self.migration.awaited.contains_key(&node) && is_free && self.data_plane_of(holder).is_some()
+        });
+        let core = &mut self.core;
+        if let Some(session) = self.sessions.get_mut(&key) {
+            // The client has had a new session since. It gets the old filters and messages too.
+            for filter in imported.filters {
+                if session.filter(&filter.text).is_err() {
+                    session.set_filter(core, filter);
+                }
+            }
+            return;
+        }
+        let mut session = Session::new(key, imported.realm, imported.client, imported.user);
+        session.filters = imported.filters;
+        session.filters.sort_by(|one, other| one.text.cmp(&other.text));
+        session.filters.dedup_by(|one, other| one.text == other.text);
+        (session.held, session.will) = (imported.held.into_iter().collect(), imported.will);
+        (session.expiry_s, session.dropped) = (imported.expiry_s, imported.dropped);
+        session.left_ms = if imported.holder.is_some() { core.now_ms } else { imported.left_ms };
+        session.packets_given = u64::from(PACKET_ID_MAX) + u64::from(imported.packet_last);
+        session.holder = holder.map(|it| {
+            let mut holder = Holder::new((it.node, it.line), 0, it.window, core.now_ms);
+            // The session's own partition knows which of its publications are done.
+            (holder.requests, holder.uses_outbox) = (watermark(&it), true);
+            holder.sequence_last = imported.sequence_last;
+            holder
+        });
+        session.schedule(core);
+        self.insert(session);
+    }
+
+    /// Removes an outdated import without a trace.
+    fn discard(&mut self, key: u64) {
+        let Some(session) = self.sessions.get_mut(&key) else { return };
+        session.items().for_each(|item| self.core.usage.remove(item));
+        (session.queue, session.to_repeat, session.flight) = Default::default();
+        session.holder.take().into_iter().for_each(|it| _ = self.core.holders.remove(&(it.node, it.line)));
+        self.remove(key);
+    }
+
+    fn import_message(&mut self, message: Message<Span>) {
+        let Message { stream, sequence, realm, receiver, options, is_shared, payload, .. } = message;
+        let is_outranked = |key, rank| self.migration.origins.get(key) != Some(&(stream.0, rank));
+        if matches!(&receiver, Receiver::Own { key, rank, .. } if is_outranked(key, *rank)) {
+            return;
+        }
+        let last = self.migration.taken.entry(stream).or_default();
+        if std::mem::replace(last, sequence.max(*last)) >= sequence {
+            return;
+        }
+        let (key, group, sent) = match receiver {
+            Receiver::Own { key, group, sent, .. } => (key, group, sent),
+            Receiver::Session(key) => (key, None, None),
+            Receiver::Group(group) => {
+                return self.give_to_group(realm, &group, Item::new(payload, options, None, is_shared));
+            }
+            Receiver::Will => {
+                let item = Item::new(payload, options, None, is_shared);
+                self.core.usage.add(&item);
+                return self.core.outbox.push_will((realm, 0), item);
+            }
+        };
+        let (core, item) = (&mut self.core, Item::new(payload, options, group, is_shared));
+        core.usage.add(&item);
+        let Some(session) = self.sessions.get_mut(&key) else { return core.give_back(realm, item, true) };
+        let is_imported = session.holder.as_ref().is_none_or(|holder| holder.generation == 0);
+        match sent {
+            Some(sent) if is_imported && session.sent().all(|it| it.packet != sent.packet) => {
+                let import::Sent { packet, is_received, is_of_shard } = sent;
+                let sent = Sent { item, packet, sequence, given: 0, is_duplicate: true, is_received };
+                session.flight.add(flight_of(&sent));
+                match &mut session.holder {
+                    Some(holder) if is_of_shard => holder.sent_by_shard.push_back(sent),
+                    Some(holder) => holder.send(sent),
+                    None => session.to_repeat.push_back(sent),
+                }
+            }
+            Some(sent) if sent.is_received || sent.packet > PACKET_ID_MAX => core.usage.remove(&item),
+            _ if item.group().is_some() && session.holder.is_none() => core.give_back(realm, item, true),
+            // Limits apply from the next message on, so that a migration drops nothing.
+            _ => session.enqueue(core, item),
+        }
+    }
+}
+
+fn watermark(holder: &import::Holder) -> Watermark {
+    Watermark { last: holder.request_last, refused_last: holder.refused_last }
+}

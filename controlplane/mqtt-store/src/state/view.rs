@@ -1,0 +1,88 @@
+//! A partition as its node's gateway and operators see it.
+
+use crate::event::Query;
+use crate::state::Partition;
+use crate::state::session::Session;
+use crate::values::{Counters, Listed, Queue, Status};
+use base::ids::NodeId;
+use model::inbox::{Interest, client_key};
+use partitions::PartitionId;
+
+impl Partition {
+    pub(crate) fn id(&self) -> PartitionId {
+        self.core.id
+    }
+
+    /// The sessions of clients.
+    pub fn session_count(&self) -> usize {
+        self.names.len()
+    }
+
+    /// None: they are not complete.
+    pub(crate) fn interests(&self) -> Option<impl Iterator<Item = &Interest>> {
+        (!self.migration.is_running()).then(|| self.core.index.interests(None))
+    }
+
+    /// The size of the messages, and that of names, filters and wills.
+    pub(crate) fn weights(&self) -> (u64, u64) {
+        (self.core.usage.weight(), self.core.index.table_bytes)
+    }
+
+    /// The sizes of the queues that could make room.
+    pub(crate) fn queue_weights(&self) -> impl Iterator<Item = u64> {
+        let fills = self.sessions.values().map(|session| session.queue.fill());
+        fills.filter(|fill| fill.messages > 1).map(|fill| fill.weight())
+    }
+
+    pub(crate) fn take_counters(&mut self) -> Counters {
+        std::mem::take(&mut self.core.effects.counters)
+    }
+
+    /// `node` is given as their owner.
+    pub(crate) fn list(&self, node: NodeId, Query { realm, from, prefix, limit }: &Query) -> Vec<Listed> {
+        let names = self.names.range((*realm, from.max(prefix).clone())..);
+        let names = names.take_while(|(its_realm, name)| its_realm == realm && name.starts_with(prefix));
+        let sessions = names.filter_map(|(_, name)| self.sessions.get(&client_key(*realm, name)));
+        sessions
+            .filter(|session| session.heir.is_none())
+            .take(*limit)
+            .map(|session| listed(node, session))
+            .collect()
+    }
+
+    /// Adds the figures of a leader. Takes time in proportion to the sessions.
+    pub(crate) fn describe(&self, wall_ms: u64, status: &mut Status) {
+        let forwarding = self.core.outbox.letters() as u64;
+        status.forwarding += forwarding;
+        status.queued += self.core.usage.messages - forwarding;
+        status.owned += self.names.len() as u64;
+        for session in self.core.holders.values().filter_map(|key| self.sessions.get(key)) {
+            let Some(holder) = session.holder.as_ref().filter(|_| session.is_of_client()) else { continue };
+            status.connected += 1;
+            status.stalled +=
+                u64::from(session.fill().messages > 0 && holder.progress_ms + STALLED_MS <= wall_ms);
+        }
+    }
+}
+
+fn listed(owner: NodeId, session: &Session) -> Listed {
+    let unacknowledged = session.sent().count();
+    Listed {
+        realm: session.realm,
+        client: session.name.clone(),
+        user: session.user.clone(),
+        owner,
+        copy: None,
+        filters: session.filters.iter().map(|filter| (filter.text.clone(), filter.qos)).collect(),
+        queue: Some(Queue {
+            is_connected: session.holder.is_some(),
+            messages: session.queue.fill().messages + unacknowledged,
+            bytes: session.fill().bytes,
+            unacknowledged,
+            dropped: session.dropped,
+            expires_ms: session.expires_ms(),
+        }),
+    }
+}
+
+const STALLED_MS: u64 = 60_000;

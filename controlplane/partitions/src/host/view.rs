@@ -1,0 +1,142 @@
+//! The partitions as their user and operators see them.
+
+use crate::host::Partitions;
+use crate::ids::{PartitionId, SetId};
+use crate::machine::Machine;
+use crate::values::{Counters, Health, Intent, PartitionView, REPLICAS, ReplicaView};
+use base::ids::NodeId;
+use consensus::engine::RaftMember;
+use std::time::Instant;
+
+impl<M: Machine> Partitions<M> {
+    pub fn node(&self) -> NodeId {
+        self.shared.peers.node
+    }
+
+    pub fn now(&self) -> Instant {
+        self.shared.now
+    }
+
+    /// The primary one is first.
+    pub fn sets(&self) -> &[SetId] {
+        &self.shared.peers.own.sets
+    }
+
+    pub fn partition_ids(&self) -> Vec<PartitionId> {
+        self.sets().iter().flat_map(|set| set.partitions()).collect()
+    }
+
+    /// Those of the other nodes that are up.
+    pub fn intents(&self) -> impl Iterator<Item = (NodeId, Intent)> {
+        let peers = &self.shared.peers;
+        peers.others.keys().filter_map(|&node| Some((node, peers.status(node)?.intent)))
+    }
+
+    /// Whether every node that frames reach has told its status.
+    pub fn are_all_known(&self) -> bool {
+        self.shared.peers.are_all_known()
+    }
+
+    /// The cluster's wall clock.
+    pub fn wall_ms(&self) -> u64 {
+        self.shared.cx().wall_ms
+    }
+
+    /// The machines of this node's replicas, each with its partition's number of voters.
+    pub fn machines(&mut self) -> impl Iterator<Item = (&mut M, usize)> {
+        let states = self.replicas.values_mut().map(|replica| &mut replica.state);
+        states.map(|state| (&mut state.machine, state.placement.roster.voters().count()))
+    }
+
+    /// This node's replica, which may be behind the leader.
+    pub fn machine(&self, id: PartitionId) -> Option<&M> {
+        self.replicas.get(&id).filter(|replica| replica.is_caught_up()).map(|replica| &replica.state.machine)
+    }
+
+    pub fn leads(&self, id: PartitionId) -> bool {
+        self.replicas.get(&id).is_some_and(|replica| replica.leads())
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// For a node that stops: whether the others can go on without it, as far as they ever can.
+    pub fn has_handed_over(&self) -> bool {
+        let peers = &self.shared.peers;
+        self.replicas.values().all(|replica| {
+            let roster = &replica.state.placement.roster;
+            let has_heir = roster.voters().any(|it| it.node != peers.node && peers.is_fit(it.node));
+            let is_needed =
+                replica.leads() || (roster.members.len() == 2 && roster.is_voter(replica.state.member));
+            let is_demoted =
+                peers.placement(replica.id).is_some_and(|it| !it.roster.is_voter(replica.state.member));
+            !has_heir || !is_needed || is_demoted
+        })
+    }
+
+    pub fn can_take_replicas(&self, node: NodeId) -> bool {
+        let peers = &self.shared.peers;
+        peers.is_fit(node)
+            && peers.status(node).is_some_and(|it| !it.intent.is_leaving && !it.intent.is_short_of_room)
+    }
+
+    /// Whether this node's stop leaves a partition without a majority.
+    pub fn needs_this_node(&self, id: PartitionId) -> bool {
+        let peers = &self.shared.peers;
+        let stays = |member: &RaftMember| member.node != peers.node && peers.is_fit(member.node);
+        peers.placement(id).is_some_and(|placement| !placement.roster.has_majority(stays))
+    }
+
+    /// For a node that leaves: whether another one stays, and the partitions that still have a replica here.
+    pub fn evacuation(&self) -> (bool, Vec<PartitionView>) {
+        let mut views = self.view();
+        views.retain(|view| view.has_replica_on(self.node()) || view.replicas.is_empty());
+        // These change without any progress.
+        views.iter_mut().for_each(|view| view.bytes = 0);
+        views.iter_mut().flat_map(|view| &mut view.replicas).for_each(|replica| replica.lag = None);
+        (self.intents().any(|(_, intent)| !intent.is_leaving), views)
+    }
+
+    pub fn view(&self) -> Vec<PartitionView> {
+        self.partition_ids().into_iter().map(|id| self.view_of(id)).collect()
+    }
+
+    pub fn view_of(&self, id: PartitionId) -> PartitionView {
+        let peers = &self.shared.peers;
+        let leader = peers.leader(id);
+        let placement = leader.map(|(_, report)| &report.placement).or(peers.placement(id));
+        let members = placement.iter().flat_map(|placement| &placement.roster.members);
+        let replicas: Vec<_> = (members.enumerate())
+            .map(|(at, member)| ReplicaView {
+                node: member.node,
+                is_voter: member.is_voter,
+                is_working: (peers.status(member.node).filter(|status| !status.is_disk_failing))
+                    .is_some_and(|status| status.report(id).is_some_and(|it| it.member == member.id)),
+                lag: leader.and_then(|(_, report)| report.figures.lags.get(at).copied()),
+            })
+            .collect();
+        let voters = replicas.iter().filter(|replica| replica.is_voter);
+        let (working, voters) = (voters.clone().filter(|it| it.is_working).count(), voters.count());
+        let staying =
+            peers.up.iter().filter(|node| peers.status(**node).is_some_and(|it| !it.intent.is_leaving));
+        let health = match leader {
+            Some(_) if 2 * working <= voters => Health::Unavailable,
+            Some(_) if working < replicas.len().max(staying.count()).min(REPLICAS) => Health::Degraded,
+            Some(_) => Health::Healthy,
+            None => Health::Unavailable,
+        };
+        let moving = placement.and_then(|placement| placement.moving);
+        PartitionView {
+            id,
+            health,
+            leader: leader.map(|(node, _)| node),
+            replicas,
+            is_target_up: moving.and_then(|moving| moving.to).is_some_and(|node| peers.is_fit(node)),
+            moving_from: moving.and_then(|moving| moving.from),
+            moving_to: moving.and_then(|moving| moving.to),
+            is_paused: placement.is_some_and(|placement| placement.is_paused),
+            bytes: leader.or(peers.reports(id).next()).map_or(0, |(_, report)| report.figures.bytes),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Messages between the partitions of two nodes.
+
+use crate::ids::{PartitionId, SetId};
+use crate::log::{EntryId, Span};
+use crate::placement::Placement;
+use crate::values::{Intent, Order};
+use base::ids::NodeId;
+use consensus::engine::{self, Blob, MemberId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub enum Message {
+    Status(Box<Status>),
+    /// Shows that the sender is alive, and that no frame before it was lost.
+    Beat {
+        wall_ms: u64,
+    },
+    /// Frames to the sender were lost. It has ended all attachments with the receiver, and needs its status.
+    Lost,
+    /// An operator has declared this node gone for good.
+    Forget(NodeId),
+    About(PartitionId, Note),
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Note {
+    Raft {
+        generation: u64,
+        from: MemberId,
+        message: engine::Message,
+    },
+    /// The receiver fetches the live payloads that it lacks, and then installs the state.
+    Snapshot(Box<Offer>),
+    Fetch {
+        spans: Vec<Span>,
+        is_for_snapshot: bool,
+    },
+    Pieces(Vec<(Span, Piece)>),
+    Order(Order),
+    /// From a client to the leader, with the number of its attachment.
+    Up(u64, Up),
+    Down(u64, Down),
+    /// An operator wants the receiver to go on with the partition alone.
+    Recover,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Up {
+    Attach,
+    Propose(Blob),
+    Tell(Blob),
+    /// The client has taken this many bytes of events.
+    Consumed(usize),
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Down {
+    Attached,
+    Detached,
+    Event(Blob),
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Offer {
+    pub from: MemberId,
+    pub term: u64,
+    pub last: EntryId,
+    pub placement: Placement,
+    pub state: Blob,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Piece {
+    Data(Blob),
+    Missing,
+    /// No replica has it.
+    Lost,
+}
+
+/// All that a node says about itself. It is sent whole, when it changes.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Status {
+    /// Random for each run of the process.
+    pub run: u64,
+    pub failure_domain: String,
+    pub intent: Intent,
+    pub is_disk_failing: bool,
+    pub sets: Vec<SetId>,
+    /// Sorted by partition.
+    pub reports: Vec<Report>,
+}
+
+/// A replica that may vote under its member id.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Report {
+    pub partition: PartitionId,
+    pub member: MemberId,
+    pub placement: Placement,
+    /// The term in which it leads.
+    pub leads: Option<u64>,
+    pub figures: Figures,
+}
+
+/// These change all the time, and are sent only now and then.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Figures {
+    pub last: EntryId,
+    pub bytes: u64,
+    /// From the leader: the lag of each member.
+    pub lags: Vec<u64>,
+}
+
+impl Status {
+    pub fn report(&self, partition: PartitionId) -> Option<&Report> {
+        Some(&self.reports[self.reports.binary_search_by_key(&partition, |it| it.partition).ok()?])
+    }
+
+    pub fn is_valid(&self) -> bool {
+        self.sets.len() <= SETS_MAX
+            && self.reports.is_sorted_by_key(|report| report.partition)
+            && self.reports.iter().all(|report| report.placement.roster.is_valid())
+    }
+}
+
+/// One for each node that a cluster can have.
+pub const SETS_MAX: usize = base::ids::NODES_MAX;

@@ -1,0 +1,71 @@
+//! Stores the wills of clean sessions, so that the inbox can publish them if this node dies.
+//!
+//! CONNACK waits a moment for that: the will of an earlier connection on a dead node then comes first. A clean
+//! session never depends on the inbox. Without it, the will is stored later.
+
+use crate::conn::mqtt::Stage;
+use crate::mqtt::persistent::{attach, stored_wills};
+use crate::mqtt::{WithMqtt, client_of, connect, ending};
+use crate::service::Sessions;
+use codec::mqtt::Reason;
+use identity::Slot;
+use model::inbox::{Open, Reason as Cause, WILL_GUARD};
+use std::time::Duration;
+
+/// Accepts a client with a clean session, once its will is stored.
+pub(super) fn accept_guarded(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
+    if guard(sessions, slot) {
+        sessions.set_deadline(slot, STORING_TIME_MAX);
+    } else {
+        connect::accept(sessions, slot, false);
+    }
+}
+
+/// Returns whether it has sent a will to the inbox.
+fn guard(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) -> bool {
+    let cx = &mut sessions.router.cx;
+    let Some(will) = cx.clients.mqtt(slot).will.as_deref().map(stored_wills::stored) else { return false };
+    let is_sent = cx.env.lines.is_available && cx.env.lines.has_room_to_spare();
+    let open = is_sent.then(|| Open {
+        realm: cx.routes.realms[cx.clients.session(slot).realm].id,
+        client: [WILL_GUARD, &attach::stored_name(cx, slot)].concat(),
+        user: connect::user_of(cx, slot),
+        clean_start: cx.clients.mqtt(slot).stage == Stage::Attach,
+        expiry_s: 0,
+        window: 0,
+        will: Some(will),
+    });
+    cx.env.lines.guard(slot, open);
+    is_sent
+}
+
+pub(super) fn set_available(sessions: &mut Sessions<impl WithMqtt>, is_available: bool) {
+    sessions.router.cx.env.lines.is_available = is_available;
+    if is_available {
+        sessions.router.cx.env.lines.unguarded().into_iter().for_each(|slot| _ = guard(sessions, slot));
+    }
+}
+
+/// Sends CONNACK if it waits for a will to be stored.
+pub(crate) fn stop_waiting(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
+    if client_of(sessions, slot).stage == Stage::Attach && sessions.router.cx.env.lines.is_guarded(slot) {
+        connect::accept(sessions, slot, false);
+    }
+}
+
+/// A stored will that is gone has been published, so its client must not stay connected.
+pub(super) fn guard_closed(
+    sessions: &mut Sessions<impl WithMqtt>,
+    (slot, was_stored): (Slot, bool),
+    cause: Cause,
+) {
+    if was_stored && cause == Cause::Interrupted {
+        client_of(sessions, slot).will = None;
+        let words = "the cluster lost contact with this node and has published the will; connect again";
+        ending::close(sessions, slot, Reason::SERVER_BUSY, words);
+    } else {
+        stop_waiting(sessions, slot);
+    }
+}
+
+const STORING_TIME_MAX: Duration = Duration::from_millis(500);
