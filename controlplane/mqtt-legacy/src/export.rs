@@ -78,6 +78,8 @@ impl Exporter {
         let rank: Rank = [entry.born_ms, entry.id.0, head.revision.term, head.revision.count];
         if entry.kind == Kind::Session && is_open {
             self.export.sessions.push((Some(key), session(entry, (head, holder), (rank, is_owner), &rows)));
+        } else if entry.kind == Kind::Group {
+            self.export.sessions.push((None, Import::Group(entry.id.0, rank, taken(&rows))));
         } else if entry.kind == Kind::Outbox && is_owner {
             self.export.sessions.extend(holder.map(|holder| (None, Import::Common(holder))));
         }
@@ -100,7 +102,16 @@ impl Exporter {
                         Receiver::Own { key, rank, group: group.map(|(_, name)| name), sent },
                     ))
                 }
-                (_, Some((realm, name))) => Some((group_key(realm, &name), realm, Receiver::Group(name))),
+                (_, Some((realm, name))) => {
+                    // Only the partition of a member knows what that member has taken.
+                    let member = self.session_of(tray).map(|(key, _)| key);
+                    let source = (entry.kind == Kind::Group).then_some((entry.id.0, rank));
+                    Some((
+                        member.unwrap_or(group_key(realm, &name)),
+                        realm,
+                        Receiver::Group { name, member, source },
+                    ))
+                }
                 (Id::SHARD, None) => Some((key, entry.realm, Receiver::Will)),
                 (_, None) => self.session_of(tray).map(|(key, realm)| (key, realm, Receiver::Session(key))),
             };
@@ -129,7 +140,8 @@ impl Exporter {
     }
 
     fn session_of(&self, id: Id) -> Option<(u64, RealmId)> {
-        let entry = self.directory.get(id).filter(|_| self.directory.receives(id))?;
+        let entry =
+            self.directory.get(id).filter(|it| it.kind == Kind::Session && self.directory.receives(id))?;
         Some((client_key(entry.realm, &entry.name), entry.realm))
     }
 }
@@ -140,11 +152,10 @@ fn session(
     (rank, is_owner): (Rank, bool),
     rows: &[Change],
 ) -> Import<Body> {
-    let (mut held, mut taken, mut will) = (Vec::new(), Vec::new(), None);
+    let (mut held, taken, mut will) = (Vec::new(), taken(rows), None);
     for row in rows {
         match row {
             Change::Held(packet, true) => held.push(*packet),
-            Change::Taken(source, Some(sequence)) => taken.push((source.0, *sequence)),
             Change::Will(Some(it)) => will = Some((it.delay_s, it.body.clone())),
             _ => {}
         }
@@ -169,6 +180,12 @@ fn session(
         will,
         taken,
     }))
+}
+
+fn taken(rows: &[Change]) -> Vec<(u64, u64)> {
+    let taken =
+        |row: &Change| if let Change::Taken(source, last) = row { Some((source.0, (*last)?)) } else { None };
+    rows.iter().filter_map(taken).collect()
 }
 
 /// The life of a session whose owner is away: its own expiry is known only there.

@@ -33,6 +33,8 @@ pub enum Import<P> {
     Message(Box<Message<P>>),
     /// The common line of a shard.
     Common(Holder),
+    /// A state of the queue of a group: its id, its rank, and the last sequence taken from each source.
+    Group(u64, Rank, Vec<(u64, u64)>),
     SessionsDone,
     End(u64),
     /// Ends a batch, and is answered.
@@ -99,7 +101,12 @@ pub enum Receiver {
         sent: Option<Sent>,
     },
     Session(u64),
-    Group(String),
+    /// With the key of its chosen member, if any, and the rank of the queue that it comes from, if it does.
+    Group {
+        name: String,
+        member: Option<u64>,
+        source: Option<(u64, Rank)>,
+    },
     /// It is a will that is due.
     Will,
 }
@@ -143,6 +150,7 @@ impl<P> Import<P> {
             }
             Self::Begin(id, nodes) => Import::Begin(id, nodes),
             Self::Common(holder) => Import::Common(holder),
+            Self::Group(id, rank, taken) => Import::Group(id, rank, taken),
             Self::SessionsDone => Import::SessionsDone,
             Self::End(id) => Import::End(id),
             Self::Mark => Import::Mark,

@@ -236,7 +236,7 @@ impl Gateway {
         if has_new {
             self.resume_ready();
         }
-        if self.attachments.primary().is_none() && self.knows_routes() {
+        if self.attachments.primary().is_none() {
             self.unblock();
         }
         if has_fallen {

@@ -24,6 +24,8 @@ pub struct LineState {
     pub refused_last: u64,
     /// The sequence of the last delivery.
     pub delivered: u64,
+    /// It needs a partition that is down, and must end.
+    pub is_stuck: bool,
 }
 
 pub enum Kind {
@@ -70,6 +72,7 @@ impl LineState {
             done: SmallVec::new(),
             refused_last: 0,
             delivered,
+            is_stuck: false,
         }
     }
 

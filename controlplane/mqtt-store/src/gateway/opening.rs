@@ -103,10 +103,7 @@ impl Gateway {
                 self.send_opening(line, place);
             }
             Some((_, it)) if it.is_down => return self.abandon(line, Reason::Minority),
-            None if self.attachments.primary().is_none()
-                && self.presence.has_joined
-                && !self.presence.allows_set =>
-            {
+            None if self.is_unable_to_found() => {
                 return self.abandon(line, Reason::Minority);
             }
             _ if since + OPENING_TIME_MAX <= now => return self.abandon(line, Reason::Unreachable),

@@ -50,8 +50,12 @@ impl Gateway {
 
     /// A node that has not heard of any partitions must first have heard the others.
     pub(super) fn knows_routes(&self) -> bool {
-        let has_heard = || self.presence.has_joined && self.partitions.are_all_known();
+        let has_heard = || self.presence.allows_set && self.partitions.are_all_known();
         self.attachments.are_all_listed() && (self.attachments.primary().is_some() || has_heard())
+    }
+
+    pub(super) fn is_unable_to_found(&self) -> bool {
+        self.attachments.primary().is_none() && self.presence.has_joined && !self.presence.allows_set
     }
 
     pub(super) fn unblock(&mut self) {
@@ -76,7 +80,7 @@ impl Gateway {
                 Request::Close { .. } => !has_direct_deposits(state),
                 _ => true,
             };
-            if !goes_on {
+            if !goes_on || state.is_stuck {
                 break;
             }
             let pending = &state.pending[state.submitted];
@@ -85,14 +89,14 @@ impl Gateway {
             });
             state.submitted += 1;
         }
-        true
+        !state.is_stuck
     }
 
     /// Routes the next deposit, or refuses it. False: it must wait.
     fn prepare_deposit(&mut self, line: Line, state: &mut LineState) -> bool {
         let at = state.submitted;
         if !self.knows_routes() && state.pending[at].route.is_none() {
-            if self.attachments.iter().all(|it| it.is_listed || !it.is_down) {
+            if !self.is_unable_to_found() && self.attachments.iter().all(|it| it.is_listed || !it.is_down) {
                 self.blocked.insert(line);
                 return false;
             }
@@ -157,7 +161,12 @@ impl Gateway {
         }
     }
 
+    /// For want of a partition. A persistent publisher loses its connection instead, so that it keeps its messages
+    /// and repeats them in their order.
     fn refuse(&mut self, state: &mut LineState, at: usize) {
+        if let Kind::Session(..) = state.kind {
+            return state.is_stuck = true;
+        }
         state.pending[at].is_refused = true;
         state.refused_last = state.refused_last.max(state.pending[at].number);
         self.counters.refused += 1;

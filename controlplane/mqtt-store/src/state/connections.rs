@@ -21,6 +21,8 @@ impl Partition {
             && let Some(holder) = &mut session.holder
         {
             if (holder.node, holder.line) == (node, line) {
+                // An import does not say whether the session was new.
+                holder.was_present |= holder.generation == 0 && !clean_start;
                 holder.emitted = None;
                 return self.greet(key, true);
             }

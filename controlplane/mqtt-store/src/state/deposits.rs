@@ -164,7 +164,7 @@ impl Partition {
     }
 
     /// A member that has left passes the message back to its group.
-    fn give_to_member(&mut self, key: u64, (realm, group): (RealmId, &str), item: Item) {
+    pub(super) fn give_to_member(&mut self, key: u64, (realm, group): (RealmId, &str), item: Item) {
         let member = self.sessions.get_mut(&key).filter(|session| session.holder.is_some());
         let member = member.and_then(|session| Some((session.filter(group).ok()?, session)));
         match member.filter(|(at, session)| session.filters[*at].qos > 0) {

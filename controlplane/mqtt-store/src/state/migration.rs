@@ -20,6 +20,8 @@ pub struct Migration {
     done: BTreeMap<NodeId, u64>,
     /// Id and rank of the imported sessions, by key.
     origins: BTreeMap<u64, (u64, Rank)>,
+    /// The rank of each imported queue of a group, by its id.
+    groups: BTreeMap<u64, Rank>,
     /// The last sequence of each stream of messages.
     taken: BTreeMap<(u64, u64), u64>,
 }
@@ -36,7 +38,7 @@ impl Migration {
     pub fn give_up(&mut self, node: NodeId) {
         self.awaited.remove(&node);
         if self.awaited.is_empty() && self.active.is_empty() {
-            (self.origins, self.taken) = Default::default();
+            (self.origins, self.groups, self.taken) = Default::default();
         }
     }
 
@@ -72,6 +74,12 @@ impl Partition {
                     data_plane.commons.insert(holder.line, watermark(&holder));
                 }
             }
+            Import::Group(id, rank, taken)
+                if migration.active.contains(&node) && migration.groups.get(&id) < Some(&rank) =>
+            {
+                migration.groups.insert(id, rank);
+                migration.taken.extend(taken.into_iter().map(|(source, last)| ((id, source), last)));
+            }
             Import::SessionsDone => {
                 migration.awaited.get_mut(&node).into_iter().for_each(|is_here| *is_here = true)
             }
@@ -84,7 +92,11 @@ impl Partition {
                 let are_sessions_here = migration.awaited.values().all(|is_here| *is_here);
                 self.core.effects.emit(node, &Event::Imported(are_sessions_here));
             }
-            Import::Begin(..) | Import::Session(_) | Import::Message(_) | Import::Common(_) => {}
+            Import::Begin(..)
+            | Import::Session(_)
+            | Import::Message(_)
+            | Import::Common(_)
+            | Import::Group(..) => {}
         }
     }
 
@@ -152,8 +164,12 @@ impl Partition {
 
     fn import_message(&mut self, message: Message<Span>) {
         let Message { stream, sequence, realm, receiver, options, is_shared, payload, .. } = message;
-        let is_outranked = |key, rank| self.migration.origins.get(key) != Some(&(stream.0, rank));
-        if matches!(&receiver, Receiver::Own { key, rank, .. } if is_outranked(key, *rank)) {
+        let is_latest = match &receiver {
+            Receiver::Own { key, rank, .. } => self.migration.origins.get(key) == Some(&(stream.0, *rank)),
+            Receiver::Group { source: Some((id, rank)), .. } => self.migration.groups.get(id) == Some(rank),
+            _ => true,
+        };
+        if !is_latest {
             return;
         }
         let last = self.migration.taken.entry(stream).or_default();
@@ -163,8 +179,12 @@ impl Partition {
         let (key, group, sent) = match receiver {
             Receiver::Own { key, group, sent, .. } => (key, group, sent),
             Receiver::Session(key) => (key, None, None),
-            Receiver::Group(group) => {
-                return self.give_to_group(realm, &group, Item::new(payload, options, None, is_shared));
+            Receiver::Group { name, member, .. } => {
+                let item = Item::new(payload, options, None, is_shared);
+                return match member {
+                    Some(key) => self.give_to_member(key, (realm, &name), item),
+                    None => self.give_to_group(realm, &name, item),
+                };
             }
             Receiver::Will => {
                 let item = Item::new(payload, options, None, is_shared);

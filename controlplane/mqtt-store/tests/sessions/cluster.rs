@@ -98,7 +98,15 @@ impl Cluster {
         if self.nodes[at].process.is_none() && !self.nodes[at].is_outside {
             let time = (self.instant(), self.now);
             self.nodes[at].start(time, (&self.settings, &self.partition_settings), self.rng.u64(..));
+            self.migrate(at);
             self.tell_members();
+        }
+    }
+
+    fn migrate(&mut self, at: usize) {
+        if self.nodes[at].file.is_some() {
+            let members: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
+            self.nodes[at].migrate(self.now, &members);
         }
     }
 
@@ -308,7 +316,7 @@ impl Cluster {
         if self.rng.bool() {
             self.nodes[at].flush(now);
         }
-        self.nodes[at].migrate(now);
+        self.migrate(at);
         self.describe_presence(at);
         let shard = &mut self.nodes[at].shard;
         arrivals(&mut self.rng, &mut shard.downs).into_iter().for_each(|down| shard.take(down));

@@ -60,6 +60,17 @@ fn the_checker_catches_planted_faults() {
     }
 }
 
+impl Cluster {
+    /// `SHOW_FAULTS=1` prints each.
+    fn pick_fault(&mut self, numbers: std::ops::Range<u8>, nodes: (usize, usize)) -> u8 {
+        let number = self.rng.u8(numbers);
+        if std::env::var_os("SHOW_FAULTS").is_some() {
+            println!("{} ms: fault {number} at {nodes:?}", self.now % 1_000_000);
+        }
+        number
+    }
+}
+
 fn hunt(play: impl Fn(u64) + std::panic::RefUnwindSafe) {
     let named = std::env::var("SEEDS").ok().map(|range| {
         let (from, to) = range.split_once("..").expect("from..to");
@@ -147,7 +158,7 @@ impl World {
     /// Those that release 0.1.0 survives too.
     fn simple_fault(&mut self) {
         let ([at, other], cluster) = (self.pick(), &mut self.cluster);
-        match cluster.rng.u8(..13) {
+        match cluster.pick_fault(0..13, (at, other)) {
             0 => cluster.kill(at),
             1 => cluster.kill_control_plane(at),
             2 => cluster.restart_data_plane(at),
@@ -164,7 +175,7 @@ impl World {
     fn fault(&mut self) {
         let ([at, other], cluster) = (self.pick(), &mut self.cluster);
         let count = cluster.nodes.len();
-        match cluster.rng.u8(..26) {
+        match cluster.pick_fault(100..126, (at, other)) - 100 {
             0 => cluster.lose_power(at),
             1 => (0..count).for_each(|at| cluster.lose_power(at)),
             2 => _ = cluster.losses.insert((at, other), if cluster.rng.bool() { 1.0 } else { 0.2 }),
@@ -194,7 +205,7 @@ impl World {
 
     fn damage(&mut self, at: usize) {
         let cluster = &mut self.cluster;
-        match (cluster.rng.u8(..4), cluster.nodes[at].log.bytes()) {
+        match (cluster.pick_fault(200..204, (at, at)) - 200, cluster.nodes[at].log.bytes()) {
             (0, _) => cluster.lose_disk(at),
             (1, _) | (_, 0) => _ = cluster.replace(at),
             (_, bytes) => (0..3).for_each(|_| cluster.nodes[at].log.flip(cluster.rng.usize(..bytes))),

@@ -37,11 +37,11 @@ fn an_unreadable_record_is_counted_and_costs_one_message_or_its_session() {
     for key in version_1().into_keys() {
         let mut disk = version_1();
         disk.get_mut(&key).unwrap()[0] = 99;
+        assert!(mqtt_legacy::export(Default::default(), 0, disk.clone()).damaged > 0);
         let mut cluster = started_from(disk);
         let a = cluster.open(0, open("a"));
         let is_present = cluster.opened(a).unwrap().is_present;
         assert_eq!(cluster.drain(a).is_empty(), !is_present);
-        assert!(cluster.sum(|it| it.counters.records_damaged) > 0);
         cluster.assert_empties();
     }
 }

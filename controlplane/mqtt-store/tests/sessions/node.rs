@@ -105,14 +105,16 @@ impl Node {
         });
         self.is_data_plane_up = true;
         self.shard.hello();
-        self.migrate(now_ms);
     }
 
-    pub fn migrate(&mut self, now_ms: u64) {
+    pub fn migrate(&mut self, now_ms: u64, members: &[NodeId]) {
         let Some(process) = &mut self.process else { return };
         let is_due = self.is_frozen || !process.gateway.partitions().sets().is_empty();
         if let Some(legacy) = process.legacy.take_if(|_| is_due) {
-            let others = legacy.nodes().chain(process.gateway.legacy_nodes()).filter(|node| *node != self.id);
+            let others = legacy
+                .nodes()
+                .chain(process.gateway.legacy_nodes())
+                .filter(|node| *node != self.id && members.contains(node));
             let records = self.file.clone().unwrap_or_default();
             process.gateway.export(mqtt_legacy::export((self.id, others.collect()), now_ms, records));
             process.gateway.set_uplink(true);
