@@ -15,7 +15,7 @@ use testkit::{Client, Node, Wire, eventually};
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 const PASSWORD: &str = "correct horse battery";
 
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -116,7 +116,7 @@ fn balance(nginx: &Path, folder: &Path, nodes: &[Node]) -> (Running, String) {
     (running, format!("http://{address}/signalbox/"))
 }
 
-fn program(name: &str) -> Option<PathBuf> {
+pub fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
         .chain(["/usr/sbin".into()])

@@ -7,6 +7,7 @@ mod document;
 mod live;
 mod mistakes;
 mod pages;
+mod partitions;
 mod searches;
 mod specifications;
 mod stored;

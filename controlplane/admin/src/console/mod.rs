@@ -14,3 +14,4 @@ pub(super) mod lists;
 mod nodes;
 pub(super) mod page;
 pub(super) mod trace;
+mod troubles;

@@ -1,6 +1,7 @@
 //! The members of the cluster as `/cluster` has them, each with its load.
 
 use crate::cluster;
+use crate::console::troubles;
 use crate::node::Node;
 use crate::reply::hex;
 use crate::sessions::ask_router;
@@ -65,7 +66,13 @@ impl Nodes {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
         let (core, warnings) = (cluster.consensus, this.reload.warnings());
-        Some(json!({ "nodes": nodes, "not_ready": not_ready, "warnings": warnings, "consensus": core }))
+        Some(json!({
+            "nodes": nodes,
+            "not_ready": not_ready,
+            "warnings": warnings,
+            "consensus": core,
+            "partition_troubles": troubles::look(&this.inbox).await,
+        }))
     }
 
     /// The loads since the last look, by the epochs of the data planes.

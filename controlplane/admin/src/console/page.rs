@@ -74,6 +74,7 @@ const ASSETS: &[(&str, &str)] = embedded![
     "main.js",
     "mqtt.js",
     "nodes.js",
+    "partitions.js",
     "realms.js",
     "sessions.js",
     "tables.css",

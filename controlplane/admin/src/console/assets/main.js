@@ -4,6 +4,7 @@ import { follow, keptToken, logIn, logOut, me } from "./api.js";
 import * as cores from "./cores.js";
 import { badge, element, fill, plain } from "./dom.js";
 import * as nodes from "./nodes.js";
+import * as partitions from "./partitions.js";
 import { realmSections } from "./realms.js";
 import { troubleSections } from "./troubles.js";
 
@@ -24,6 +25,7 @@ function showConsole() {
   find("#bar").hidden = false;
   find("#me").textContent = plain(me.name) + (me.role === "viewer" ? ", read only" : "");
   const sections = me.realm ? realmSections() : [cores.section, nodes.section, ...realmSections(), ...troubleSections()];
+  if (!me.realm) sections.splice(sections.indexOf(nodes.section) + 1, 0, partitions.section());
   for (const section of sections) {
     const [word] = section.getAttribute("aria-label").split(" ");
     section.id = word.toLowerCase();

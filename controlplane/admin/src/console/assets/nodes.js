@@ -10,7 +10,7 @@ let consensus = {};
 
 const members = () => nodes.filter((node) => node.state !== "left");
 
-/** Sends `change` when nodes come, go or stop answering. */
+/** Sends `change` when nodes come, go or stop answering, and `state` with each event of the server. */
 export const membership = new EventTarget();
 
 /** The address of a node, by its id or the epoch of its data plane. */
@@ -80,5 +80,6 @@ export function show(state) {
   const unready = state.not_ready && note("bad", `This node is not ready: ${state.not_ready}`);
   const stalled = consensus.problem && note("bad", `Consensus: ${consensus.problem}`);
   fill(warnings, unready, stalled, ...state.warnings.map(({ subject, text }) => note("warn", `${subject}: ${text}`)));
+  membership.dispatchEvent(new CustomEvent("state", { detail: state }));
   if (outline() !== before) membership.dispatchEvent(new Event("change"));
 }
