@@ -146,30 +146,96 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has connected clients whose queues stand still."
+          summary: >-
+            {{ $labels.instance }} leads sessions whose clients are connected but whose queues stand still.
 
       - alert: SignalboxMqttCopiesAreMissing
         expr: signalbox_mqtt_copies_missing > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has the only copy of sessions that should have two."
+          summary: "{{ $labels.instance }} leads sessions whose partitions lack a working replica."
 
       - alert: SignalboxMqttSessionsWereLost
         expr: increase(signalbox_mqtt_sessions_lost_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} could not get stored sessions back, and began new ones."
+          summary: "{{ $labels.instance }} could not get sessions of release 0.1.0 back, and began new ones."
 
       - alert: SignalboxMqttDiskFails
         expr: signalbox_mqtt_disk_failing == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot store messages, so their publishers wait."
+          summary: >-
+            {{ $labels.instance }} cannot write its replicas. Partitions that need it for a majority stop.
 
       - alert: SignalboxMqttFileWasDamaged
         expr: signalbox_mqtt_file_damaged == 1 or signalbox_mqtt_records_damaged_total > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} set damaged sessions aside. Check its disk."
+          summary: >-
+            {{ $labels.instance }} lost messages to damage, or set a file of 0.1.0 aside. Check its disk.
+
+      - alert: SignalboxPartitionsAreUnavailable
+        expr: signalbox_partitions{health="unavailable"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} sees {{ $value }} partitions without a leader or a majority. See signalbox
+            partition list.
+
+      - alert: SignalboxPartitionsAreDegraded
+        expr: signalbox_partitions{health="degraded"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} sees {{ $value }} partitions that lack a replica. One more failure may stop
+            them.
+
+      - alert: SignalboxPartitionReplicaLags
+        expr: signalbox_partition_lag_entries > 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has a replica that stays behind its leader. Check its disk and network.
+
+      - alert: SignalboxPartitionDiskIsNearlyFull
+        expr: signalbox_partition_disk_low == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has a nearly full disk, so it gives up leading partitions or refuses
+            messages.
+
+      - alert: SignalboxPartitionLogWasDamaged
+        expr: signalbox_partition_damaged_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} found damaged records since its start. Check its disk."
+
+      - alert: SignalboxPartitionRepairsGoOn
+        expr: increase(signalbox_partition_repaired_total[15m]) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps repairing records from other replicas. Replace its disk."
+
+      - alert: SignalboxPartitionBalancerIsPaused
+        expr: signalbox_partition_balancer_paused == 1
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees the balancer paused. Run signalbox partition resume."
+
+      - alert: SignalboxPartitionMigrationDoesNotEnd
+        expr: signalbox_partition_migrating == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} still has sessions of 0.1.0. Check that all nodes are upgraded and up.
