@@ -18,6 +18,7 @@ mod fake;
 mod idle;
 mod io;
 mod mqtt;
+mod node;
 mod options;
 mod outbox;
 mod output;
@@ -44,7 +45,7 @@ use options::{
     Cli, Command, Common, ConnectOptions, Endpoint, Load, OptionsError, PeerName, PubSubOptions, RouterPid,
     RpcOptions, Scenario,
 };
-use process::RouterProcess;
+use process::{Process, RouterProcesses};
 use report::Report;
 use run::{Part, RunError, Timing};
 use std::process::ExitCode;
@@ -162,7 +163,7 @@ fn measure_parts<W: Workload>(
     let relay = load.is_some_and(|load| load.relay);
     let is_node = !relay && load.is_none_or(|load| load.peer.is_none());
     let router = find_router(common, is_node)?;
-    let sampler = cores::Sampler { admin: is_node.then(|| common.admin.clone()), router };
+    let sampler = cores::Sampler { admin: is_node.then(|| common.admin.clone()), router: router.clone() };
     let timing = Timing {
         warmup: if common.by_core { common.warmup.max(cores::WARMUP_MIN) } else { common.warmup },
         duration: common.duration,
@@ -186,22 +187,26 @@ fn measure_parts<W: Workload>(
         outcome.router_fault =
             Some(format!("the node at {} received none of the load: {advice}", common.admin));
     }
-    let pid = router.map(|router| router.pid);
+    let pid = router.map(|router| router.pid());
     Ok(Report::new(scenario, unit, report::with_singulars(&what), sessions, pid, &outcome))
 }
 
-/// The router's process. Unless `--router-pid` is given, a missing answer of the node is only a warning.
-fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcess>, Failure> {
-    let pid = match common.router_pid {
-        Some(RouterPid::Pid(pid)) => Some(pid),
-        Some(RouterPid::Auto) => Some(status::data_plane_pid(&common.admin)?),
-        Some(RouterPid::None) => None,
-        None if !is_node => None,
-        None => status::data_plane_pid(&common.admin)
+/// The router's processes. Unless `--router-pid` is given, a missing answer of the node is only a warning.
+fn find_router(common: &Common, is_node: bool) -> Result<Option<RouterProcesses>, Failure> {
+    let named = |name, pids: &[u32]| pids.iter().map(|&pid| Process { name, pid }).collect::<Vec<_>>();
+    let mut processes = match &common.router_pid {
+        Some(RouterPid::Pids(pids)) => named("router", pids),
+        Some(RouterPid::Auto) => node::processes(&common.admin)?,
+        Some(RouterPid::None) => Vec::new(),
+        None if !is_node => Vec::new(),
+        None => node::processes(&common.admin)
             .inspect_err(|error| output::note(format_args!("loadgen: cannot measure the router: {error}")))
-            .ok(),
+            .unwrap_or_default(),
     };
-    Ok(pid.map(|pid| RouterProcess { pid, far: common.far_router_pid }))
+    if !processes.is_empty() {
+        processes.extend(named("far router", &common.far_router_pid));
+    }
+    Ok(RouterProcesses::new(processes))
 }
 
 fn write_file(path: &str, text: &str) -> Result<(), Failure> {

@@ -152,9 +152,9 @@ pub struct Common {
     /// Where subscribers and callees connect, if that is another node of the cluster: host:port.
     #[arg(long)]
     pub far_address: Option<String>,
-    /// Process id of that node's data plane, whose CPU is added to that of --router-pid.
-    #[arg(long, requires = "far_address")]
-    pub far_router_pid: Option<u32>,
+    /// Pids of that node's processes, such as 71,72. Their CPU time is added to that of --router-pid.
+    #[arg(long, requires = "far_address", value_delimiter = ',')]
+    pub far_router_pid: Vec<u32>,
     #[arg(long, default_value = REALM)]
     pub realm: String,
     /// Log in as this user by the method trust, which a source of the realm must allow [default: anonymous].
@@ -178,8 +178,9 @@ pub struct Common {
     /// Never sleep while waiting: lowers the latency of this program but uses a whole CPU per thread.
     #[arg(long)]
     pub spin: bool,
-    /// Process whose CPU and memory are reported: a pid, auto (ask the node's /status) or none. The default
-    /// is auto, but without an answer the run continues.
+    /// Processes whose CPU time is reported: auto (all processes of the node at --admin), pids such as 71,72,
+    /// or none. Memory is that of the data plane, or of the first pid. The default is auto, but without an
+    /// answer the run continues.
     #[arg(long)]
     pub router_pid: Option<RouterPid>,
     /// The node's admin address, for --router-pid auto and for figures by core.
@@ -228,9 +229,9 @@ pub enum SerializerName {
     Cbor,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RouterPid {
-    Pid(u32),
+    Pids(Vec<u32>),
     Auto,
     None,
 }
@@ -385,7 +386,10 @@ impl std::str::FromStr for RouterPid {
         match text {
             "auto" => Ok(Self::Auto),
             "none" => Ok(Self::None),
-            pid => pid.parse().map(Self::Pid).map_err(|_| "must be a pid, auto or none".into()),
+            pids => {
+                let pids: Result<_, _> = pids.split(',').map(str::parse).collect();
+                pids.map(Self::Pids).map_err(|_| "must be a pid, a list of pids, auto or none".into())
+            }
         }
     }
 }
@@ -461,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_router_pid_is_a_number_or_a_word() {
-        assert_eq!("12".parse(), Ok(RouterPid::Pid(12)));
+        assert_eq!("12".parse(), Ok(RouterPid::Pids(vec![12])));
+        assert_eq!("12,7".parse(), Ok(RouterPid::Pids(vec![12, 7])));
         assert_eq!("auto".parse(), Ok(RouterPid::Auto));
         assert!("x".parse::<RouterPid>().is_err());
     }

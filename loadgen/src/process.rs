@@ -1,14 +1,17 @@
-//! Reads the CPU time, by thread, and the memory of the router's process from `/proc`.
+//! Reads the CPU time of the router's processes, by process and by thread, and the memory of the first.
 
 use serde::Serialize;
 use std::fs;
 use std::io;
 
+/// The processes whose CPU time is added up. There is at least one; of a node, the data plane comes first.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RouterProcesses(Vec<Process>);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RouterProcess {
+pub struct Process {
+    pub name: &'static str,
     pub pid: u32,
-    /// The process of another node, whose CPU time is added.
-    pub far: Option<u32>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -22,37 +25,68 @@ pub enum ProcessError {
 /// CPU time since the process started or between two measurements.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct CpuUse {
-    /// `schedstat` (nanoseconds of CPU time) or `stat` (user and system time in clock ticks).
+    /// Of the threads' figures: `schedstat` (nanoseconds) or `stat` (clock ticks).
     pub source: &'static str,
     pub seconds: f64,
+    pub processes: Vec<ProcessUse>,
     pub threads: Vec<ThreadUse>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct ProcessUse {
+    pub pid: u32,
+    pub name: &'static str,
+    /// Includes threads that have ended.
+    pub seconds: f64,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct ThreadUse {
     pub tid: u32,
     pub name: String,
+    /// The name of its process.
+    pub process: &'static str,
     pub seconds: f64,
 }
 
-impl RouterProcess {
-    /// CPU time of the process so far, from `schedstat` if the kernel has it, otherwise from the less exact
-    /// `stat`. Both count user and system time of all threads, including the kernel workers of its rings.
-    /// `schedstat` does not count threads that have ended.
+impl RouterProcesses {
+    /// A process that is named twice counts once. `None` if there is no process.
+    pub fn new(processes: impl IntoIterator<Item = Process>) -> Option<Self> {
+        let mut distinct: Vec<Process> = Vec::new();
+        for process in processes {
+            if distinct.iter().all(|known| known.pid != process.pid) {
+                distinct.push(process);
+            }
+        }
+        (!distinct.is_empty()).then_some(Self(distinct))
+    }
+
+    /// This program.
+    pub fn own() -> Self {
+        Self(vec![Process { name: "loadgen", pid: std::process::id() }])
+    }
+
+    /// The pid of the first process.
+    pub fn pid(&self) -> u32 {
+        self.0[0].pid
+    }
+
+    /// User and system time so far, including that of the kernel workers of io_uring.
     ///
     /// # Errors
-    /// The process has ended or cannot be read.
-    pub fn cpu(self) -> Result<CpuUse, ProcessError> {
-        let mut used = Self::cpu_of(self.pid)?;
-        if let Some(far) = self.far {
-            let more = Self::cpu_of(far)?;
+    /// A process has ended or cannot be read.
+    pub fn cpu(&self) -> Result<CpuUse, ProcessError> {
+        let mut used = Self::cpu_of(self.0[0])?;
+        for process in &self.0[1..] {
+            let more = Self::cpu_of(*process)?;
             used.seconds += more.seconds;
+            used.processes.extend(more.processes);
             used.threads.extend(more.threads);
         }
         Ok(used)
     }
 
-    fn cpu_of(pid: u32) -> Result<CpuUse, ProcessError> {
+    fn cpu_of(Process { name: process, pid }: Process) -> Result<CpuUse, ProcessError> {
         let folder = format!("/proc/{pid}/task");
         let entries =
             fs::read_dir(&folder).map_err(|source| ProcessError::Read { path: folder.clone(), source })?;
@@ -62,23 +96,24 @@ impl RouterProcess {
         for tid in tids {
             let read = if exact { thread_schedstat(&folder, tid) } else { thread_stat(&folder, tid) };
             match read {
-                Ok(thread) => threads.push(thread),
+                Ok((name, seconds)) => threads.push(ThreadUse { tid, name, process, seconds }),
                 // The thread ended between the two reads.
                 Err(ProcessError::Read { source, .. }) if is_gone(&source) => {}
                 Err(error) => return Err(error),
             }
         }
         threads.sort_by_key(|thread| thread.tid);
-        let seconds = threads.iter().map(|thread| thread.seconds).sum();
-        Ok(CpuUse { source: if exact { "schedstat" } else { "stat" }, seconds, threads })
+        let seconds = clock_seconds(pid).unwrap_or_else(|| threads.iter().map(|thread| thread.seconds).sum());
+        let processes = vec![ProcessUse { pid, name: process, seconds }];
+        Ok(CpuUse { source: if exact { "schedstat" } else { "stat" }, seconds, processes, threads })
     }
 
-    /// Memory of the process in bytes (its proportional set size).
+    /// Memory of the first process in bytes (its proportional set size).
     ///
     /// # Errors
     /// The process has ended or cannot be read.
-    pub fn memory_bytes(self) -> Result<u64, ProcessError> {
-        let path = format!("/proc/{}/smaps_rollup", self.pid);
+    pub fn memory_bytes(&self) -> Result<u64, ProcessError> {
+        let path = format!("/proc/{}/smaps_rollup", self.pid());
         let text = read(&path)?;
         parse_pss(&text).ok_or(ProcessError::Format { path })
     }
@@ -93,8 +128,25 @@ impl CpuUse {
             let earlier = before.threads.iter().find(|earlier| earlier.tid == thread.tid);
             thread.seconds = (thread.seconds - earlier.map_or(0.0, |earlier| earlier.seconds)).max(0.0);
         }
-        Self { source: self.source, seconds: threads.iter().map(|thread| thread.seconds).sum(), threads }
+        let mut processes = self.processes.clone();
+        for (process, earlier) in processes.iter_mut().zip(&before.processes) {
+            process.seconds = (process.seconds - earlier.seconds).max(0.0);
+        }
+        let seconds = processes.iter().map(|process| process.seconds).sum();
+        Self { source: self.source, seconds, processes, threads }
     }
+}
+
+/// Reads the CPU clock of a process. Unlike a sum over `/proc/PID/task`, it includes threads that have ended,
+/// such as the short-lived ones of `partitions.threads`.
+fn clock_seconds(pid: u32) -> Option<f64> {
+    let (pid, mut clock) = (pid.try_into().ok()?, 0);
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: each call writes only to the local variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    is_read.then(|| time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
 /// Whether a file is missing, or its thread ended after it was opened.
@@ -107,18 +159,18 @@ fn read(path: &str) -> Result<String, ProcessError> {
     fs::read_to_string(path).map_err(|source| ProcessError::Read { path: path.to_owned(), source })
 }
 
-fn thread_schedstat(folder: &str, tid: u32) -> Result<ThreadUse, ProcessError> {
+fn thread_schedstat(folder: &str, tid: u32) -> Result<(String, f64), ProcessError> {
     let path = format!("{folder}/{tid}/schedstat");
     let seconds = parse_schedstat(&read(&path)?).ok_or(ProcessError::Format { path })?;
     let name = read(&format!("{folder}/{tid}/comm"))?.trim_end().to_owned();
-    Ok(ThreadUse { tid, name, seconds })
+    Ok((name, seconds))
 }
 
-fn thread_stat(folder: &str, tid: u32) -> Result<ThreadUse, ProcessError> {
+fn thread_stat(folder: &str, tid: u32) -> Result<(String, f64), ProcessError> {
     let path = format!("{folder}/{tid}/stat");
     let ticks_per_s = rustix::param::clock_ticks_per_second();
     let (name, ticks) = parse_stat(&read(&path)?).ok_or(ProcessError::Format { path })?;
-    Ok(ThreadUse { tid, name, seconds: ticks as f64 / ticks_per_s as f64 })
+    Ok((name, ticks as f64 / ticks_per_s as f64))
 }
 
 /// The first field: CPU time in nanoseconds, converted to seconds.
@@ -161,7 +213,7 @@ mod tests {
 
     #[test]
     fn the_current_process_can_be_measured() {
-        let this = RouterProcess { pid: std::process::id(), far: None };
+        let this = RouterProcesses::own();
         let before = this.cpu().unwrap();
         assert!(before.threads.len() > 1, "the test's own thread at least");
         assert!(this.memory_bytes().unwrap() > 4_096);
@@ -180,9 +232,31 @@ mod tests {
 
     #[test]
     fn new_threads_count_from_zero() {
-        let thread = |tid, seconds| ThreadUse { tid, name: "t".into(), seconds };
-        let before = CpuUse { source: "stat", seconds: 5.0, threads: vec![thread(1, 5.0)] };
-        let after = CpuUse { source: "stat", seconds: 8.0, threads: vec![thread(1, 6.0), thread(2, 2.0)] };
-        assert_eq!(after.since(&before).seconds, 3.0);
+        let thread = |tid, seconds| ThreadUse { tid, name: "t".into(), process: "p", seconds };
+        let cpu = |seconds, threads| {
+            let processes = vec![ProcessUse { pid: 1, name: "p", seconds }];
+            CpuUse { source: "stat", seconds, processes, threads }
+        };
+        let used = cpu(8.0, vec![thread(1, 6.0), thread(2, 2.0)]).since(&cpu(5.0, vec![thread(1, 5.0)]));
+        assert_eq!((used.seconds, used.threads), (3.0, vec![thread(1, 1.0), thread(2, 2.0)]));
+    }
+
+    #[test]
+    fn threads_that_have_ended_count() {
+        let this = RouterProcesses::own();
+        let before = this.cpu().unwrap();
+        let work = || {
+            let ran = || parse_schedstat(&read("/proc/thread-self/schedstat").ok()?);
+            while ran().is_some_and(|seconds| seconds < 0.05) {}
+            ran().unwrap_or(0.0)
+        };
+        let seconds = std::thread::spawn(work).join().unwrap();
+        assert!(this.cpu().unwrap().since(&before).seconds >= seconds);
+    }
+
+    #[test]
+    fn a_process_counts_once() {
+        let twice = RouterProcesses::new([Process { name: "loadgen", pid: std::process::id() }; 2]);
+        assert_eq!((twice, RouterProcesses::new([])), (Some(RouterProcesses::own()), None));
     }
 }

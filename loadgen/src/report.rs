@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::cores::Cores;
-use crate::process::{CpuUse, ThreadUse};
+use crate::process::{CpuUse, ProcessUse, ThreadUse};
 use crate::run::Outcome;
 use crate::tally::Tally;
 use hdrhistogram::Histogram;
@@ -54,14 +54,17 @@ pub struct Latency {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Router {
+    /// Of the first process: the data plane, unless `--router-pid` names others.
     pub pid: u32,
-    /// The source of the CPU figures: `schedstat` or `stat`.
+    /// The source of the threads' figures: `schedstat` or `stat`.
     pub cpu_source: &'static str,
+    /// Of all `processes`.
     pub cpu_seconds: f64,
     /// Average number of CPUs in use.
     pub cpus: f64,
     /// Delivered messages per second of CPU time.
     pub messages_per_cpu_second: f64,
+    pub processes: Vec<ProcessUse>,
     pub threads: Vec<ThreadUse>,
 }
 
@@ -95,6 +98,7 @@ impl Report {
             cpu_seconds: cpu.seconds,
             cpus: cpu.seconds / seconds,
             messages_per_cpu_second: outcome.delivered as f64 / cpu.seconds.max(CPU_SECONDS_MIN),
+            processes: cpu.processes.clone(),
             threads: busy_threads(cpu),
         });
         Self {
@@ -191,8 +195,12 @@ impl Report {
                 write!(out, ", {} {} per CPU-second", grouped(router.messages_per_cpu_second), self.unit)?;
             }
             writeln!(out)?;
-            for ThreadUse { name, tid, seconds } in router.threads.iter().take(THREADS_SHOWN) {
-                writeln!(out, "    {name:15} {:.3} CPUs (thread {tid})", seconds / self.measured_seconds)?;
+            for ProcessUse { name, pid, seconds } in &router.processes {
+                writeln!(out, "    {name:15} {:.3} CPUs (process {pid})", seconds / self.measured_seconds)?;
+            }
+            for ThreadUse { name, tid, process, seconds } in router.threads.iter().take(THREADS_SHOWN) {
+                let cpus = seconds / self.measured_seconds;
+                writeln!(out, "    {name:15} {cpus:.3} CPUs (thread {tid} of the {process})")?;
             }
         }
         if let Some(fault) = &self.router_fault {
@@ -284,8 +292,9 @@ mod tests {
     fn outcome() -> Outcome {
         let mut tally = Tally { sent: 10, delivered: 9, lost: 1, ..Tally::default() };
         (1..=100).for_each(|value| tally.latency.saturating_record(value * 1_000));
-        let thread = ThreadUse { tid: 8, name: "core-0".into(), seconds: 0.5 };
-        let cpu = CpuUse { source: "schedstat", seconds: 0.5, threads: vec![thread] };
+        let thread = ThreadUse { tid: 8, name: "core-0".into(), process: "data plane", seconds: 0.5 };
+        let processes = vec![ProcessUse { pid: 7, name: "data plane", seconds: 0.5 }];
+        let cpu = CpuUse { source: "schedstat", seconds: 0.5, processes, threads: vec![thread] };
         Outcome {
             tally,
             measured: Duration::from_secs(2),
@@ -310,6 +319,7 @@ mod tests {
             "2,000,000 events/s",
             "8,000,000 events per CPU-second",
             "0.250 CPUs (schedstat)",
+            "data plane      0.250 CPUs (process 7)",
             "core-0",
             "p99 99.",
             "1.0 to 3.0 MiB PSS, 2048 bytes a session",

@@ -7,7 +7,7 @@
 use crate::cores::{self, Cores, Sampler};
 use crate::io::{Clock, Driver, IoError, Target};
 use crate::output;
-use crate::process::{CpuUse, ProcessError, RouterProcess};
+use crate::process::{CpuUse, ProcessError, RouterProcesses};
 use crate::tally::Tally;
 use crate::workload::{Phases, Turn, Workload};
 use std::sync::OnceLock;
@@ -120,7 +120,7 @@ pub fn run<W: Workload>(
     parts: Vec<Part<W>>,
     target: &Target,
     timing: &Timing,
-    router: Option<&RouterProcess>,
+    router: Option<&RouterProcesses>,
 ) -> Result<Outcome, RunError> {
     let connections: usize = parts.iter().map(|part| part.plans.len()).sum();
     let shared = Shared {
@@ -288,7 +288,7 @@ fn pin(cpu: usize) -> Result<(), RunError> {
 
 /// Reads the counters and measures the router, on the thread that started the workers.
 struct Observer<'a> {
-    router: Option<&'a RouterProcess>,
+    router: Option<&'a RouterProcesses>,
     outcome: Outcome,
 }
 
@@ -339,7 +339,7 @@ impl Observer<'_> {
             (sampler, sampler.sample())
         });
         line.until(measure_ns, "warm up", shared);
-        let own = RouterProcess { pid: std::process::id(), far: None };
+        let own = RouterProcesses::own();
         let own_before = own.cpu().ok();
         let (before, cpu_before) = (Counts::read(shared), self.cpu());
         // A slow sample must not shorten the measurement.
@@ -461,7 +461,7 @@ mod tests {
             progress: false,
             sampler: None,
         };
-        let this = RouterProcess { pid: std::process::id(), far: None };
+        let this = RouterProcesses::own();
         match scenario {
             Scenario::Pubsub(options) => {
                 run(scenario::pubsub(&options, &endpoint).unwrap(), &target, &timing, Some(&this))

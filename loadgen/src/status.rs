@@ -1,4 +1,4 @@
-//! Asks a node's admin endpoint for the pid of its data plane, and for its metrics.
+//! Asks a node's admin endpoint for the pids of its planes, and for its metrics.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -14,12 +14,15 @@ pub enum StatusError {
     NoPid { admin: String },
 }
 
-/// Reads the pid from `http://admin/status`.
+/// Reads the pids of the data plane and the control plane from `http://admin/status`.
 ///
 /// # Errors
 /// There was no valid answer within two seconds.
-pub fn data_plane_pid(admin: &str) -> Result<u32, StatusError> {
-    pid_in(&page(admin, "status")?).ok_or_else(|| StatusError::NoPid { admin: admin.into() })
+pub fn pids(admin: &str) -> Result<(u32, Option<u32>), StatusError> {
+    let status: serde_json::Value = serde_json::from_str(&page(admin, "status")?).unwrap_or_default();
+    let pid = |plane: &str| u32::try_from(status[plane]["pid"].as_u64()?).ok();
+    let data = pid("data_plane").ok_or_else(|| StatusError::NoPid { admin: admin.into() })?;
+    Ok((data, pid("control_plane")))
 }
 
 /// The number of messages that the node has received from clients, if it reports one.
@@ -67,16 +70,9 @@ fn get(admin: &str, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-fn pid_in(body: &str) -> Option<u32> {
-    let status: serde_json::Value = serde_json::from_str(body).ok()?;
-    let pid = status.pointer(PID_POINTER)?.as_u64()?;
-    u32::try_from(pid).ok()
-}
-
 /// Shards report once a second.
 const REPORT_TIME: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
-const PID_POINTER: &str = "/data_plane/pid";
 const TIME_OUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
@@ -108,14 +104,17 @@ mod tests {
     #[test]
     fn the_pid_is_found_in_the_status() {
         let admin = serve("HTTP/1.0 200 OK\r\n\r\n{\"data_plane\": {\"pid\": 4711}}");
-        assert_eq!(data_plane_pid(&admin).unwrap(), 4_711);
+        assert_eq!(pids(&admin).unwrap(), (4_711, None));
+        let admin =
+            serve("HTTP/1.0 200 OK\r\n\r\n{\"data_plane\":{\"pid\":2},\"control_plane\":{\"pid\":1}}");
+        assert_eq!(pids(&admin).unwrap(), (2, Some(1)));
     }
 
     #[test]
     fn other_answers_are_errors() {
         let admin = serve("HTTP/1.0 404 Not Found\r\n\r\n");
-        assert!(data_plane_pid(&admin).unwrap_err().to_string().ends_with("answered HTTP/1.0 404 Not Found"));
+        assert!(pids(&admin).unwrap_err().to_string().ends_with("answered HTTP/1.0 404 Not Found"));
         let admin = serve("HTTP/1.0 200 OK\r\n\r\n{\"data_plane\": null}");
-        assert!(matches!(data_plane_pid(&admin), Err(StatusError::NoPid { .. })));
+        assert!(matches!(pids(&admin), Err(StatusError::NoPid { .. })));
     }
 }

@@ -1,7 +1,7 @@
 //! The kernel's counters for each CPU of this host and each thread of the router. Best effort: containers
 //! may hide parts of `/proc`.
 
-use crate::process::{CpuUse, RouterProcess};
+use crate::process::{CpuUse, RouterProcesses};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -22,6 +22,7 @@ pub struct Cpu {
 pub struct Thread {
     tid: u32,
     name: String,
+    process: &'static str,
     allowed_cpus: Option<String>,
     busy: f64,
     voluntary_switches_per_second: Option<f64>,
@@ -38,7 +39,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub fn read(router: Option<RouterProcess>) -> Self {
+    pub fn read(router: Option<&RouterProcesses>) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let router = router.and_then(|router| router.cpu().ok());
         let tids = router.iter().flat_map(|cpu| &cpu.threads).map(|thread| thread.tid);
@@ -74,6 +75,7 @@ impl Sample {
         ran.map(|thread| Thread {
             tid: thread.tid,
             name: thread.name,
+            process: thread.process,
             allowed_cpus: self.status(thread.tid, "Cpus_allowed_list:").map(String::from),
             busy: thread.seconds / seconds,
             voluntary_switches_per_second: rate(thread.tid, "voluntary_ctxt_switches:"),

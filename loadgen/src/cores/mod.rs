@@ -31,7 +31,7 @@ pub struct Cores {
 pub struct Sampler {
     /// `None` if the target is no node.
     pub admin: Option<String>,
-    pub router: Option<crate::process::RouterProcess>,
+    pub router: Option<crate::process::RouterProcesses>,
 }
 
 pub struct Sample {
@@ -44,7 +44,7 @@ impl Sampler {
     pub fn sample(&self) -> Sample {
         Sample {
             at: Instant::now(),
-            kernel: kernel::Sample::read(self.router),
+            kernel: kernel::Sample::read(self.router.as_ref()),
             metrics: self.admin.as_ref().map_or(Ok(String::new()), |admin| status::page(admin, "metrics")),
         }
     }

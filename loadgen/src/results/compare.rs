@@ -93,6 +93,14 @@ fn compare_load(before: &Load, after: &Load, threshold: f64) -> Result<usize, Fa
             output::line(format_args!("  {:<24} was not measured again", figure.name))?;
             continue;
         };
+        if figure.pointer.ends_with("_cpu_second") && before.counts_whole_node() != after.counts_whole_node()
+        {
+            output::line(format_args!(
+                "  {:<24} not judged: only one file counts the whole node",
+                figure.name
+            ))?;
+            continue;
+        }
         if then.median <= 0.0 {
             let (name, now) = (figure.name, number(now.median));
             output::line(format_args!("  {name:<24}{:>12} to {now:>12}  not judged: the baseline is 0", 0))?;

@@ -8,6 +8,7 @@ pub mod compare;
 mod page;
 
 use crate::Failure;
+use crate::node::CONTROL_PLANE;
 use crate::options::OptionsError;
 use crate::report::{grouped, with_singulars};
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,12 @@ impl Summary {
 impl Load {
     fn is_ok(&self) -> bool {
         self.rounds.iter().all(|round| round["ok"] == true)
+    }
+
+    /// Release 0.1.0 counted only the CPU time of the data plane, and so does its pid in `--router-pid`.
+    fn counts_whole_node(&self) -> bool {
+        let lists = self.rounds.iter().filter_map(|round| round["router"]["processes"].as_array());
+        lists.flatten().any(|process| process["name"] == CONTROL_PLANE)
     }
 
     fn summary(&self, pointer: &str) -> Option<Summary> {

@@ -101,16 +101,17 @@ fn core_charts(round: &Value) -> String {
         let rows = list(&round["cores"][part]);
         rows.filter_map(|row| Some((format!("CPU {}", row["cpu"]), row[key].as_f64()?))).collect()
     };
-    let thread = |thread: &Value| {
-        let share = thread["seconds"].as_f64()? / round["measured_seconds"].as_f64()?;
-        Some((thread["name"].as_str()?.to_owned(), share))
+    let share = |row: &Value| {
+        let share = row["seconds"].as_f64()? / round["measured_seconds"].as_f64()?;
+        Some((row["name"].as_str()?.to_owned(), share))
     };
-    let threads: Vec<_> = list(&round["router"]["threads"]).filter_map(thread).collect();
+    let shares = |part: &str| list(&round["router"][part]).filter_map(share).collect::<Vec<_>>();
     [
         bars("Busy time of each shard", &by_cpu("shards", "busy"), 1.0, percent),
         bars("Messages that each shard sent per second", &by_cpu("shards", "sent_per_second"), 1.0, number),
         bars("Busy time of each CPU, all processes", &by_cpu("cpus", "busy"), 1.0, percent),
-        bars("CPU time of the router by thread", &threads, 1.0, percent),
+        bars("CPU time of the router by process", &shares("processes"), 1.0, percent),
+        bars("CPU time of the router by thread", &shares("threads"), 1.0, percent),
     ]
     .concat()
 }
@@ -179,6 +180,7 @@ const CPUS: &[Column] = &[
 ];
 const THREADS: &[Column] = &[
     ("thread", "name", number),
+    ("process", "process", number),
     ("allowed CPUs", "allowed_cpus", number),
     ("CPU time", "busy", percent),
     ("voluntary switches/s", "voluntary_switches_per_second", number),
