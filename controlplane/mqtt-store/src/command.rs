@@ -81,6 +81,13 @@ pub enum Command<'a> {
     },
     Import(Import<Payload>),
     Upkeep(Upkeep),
+    /// Ends a line whose shard no longer waits for an answer.
+    Abandon {
+        key: u64,
+        line: Line,
+        expiry_s: Option<u32>,
+        with_will: bool,
+    },
 }
 
 /// Commands of the leader.

@@ -62,6 +62,8 @@ pub enum Event<'a> {
     Trimmed,
     /// A batch of imports is applied. True: all nodes have imported their sessions.
     Imported(bool),
+    /// The last event about a line that its gateway has given up.
+    Abandoned(Line),
 }
 
 /// From a gateway.

@@ -89,12 +89,13 @@ impl Gateway {
                 self.shards.send(line.shard, Down::Release { connection: line.connection, sequence, packet });
             }
             Event::Opened(line, opened, claim) => self.opened(place, line, opened, claim),
+            Event::Abandoned(line) => self.abandoned(line),
             Event::Busy(line, generation) => self.busy(line, generation),
             Event::Closed(line, reason) => {
                 let is_its = match &self.lines.get(&line)?.kind {
-                    Kind::Session(own, _) | Kind::Closing { place: own, .. } => *own == place,
+                    Kind::Session(own, _) => *own == place,
                     Kind::Opening(opening) => opening.place == Some(place),
-                    Kind::Unplaced | Kind::Common => false,
+                    Kind::Unplaced | Kind::Common | Kind::Closing { .. } => false,
                 };
                 is_its.then(|| self.closed(line, reason));
             }

@@ -1,6 +1,6 @@
 //! The lines of the shards: their state, and how they go on after a break on either side.
 
-use crate::command::{Command, Line, Resuming, Step};
+use crate::command::{Command, Line, Resuming};
 use crate::event::Claim;
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
@@ -209,6 +209,14 @@ impl Gateway {
         }
     }
 
+    /// Events of the line's last opening have all arrived, so the shard's next one can begin.
+    pub(super) fn abandoned(&mut self, line: Line) {
+        if self.lines.get(&line).is_some_and(|state| matches!(state.kind, Kind::Closing { .. })) {
+            self.lines.remove(&line);
+            self.reopenings.remove(&line).into_iter().for_each(|open| self.open(line, open));
+        }
+    }
+
     /// Ends a line without waiting for its partition.
     pub(super) fn abandon(&mut self, line: Line, reason: Reason) {
         let Some(state) = self.lines.get(&line) else { return };
@@ -232,8 +240,7 @@ impl Gateway {
     fn repeat_requests(&mut self, line: Line, places: &[Place]) {
         match self.lines.get(&line).map(|state| &state.kind) {
             Some(&Kind::Closing { place, key, expiry_s, with_will }) if places.contains(&place) => {
-                let (number, step) = (u64::MAX, Step::Close { expiry_s, with_will });
-                let command = Command::Request { key, line, number, refused_last: 0, step };
+                let command = Command::Abandon { key, line, expiry_s, with_will };
                 self.attachments.send(&mut self.partitions, place, |_| command);
             }
             _ => self.send_again(line, places),

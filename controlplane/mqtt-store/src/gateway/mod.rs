@@ -20,7 +20,7 @@ use attachments::Attachments;
 use base::deadlines::Deadlines;
 use base::ids::{NodeId, ShardId};
 use lines::LineState;
-use model::inbox::{Down, Up};
+use model::inbox::{Down, Open, Up};
 use partitions::{Intent, Partitions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -44,6 +44,8 @@ pub struct Gateway {
     /// Lines whose next request waits for the interests of a partition.
     blocked: BTreeSet<Line>,
     openings: Deadlines<Line>,
+    /// Openings that a shard has repeated on a new uplink, while the first try is still being closed.
+    reopenings: BTreeMap<Line, Open>,
     hands: events::Hands,
     operators: operators::Operators,
     exporting: Option<exporting::Exporting>,
@@ -91,6 +93,7 @@ impl Gateway {
             to_resume: BTreeSet::new(),
             blocked,
             openings,
+            reopenings: BTreeMap::new(),
             hands,
             operators,
             exporting: None,

@@ -27,6 +27,10 @@ pub struct Opening {
 
 impl Gateway {
     pub(super) fn open(&mut self, line: Line, open: Open) {
+        if self.lines.get(&line).is_some_and(|state| matches!(state.kind, Kind::Closing { .. })) {
+            self.reopenings.insert(line, open);
+            return;
+        }
         if open.client.is_empty() {
             self.lines.insert(line, LineState::new(Kind::Common, 0));
             let opened =
@@ -66,6 +70,7 @@ impl Gateway {
 
     /// The shard gives them up with its uplink.
     pub(super) fn drop_openings(&mut self) {
+        self.reopenings.clear();
         self.opening_lines().into_iter().for_each(|line| self.abandon(line, Reason::Interrupted));
     }
 

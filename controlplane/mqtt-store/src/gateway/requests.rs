@@ -20,6 +20,9 @@ impl Gateway {
         let Some(state) = self.lines.get_mut(&line) else { return };
         match state.kind {
             Kind::Opening(_) if matches!(request, Request::Close { .. }) => self.abandon(line, Reason::Asked),
+            Kind::Closing { .. } if self.reopenings.remove(&line).is_some() => {
+                self.shards.send(line.shard, Down::Closed { connection: line.connection, reason: Reason::Asked });
+            }
             Kind::Opening(_) | Kind::Closing { .. } => {}
             _ if state.pending.len() >= REQUESTS_MAX => self.abandon(line, Reason::Interrupted),
             // A close that was sent before the line was open comes again.

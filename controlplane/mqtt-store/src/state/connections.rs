@@ -132,7 +132,9 @@ impl Partition {
     }
 
     pub(super) fn set_data_plane(&mut self, node: NodeId, epoch: Option<u64>) -> usize {
-        if self.data_planes.get(&node).map(|known| known.epoch) == epoch {
+        let known = self.data_planes.get_mut(&node);
+        if let Some(known) = known.filter(|known| Some(known.epoch) == epoch) {
+            known.gone_ms = None;
             return 0;
         }
         let work = self.end_data_plane(node);
@@ -142,7 +144,10 @@ impl Partition {
 
     /// Tells the gateway nothing: the numbers of the lines may be in use again.
     pub(super) fn end_data_plane(&mut self, node: NodeId) -> usize {
-        self.data_planes.remove(&node);
+        self.data_planes
+            .get_mut(&node)
+            .into_iter()
+            .for_each(|it| _ = it.gone_ms.get_or_insert(self.core.now_ms));
         let (keys, output) = (self.lines_of(node, 0..=u8::MAX), self.core.effects.outputs.remove(&node));
         keys.iter().for_each(|(_, key)| self.detach(*key, Reason::Interrupted));
         self.core.effects.outputs.extend(output.map(|output| (node, output)));

@@ -115,6 +115,9 @@ impl Partition {
         }
         if self.sweep_ms().is_some_and(|due| due <= now_ms) {
             self.swept_ms = now_ms;
+            let age_max_ms = self.core.limits.queue_age_max_ms;
+            self.data_planes
+                .retain(|_, it| it.gone_ms.is_none_or(|gone_ms| gone_ms.abs_diff(now_ms) < age_max_ms));
             self.senders.retain(|_, sender| sender.is_recent(now_ms));
             let expired = self.core.outbox.expire(&mut self.core.usage, now_ms);
             self.core.effects.count(|it| &mut it.dropped_expired, expired);
@@ -123,7 +126,9 @@ impl Partition {
     }
 
     fn sweep_ms(&self) -> Option<u64> {
-        let has_any = !self.senders.is_empty() || !self.core.outbox.is_empty();
+        let has_any = !self.senders.is_empty()
+            || self.data_planes.values().any(|it| it.gone_ms.is_some())
+            || !self.core.outbox.is_empty();
         has_any.then_some(self.swept_ms.saturating_add(SWEEP_PERIOD_MS))
     }
 

@@ -15,7 +15,7 @@ mod view;
 
 pub use leading::{Alive, Facts};
 
-use crate::command::{Command, Line, Options, Upkeep};
+use crate::command::{Command, Line, Options, Step, Upkeep};
 use crate::event::Event;
 use crate::state::core::Core;
 use crate::state::leading::Leading;
@@ -57,6 +57,8 @@ pub struct Partition {
 struct DataPlane {
     epoch: u64,
     commons: BTreeMap<Line, Watermark>,
+    /// When it was given up. It may only be cut off, and must not have its deposits taken twice when it returns.
+    gone_ms: Option<u64>,
 }
 
 impl Machine for Partition {
@@ -150,6 +152,10 @@ impl Partition {
             }
             Command::Request { key, line, number, refused_last, step } => {
                 return self.request(entry, (key, line), (number, refused_last), step);
+            }
+            Command::Abandon { key, line, expiry_s, with_will } => {
+                self.request(entry, (key, line), (0, 0), Step::Close { expiry_s, with_will });
+                self.core.effects.emit(origin, &Event::Abandoned(line));
             }
             Command::Passed { key, line, packet } => self.passed(key, (origin, line), packet),
             Command::Open(opening) => self.open(entry, *opening),

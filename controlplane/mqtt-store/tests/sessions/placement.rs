@@ -85,6 +85,16 @@ fn sessions_outlast_the_loss_of_every_node_in_turn() {
 }
 
 #[test]
+fn the_replicas_on_a_disk_that_keeps_failing_are_replaced() {
+    let mut cluster = with_a_message(4);
+    assert!(cluster.run_until(20_000, is_even));
+    cluster.nodes[3].log.state().failures = 1.0;
+    (0..8).for_each(|at| cluster.absent_subscriber(0, &at.to_string(), "t"));
+    let failing = cluster.nodes[3].id;
+    assert!(cluster.run_until(30_000, |it| it.view(0).iter().all(|view| !view.has_replica_on(failing))));
+}
+
+#[test]
 fn a_node_that_has_met_nobody_opens_no_session() {
     let mut cluster = Cluster::prepared(1, 3, settings(1), |cluster| cluster.isolate(0));
     assert_eq!(cluster.is_present(0, open("a")), Err(Reason::Minority));

@@ -22,6 +22,8 @@ pub struct Planning {
     pub founded: Option<u64>,
     /// Replicas that their partitions no longer name, and since when.
     pub dismissed: BTreeMap<PartitionId, Instant>,
+    /// Nodes whose disks fail, and since when.
+    failing: BTreeMap<NodeId, Instant>,
 }
 
 impl<M: Machine> Partitions<M> {
@@ -35,6 +37,11 @@ impl<M: Machine> Partitions<M> {
         if self.planning.at.take_if(|at| *at <= now).is_none() {
             return;
         }
+        let peers = &self.shared.peers;
+        let failing =
+            peers.up.iter().filter(|node| peers.status(**node).is_some_and(|it| it.is_disk_failing));
+        self.planning.failing =
+            failing.map(|it| (*it, self.planning.failing.get(it).copied().unwrap_or(now))).collect();
         self.found();
         self.drop_dismissed();
         self.recover_hopeless();
@@ -120,11 +127,13 @@ impl<M: Machine> Partitions<M> {
         let status = peers.status(node).unwrap_or(last);
         let is_troubled =
             peers.status(node).is_some_and(|it| !peers.is_fit(node) || it.intent.is_short_of_room);
+        let failing_for = self.planning.failing.get(&node).map(|since| self.shared.now - *since);
+        // Nothing moves for the sake of balance meanwhile.
+        let since = if is_troubled { Duration::ZERO } else { peers.duration(self.shared.now, node) };
         balancer::Node {
             failure_domain: status.failure_domain.clone(),
-            is_up: peers.status(node).is_some(),
-            // Nothing moves for the sake of balance meanwhile.
-            since: if is_troubled { Duration::ZERO } else { peers.duration(self.shared.now, node) },
+            is_up: peers.status(node).is_some() && failing_for.is_none(),
+            since: failing_for.unwrap_or(since),
             is_leaving: status.intent.is_leaving,
             has_room: !status.intent.is_short_of_room && !status.is_disk_failing,
         }

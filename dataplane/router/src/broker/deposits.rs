@@ -51,7 +51,7 @@ impl Broker {
         let delivery = published.delivery();
         let (has_persistent, shares) = (cx.routes.cache.at(at).has_persistent, self.shared.take_deposits());
         let is_mqtt = delivery.source != Source::default();
-        if has_persistent && is_mqtt && delivery.qos != Qos::Zero {
+        if has_persistent && delivery.qos != Qos::Zero {
             cx.env.lines.note_deposited(slot, topic);
         }
         let is_queued = |lines: &Lines| delivery.qos != Qos::Zero || lines.follows_deposits(slot, topic);

@@ -81,9 +81,9 @@ impl Nodes {
         self.retry_at = partitions.transmit(send).then(|| partitions.now() + RETRY_PAUSE);
     }
 
-    /// A node that has seeds and has met nobody may be cut off from sessions that exist.
+    /// A node that has seeds and has met nobody, or has left, may be cut off from sessions that exist.
     pub fn may_found(&self) -> bool {
-        !self.has_seeds || self.has_met_another || self.members.is_only_seed || self.members.left
+        !self.members.left && (!self.has_seeds || self.has_met_another || self.members.is_only_seed)
     }
 
     pub fn alive(&self) -> BTreeSet<NodeId> {

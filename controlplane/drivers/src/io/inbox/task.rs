@@ -225,7 +225,7 @@ pub fn partition_settings(config: &Config, disk: &LogDisk) -> partitions::Settin
         replace_after: config.mqtt.owner_wait.max(config.mqtt.stand_in_after),
         move_rate: config.partitions.move_rate,
         // Space returns only after a snapshot, so the entries of all partitions must fit into a segment or two.
-        snapshot_bytes: usual.snapshot_bytes.min(disk.segment_bytes() / u64::from(usual.count)),
+        snapshot_bytes: usual.snapshot_bytes.min(disk.segment_bytes() / u64::from(config.partitions.count)),
         ..usual
     }
 }

@@ -191,8 +191,11 @@ impl Partition {
                 |it: &Alive| !it.control_planes.contains(node) && !it.data_planes.contains(&(*node, epoch));
             !is_migrating && facts.alive.as_ref().is_some_and(is_dead)
         };
-        let dead =
-            self.data_planes.iter().filter(|(node, it)| is_dead(node, it.epoch)).map(|(node, _)| *node);
+        let dead = self
+            .data_planes
+            .iter()
+            .filter(|(node, it)| it.gone_ms.is_none() && is_dead(node, it.epoch))
+            .map(|(node, _)| *node);
         let away = dead.chain(self.migration.awaited()).filter(|node| !is_attached(node));
         let absent =
             away.map(|node| (node, self.leading.absent.get(&node).copied().unwrap_or(now))).collect();
