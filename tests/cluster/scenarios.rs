@@ -58,6 +58,7 @@ pub const ALL: &[Scenario] = &[
     ),
     scenario("what_is_revoked_on_one_side_of_a_cut_is_denied_everywhere_afterwards", 20, security::revoked),
     scenario("mqtt_sessions_go_on_in_the_majority_and_the_minority_refuses_them", 25, mqtt::cut),
+    scenario("mqtt_sessions_lose_nothing_under_faults_that_overlap", 35, mqtt::faults),
     scenario("loss_of_a_tenth_of_all_packets_under_load_kills_nobody", 30, splits::loss),
     scenario("a_node_that_stands_still_for_5_s_comes_back", 25, pauses::short),
     scenario("a_data_plane_that_stands_still_is_not_ready_and_comes_back_with_its_clients", 25, pauses::data),
@@ -69,6 +70,11 @@ pub const ALL: &[Scenario] = &[
     scenario("consensus_goes_on_in_the_majority_and_the_minority_refuses_writes", 35, consensus::cut),
     scenario("consensus_replaces_a_paused_leader_and_a_deaf_one", 35, consensus::pause_and_one_way),
     long(scenario("after_a_cut_has_healed_nothing_is_repaired_for_60_s", 100, splits::quiet_afterwards)),
+    long(scenario(
+        "mqtt_sessions_lose_nothing_in_half_an_hour_of_faults",
+        1_800,
+        mqtt::faults_for_half_an_hour,
+    )),
 ];
 
 /// A crash is to be seen by all within 5 s on a quiet machine.

@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "each user takes its own part")]
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use testkit::cluster::Cluster;
 use testkit::{Node, Setup};
 
@@ -36,4 +37,19 @@ pub fn addresses(node: &Node, transport: &str) -> Vec<SocketAddr> {
     let listeners = status["data_plane"]["listeners"].as_array().expect("the listeners").iter();
     let own = listeners.filter(|listener| listener["transport"] == transport);
     own.filter_map(|listener| listener["address"].as_str()?.parse().ok()).collect()
+}
+
+/// The files of the partitions' log.
+pub fn segments(node: &Node) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(node.data_dir().join("store/partitions"));
+    entries.into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Flips a bit wherever the file has this text.
+pub fn spoil(file: PathBuf, text: &[u8]) {
+    let mut bytes = std::fs::read(&file).unwrap();
+    for at in 0..bytes.len() {
+        bytes[at] ^= u8::from(bytes[at..].starts_with(text));
+    }
+    std::fs::write(file, bytes).unwrap();
 }

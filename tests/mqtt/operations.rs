@@ -1,9 +1,8 @@
 //! Operators and stored sessions: commands, routes, metrics, settings, backups and bad disks.
 
-use crate::mqtt::fixture::{cluster, node, tcp};
+use crate::mqtt::fixture::{cluster, node, segments, spoil, tcp};
 use codec::mqtt::{Connect, Kind, Message, Packet, Qos, Reason, Version};
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use testkit::console::{ask, new_token, operate};
 use testkit::mqtt::{Client, persistent};
 use testkit::{Node, Wire, eventually};
@@ -26,8 +25,9 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
         assert_eq!((&page[0]["client_id"], page.get(1)), (&json!(client), None), "{query}");
     }
     assert_eq!(get("?user=nobody"), json!([]));
-    assert_eq!(owner.metric("signalbox_mqtt_queued_messages"), 2.0);
-    assert_eq!(other.metric("signalbox_mqtt_stored_sessions"), 1.0);
+    let sum = |name| owner.metric(name) + other.metric(name);
+    let sums = || [sum("signalbox_mqtt_queued_messages"), sum("signalbox_mqtt_stored_sessions")];
+    eventually("the metrics of the nodes add up", || (sums() == [2.0, 2.0]).then_some(()));
     other.await_metric("signalbox_mqtt_connections", |count| count == 1.0);
 
     let live = run(other, &["session", "list"]);
@@ -166,7 +166,7 @@ fn a_backup_brings_sessions_back_only_on_request() {
     stop(&mut node);
     std::fs::remove_dir_all(node.data_dir().join("store")).unwrap();
     assert!(run(&node, &["backup", "restore", &backup]).contains("add --mqtt"));
-    assert!(!file(&node).exists());
+    assert!(segments(&node).is_empty());
     run(&node, &["backup", "restore", &backup, "--mqtt"]);
     start(&mut node);
     assert_eq!(resume(&node, "meter", true).message().payload, b"kept");
@@ -175,56 +175,64 @@ fn a_backup_brings_sessions_back_only_on_request() {
 }
 
 #[test]
-fn a_node_sets_damage_aside_and_starts() {
+fn a_single_node_with_a_damaged_log_starts_with_what_it_can_read() {
     let mut node = node("");
     leave_queue(&node, "meter", &["before", "spoiled", "after"]);
     stop(&mut node);
-    spoil(file(&node), b"spoiled");
+    segments(&node).into_iter().for_each(|file| spoil(file, b"spoiled"));
     start(&mut node);
-    assert!(node.metric("signalbox_mqtt_records_damaged_total") >= 1.0);
-    assert!(file(&node).with_extension("damaged").exists());
+    assert!(node.metric("signalbox_partition_damaged_total") >= 1.0);
     let mut meter = resume(&node, "meter", true);
     assert_eq!([meter.message().payload, meter.message().payload], [&b"before"[..], b"after"]);
     meter.disconnect();
 
     stop(&mut node);
-    std::fs::File::options().write(true).open(file(&node)).unwrap().set_len(9_000).unwrap();
+    segments(&node).into_iter().for_each(|file| std::fs::write(file, "ruined").unwrap());
     start(&mut node);
-    assert_eq!(node.metric("signalbox_mqtt_file_damaged"), 1.0);
     leave_queue(&node, "meter", &["anew"]);
     stop(&mut node);
     start(&mut node);
-    assert_eq!(node.metric("signalbox_mqtt_file_damaged"), 0.0);
     assert_eq!(resume(&node, "meter", true).message().payload, b"anew");
 }
 
 #[test]
-fn a_session_waits_for_its_control_plane_during_an_upgrade() {
+fn a_damaged_file_of_release_0_1_0_is_set_aside() {
+    let mut node = node("");
+    stop(&mut node);
+    std::fs::write(node.data_dir().join("store/mqtt.mdb"), "ruined").unwrap();
+    start(&mut node);
+    assert_eq!(node.metric("signalbox_mqtt_file_damaged"), 1.0);
+    node.await_metric("signalbox_partition_migrating", |migrating| migrating == 0.0);
+    assert_eq!(std::fs::read(node.data_dir().join("store/mqtt.damaged")).unwrap(), b"ruined");
+    leave_queue(&node, "meter", &["anew"]);
+}
+
+#[test]
+fn a_session_is_served_while_a_control_plane_is_away() {
     let mut cluster = cluster(3, "");
     let [owner, other, _] = &mut cluster.nodes[..] else { unreachable!() };
     leave_queue(owner, "meter", &["before"]);
     owner.kill_control();
-    assert_eq!(operate(other, &format!("GET {SESSIONS}/meter"), &Value::Null)["state"], "unreachable");
-    assert_eq!(ask(other, &other.operator_token(), &format!("DELETE {SESSIONS}/meter"), &Value::Null).0, 503);
+    assert_eq!(operate(other, &format!("GET {SESSIONS}/meter"), &Value::Null)["queued"], 1);
     publish(other, &["meanwhile"]);
     start(owner);
-    other.await_metric("signalbox_mqtt_forwarding_messages", |count| count == 0.0);
     let mut meter = resume(owner, "meter", true);
     assert_eq!([meter.message().payload, meter.message().payload], [&b"before"[..], b"meanwhile"]);
 }
 
 #[test]
-fn the_second_copy_replaces_a_damaged_file() {
-    let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2");
+fn other_replicas_replace_a_ruined_log() {
+    let mut cluster = cluster(3, "");
     let owner = &mut cluster.nodes[0];
     leave_queue(owner, "meter", &["kept"]);
     owner.kill_control();
-    std::fs::write(file(owner), "ruined").unwrap();
+    segments(owner).into_iter().for_each(|file| std::fs::write(file, "ruined").unwrap());
     start(owner);
     eventually("the node knows the session", || {
         operate(owner, &format!("GET {SESSIONS}"), &Value::Null).get(0).cloned()
     });
     assert_eq!(resume(owner, "meter", true).message().payload, b"kept");
+    owner.await_metric("signalbox_partition_snapshots_total", |count| count >= 16.0);
 }
 
 #[test]
@@ -288,19 +296,6 @@ fn stop(node: &mut Node) {
 fn start(node: &mut Node) {
     node.start_control();
     node.wait_ready();
-}
-
-fn file(node: &Node) -> PathBuf {
-    node.data_dir().join("store/mqtt.mdb")
-}
-
-/// Flips a bit wherever the file has this text.
-fn spoil(file: PathBuf, text: &[u8]) {
-    let mut bytes = std::fs::read(&file).unwrap();
-    for at in 0..bytes.len() {
-        bytes[at] ^= u8::from(bytes[at..].starts_with(text));
-    }
-    std::fs::write(file, bytes).unwrap();
 }
 
 /// Makes the control plane's writes beyond this size fail, as on a full disk.

@@ -1,11 +1,12 @@
 //! Load under random kills. `SIGNALBOX_SEED` chooses other moments, victims and nodes.
 
-use super::load::Load;
-use super::{kill, restart};
+use super::{kill, restart, run};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use testkit::cluster::{Cluster, free_ports};
-use testkit::{Node, Setup, eventually};
+use testkit::numbered::Load;
+use testkit::{Node, Setup, eventually, eventually_within};
 
 #[test]
 fn one_node_loses_and_doubles_none_of_100_000_messages() {
@@ -21,20 +22,45 @@ fn three_nodes_lose_and_double_none_of_100_000_messages() {
 }
 
 #[test]
-fn sessions_with_two_copies_survive_kills_too() {
-    let (mut cluster, addresses) = three_nodes(COPIES);
-    survive_kills(&mut cluster.nodes, addresses, 10_000);
-}
-
-#[test]
-fn second_copies_replace_a_node_that_dies_for_good_under_load() {
-    let (mut cluster, addresses) = three_nodes(COPIES);
+fn two_nodes_go_on_when_the_third_dies_for_good_under_load() {
+    let (mut cluster, addresses) = three_nodes("");
     let load = Load::new(addresses, seed(), 2_000);
     load.run(|| {
         load.allow(8_000);
         load.await_received(3_000);
         kill(&mut cluster.nodes[seed() as usize % 3]);
         load.allow(10_000);
+    });
+}
+
+#[test]
+fn three_nodes_grow_to_five_and_shrink_again_under_load() {
+    let (mut cluster, addresses) = (Cluster::with_room(5, 3, "[partitions]\nthreads = 2"), addresses(3));
+    for address in &addresses {
+        cluster.add_changed(|setup| setup.tables += &listener(*address));
+    }
+    cluster.await_members();
+    let load = Load::new(addresses, seed(), 2_000);
+    let await_even = |nodes: &[Node]| {
+        eventually_within(Duration::from_secs(90), "the counts differ by one at most", || {
+            load.allow_more(40);
+            let is_even = |name: &str, all: f64| {
+                nodes.iter().all(|it| (it.metric(name) - all / nodes.len() as f64).abs() < 1.0)
+            };
+            (is_even("signalbox_partition_replicas", 48.0) && is_even("signalbox_partition_leaders", 16.0))
+                .then_some(())
+        });
+    };
+    load.run(|| {
+        load.await_received(load.allow_more(1_000));
+        (0..2).for_each(|_| _ = cluster.add_changed(|_| {}));
+        await_even(&cluster.nodes);
+        for node in &cluster.nodes[3..] {
+            load.allow_more(2_000);
+            assert!(!run(node, &["cluster", "leave"]).unwrap().contains("not handed over"));
+            assert_eq!(node.metric("signalbox_partition_replicas"), 0.0);
+        }
+        await_even(&cluster.nodes[..3]);
     });
 }
 
@@ -99,4 +125,3 @@ fn seed() -> u64 {
 
 /// A kill finds many messages open in both versions.
 const WIDE: &str = "[mqtt]\ninflight_max = 0";
-const COPIES: &str = "[mqtt]\nsession_copies = 2\nstand_in_after = \"1s\"";

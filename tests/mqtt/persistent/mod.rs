@@ -2,8 +2,8 @@
 
 mod control;
 mod kills;
-mod load;
 mod moves;
+mod partitions;
 mod queues;
 mod restarts;
 mod rights;
@@ -11,6 +11,8 @@ mod wills;
 
 use crate::mqtt::fixture::tcp;
 use codec::mqtt::{Connect, Message, Qos, Reason, Version};
+use serde_json::Value;
+use testkit::console::operate;
 use testkit::mqtt::{Client, persistent};
 use testkit::node::{await_end, signal};
 use testkit::{Node, eventually};
@@ -83,4 +85,23 @@ fn kill(node: &mut Node) {
 fn restart(node: &mut Node) {
     kill(node);
     node.start_control();
+}
+
+/// The output of a command, if it succeeds.
+fn run(node: &Node, arguments: &[&str]) -> Option<String> {
+    let output = node.command(arguments).output().unwrap();
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn list(node: &Node) -> Value {
+    operate(node, "GET /partitions", &Value::Null)
+}
+
+/// Waits until every partition has all its replicas.
+fn await_healthy(node: &Node) {
+    eventually("all partitions are healthy", || {
+        let list = list(node);
+        let all = list["partitions"].as_array().filter(|all| !all.is_empty())?;
+        all.iter().all(|it| it["health"] == "healthy" && it["moving_to"].is_null()).then_some(())
+    });
 }

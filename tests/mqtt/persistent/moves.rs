@@ -1,14 +1,14 @@
 //! Sessions in a cluster that loses nodes and disks.
 
-use super::{begin, clean, expect, kill, publish, resume};
+use super::{await_healthy, begin, clean, expect, kill, publish, resume, run};
 use crate::mqtt::fixture::{cluster, tcp};
 use codec::mqtt::{Message, Qos, Reason, Version};
 use testkit::cluster::get;
+use testkit::eventually;
 use testkit::mqtt::{Client, persistent};
-use testkit::{Node, eventually};
 
 #[test]
-fn a_session_follows_its_client_and_waits_for_its_dead_node() {
+fn a_session_is_served_by_any_node_while_a_majority_runs() {
     let mut cluster = cluster(3, "");
     let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
     let mut old = begin(first, "meter", "a");
@@ -19,33 +19,33 @@ fn a_session_follows_its_client_and_waits_for_its_dead_node() {
 
     kill(second);
     publish(third, "a", &["meanwhile"]);
+    expect(&mut resume(first, "meter"), &["open", "meanwhile"]);
+    publish(third, "a", &["kept"]);
+
+    kill(third);
     let (_, refusal) = Client::connect_with(tcp(first), persistent(Version::V5, "meter"));
     assert_eq!(refusal.reason, Reason::SERVER_UNAVAILABLE);
     assert!(refusal.properties.reason_string.is_some());
-    let mut other = begin(first, "other", "b");
-    publish(third, "b", &["served"]);
-    expect(&mut other, &["served"]);
-
     second.start_control();
-    expect(&mut resume(first, "meter"), &["open", "meanwhile"]);
+    let mut meter = resume(first, "meter");
+    while meter.message().payload != b"kept" {}
 }
 
 #[test]
-fn a_client_gets_a_new_session_when_its_node_stays_away() {
+fn a_client_keeps_its_session_however_long_a_node_stays_away() {
     let mut cluster = cluster(3, "[mqtt]\nowner_wait = \"1s\"");
     begin(&cluster.nodes[0], "meter", "a");
     kill(&mut cluster.nodes[0]);
-    let mut meter = begin(&cluster.nodes[1], "meter", "b");
+    let mut meter = resume(&cluster.nodes[1], "meter");
     cluster.nodes[0].start_control();
     cluster.await_members();
-    cluster.nodes[0].await_metric("signalbox_mqtt_stored_sessions", |sessions| sessions == 0.0);
-    publish(&cluster.nodes[0], "b", &["new"]);
+    publish(&cluster.nodes[0], "a", &["new"]);
     expect(&mut meter, &["new"]);
 }
 
 #[test]
-fn two_copies_survive_the_loss_of_a_disk() {
-    let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2\nstand_in_after = \"1s\"");
+fn sessions_survive_the_loss_of_a_disk() {
+    let mut cluster = cluster(3, "");
     begin(&cluster.nodes[0], "meter", "a").disconnect();
     publish(&cluster.nodes[0], "a", &["1", "2", "3"]);
     kill(&mut cluster.nodes[0]);
@@ -60,7 +60,7 @@ fn two_copies_survive_the_loss_of_a_disk() {
 
 #[test]
 fn an_emptied_node_counts_once_towards_the_majority() {
-    let mut cluster = cluster(3, "[mqtt]\nsession_copies = 2\nstand_in_after = \"1s\"");
+    let mut cluster = cluster(3, "");
     kill(&mut cluster.nodes[0]);
     std::fs::remove_dir_all(cluster.nodes[0].data_dir()).unwrap();
     cluster.nodes[0].start_control();
@@ -94,17 +94,12 @@ fn a_node_that_leaves_or_stops_hands_over_sessions_and_jobs() {
 }
 
 #[test]
-fn the_clients_of_a_forgotten_node_get_new_sessions_at_once() {
+fn the_clients_of_a_forgotten_node_keep_their_sessions() {
     let mut cluster = cluster(3, "");
     begin(&cluster.nodes[0], "meter", "a").disconnect();
     let id = get(&cluster.nodes[0], "/cluster")["local"].take();
     kill(&mut cluster.nodes[0]);
     eventually("it is down", || run(&cluster.nodes[1], &["cluster", "forget", id.as_str().unwrap()]));
-    begin(&cluster.nodes[2], "meter", "a");
-}
-
-/// The output of a command, if it succeeds.
-fn run(node: &Node, arguments: &[&str]) -> Option<String> {
-    let output = node.command(arguments).output().unwrap();
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    resume(&cluster.nodes[2], "meter");
+    await_healthy(&cluster.nodes[2]);
 }

@@ -1,7 +1,7 @@
 //! One node that is killed or stopped between the steps of a session.
 
 use super::{attach, begin, clean, expect, kill, publish, restart, resume, settle, text};
-use crate::mqtt::fixture::{node, websocket};
+use crate::mqtt::fixture::{node, segments, spoil, websocket};
 use codec::mqtt::{Connect, Kind, Message, Notice, Packet, Properties, Qos, Reason, Version};
 use serde_json::json;
 use testkit::mqtt::{Client, hello, persistent};
@@ -129,12 +129,7 @@ fn a_damaged_message_costs_no_other() {
     publish(&node, "a", &["before", VICTIM, "after"]);
     settle(&mut meter);
     kill(&mut node);
-    let path = node.data_dir().join("store/mqtt.mdb");
-    let mut bytes = std::fs::read(&path).unwrap();
-    while let Some(at) = bytes.windows(VICTIM.len()).position(|window| window == VICTIM.as_bytes()) {
-        bytes[at] ^= 1;
-    }
-    std::fs::write(path, bytes).unwrap();
+    segments(&node).into_iter().for_each(|file| spoil(file, VICTIM.as_bytes()));
     node.start_control();
     expect(&mut resume(&node, "meter"), &["before", "after"]);
     node.await_metric("signalbox_mqtt_records_damaged_total", |records| records > 0.0);

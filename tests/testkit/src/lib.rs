@@ -9,6 +9,7 @@ pub mod http;
 pub mod mqtt;
 pub mod nginx;
 pub mod node;
+pub mod numbered;
 pub mod openapi;
 pub mod planes;
 pub mod tls;

@@ -3,6 +3,7 @@
 //! A client keeps across connections only what MQTT asks it to keep: its open packets. Subscribers check each
 //! message as it comes: none is missing or out of order, and none with QoS 2 comes twice.
 
+use crate::mqtt::{Client, persistent};
 use codec::mqtt::{Ack, Kind, Message, Packet, Properties, Qos, Reason, Version};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -10,7 +11,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
-use testkit::mqtt::{Client, persistent};
 
 #[derive(Default)]
 pub struct Load {
@@ -62,6 +62,12 @@ impl Load {
         self.allowed.store(messages.div_ceil(PUBLISHERS), Relaxed);
     }
 
+    /// Returns the number of all messages that are allowed now.
+    pub fn allow_more(&self, messages: u32) -> u32 {
+        self.allowed.fetch_add(messages.div_ceil(PUBLISHERS), Relaxed);
+        self.allowed.load(Relaxed) * PUBLISHERS
+    }
+
     pub fn await_received(&self, messages: u32) {
         let (mut received, mut since) = (0, Instant::now());
         while received < messages {
@@ -109,7 +115,8 @@ impl Load {
                 None => continue,
                 Some(Packet::Disconnect(notice)) => {
                     let is_expected =
-                        [Reason::SERVER_BUSY, Reason::SESSION_TAKEN_OVER].contains(&notice.reason);
+                        [Reason::SERVER_BUSY, Reason::SERVER_SHUTTING_DOWN, Reason::SESSION_TAKEN_OVER]
+                            .contains(&notice.reason);
                     assert!(is_expected, "{notice:?}");
                     break;
                 }
