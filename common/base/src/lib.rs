@@ -4,6 +4,7 @@
 
 pub mod backoff;
 pub mod binary;
+pub mod compact;
 pub mod deadlines;
 pub mod hex;
 pub mod ids;

@@ -2,14 +2,14 @@
 //!
 //! Both directions keep their order. A shard numbers the requests of each connection and keeps them until
 //! they are done. On a new uplink it says [`Up::Hello`] and repeats them; the inbox carries out each one
-//! once. Times are milliseconds since 1970.
+//! once. Times are milliseconds since 1970. Fields and variants count by position, so new ones go to the end.
 
 use base::ids::{Match, RealmId, head_of};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::sync::Arc;
 
-/// The first version of the uplink with [`Down::Available`] and [`Interest::Everything`].
+/// The first version of the uplink with [`Down::Available`], [`Interest::Everything`] and compact pipes.
 pub const PARTITIONS_UPLINK: u32 = 9;
 /// The inbox uses packet ids from 1 to this. Higher ones are the shard's.
 pub const PACKET_ID_MAX: u16 = 0x7fff;

@@ -9,7 +9,6 @@
 
 pub mod balancer;
 mod context;
-mod encoding;
 mod host;
 mod ids;
 pub mod log;
@@ -23,7 +22,6 @@ mod stream;
 mod values;
 mod wire;
 
-pub use encoding::{append, decode};
 pub use host::{Backup, Partitions, Restore};
 pub use ids::{PartitionId, SLOTS, SetId};
 pub use machine::{Batch, Entry, Machine, Payload};

@@ -6,11 +6,11 @@
 //! ```
 //! Commands carry the checksums of their payloads. So damage to a payload costs no command.
 
-use crate::encoding::append;
 use crate::ids::PartitionId;
 use crate::log::Span;
 use crate::replica::Leader;
 use base::binary::Reader;
+use base::compact::append;
 use base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;

@@ -1,6 +1,6 @@
 //! Where a partition's replicas are. Each partition keeps this in its own log; there is no central table.
 
-use crate::encoding::{append, decode};
+use base::compact::{append, decode};
 use base::ids::NodeId;
 use consensus::engine::{MemberId, RaftMember, Roster};
 use serde::{Deserialize, Serialize};

@@ -6,11 +6,11 @@
 //! A sole voter stores two copies, because no other replica could replace a damaged one.
 
 use crate::context::SharedLog;
-use crate::encoding::{append, decode};
 use crate::ids::PartitionId;
 use crate::log::{EntryId, LogError, Snapshot};
 use crate::machine::Machine;
 use crate::placement::Placement;
+use base::compact::{append, decode};
 use consensus::engine::MemberId;
 
 /// A replica after an entry.

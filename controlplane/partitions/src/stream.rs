@@ -6,9 +6,9 @@
 //! ```
 //! Nothing is sent again. The receiver notices a gap, and goes on with the next whole message.
 
-use crate::encoding::{append, decode};
 use crate::wire::Message;
 use base::binary::Reader;
+use base::compact::{append, decode};
 use bytes::Bytes;
 use std::collections::VecDeque;
 

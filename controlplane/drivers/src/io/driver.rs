@@ -7,6 +7,7 @@ use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::front::CallIntake;
 use crate::io::inbox::InboxFeed;
 use crate::io::links::LinkEvent;
+use crate::io::packet::Packets;
 use crate::io::store_tasks::{self, Work};
 pub(super) use crate::io::timer::sleep_until;
 use crate::io::uplink::{Connection, Packet};
@@ -28,8 +29,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use store::catalog::RealmError;
 use store::db::task::{StoreDone, Token};
@@ -548,6 +549,10 @@ impl Driver {
         if matches!(sent, None | Some(Err(TrySendError::Full(_)))) {
             self.close(Instant::now(), uplink);
         }
+    }
+
+    pub(super) fn socket(&self, uplink: UplinkId) -> Option<Weak<Packets>> {
+        self.connections.get(&uplink).map(|connection| Arc::downgrade(&connection.packets))
     }
 
     /// Sends frames while the queue has room to spare, and returns the others. None: the uplink is gone.

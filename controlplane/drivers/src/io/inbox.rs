@@ -95,13 +95,15 @@ pub fn start(
     handle: Handle,
 ) -> io::Result<InboxHandle> {
     let (sender, inputs) = mpsc::unbounded_channel();
-    let ends = (Shards::new(handle), Nodes::new(cluster, &config.cluster));
+    let (shards, sender_to_shards) = Shards::new(handle);
+    let ends = (shards, Nodes::new(cluster, &config.cluster));
     let task = Task::new(gateway, migration, disk, ends, config.mqtt.owner_wait);
     spawn_vital_thread("partitions", async move {
         if !cpus.is_empty() {
             placement::bind(&cpus).expect("these CPUs were tried at the start");
             task.disk.bind(cpus);
         }
+        tokio::spawn(sender_to_shards);
         task.run(inputs).await;
     })?;
     let inbox = InboxHandle::new(sender);

@@ -10,7 +10,7 @@ use crate::node::UplinkId;
 use base::limits::LINK_FRAME_BYTES_MAX;
 use model::uplink::{Decoder, Up};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -109,15 +109,22 @@ async fn read(uplink: UplinkId, packets: &Packets, events: &mpsc::Sender<Event>)
 
 async fn write(packets: Arc<Packets>, mut queued: mpsc::Receiver<Packet>) {
     while let Some(packet) = queued.recv().await {
-        let fd = packet.fd.as_ref().map(|fd| fd.as_fd());
-        match timeout(SEND_MAX, packets.send(&packet.bytes, fd)).await {
-            Ok(Ok(())) => continue,
-            Ok(Err(error)) => debug!(%error, "could not send to the data plane"),
-            Err(_) => warn!("the data plane does not read its uplink; closing it"),
+        if !send(&packets, &packet.bytes, packet.fd.as_ref().map(|fd| fd.as_fd())).await {
+            return;
         }
-        break;
     }
     packets.shutdown();
+}
+
+/// False: the uplink is closed.
+pub(super) async fn send(packets: &Packets, bytes: &[u8], fd: Option<BorrowedFd<'_>>) -> bool {
+    match timeout(SEND_MAX, packets.send(bytes, fd)).await {
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => debug!(%error, "could not send to the data plane"),
+        Err(_) => warn!("the data plane does not read its uplink; closing it"),
+    }
+    packets.shutdown();
+    false
 }
 
 /// Temporary errors of `accept`: the peer is gone, or resources ran out.

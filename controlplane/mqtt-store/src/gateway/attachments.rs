@@ -200,7 +200,7 @@ impl Attachments {
 impl Gateway {
     pub(super) fn tell(&mut self, place: Place, tell: &Tell) {
         let mut message = Vec::new();
-        partitions::append(&mut message, tell);
+        base::compact::append(&mut message, tell);
         self.partitions.tell(self.attachments[place].id, message);
     }
 

@@ -34,7 +34,7 @@ impl Gateway {
     /// Events stay with the partitions while the shards have too much to take.
     pub(super) fn take_events(&mut self) {
         self.attachments.follow_sets(self.partitions.now(), self.partitions.sets());
-        let mut touched = Vec::new();
+        self.advance_touched();
         while !self.shards.is_crowded()
             && let Some((id, event)) = self.partitions.poll_event()
         {
@@ -48,17 +48,20 @@ impl Gateway {
                 partitions::Event::Message(bytes) => {
                     let (mut rest, mut body) = (&bytes[..], None);
                     while !rest.is_empty() {
-                        match partitions::decode(&mut rest) {
-                            Some(event) => touched.extend(self.take_event(place, event, &mut body)),
+                        match base::compact::decode(&mut rest) {
+                            Some(event) => {
+                                let line = self.take_event(place, event, &mut body);
+                                self.touched.extend(line);
+                            }
                             None => self.counters.frames_refused += 1,
                         }
                     }
                 }
             }
         }
-        touched.sort_unstable();
-        touched.dedup();
-        touched.into_iter().for_each(|line| self.advance(line));
+        self.touched.sort_unstable();
+        self.touched.dedup();
+        self.advance_touched();
         self.tend_attachments();
     }
 

@@ -41,6 +41,8 @@ pub struct Gateway {
     lines_epoch: Option<u64>,
     /// Shards that have said hello in this turn.
     to_resume: BTreeSet<ShardId>,
+    /// Lines with new requests or answers in this turn.
+    touched: Vec<Line>,
     /// Lines whose next request waits for the interests of a partition.
     blocked: BTreeSet<Line>,
     openings: Deadlines<Line>,
@@ -91,6 +93,7 @@ impl Gateway {
             lines,
             lines_epoch: None,
             to_resume: BTreeSet::new(),
+            touched: Vec::new(),
             blocked,
             openings,
             reopenings: BTreeMap::new(),
@@ -161,6 +164,9 @@ impl Gateway {
 
     pub fn up(&mut self, shard: ShardId, up: Up) {
         let line = |connection| Line { shard: shard.0, connection };
+        if !matches!(up, Up::Request { .. }) {
+            self.advance_touched();
+        }
         match up {
             Up::Hello { epoch, connections } => {
                 self.greet(shard, epoch, &connections);

@@ -21,7 +21,8 @@ impl Gateway {
         match state.kind {
             Kind::Opening(_) if matches!(request, Request::Close { .. }) => self.abandon(line, Reason::Asked),
             Kind::Closing { .. } if self.reopenings.remove(&line).is_some() => {
-                self.shards.send(line.shard, Down::Closed { connection: line.connection, reason: Reason::Asked });
+                self.shards
+                    .send(line.shard, Down::Closed { connection: line.connection, reason: Reason::Asked });
             }
             Kind::Opening(_) | Kind::Closing { .. } => {}
             _ if state.pending.len() >= REQUESTS_MAX => self.abandon(line, Reason::Interrupted),
@@ -29,9 +30,15 @@ impl Gateway {
             _ if state.pending.back().is_some_and(|last| last.number >= number) => {}
             _ => {
                 state.pending.push_back(Pending { number, request, route: None, is_refused: false });
-                self.advance(line);
+                if self.touched.last() != Some(&line) {
+                    self.touched.push(line);
+                }
             }
         }
+    }
+
+    pub(super) fn advance_touched(&mut self) {
+        std::mem::take(&mut self.touched).into_iter().for_each(|line| self.advance(line));
     }
 
     /// Submits what it can, and answers what is done.

@@ -38,12 +38,12 @@ pub struct Output {
 impl Output {
     pub fn push(&mut self, event: &Event<'_>) {
         self.end_done();
-        partitions::append(&mut self.events, event);
+        base::compact::append(&mut self.events, event);
     }
 
     fn end_done(&mut self) {
         if let Some((line, number)) = self.done.take() {
-            partitions::append(&mut self.events, &Event::Done(line, number));
+            base::compact::append(&mut self.events, &Event::Done(line, number));
         }
     }
 

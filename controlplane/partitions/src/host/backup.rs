@@ -7,13 +7,13 @@
 //! The states are of one moment. A restore makes a new set of them, so that it cannot overrule a live cluster.
 
 use crate::context::SharedLog;
-use crate::encoding::{append, decode};
 use crate::host::Partitions;
 use crate::ids::{PartitionId, SetId};
 use crate::log::{Disk, EntryId, Log, SEGMENT_BYTES, Span};
 use crate::machine::Machine;
 use crate::placement::Placement;
 use crate::snapshot::State;
+use base::compact::{append, decode};
 use base::ids::NodeId;
 use std::collections::BTreeMap;
 use std::io;

@@ -12,7 +12,6 @@ mod view;
 pub use backup::{Backup, Restore};
 
 use crate::context::{Context, SharedLog};
-use crate::encoding::{append, decode};
 use crate::ids::{PartitionId, SetId};
 use crate::log::{Disk, EntryId, Log, LogError, ReplicaId, Snapshot};
 use crate::machine::Machine;
@@ -21,6 +20,7 @@ use crate::replica::{Damaged, Outdated, Replica};
 use crate::stream::Arrival;
 use crate::values::{Counters, Event, Member, Settings};
 use crate::wire::{Down, Message, Note, Status};
+use base::compact::{append, decode};
 use base::ids::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,12 +1,15 @@
 //! The pipes between the inbox and the shards of the linked data plane.
 
 use crate::io::driver::{Event, Handle};
+use crate::io::packet::Packets;
+use crate::io::uplink::send;
 use crate::node::UplinkId;
 use base::ids::ShardId;
 use base::pipe::{PACKET_BYTES_MAX, Pipe, WINDOW_PACKETS};
 use model::inbox;
 use model::uplink::{Down, ToData};
 use std::error::Error;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -24,28 +27,32 @@ pub struct Shards {
 
 /// Work that may have to wait for the driver.
 enum Job {
-    Send(Vec<ToData>),
+    Greet(u8),
+    Send(Vec<Down>),
     AdmitClients,
     /// With the way in which the data plane has broken the protocol, if it has.
     Close(Option<String>),
 }
 
 impl Shards {
-    pub fn new(handle: Handle) -> Self {
+    /// The future must run beside them.
+    pub fn new(handle: Handle) -> (Self, impl Future<Output = ()>) {
         let (jobs, queued) = mpsc::unbounded_channel();
-        tokio::spawn(run_jobs(handle, queued));
-        Self { uplink: None, pipes: Vec::new(), waits_since: None, joined_at: None, jobs }
+        (
+            Self { uplink: None, pipes: Vec::new(), waits_since: None, joined_at: None, jobs },
+            run_jobs(handle, queued),
+        )
     }
 
-    /// Replaces the uplink. `data`: the new one, if any, and its number of shards. Returns whether it had one.
-    pub fn link(&mut self, now: Instant, data: Option<(UplinkId, u8)>) -> bool {
+    /// Replaces the uplink. `data`: the new one, if any, its number of shards, and whether they read compact
+    /// messages. Returns whether it had one.
+    pub fn link(&mut self, now: Instant, data: Option<(UplinkId, u8, bool)>) -> bool {
         let had_uplink = self.uplink.take().is_some();
         (self.pipes, self.waits_since) = (Vec::new(), None);
-        if let Some((uplink, shards)) = data {
+        if let Some((uplink, shards, is_compact)) = data {
             (self.uplink, self.waits_since) = (Some(uplink), Some(now));
-            self.pipes.resize_with(shards.into(), Pipe::default);
-            let greeting = |shard| message(ShardId(shard), Pipe::GREETING.into());
-            self.ask(Job::Send((0..shards).map(greeting).collect()));
+            self.pipes.resize_with(shards.into(), || Pipe::new(is_compact));
+            self.ask(Job::Greet(shards));
         }
         had_uplink
     }
@@ -79,7 +86,9 @@ impl Shards {
         }
         let mut packets = Vec::new();
         for (pipe, shard) in self.pipes.iter_mut().zip((0..).map(ShardId)) {
-            packets.extend(std::iter::from_fn(|| pipe.next_packet()).map(|packet| message(shard, packet)));
+            packets.extend(
+                std::iter::from_fn(|| pipe.next_packet()).map(|packet| Down::Inbox { shard, packet }),
+            );
         }
         if !packets.is_empty() {
             self.ask(Job::Send(packets));
@@ -111,14 +120,27 @@ impl Shards {
     }
 }
 
-fn message(shard: ShardId, packet: Vec<u8>) -> ToData {
-    ToData::Frame(Down::Inbox { shard, packet })
-}
-
+/// Writes to the uplink's socket itself, which spares each answer a turn of the driver.
 async fn run_jobs(handle: Handle, mut jobs: mpsc::UnboundedReceiver<(UplinkId, Job)>) {
+    let mut socket = Weak::<Packets>::new();
     while let Some((uplink, job)) = jobs.recv().await {
         match job {
-            Job::Send(packets) => handle.send(uplink, packets).await,
+            // Through the driver, so that it follows the welcome. All later packets answer the shards.
+            Job::Greet(shards) => {
+                let greeting = |shard| {
+                    ToData::Frame(Down::Inbox { shard: ShardId(shard), packet: Pipe::GREETING.into() })
+                };
+                handle.send(uplink, (0..shards).map(greeting).collect()).await;
+                socket = handle.run(move |driver| driver.socket(uplink)).await.flatten().unwrap_or_default();
+            }
+            Job::Send(frames) => {
+                let Some(socket) = socket.upgrade() else { continue };
+                for frame in frames {
+                    if !send(&socket, &frame.encode(), None).await {
+                        break;
+                    }
+                }
+            }
             Job::Close(Some(reason)) => _ = handle.events().send(Event::Malformed(uplink, reason)).await,
             Job::Close(None) => _ = handle.events().send(Event::Closed(uplink)).await,
             Job::AdmitClients => {

@@ -68,10 +68,10 @@ impl Task {
                 self.is_presence_known = false;
             }
             self.turn();
+            // The packets for the shards leave now, even if further inputs wait.
+            tokio::task::yield_now().await;
             let deadline = self.deadline();
             if deadline.is_some_and(|at| at <= self.gateway.now()) {
-                // A timer would take a millisecond.
-                tokio::task::yield_now().await;
                 continue;
             }
             let input: Input = tokio::select! {
@@ -174,9 +174,9 @@ impl Task {
 
     /// Replaces the uplink. `data`: the new one, if any, with its number of shards and its protocol.
     pub fn link(&mut self, data: Option<(UplinkId, u8, u32)>) {
-        let had_uplink =
-            self.shards.link(self.gateway.now(), data.map(|(uplink, shards, _)| (uplink, shards)));
-        self.gateway.set_uplink(data.is_some_and(|(.., protocol)| protocol >= PARTITIONS_UPLINK));
+        let data = data.map(|(uplink, shards, protocol)| (uplink, shards, protocol >= PARTITIONS_UPLINK));
+        let had_uplink = self.shards.link(self.gateway.now(), data);
+        self.gateway.set_uplink(data.is_some_and(|(.., is_current)| is_current));
         if let Some(legacy) = self.migration.legacy().filter(|_| had_uplink) {
             legacy.machine.uplink_lost(legacy.now);
         }

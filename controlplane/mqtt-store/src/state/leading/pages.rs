@@ -8,7 +8,8 @@ use crate::command::{Options, Upkeep};
 use crate::state::Partition;
 use crate::state::leading::Turn;
 use crate::state::queue::{Item, PAGE_MESSAGES_MIN};
-use partitions::{Payload, Read, append, decode};
+use base::compact::{append, decode};
+use partitions::{Payload, Read};
 
 impl Partition {
     pub(super) fn tend_pages(&mut self, turn: &mut Turn<'_, '_>) {
