@@ -25,7 +25,8 @@ impl JetStream {
                 let cluster =
                     format!("cluster {{ name: bench, listen: \"127.0.0.1:{port}\", routes: {routes:?} }}");
                 let text = format!(
-                    "server_name: n{port}\nlisten: \"{address}\"\njetstream {{ store_dir: {folder:?}, sync_interval: always }}\n{}",
+                    "server_name: n{port}\nlisten: \"{address}\"\n\
+                     jetstream {{ store_dir: {folder:?}, sync_interval: always }}\n{}",
                     if replicas > 1 { &cluster } else { "" }
                 );
                 std::fs::write(folder.join("nats.conf"), text)?;

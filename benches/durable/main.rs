@@ -1,5 +1,5 @@
-//! The goals for persistent MQTT sessions: QoS 1 with 128 bytes, beside NATS JetStream if `nats-server` is on the
-//! `PATH`. Nothing is pinned. Data goes to the temporary folder, so `TMPDIR` chooses the disk.
+//! The goals for persistent MQTT sessions: QoS 1 with 128 bytes, beside NATS JetStream if `nats-server` is on
+//! the `PATH`. Nothing is pinned. Data goes to the temporary folder, so `TMPDIR` chooses the disk.
 //!
 //! `cargo bench --bench durable -- [--rounds N] [--seconds S] [--only PART]`
 

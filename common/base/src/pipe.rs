@@ -4,8 +4,8 @@
 //! stream: length u32 │ message │ length u32 │ message ...
 //! packet: packets received since the last one u8 │ the next bytes of the stream
 //! ```
-//! A message is MessagePack, or [compact] if the top bit of its length is set. An end sends compact messages once
-//! it has received one.
+//! A message is MessagePack, or [compact] if the top bit of its length is set. An end sends compact messages
+//! once it has received one.
 //!
 //! Invariant: at most [`WINDOW_PACKETS`] packets with bytes of the stream are under way in each direction.
 //! The rest waits with the sender, so a pipe fills no queue that it shares, and batches more the busier its

@@ -1,7 +1,7 @@
 //! Turns a node's records into imports for the partitions.
 //!
-//! It exports all contents that it has: own mailboxes, copies, and those of a hand-over that was under way. So
-//! none is missed although the nodes stop at different moments. The partitions keep the latest.
+//! It exports all contents that it has: own mailboxes, copies, and those of a hand-over that was under way.
+//! So none is missed although the nodes stop at different moments. The partitions keep the latest.
 
 use crate::directory::Directory;
 use crate::record::{BodyId, Change, Entry, Head, Id, Item, Kind, Record, Stage, decode};
@@ -20,8 +20,8 @@ struct Exporter {
     export: Export,
 }
 
-/// `awaited`: the other nodes that export too. A session of any other is exported without its queue, so that it
-/// goes on collecting messages.
+/// `awaited`: the other nodes that export too. The sessions of other nodes are exported without their queues,
+/// so that they go on collecting messages if those nodes stay away.
 pub fn export(
     (node, awaited): (NodeId, BTreeSet<NodeId>),
     wall_ms: u64,
@@ -45,21 +45,22 @@ pub fn export(
     for body in mailboxes.values().flat_map(|(_, rows)| rows).filter_map(Change::body) {
         exporter.bodies.entry(body).and_modify(|(_, items)| *items += 1);
     }
+    let mut stand_ins = Vec::new();
     for entry in exporter.directory.entries().cloned().collect::<Vec<_>>() {
-        let is_abandoned = !entry.placement.nodes().any(|it| it == node || awaited.contains(&it));
         match mailboxes.remove(&entry.id) {
             _ if matches!(entry.stage, Stage::Gone(_)) => {}
             Some((head, rows)) => exporter.mailbox(&entry, head, rows),
-            None if is_abandoned => {
-                exporter.mailbox(
-                    &entry,
-                    Head { left_ms: wall_ms, expiry_s: ABANDONED_S, ..Head::default() },
-                    Vec::new(),
-                );
+            None if entry.kind == Kind::Session && exporter.directory.receives(entry.id) => {
+                let head = Head { left_ms: wall_ms, expiry_s: ABANDONED_S, ..Head::default() };
+                let absent_owner = Some(entry.placement.owner).filter(|owner| *owner != node);
+                let session = session(&entry, (head, None), ([entry.born_ms, entry.id.0, 0, 0], false), &[]);
+                let import = Import::Session(Box::new(Session { absent_owner, ..session }));
+                stand_ins.push((Some(client_key(entry.realm, &entry.name)), import));
             }
             None => {}
         }
     }
+    exporter.export.forwarded.splice(..0, stand_ins);
     Export { id: head_of(hasher.finalize()), nodes: awaited.into_iter().collect(), ..exporter.export }
 }
 
@@ -77,7 +78,8 @@ impl Exporter {
         let (key, is_open) = (client_key(entry.realm, &entry.name), self.directory.receives(entry.id));
         let rank: Rank = [entry.born_ms, entry.id.0, head.revision.term, head.revision.count];
         if entry.kind == Kind::Session && is_open {
-            self.export.sessions.push((Some(key), session(entry, (head, holder), (rank, is_owner), &rows)));
+            let session = session(entry, (head, holder), (rank, is_owner), &rows);
+            self.export.sessions.push((Some(key), Import::Session(Box::new(session))));
         } else if entry.kind == Kind::Group {
             self.export.sessions.push((None, Import::Group(entry.id.0, rank, taken(&rows))));
         } else if entry.kind == Kind::Outbox && is_owner {
@@ -151,7 +153,7 @@ fn session(
     (head, holder): (Head, Option<Holder>),
     (rank, is_owner): (Rank, bool),
     rows: &[Change],
-) -> Import<Body> {
+) -> Session<Body> {
     let (mut held, taken, mut will) = (Vec::new(), taken(rows), None);
     for row in rows {
         match row {
@@ -162,7 +164,8 @@ fn session(
     }
     let Head { left_ms, expiry_s, dropped, packet_last, sequence_last, .. } = head;
     let (id, realm, client, user) = (entry.id.0, entry.realm, entry.name.clone(), entry.user.clone());
-    Import::Session(Box::new(Session {
+    Session {
+        absent_owner: None,
         id,
         rank,
         is_owner,
@@ -179,7 +182,7 @@ fn session(
         held,
         will,
         taken,
-    }))
+    }
 }
 
 fn taken(rows: &[Change]) -> Vec<(u64, u64)> {

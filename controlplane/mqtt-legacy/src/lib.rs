@@ -1,6 +1,6 @@
-//! The persistent MQTT sessions of release 0.1.0, as a machine without IO. A node uses it while its cluster has a
-//! node of that release, and then [exports](export) its records to the partitions. A release that no longer
-//! upgrades from 0.1.0 can delete this crate.
+//! The persistent MQTT sessions of release 0.1.0, as a machine without IO. A node uses it while its cluster
+//! has a node of that release, and then [exports](export) its records to the partitions. A release that no
+//! longer upgrades from 0.1.0 can delete this crate.
 //!
 //! All state lives in mailboxes. A mailbox has one owner node, at most one copy, and an entry in the
 //! directory that every node keeps. It holds the queue of a session, and the messages that the session has

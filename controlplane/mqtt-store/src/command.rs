@@ -23,7 +23,8 @@ pub enum Command<'a> {
         number: u64,
         /// None: the line is the shard's common one.
         sender: Option<Sender>,
-        /// The last request of the line that was refused. It may not have come here, and the shard may repeat it.
+        /// The last request of the line that was refused. It may not have come here, and the shard may repeat
+        /// it.
         refused_last: u64,
         /// It is taken even if a queue is full, because other partitions take it.
         is_promised: bool,
@@ -55,10 +56,13 @@ pub enum Command<'a> {
         serial: u64,
         lines: Vec<(u64, Resuming)>,
     },
-    /// The first messages that another partition has for this one.
+    /// One of the first messages that another partition has for this one. The last of a run is answered.
     Offer {
         source: PartitionId,
-        items: Vec<(u64, Envelope<String>, Payload)>,
+        sequence: u64,
+        envelope: Envelope<String>,
+        payload: Payload,
+        is_last: bool,
     },
     Remove {
         key: u64,
@@ -183,8 +187,8 @@ pub struct Options {
     pub identifiers: Vec<u32>,
 }
 
-/// A connection of a persistent session as a publisher. Those of one session have the same id, and a later one
-/// has a greater generation.
+/// A connection of a persistent session as a publisher. Those of one session have the same id, and a later
+/// one has a greater generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sender {
     pub id: u64,

@@ -74,16 +74,25 @@ pub enum Tell {
     Synced(u64),
     /// Whether the node has shards for [`Event::Hand`].
     HasShards(bool),
-    /// For each of the first messages, the persistent member that is to get it. `is_over`: the group has ended.
+    /// For each of the first messages, the persistent member that is to get it. `is_over`: the group has
+    /// ended.
     Handed {
         ticket: u64,
         members: Vec<Option<(u64, PartitionId)>>,
         is_over: bool,
     },
     Taken(PartitionId, u64),
-    /// Asks whether the receivers have room for a message of this size.
-    Probe(Line, u64, Envelope<String>, u32),
+    Probe(Probe),
     Sessions(u64, Query),
+}
+
+/// Asks whether the receivers have room for a message of this size.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Probe {
+    pub line: Line,
+    pub number: u64,
+    pub envelope: Envelope<String>,
+    pub bytes: u32,
 }
 
 /// A state of a partition's interests.

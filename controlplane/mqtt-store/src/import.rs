@@ -1,7 +1,7 @@
 //! Sessions from release 0.1.0 on their way into the partitions. `P` is a payload, or its place in an entry.
 //!
 //! ```text
-//! each node: Begin ─▶ sessions with their queues ─▶ (all nodes have) ─▶ messages it had yet to forward ─▶ End
+//! each node: Begin ─▶ sessions with their queues ─▶ (all nodes have) ─▶ unforwarded messages ─▶ End
 //! ```
 //! Several nodes may send one session, and any node may send all of it again. The highest rank wins, and each
 //! message is taken once.
@@ -51,6 +51,8 @@ pub struct Session<P> {
     pub rank: Rank,
     /// The node served it, and did not only keep a copy.
     pub is_owner: bool,
+    /// The node knows only its filters. They count if this other node does not export it.
+    pub absent_owner: Option<NodeId>,
     pub realm: RealmId,
     pub client: String,
     pub user: String,
@@ -127,6 +129,7 @@ impl<P> Import<P> {
                 id: it.id,
                 rank: it.rank,
                 is_owner: it.is_owner,
+                absent_owner: it.absent_owner,
                 realm: it.realm,
                 client: it.client,
                 user: it.user,

@@ -6,8 +6,8 @@
 //! A session lives in the partition of its key ([`Partition`]), wherever its client connects. Each node's
 //! [`Gateway`] speaks for its shards, and knows only which partitions want which topics.
 //!
-//! Invariants: a shard gets no answer before a majority has flushed its request. Every command can be repeated
-//! without effect, so a gateway repeats all unanswered ones after any break.
+//! Invariants: a shard gets no answer before a majority has flushed its request. Every command can be
+//! repeated without effect, so a gateway repeats all unanswered ones after any break.
 
 mod command;
 mod event;

@@ -78,7 +78,8 @@ pub struct Queue {
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Status {
-    /// In the cluster. All other figures are of the partitions that this node leads, unless they say otherwise.
+    /// In the cluster. All other figures are of the partitions that this node leads, unless they say
+    /// otherwise.
     pub sessions: u64,
     pub owned: u64,
     pub connected: u64,

@@ -1,5 +1,5 @@
-//! Raft partitions for any state [`Machine`]: many groups on a node, with one log and a balancer. Sans-IO, but
-//! for reads of the log.
+//! Raft partitions for any state [`Machine`]: many groups on a node, with one log and a balancer. Sans-IO,
+//! but for reads of the log.
 //!
 //! ```text
 //! key ─▶ slot ─▶ partition        client ─ Batch ─▶ leader ─▶ log, followers ─▶ Machine ─ events ─▶ client
@@ -26,4 +26,6 @@ pub use host::{Backup, Partitions, Restore};
 pub use ids::{PartitionId, SLOTS, SetId};
 pub use machine::{Batch, Entry, Machine, Payload};
 pub use replica::{Leader, Read};
-pub use values::{Counters, Event, Health, Intent, Member, Order, PartitionView, ReplicaView, Settings};
+pub use values::{
+    Counters, Event, Health, Intent, Member, Order, PartitionView, REPLICAS, ReplicaView, Settings,
+};

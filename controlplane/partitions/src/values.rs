@@ -72,8 +72,8 @@ pub struct Intent {
     pub flags: u8,
 }
 
-/// For this node as a client. While it is attached to a partition, its batches are applied in order and it gets
-/// all events. Of the batches that were unanswered at the end, a first part may have been applied.
+/// For this node as a client. While it is attached to a partition, its batches are applied in order and it
+/// gets all events. Of the batches that were unanswered at the end, a first part may have been applied.
 #[derive(Debug)]
 pub enum Event {
     Attached,

@@ -231,8 +231,8 @@ pub enum ClusterCommand {
     Leave,
     /// Remove a node that is down or has left from the running node's list
     ///
-    /// Its replicas are replaced. A partition whose majority is forgotten goes on with what the other nodes have, so
-    /// never forget nodes that may still run behind a cut.
+    /// Its replicas are replaced. A partition whose majority is forgotten goes on with what the other nodes
+    /// have, so never forget nodes that may still run behind a cut.
     Forget {
         /// The node's whole id, as `members` shows it
         #[arg(value_parser = node_id)]

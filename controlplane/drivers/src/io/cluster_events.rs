@@ -75,7 +75,9 @@ impl ClusterEvents {
                 Some(event) => ClusterEvent::Peer(event),
                 None => pending().await,
             },
-            Some(_) = async { Some(self.measure.as_mut()?.tick().await) } => ClusterEvent::Links(self.links.links()),
+            Some(_) = async { Some(self.measure.as_mut()?.tick().await) } => {
+                ClusterEvent::Links(self.links.links())
+            }
         }
     }
 }

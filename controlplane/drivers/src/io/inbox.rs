@@ -1,13 +1,13 @@
-//! The thread that runs this node's partitions and the [`Gateway`] of persistent MQTT sessions. The driver uses
-//! an [`InboxFeed`], other tasks an [`InboxHandle`].
+//! The thread that runs this node's partitions and the [`Gateway`] of persistent MQTT sessions. The driver
+//! uses an [`InboxFeed`], other tasks an [`InboxHandle`].
 //!
 //! ```text
 //! shards ◀─ pipes ─▶ gateway, partitions ◀─ links ─▶ other nodes
 //!                             ▲ └▶ flush ─▶ disk, on another thread
 //!                             └─── flushed ◀──┘
 //! ```
-//! A turn takes all waiting inputs before any output, so that they share packets and one flush. The thread never
-//! waits for a receiver: outputs stay in the machine while their pipe is full.
+//! A turn takes all waiting inputs before any output, so that they share packets and one flush. The thread
+//! never waits for a receiver: outputs stay in the machine while their pipe is full.
 
 mod feed;
 mod handle;

@@ -252,7 +252,7 @@ impl Gateway {
     fn report_down(&self, partition: PartitionId) {
         if self.attachments.iter().filter(|it| it.is_down).count() == 1 {
             let remedy = "start the missing nodes, or see `signalbox partition list`";
-            warn!(%partition, "a partition has no leader, so its MQTT sessions and messages are refused; {remedy}");
+            warn!(%partition, "a partition has no leader, so its MQTT sessions are refused; {remedy}");
         }
     }
 
@@ -302,7 +302,7 @@ impl Gateway {
         let (now, are_all_listed) = (self.now(), self.attachments.are_all_listed());
         let has_waited = self.joined_at.is_some_and(|at| at + LIST_WAIT <= now);
         let is_complete = self.presence.has_joined && are_all_listed && self.partitions.are_all_known();
-        let has_begun = self.shards.pick(0).is_some();
+        let has_begun = self.shards.have_list();
         if may_watch
             && (is_complete || has_begun || (has_waited && (self.shards.is_current || are_all_listed)))
         {

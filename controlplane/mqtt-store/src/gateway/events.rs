@@ -127,11 +127,13 @@ impl Gateway {
             }
             Event::Forward(target, items) => {
                 let (source, target) = (self.attachments[place].id, self.attachments.place(target)?);
-                self.attachments.send(&mut self.partitions, target, |batch| {
-                    let items =
-                        items.into_iter().map(|(sequence, it, body)| (sequence, it, batch.payload(&body.0)));
-                    Command::Offer { source, items: items.collect() }
-                });
+                let last = items.last()?.0;
+                for (sequence, envelope, body) in items {
+                    self.attachments.send(&mut self.partitions, target, |batch| {
+                        let payload = batch.payload(&body.0);
+                        Command::Offer { source, sequence, envelope, payload, is_last: sequence == last }
+                    });
+                }
             }
             Event::Taken(source, through) => {
                 self.tell(self.attachments.place(source)?, &Tell::Taken(self.attachments[place].id, through));
@@ -212,7 +214,7 @@ impl Gateway {
         let is_known = self.attachments.iter().all(|it| it.stage == Stage::Ready);
         let is_over = outcomes.is_empty()
             && is_known
-            && group.is_some_and(|(realm, it)| !self.routes.has_group(realm, &it));
+            && group.is_some_and(|(realm, it)| !self.routes.has_group(realm, it));
         if self.attachments[place].attachments == attachment {
             self.tell(place, &Tell::Handed { ticket, members, is_over });
         }

@@ -14,8 +14,8 @@ use std::ops::RangeInclusive;
 
 pub struct LineState {
     pub kind: Kind,
-    /// The unanswered requests. The first `submitted` are on their way, and the first `routed` have a route if
-    /// they need one.
+    /// The unanswered requests. The first `submitted` are on their way, and the first `routed` have a route
+    /// if they need one.
     pub pending: VecDeque<Pending>,
     pub routed: usize,
     pub submitted: usize,
@@ -74,6 +74,11 @@ impl LineState {
             delivered,
             is_stuck: false,
         }
+    }
+
+    /// Its client has gone, and hears no answer. Its will still goes to the partitions that work.
+    pub fn is_closing(&self) -> bool {
+        self.pending.back().is_some_and(|last| matches!(last.request, Request::Close { .. }))
     }
 
     pub fn is_done(&self, place: Place, number: u64) -> bool {

@@ -25,8 +25,8 @@ use partitions::{Intent, Partitions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// After any inputs, also those of its [partitions](Self::partitions), the driver calls [`Self::turn`] and then
-/// takes the outputs of both.
+/// After any inputs, also those of its [partitions](Self::partitions), the driver calls [`Self::turn`] and
+/// then takes the outputs of both.
 pub struct Gateway {
     partitions: Partitions<Partition>,
     settings: Settings,
@@ -144,9 +144,10 @@ impl Gateway {
         self.partitions.now()
     }
 
-    /// After the node has left its cluster. True: it had no replica left, and its shards must say hello again.
+    /// After the node has left its cluster. True: it had no replica left, and its shards must say hello
+    /// again.
     pub fn forget_sets(&mut self) -> bool {
-        let forgets = self.partitions.forget_sets();
+        let forgets = self.exporting.is_none() && self.partitions.forget_sets();
         if forgets {
             (self.attachments, self.routes, self.lines, self.blocked, self.operators) = Default::default();
             self.wants_set = false;

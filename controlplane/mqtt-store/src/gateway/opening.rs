@@ -1,6 +1,7 @@
 //! Opens the session of a new connection in its partition.
 //!
-//! An earlier connection first gets a moment to end by itself, because its DISCONNECT may still be on its way.
+//! An earlier connection first gets a moment to end by itself, because its DISCONNECT may still be on its
+//! way.
 
 use crate::command::{self, Command, Line};
 use crate::event::Claim;

@@ -45,8 +45,8 @@ impl Operators {
 }
 
 impl Gateway {
-    /// Asks for the first sessions of a realm whose names have `prefix`, from `from` on. Returns the ticket of
-    /// the [answer](Self::poll_answer).
+    /// Asks for the first sessions of a realm whose names have `prefix`, from `from` on. Returns the ticket
+    /// of the [answer](Self::poll_answer).
     pub fn list(&mut self, realm: RealmId, (from, prefix): (&str, &str), limit: usize) -> u64 {
         let query = Query { realm, from: from.to_owned(), prefix: prefix.to_owned(), limit };
         self.begin(Order::List(query), self.attachments.places().collect(), Some(LIST_WAIT))

@@ -5,7 +5,7 @@
 //! partition, which forwards it, and the later messages of that connection follow it there.
 
 use crate::command::{Command, Envelope, Line, Options, Step, group_key};
-use crate::event::Tell;
+use crate::event::{Probe, Tell};
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Attachments;
 use crate::gateway::lines::{Kind, LineState, Pending, Route};
@@ -147,6 +147,9 @@ impl Gateway {
         route.targets.extend_from_slice(&route.shares);
         route.targets.sort_unstable();
         route.targets.dedup();
+        if state.is_closing() {
+            route.targets.retain(|place| !self.attachments[*place].is_down);
+        }
         let follows = || {
             state
                 .pending
@@ -155,9 +158,13 @@ impl Gateway {
                 .find_map(|it| it.route.as_ref())
                 .is_some_and(|it| it.is_forwarded)
         };
-        route.is_forwarded = matches!(state.kind, Kind::Session(_, claim) if claim.uses_outbox || deposit.packet.is_some() || follows());
+        route.is_forwarded = match state.kind {
+            Kind::Session(_, claim) => claim.uses_outbox || deposit.packet.is_some() || follows(),
+            _ => false,
+        };
         // All receivers get a message, or none does.
         let needs_probe = self.settings.when_full == WhenFull::Refuse
+            && deposit.qos > 0
             && route.targets.len() > usize::from(!route.is_forwarded);
         route.probes = needs_probe.then(|| route.targets.to_vec());
         let is_down = |place: &Place| self.attachments[*place].is_down;
@@ -171,8 +178,8 @@ impl Gateway {
         }
     }
 
-    /// For want of a partition. A persistent publisher loses its connection instead, so that it keeps its messages
-    /// and repeats them in their order.
+    /// For want of a partition. A persistent publisher loses its connection instead, so that it keeps its
+    /// messages and repeats them in their order.
     fn refuse(&mut self, state: &mut LineState, at: usize) {
         if let Kind::Session(..) = state.kind {
             return state.is_stuck = true;
@@ -184,6 +191,11 @@ impl Gateway {
 
     pub(super) fn refuse_stuck(&mut self, line: Line) {
         let Some(mut state) = self.lines.remove(&line) else { return };
+        let is_closing = state.is_closing();
+        for route in state.pending.iter_mut().filter(|_| is_closing).flat_map(|pending| &mut pending.route) {
+            route.targets.retain(|place| !self.attachments[*place].is_down);
+            route.probes.iter_mut().for_each(|asked| asked.retain(|place| route.targets.contains(place)));
+        }
         for at in 0..state.pending.len() {
             let pending = &state.pending[at];
             let Some(route) = pending.route.as_ref().filter(|_| !pending.is_refused) else { continue };
@@ -296,7 +308,8 @@ fn envelope<'a>(deposit: &'a Deposit, route: &Route, (place, kind): (Place, &Kin
 }
 
 fn probe(line: Line, number: u64, deposit: &Deposit, route: &Route, target: (Place, &Kind)) -> Tell {
-    Tell::Probe(line, number, envelope(deposit, route, target).into_owned(), deposit.body.0.len() as u32)
+    let envelope = envelope(deposit, route, target).into_owned();
+    Tell::Probe(Probe { line, number, envelope, bytes: deposit.body.0.len() as u32 })
 }
 
 fn send(

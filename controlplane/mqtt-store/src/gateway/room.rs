@@ -1,5 +1,5 @@
-//! Keeps this node's share of the messages within its limit: by making room in the longest queues, or by having
-//! its leaders refuse publishers.
+//! Keeps this node's share of the messages within its limit: by making room in the longest queues, or by
+//! having its leaders refuse publishers.
 
 use crate::command::{Command, Limits, Policy, Room};
 use crate::gateway::Gateway;
@@ -66,7 +66,7 @@ impl Gateway {
         }
     }
 
-    /// Finds the length to which the longest queues must be cut to free `excess`. Each node cuts those that it leads.
+    /// Finds the length to which the longest queues must be cut to free `excess`, and has them cut.
     fn trim(&mut self, excess: u64) -> bool {
         let machines = self.partitions.machines();
         let queues: Vec<_> = machines
@@ -83,7 +83,7 @@ impl Gateway {
         let mut has_trimmed = false;
         for (id, _, weights) in &queues {
             let (bytes, place) = (above(weights, level), self.attachments.place(*id));
-            if let Some(place) = place.filter(|_| bytes > 0 && self.partitions.leads(*id)) {
+            if let Some(place) = place.filter(|_| bytes > 0) {
                 let mut is_sent = false;
                 self.attachments.send(&mut self.partitions, place, |_| {
                     is_sent = true;

@@ -19,6 +19,8 @@ pub struct Routes {
     clients: HashMap<u64, Marks>,
     filters: BTreeMap<RealmId, PatternMap<Marks>>,
     groups: BTreeMap<Interest, Marks>,
+    /// The same groups, by realm and name.
+    group_names: BTreeSet<(RealmId, String)>,
     /// Interests that have appeared or vanished since the last look.
     pub news: Vec<(Interest, bool)>,
     /// The keys of clients that have a session in several partitions.
@@ -62,6 +64,10 @@ impl Routes {
             }
         };
         if existed != (count > 0) {
+            if let Interest::Filter { realm, group: Some(name), .. } = &interest {
+                let (names, name) = (&mut self.group_names, (*realm, name.clone()));
+                let _ = if count > 0 { names.insert(name) } else { names.remove(&name) };
+            }
             self.news.push((interest, count > 0));
         }
     }
@@ -108,8 +114,7 @@ impl Routes {
         }
     }
 
-    pub fn has_group(&self, its_realm: RealmId, name: &str) -> bool {
-        let is_it = |it: &Interest| matches!(it, Interest::Filter { realm, group: Some(group), .. } if *realm == its_realm && group == name);
-        self.groups.keys().any(is_it)
+    pub fn has_group(&self, realm: RealmId, name: String) -> bool {
+        self.group_names.contains(&(realm, name))
     }
 }

@@ -54,6 +54,10 @@ impl Shards {
         self.shards.contains_key(&shard)
     }
 
+    pub fn have_list(&self) -> bool {
+        self.shards.values().any(|shard| shard.has_list)
+    }
+
     pub fn is_in_force(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(|shard| shard.confirmed > 0)
     }

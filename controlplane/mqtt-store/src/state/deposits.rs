@@ -8,8 +8,8 @@ use crate::state::queue::Item;
 use crate::state::session::{Session, Watermark};
 use base::ids::{NodeId, RealmId};
 use model::inbox::{Reason, Share};
+use partitions::PartitionId;
 use partitions::log::Span;
-use partitions::{Entry, PartitionId, Payload};
 use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;
 
@@ -83,21 +83,17 @@ impl Partition {
 
     pub(super) fn take_offer(
         &mut self,
-        entry: &Entry<'_>,
-        source: PartitionId,
-        items: Vec<(u64, Envelope<String>, Payload)>,
+        (source, sequence): (PartitionId, u64),
+        envelope: &Envelope<String>,
+        span: Span,
     ) -> usize {
-        let (mut last, mut work) = (self.taken.get(&source).copied().unwrap_or(0), 0);
-        for (sequence, envelope, payload) in items {
-            if sequence > last {
-                last = sequence;
-                self.find_receivers(&envelope);
-                work += 4 + self.receivers.len();
-                self.enqueue_found(&envelope, entry.span(payload));
-            }
+        let last = self.taken.entry(source).or_default();
+        if std::mem::replace(last, sequence.max(*last)) >= sequence {
+            return 0;
         }
-        self.taken.insert(source, last);
-        self.core.effects.emit(entry.origin, &Event::Taken(source, last));
+        self.find_receivers(envelope);
+        let work = self.receivers.len();
+        self.enqueue_found(envelope, span);
         work
     }
 
@@ -129,6 +125,10 @@ impl Partition {
         let core = &mut self.core;
         let key_of = |share: &Share| share.member.unwrap_or_else(|| group_key(envelope.realm, &share.group));
         let mut keys = self.receivers.iter().map(|(key, _)| *key).chain(envelope.shares.iter().map(key_of));
+        // Queues without room skip a message with QoS 0.
+        if envelope.qos == 0 {
+            return core.limits.room != Room::None;
+        }
         if core.limits.room == Room::Plenty && core.limits.policy != Policy::Refuse {
             return true;
         }

@@ -116,6 +116,7 @@ impl Partition {
         if self.sweep_ms().is_some_and(|due| due <= now_ms) {
             self.swept_ms = now_ms;
             let age_max_ms = self.core.limits.queue_age_max_ms;
+            self.migration.sweep(now_ms, age_max_ms);
             self.data_planes
                 .retain(|_, it| it.gone_ms.is_none_or(|gone_ms| gone_ms.abs_diff(now_ms) < age_max_ms));
             self.senders.retain(|_, sender| sender.is_recent(now_ms));
@@ -127,6 +128,7 @@ impl Partition {
 
     fn sweep_ms(&self) -> Option<u64> {
         let has_any = !self.senders.is_empty()
+            || self.migration.has_memory()
             || self.data_planes.values().any(|it| it.gone_ms.is_some())
             || !self.core.outbox.is_empty();
         has_any.then_some(self.swept_ms.saturating_add(SWEEP_PERIOD_MS))

@@ -24,6 +24,7 @@ pub struct Migration {
     groups: BTreeMap<u64, Rank>,
     /// The last sequence of each stream of messages.
     taken: BTreeMap<(u64, u64), u64>,
+    imported_ms: u64,
 }
 
 impl Migration {
@@ -37,12 +38,26 @@ impl Migration {
 
     pub fn give_up(&mut self, node: NodeId) {
         self.awaited.remove(&node);
-        if self.awaited.is_empty() && self.active.is_empty() {
+    }
+
+    /// Whether it remembers imports, so that a node which comes late doubles nothing.
+    pub fn has_memory(&self) -> bool {
+        !self.origins.is_empty() || !self.taken.is_empty() || !self.groups.is_empty()
+    }
+
+    /// After `age_max_ms`, the messages of such a node have expired anyway.
+    pub fn sweep(&mut self, now_ms: u64, age_max_ms: u64) {
+        if !self.is_running() && self.imported_ms.abs_diff(now_ms) >= age_max_ms {
             (self.origins, self.groups, self.taken) = Default::default();
         }
     }
 
-    /// Of a node that comes after the others, only the sessions that it served count. Its copies are outdated.
+    fn has_sessions_of(&self, node: NodeId) -> bool {
+        self.done.contains_key(&node) || self.awaited.get(&node) == Some(&true)
+    }
+
+    /// Of a node that comes after the others, only the sessions that it served count. Its copies are
+    /// outdated.
     fn takes(&self, node: NodeId, is_owner: bool) -> bool {
         self.active.contains(&node) && (is_owner || self.awaited.contains_key(&node))
     }
@@ -51,11 +66,12 @@ impl Migration {
 impl Partition {
     pub(super) fn import(&mut self, node: NodeId, import: Import<Span>) {
         let migration = &mut self.migration;
+        migration.imported_ms = self.core.now_ms;
         match import {
             Import::Begin(id, nodes) if migration.done.get(&node) != Some(&id) => {
                 let is_first =
                     migration.done.is_empty() && migration.active.is_empty() && self.data_planes.is_empty();
-                if is_first || migration.is_running() {
+                if is_first || (migration.is_running() && !migration.active.contains(&node)) {
                     for named in nodes.into_iter().chain([node]).filter(|it| !migration.done.contains_key(it))
                     {
                         migration.awaited.entry(named).or_default();
@@ -63,6 +79,7 @@ impl Partition {
                 }
                 migration.active.insert(node);
             }
+            Import::Session(it) if it.absent_owner.is_some_and(|owner| migration.has_sessions_of(owner)) => {}
             Import::Session(session) if migration.takes(node, session.is_owner) => {
                 self.import_session(node, *session)
             }
@@ -110,16 +127,20 @@ impl Partition {
         let key = client_key(imported.realm, &imported.client);
         match self.migration.origins.get(&key).copied() {
             Some((_, rank)) if rank >= imported.rank => return,
-            Some((id, _)) => {
+            // Later, the session may have new messages.
+            Some((id, _)) if self.migration.is_running() => {
                 self.discard(key);
-                self.migration.taken.retain(|(receiver, _), _| *receiver != id);
+                let streams: Vec<_> =
+                    self.migration.taken.range((id, 0)..=(id, u64::MAX)).map(|(it, _)| *it).collect();
+                streams.iter().for_each(|stream| _ = self.migration.taken.remove(stream));
             }
-            None => {}
+            _ => {}
         }
         self.migration.origins.insert(key, (imported.id, imported.rank));
-        self.migration
-            .taken
-            .extend(imported.taken.iter().map(|&(source, last)| ((imported.id, source), last)));
+        for &(source, last) in &imported.taken {
+            let known = self.migration.taken.entry((imported.id, source)).or_default();
+            *known = last.max(*known);
+        }
         let holder = imported.holder.filter(|holder| {
             let is_free = !self.core.holders.contains_key(&(holder.node, holder.line));
             self.migration.awaited.contains_key(&node) && is_free && self.data_plane_of(holder).is_some()

@@ -58,7 +58,8 @@ pub struct Partition {
 struct DataPlane {
     epoch: u64,
     commons: BTreeMap<Line, Watermark>,
-    /// When it was given up. It may only be cut off, and must not have its deposits taken twice when it returns.
+    /// When it was given up. It may only be cut off, and must not have its deposits taken twice when it
+    /// returns.
     gone_ms: Option<u64>,
 }
 
@@ -165,7 +166,13 @@ impl Partition {
             }
             Command::DataPlane(epoch) => return self.set_data_plane(origin, epoch),
             Command::Resume { shard, serial, lines } => return self.resume(origin, (shard, serial), lines),
-            Command::Offer { source, items } => return self.take_offer(entry, source, items),
+            Command::Offer { source, sequence, envelope, payload, is_last } => {
+                let work = self.take_offer((source, sequence), &envelope, entry.span(payload));
+                if is_last {
+                    self.core.effects.emit(origin, &Event::Taken(source, self.taken[&source]));
+                }
+                return work;
+            }
             Command::Remove { key, ticket } => {
                 self.remove(key);
                 self.core.effects.emit(origin, &Event::Removed(ticket));

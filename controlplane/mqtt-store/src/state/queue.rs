@@ -1,7 +1,7 @@
 //! The messages that wait for one receiver, and the space that all of a partition's messages take.
 //!
-//! Memory holds only where a payload is. The leader packs long runs of small messages into *pages*, which take
-//! the memory of one message.
+//! Memory holds only where a payload is. The leader packs long runs of small messages into *pages*, which
+//! take the memory of one message.
 
 use crate::command::Options;
 use foldhash::HashMap;
@@ -81,7 +81,8 @@ impl Item {
         page.unwrap_or(Fill { messages: 1, bytes: self.span.bytes.into() })
     }
 
-    /// A shared payload would be copied into each page. Others that stay loose leave when their receiver does.
+    /// A shared payload would be copied into each page. Others that stay loose leave when their receiver
+    /// does.
     fn can_be_packed(&self) -> bool {
         !self.is_shared
             && self.qos > 0

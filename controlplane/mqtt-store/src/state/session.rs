@@ -470,7 +470,8 @@ impl Session {
         }
     }
 
-    /// Makes sure that the session is looked at when something is due. A queue is swept once a second at most.
+    /// Makes sure that the session is looked at when something is due. A queue is swept once a second at
+    /// most.
     pub fn schedule(&mut self, core: &mut Core) {
         let sweep = self.queue.expires_ms().map(|due| due.max(core.now_ms + SWEEP_PAUSE_MS));
         let due = [self.expires_ms(), self.will_ms(), sweep].into_iter().flatten().min();

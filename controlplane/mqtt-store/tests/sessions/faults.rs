@@ -1,5 +1,5 @@
-//! Random faults that overlap, under load. By what the clients saw, nothing acknowledged is lost, QoS 2 is never
-//! doubled, and each publisher's order holds. At the end everything is freed.
+//! Random faults that overlap, under load. By what the clients saw, nothing acknowledged is lost, QoS 2 is
+//! never doubled, and each publisher's order holds. At the end everything is freed.
 
 use crate::client::{Client, SHARED};
 use crate::cluster::{Cluster, STEP_MS};

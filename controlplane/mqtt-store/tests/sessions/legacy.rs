@@ -1,4 +1,5 @@
-//! The sessions of release 0.1.0, during a rolling upgrade: nodes that leave or are forgotten.
+//! The sessions of release 0.1.0, during a rolling upgrade: nodes that leave, are forgotten or miss the
+//! migration.
 
 use crate::cluster::Cluster;
 use crate::script::{open, settings};
@@ -100,4 +101,33 @@ fn a_minority_gives_up_no_session() {
     cluster.heal();
     cluster.run(1_000);
     assert_eq!(cluster.is_present(1, open("a")), Ok(true));
+}
+
+/// Upgrades all nodes at once. Node 2 is killed as soon as the partitions exist, and stays away.
+fn migrate_without_node_2(cluster: &mut Cluster) {
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.nodes.iter_mut().for_each(|node| node.is_old = false);
+    cluster.heal();
+    assert!(cluster.run_until(5_000, |it| it.nodes.iter().any(|node| node.is_frozen)));
+    cluster.kill(2);
+    cluster.run(6_000);
+    cluster.skip(300_000);
+    assert!(cluster.run_until(10_000, |it| it.nodes[..2].iter().all(|node| node.file.is_none())));
+}
+
+#[test]
+fn the_sessions_of_a_node_that_misses_the_migration_go_on_and_get_its_messages_later() {
+    for copies in [1, 2] {
+        let mut cluster = Cluster::old(1, 3, settings(copies));
+        cluster.absent_subscriber(2, "a", "t");
+        cluster.publish(2, "t", &["old"]);
+        cluster.run(1_000);
+        migrate_without_node_2(&mut cluster);
+        cluster.publish(0, "t", &["new"]);
+        cluster.heal();
+        assert!(cluster.run_until(10_000, |it| it.nodes[2].file.is_none()));
+        let mut texts = cluster.collect(1, "a");
+        texts.sort();
+        assert_eq!(texts, ["new", "old"], "{copies} copies");
+    }
 }

@@ -4,7 +4,8 @@
 //! key: partition u64 │ 0 u8               value: checksum u32 │ last entry │ state
 //! key: partition u64 │ 1 u8 │ span        value: the payload
 //! ```
-//! The states are of one moment. A restore makes a new set of them, so that it cannot overrule a live cluster.
+//! The states are of one moment. A restore makes a new set of them, so that it cannot overrule a live
+//! cluster.
 
 use crate::context::SharedLog;
 use crate::host::Partitions;

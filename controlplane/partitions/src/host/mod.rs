@@ -29,8 +29,8 @@ use std::sync::Mutex;
 use std::time::Instant;
 use tracing::{error, warn};
 
-/// After any inputs the driver calls [`Self::turn`], takes the flush, the frames and the events, and sleeps until
-/// [`Self::deadline`].
+/// After any inputs the driver calls [`Self::turn`], takes the flush, the frames and the events, and sleeps
+/// until [`Self::deadline`].
 pub struct Partitions<M> {
     shared: Shared,
     /// Greater than at any earlier start.
@@ -234,7 +234,7 @@ impl<M: Machine> Partitions<M> {
                 if it.state.placement.generation == generation =>
             {
                 if let Err(Outdated) = it.message(cx, (from, node), message) {
-                    error!(partition = %id, "this node's log is older than one it had; fetching the replica anew");
+                    error!(partition = %id, "this node's log was set back; fetching the replica anew");
                     self.retire(id);
                     self.damaged.insert(id, Damaged::default());
                 }
@@ -306,7 +306,12 @@ impl<M: Machine> Partitions<M> {
         let flushed = cx.log().flushed();
         let mut due: Vec<_> =
             self.replicas.values_mut().filter(|it| it.needs_step(cx.now, flushed)).collect();
-        let step = |share: &mut [&mut Box<Replica<M>>]| share.iter_mut().for_each(|it| it.step(cx, facts));
+        // One command can be long, so the replicas take turns at coming first.
+        let first = self.rng.usize(..due.len().max(1));
+        due.rotate_left(first);
+        let step = |share: &mut [&mut Box<Replica<M>>]| {
+            share.iter_mut().fold(0, |work, replica| work + replica.step(cx, facts, work < TURN_WORK_MAX));
+        };
         let threads = match cx.settings.threads {
             1 => 1,
             most => {
@@ -396,6 +401,8 @@ fn read_node_record(log: &mut SharedLog) -> io::Result<(BTreeSet<SetId>, BTreeSe
     }
 }
 
+/// About 20 ms.
+const TURN_WORK_MAX: usize = 200_000;
 const CLOCK_STEP_MS_MIN: u64 = 1_000;
 /// Bytes of entries that are worth a thread.
 const THREAD_LOAD_MIN: usize = 64 << 10;

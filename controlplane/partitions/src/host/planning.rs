@@ -1,7 +1,7 @@
 //! Founds the first set, and runs the balancer.
 //!
-//! Every node plans from the statuses of all, and takes the steps of the partitions that it leads. The plan is
-//! a pure function, so the nodes agree without a planner among them. A step that is outdated does no harm.
+//! Every node plans from the statuses of all, and takes the steps of the partitions that it leads. The plan
+//! is a pure function, so the nodes agree without a planner among them. A step that is outdated does no harm.
 
 use crate::balancer::{self, Landscape, Move, Policy, Step};
 use crate::host::Partitions;

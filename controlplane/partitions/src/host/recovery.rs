@@ -18,7 +18,7 @@ impl<M: Machine> Partitions<M> {
             Opened::Damaged(mut damaged) => {
                 self.counters.damaged += std::mem::take(&mut damaged.repairs.found).max(1);
                 if damaged.is_sole_voter {
-                    error!(partition = %id, "the log is damaged and has no other replica; using what can be read");
+                    error!(partition = %id, "the only replica is damaged; using what can be read");
                     return self.salvage(id, true);
                 }
                 error!(partition = %id, "the log is damaged; the other replicas will repair or replace it");
@@ -48,7 +48,8 @@ impl<M: Machine> Partitions<M> {
         }
     }
 
-    /// The other members may need the vote of a removed one until they know of its removal, so it stays a while.
+    /// The other members may need the vote of a removed one until they know of its removal, so it stays a
+    /// while.
     pub(super) fn drop_dismissed(&mut self) {
         let (now, peers) = (self.shared.now, &self.shared.peers);
         let stored: Vec<_> = self.shared.cx().log().replicas().map(|(id, _)| PartitionId(id.0)).collect();
@@ -133,14 +134,14 @@ impl<M: Machine> Partitions<M> {
         best.map(|(node, _)| node)
     }
 
-    /// Makes this node the only voter of a partition, with whatever it has of it. The replicas of other nodes are
-    /// discarded when they return.
+    /// Makes this node the only voter of a partition, with whatever it has of it. The replicas of other nodes
+    /// are discarded when they return.
     fn recover(&mut self, id: PartitionId) {
         let placement = self.shared.peers.placement(id).filter(|_| self.replicas.contains_key(&id));
         let voters: Vec<_> =
             placement.iter().flat_map(|it| it.roster.voters()).map(|voter| voter.node).collect();
         let is_complete = voters.len() <= 2 && voters.contains(&self.shared.peers.node);
-        warn!(partition = %id, is_complete, "a partition has lost its majority; this node goes on with it alone");
+        warn!(partition = %id, is_complete, "a partition has lost its majority; going on alone");
         if let Err(error) = self.salvage(id, is_complete) {
             error!(partition = %id, %error, "cannot recover a partition");
         }

@@ -1,5 +1,5 @@
-//! A leader changes the members of its partition, one at a time. Each step follows from the placement alone, so
-//! any later leader can go on with a move.
+//! A leader changes the members of its partition, one at a time. Each step follows from the placement alone,
+//! so any later leader can go on with a move.
 
 use crate::context::Context;
 use crate::machine::Machine;

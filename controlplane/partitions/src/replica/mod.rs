@@ -55,6 +55,9 @@ pub struct Replica<M> {
     committed: VecDeque<engine::Entry>,
     /// The commands of the first committed entry that are left, in bytes. None: all.
     commands_left: Option<usize>,
+    /// Of the present step, and its bound for applying.
+    work: usize,
+    budget: usize,
     received: Option<State<M>>,
     snapshot: SnapshotSizes,
     serve_at: Option<Instant>,
@@ -123,6 +126,8 @@ impl<M: Machine> Replica<M> {
             held: VecDeque::new(),
             committed: VecDeque::new(),
             commands_left: None,
+            work: 0,
+            budget: 0,
             received: None,
             serve_at: None,
             rng: fastrand::Rng::with_seed(seed),
@@ -253,15 +258,19 @@ impl<M: Machine> Replica<M> {
         first * unapplied as usize
     }
 
-    /// Does the work that timers and inputs have caused, up to a bound.
-    pub fn step(&mut self, cx: Context<'_>, facts: &M::Facts) {
-        self.is_due = false;
+    /// Does the work that timers and inputs have caused, up to a bound. Returns the work done. `has_time`:
+    /// else it only keeps Raft going.
+    pub fn step(&mut self, cx: Context<'_>, facts: &M::Facts, has_time: bool) -> usize {
+        (self.is_due, self.work, self.budget) = (!has_time, 0, if has_time { STEP_WORK_MAX } else { 0 });
         self.handle_timers(cx);
         self.advance(cx);
-        self.tend_repairs(cx);
-        self.lead(cx, facts);
-        self.advance(cx);
-        self.compact(cx);
+        if has_time {
+            self.tend_repairs(cx);
+            self.lead(cx, facts);
+            self.advance(cx);
+            self.compact(cx);
+        }
+        self.work
     }
 
     fn handle_timers(&mut self, cx: Context<'_>) {
@@ -291,12 +300,12 @@ impl<M: Machine> Replica<M> {
     fn tend_repairs(&mut self, cx: Context<'_>) {
         let lost = self.repairs.tend(cx.now, self.state.placement.others(cx.peers.node), &mut self.outbox);
         if lost > 0 {
-            error!(partition = %self.id, lost, "stored messages are damaged on all replicas, and are dropped");
+            error!(partition = %self.id, lost, "dropping messages that are damaged on all replicas");
         }
     }
 
     fn advance(&mut self, cx: Context<'_>) {
-        let (flushed, mut budget) = (cx.log().flushed(), STEP_WORK_MAX);
+        let flushed = cx.log().flushed();
         loop {
             if let Some(mut work) = self.engine.poll() {
                 self.store(cx, &mut work, flushed);
@@ -304,10 +313,10 @@ impl<M: Machine> Replica<M> {
                 work.snapshots_wanted.into_iter().for_each(|member| self.offer_snapshot(cx, member));
             } else if self.held.front().is_some_and(|held| held.barrier <= flushed) {
                 self.release(flushed);
-            } else if self.committed.is_empty() || budget == 0 {
+            } else if self.committed.is_empty() || self.work >= self.budget {
                 break;
             } else {
-                budget = budget.saturating_sub(self.apply_next(cx, budget));
+                self.work += self.apply_next(cx, self.budget - self.work);
             }
             self.engine.handle(Input::Applied(self.state.applied.index));
         }
@@ -433,6 +442,7 @@ impl<M: Machine> Replica<M> {
         }
         self.end_transfers(|_| true);
         self.take_snapshot(cx);
+        self.work += self.snapshot.state as usize / SAVED_BYTES_PER_WORK;
         let (index, members) = (self.state.applied.index, self.state.placement.roster.members.iter());
         let followers = members.filter(|it| self.leads() && cx.peers.is_fit(it.node));
         let slowest = followers.map(|member| self.engine.matched(member.id)).min().unwrap_or(index);
@@ -459,6 +469,7 @@ const ATTEMPTS_COUNTED_MAX: u32 = 10;
 const HELD_MAX: usize = 65_536;
 /// About 2 ms.
 const STEP_WORK_MAX: usize = 20_000;
+const SAVED_BYTES_PER_WORK: usize = 16;
 const COMMIT_DELAY: Duration = Duration::from_millis(200);
 /// Memory of an entry beside its data.
 const ENTRY_BYTES: u64 = 160;

@@ -68,7 +68,8 @@ pub fn verify(path: &Path) -> Result<Summary, BackupError> {
 }
 
 /// Puts a backup in the place of a stopped node's store. Returns where the old store is now, if there was
-/// one. `tables`: the further files that the node starts with. `write_log` may fill the folder of the partitions.
+/// one. `tables`: the further files that the node starts with. `write_log` may fill the folder of the
+/// partitions.
 pub fn restore(
     path: &Path,
     tables: &[(Names, Records)],

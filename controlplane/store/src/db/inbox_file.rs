@@ -1,5 +1,5 @@
-//! The persistent MQTT sessions of release 0.1.0: records in a [`TableFile`]. Each value ends with a checksum of
-//! the record.
+//! The persistent MQTT sessions of release 0.1.0: records in a [`TableFile`]. Each value ends with a checksum
+//! of the record.
 
 use crate::db::engine::EngineError;
 use crate::db::env::broken;

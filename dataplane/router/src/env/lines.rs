@@ -12,7 +12,7 @@ use base::ids::RealmId;
 use foldhash::fast::FixedState;
 use identity::Slot;
 use model::inbox::{Open, Request, Resumed, Up};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 
 #[derive(Debug, Default)]
@@ -22,6 +22,8 @@ pub struct Lines {
     by_slot: BTreeMap<Slot, u64>,
     /// None: the will waits until the inbox is available.
     guards: BTreeMap<Slot, Option<u64>>,
+    /// Those of them to store as soon as there is room. One that the inbox has refused is not among them.
+    unguarded: BTreeSet<Slot>,
     /// A bit for the hash of each topic on which the client has published through the inbox.
     deposited_topics: BTreeMap<Slot, u64>,
     /// See [`Down::Available`](model::inbox::Down::Available).
@@ -89,6 +91,7 @@ impl Lines {
         let line = open.map(|open| self.open(None, open));
         line.and_then(|line| self.lines.get_mut(&line)).into_iter().for_each(|it| it.guarded = Some(slot));
         self.guards.insert(slot, line);
+        self.unguarded.extend(line.is_none().then_some(slot));
     }
 
     /// The client whose will a line guards, and whether the inbox has stored the will.
@@ -100,13 +103,22 @@ impl Lines {
         self.guards.contains_key(&slot)
     }
 
-    /// The clients whose wills wait for the inbox.
-    pub fn unguarded(&self) -> Vec<Slot> {
-        self.guards.iter().filter(|(_, line)| line.is_none()).map(|(slot, _)| *slot).collect()
+    /// Wills that the inbox has refused get another try when it becomes available.
+    pub fn set_available(&mut self, is_available: bool) {
+        self.is_available = is_available;
+        let waiting = self.guards.iter().filter(|(_, line)| is_available && line.is_none());
+        self.unguarded = waiting.map(|(slot, _)| *slot).collect();
+    }
+
+    /// Takes a client whose will waits, if the inbox can have it now.
+    pub fn next_unguarded(&mut self) -> Option<Slot> {
+        (self.is_available && !self.is_crowded() && self.has_room_to_spare())
+            .then(|| self.unguarded.pop_first())?
     }
 
     /// Makes the guard the line of its ending client, so that the will is stored before it is withdrawn.
     pub fn end_guard(&mut self, slot: Slot) {
+        self.unguarded.remove(&slot);
         let Some(connection) = self.guards.remove(&slot).flatten() else { return };
         let Some(line) = self.lines.get_mut(&connection) else { return };
         line.slot = line.guarded.take().filter(|_| line.open.is_none());
@@ -324,6 +336,7 @@ fn request_bytes(up: &Up) -> usize {
         }
         Request::Subscribe(filters) => filters.iter().map(|it| it.text.len() + it.pattern.len()).sum(),
         Request::Unsubscribe(filters) => filters.iter().map(String::len).sum(),
+        Request::Sent(delivery) => delivery.body.0.len(),
         _ => 0,
     };
     REQUEST_BYTES + own

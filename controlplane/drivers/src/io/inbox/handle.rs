@@ -105,6 +105,9 @@ impl InboxHandle {
         if let Some(kept) = self.hand_over_legacy(Duration::MAX).await {
             return Some(kept);
         }
+        while !self.run(|task| task.migration.is_done()).await? {
+            sleep(20 * POLL_INTERVAL).await;
+        }
         self.tell(|task| task.presence().is_leaving = true);
         let (mut before, mut moved) = (Vec::new(), Instant::now());
         loop {

@@ -98,6 +98,10 @@ impl LogDisk {
         self.is_short_of_room
     }
 
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        space(&self.parent).is_none_or(|(_, free)| free >= bytes + SEGMENTS_SPARED * self.segment_bytes)
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
         (self.is_short_of_room || self.flushed_bytes != Some(0)).then_some(self.measured_at + MEASURE_PERIOD)
     }

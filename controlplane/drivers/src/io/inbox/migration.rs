@@ -4,9 +4,11 @@
 //! Legacy ─ all nodes allow it, and one founds the partitions ─▶ Exporting ─ all is committed ─▶ Done
 //!        the file is renamed, and never served from again                   the file is deleted
 //! ```
-//! A start finds its stage by the file's name. An export can be repeated, so a crash at any step loses nothing.
+//! A start finds its stage by the file's name. An export can be repeated, so a crash at any step loses
+//! nothing.
 
 use crate::io::inbox::legacy::Legacy;
+use crate::io::inbox::log_disk::LogDisk;
 use crate::io::inbox::nodes::Nodes;
 use base::ids::NodeId;
 use local::clock::wall_us;
@@ -27,6 +29,7 @@ pub struct Migration {
     stage: Stage,
     /// Nodes that an operator has declared gone for good.
     forgotten: BTreeSet<NodeId>,
+    has_warned: bool,
     /// Of the file, at this start.
     pub records_damaged: u64,
     pub was_damaged: bool,
@@ -42,9 +45,17 @@ enum Stage {
 
 impl Migration {
     pub fn open(folder: PathBuf, node: NodeId, settings: Settings) -> Result<Self, OpenError> {
-        let (forgotten, records_damaged, was_damaged) = Default::default();
-        let mut this =
-            Self { folder, node, settings, stage: Stage::Done, forgotten, records_damaged, was_damaged };
+        let (forgotten, has_warned, records_damaged, was_damaged) = Default::default();
+        let mut this = Self {
+            folder,
+            node,
+            settings,
+            stage: Stage::Done,
+            forgotten,
+            has_warned,
+            records_damaged,
+            was_damaged,
+        };
         if let Some((records, damaged)) = inbox_file::read_frozen(&this.folder)? {
             (this.stage, this.records_damaged) = (Stage::Frozen(records), damaged as u64);
         } else if inbox_file::exists(&this.folder) {
@@ -106,6 +117,18 @@ impl Migration {
         let Stage::Legacy(legacy) = &self.stage else { return nodes.has_old_member(wait) };
         nodes.has_old_member(wait)
             || !self.awaited(&legacy.machine, nodes, wait).iter().all(|it| nodes.reaches(*it))
+    }
+
+    /// Whether the disk can take the replicas beside the old file, if all nodes have as much as this one.
+    pub fn fits(&mut self, disk: &LogDisk, nodes: &Nodes) -> bool {
+        let Some(legacy) = self.legacy() else { return true };
+        let bytes =
+            legacy.machine.status().bytes * (1 + nodes.alive().len()).min(partitions::REPLICAS) as u64;
+        let fits = disk.has_room_for(bytes);
+        if !fits && !std::mem::replace(&mut self.has_warned, true) {
+            warn!(bytes, "the MQTT sessions move into the partitions once this disk has room for them");
+        }
+        fits
     }
 
     /// True: the shards must begin again, with the other machine.

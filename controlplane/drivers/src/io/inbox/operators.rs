@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 
 impl InboxHandle {
-    /// The first wanted sessions of a realm whose names have `prefix`, from `from` on. None: a partition does not
-    /// answer.
+    /// The first wanted sessions of a realm whose names have `prefix`, from `from` on. None: a partition does
+    /// not answer.
     pub async fn list(
         &self,
         realm: RealmId,

@@ -76,13 +76,13 @@ impl Task {
             }
             let input: Input = tokio::select! {
                 biased;
+                () = self.migration.written() => continue,
                 input = inputs.recv() => match input {
                     Some(input) => input,
                     None => return,
                 },
                 result = self.disk.flushed() => Box::new(|task| task.gateway.partitions().flushed(result)),
                 event = next_event(&mut self.nodes.cluster) => Box::new(|task| task.take_event(event)),
-                () = self.migration.written() => continue,
                 () = sleep_until(deadline) => continue,
             };
             self.set_time();
@@ -147,7 +147,8 @@ impl Task {
 
     fn describe_presence(&mut self, now: Instant) {
         let is_legacy = self.migration.legacy().is_some();
-        let needs_legacy = self.migration.is_held_up(&self.nodes, self.owner_wait);
+        let needs_legacy = self.migration.is_held_up(&self.nodes, self.owner_wait)
+            || !self.migration.fits(&self.disk, &self.nodes);
         self.review_at = (is_legacy || needs_legacy).then_some(now + REVIEW_PERIOD);
         self.presence = Presence {
             allows_set: self.presence.has_joined && self.nodes.may_found() && !needs_legacy,
@@ -224,7 +225,8 @@ pub fn partition_settings(config: &Config, disk: &LogDisk) -> partitions::Settin
         election_timeout: (config.mqtt.stand_in_after / 2).max(ELECTION_TIMEOUT_MIN),
         replace_after: config.mqtt.owner_wait.max(config.mqtt.stand_in_after),
         move_rate: config.partitions.move_rate,
-        // Space returns only after a snapshot, so the entries of all partitions must fit into a segment or two.
+        // Space returns only after a snapshot, so the entries of all partitions must fit into a segment or
+        // two.
         snapshot_bytes: usual.snapshot_bytes.min(disk.segment_bytes() / u64::from(config.partitions.count)),
         ..usual
     }

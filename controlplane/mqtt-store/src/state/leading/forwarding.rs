@@ -52,7 +52,8 @@ impl Partition {
     }
 }
 
-/// The first payloads, up to `count` and a size. It ends before one that is being repaired; a lost one is empty.
+/// The first payloads, up to `count` and a size. It ends before one that is being repaired; a lost one is
+/// empty.
 pub fn read_first(turn: &mut Turn<'_, '_>, spans: impl Iterator<Item = Span>, count: usize) -> Vec<Body> {
     let (mut payload, mut bytes) = (Vec::new(), 0);
     let read = |span: Span| {

@@ -9,12 +9,12 @@ mod pages;
 mod watchers;
 
 use crate::command::{Command, Limits, Upkeep};
-use crate::event::{Event, Tell};
+use crate::event::{Event, Probe, Tell};
 use crate::state::Partition;
 use crate::state::effects::Output;
 use base::ids::NodeId;
 use partitions::{Batch, Leader};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
@@ -44,6 +44,7 @@ pub struct Leading {
     will_waits: BTreeMap<u64, Instant>,
     /// The nodes that have lines or an import here and are away, and since when.
     absent: BTreeMap<NodeId, Instant>,
+    probes: VecDeque<(NodeId, Probe)>,
     /// Known from the last turn.
     node: NodeId,
     tick_at: Option<Instant>,
@@ -124,6 +125,7 @@ impl Partition {
             let holder = self.sessions.get_mut(&key).and_then(|session| session.holder.as_mut());
             holder.into_iter().for_each(|holder| (holder.emitted, holder.is_due) = (None, false));
         }
+        self.leading.probes.retain(|(asker, _)| *asker != node);
         self.leading.watchers.remove(node);
         self.leading.hands.detach(node);
     }
@@ -135,10 +137,7 @@ impl Partition {
             Tell::HasShards(has_shards) => self.leading.hands.set_shards(node, has_shards),
             Tell::Handed { ticket, members, is_over } => self.leading.hands.answer(ticket, members, is_over),
             Tell::Taken(target, through) => self.leading.trays.entry(target).or_default().set_taken(through),
-            Tell::Probe(line, number, envelope, bytes) => {
-                let has_room = self.admits(&envelope, bytes);
-                self.core.effects.emit(node, &Event::Probed(line, number, has_room));
-            }
+            Tell::Probe(probe) => self.leading.probes.push_back((node, probe)),
             Tell::Sessions(ticket, query) => {
                 let sessions = self.list(self.leading.node, &query);
                 self.core.effects.emit(node, &Event::Sessions(ticket, sessions));
@@ -157,6 +156,7 @@ impl Partition {
             self.tend_timers(&mut turn);
             let spread = self.tend_watchers(&mut turn);
             self.answer_waiting(spread, &mut turn);
+            self.answer_probes(&mut turn);
             self.send_deliveries(&mut turn);
             self.forward(&mut turn);
             self.hand_out(&mut turn);
@@ -170,6 +170,20 @@ impl Partition {
         }
         turn.batch.iter_mut().filter(|batch| !batch.is_empty()).for_each(|batch| turn.leader.propose(batch));
         turn.wake_at
+    }
+
+    fn answer_probes(&mut self, turn: &mut Turn<'_, '_>) {
+        let mut work = 0;
+        while work < PROBES_WORK_MAX
+            && let Some((node, Probe { line, number, envelope, bytes })) = self.leading.probes.pop_front()
+        {
+            let has_room = self.admits(&envelope, bytes);
+            self.core.effects.emit(node, &Event::Probed(line, number, has_room));
+            work += 1 + self.receivers.len();
+        }
+        if !self.leading.probes.is_empty() {
+            turn.wake_at = Some(turn.leader.now());
+        }
     }
 
     /// The wall clock may step, so long sleeps are cut short.
@@ -203,13 +217,13 @@ impl Partition {
         for (&node, &since) in &self.leading.absent {
             if !is_migrating {
                 if turn.is_due(since + facts.stand_in_after) && turn.propose(|_| Upkeep::NodeGone(node)) {
-                    info!(%node, partition = %self.core.id, "a node is gone; its MQTT connections count as broken");
+                    info!(%node, partition = %self.core.id, "the MQTT connections of a dead node end");
                 }
             } else if (turn.leader.is_forgotten(node)
                 || turn.is_due(since + facts.owner_wait.max(IMPORT_WAIT_MIN)))
                 && turn.propose(|_| Upkeep::NoImport(node))
             {
-                warn!(%node, partition = %self.core.id, "going on without the MQTT sessions of a node that is away");
+                warn!(%node, partition = %self.core.id, "going on without an absent node's MQTT sessions");
             }
         }
         // A gateway watches only when it has nothing to import.
@@ -220,6 +234,7 @@ impl Partition {
 }
 
 const PROPOSAL_BYTES: usize = 512 << 10;
+const PROBES_WORK_MAX: usize = 20_000;
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 const TICK_PAUSE: Duration = Duration::from_millis(5);
 const IMPORT_WAIT_MIN: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! Stores the wills of clean sessions, so that the inbox can publish them if this node dies.
 //!
-//! CONNACK waits a moment for that: the will of an earlier connection on a dead node then comes first. A clean
-//! session never depends on the inbox. Without it, the will is stored later.
+//! CONNACK waits a moment for that: the will of an earlier connection on a dead node then comes first. A
+//! clean session never depends on the inbox. Without it, the will is stored later.
 
 use crate::conn::mqtt::Stage;
 use crate::mqtt::persistent::{attach, stored_wills};
@@ -39,10 +39,10 @@ fn guard(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) -> bool {
     is_sent
 }
 
-pub(super) fn set_available(sessions: &mut Sessions<impl WithMqtt>, is_available: bool) {
-    sessions.router.cx.env.lines.is_available = is_available;
-    if is_available {
-        sessions.router.cx.env.lines.unguarded().into_iter().for_each(|slot| _ = guard(sessions, slot));
+/// The answers to these bring the next call.
+pub(super) fn guard_waiting(sessions: &mut Sessions<impl WithMqtt>) {
+    while let Some(slot) = sessions.router.cx.env.lines.next_unguarded() {
+        guard(sessions, slot);
     }
 }
 

@@ -63,6 +63,7 @@ pub(crate) fn take_inbox_packet(sessions: &mut Sessions<impl WithMqtt>, packet: 
     if !sessions.router.cx.env.lines.is_crowded() {
         sessions.resume_depositors();
     }
+    guards::guard_waiting(sessions);
 }
 
 fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
@@ -80,7 +81,7 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
                 guards::stop_waiting(sessions, slot);
             }
         }
-        Down::Available(is_available) => guards::set_available(sessions, is_available),
+        Down::Available(is_available) => cx.env.lines.set_available(is_available),
         Down::Done { connection, number } => line_answered(sessions, connection, number, None),
         Down::Refused { connection, number } => {
             line_answered(sessions, connection, number.saturating_sub(1), None);
