@@ -31,6 +31,8 @@ pub enum Up {
     Request { connection: u64, number: u64, request: Request },
     /// Answers [`Down::Hand`] with outcomes for its first messages. The others are offered again later.
     Handed { ticket: u64, outcomes: Vec<Handed> },
+    /// After [`Down::WantsReturns`]: a client has connected that opens no [guard](WILL_GUARD) with this key.
+    Returned(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -184,6 +186,9 @@ pub enum Down {
     /// Since uplink 9: whether the inbox takes deposits with QoS 0 and [will guards](WILL_GUARD) now. Each
     /// uplink begins without.
     Available(bool),
+    /// Since uplink 9: other nodes may have stored wills, so send [`Up::Returned`] for the rest of this
+    /// uplink.
+    WantsReturns,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use drivers::io::driver::View;
 use drivers::io::swim::{JoinError, MembershipHandle, MembershipView};
 use model::metrics::Gauge;
 use model::security::order::Asker;
+use partitions::PartitionView;
 use procedures::Page;
 use procedures::table::ListConflicts;
 use procedures::types::{self, Cluster, Conflicts, Member, Membership, NodeState, Peer, Relays, Wrote};
@@ -88,8 +89,9 @@ pub async fn leave(this: Node) -> Result<types::Left, Failure> {
         let membership = membership(&this)?;
         let view = membership.view().await.ok_or(Stopping)?;
         let has_others = view.members.iter().any(|it| matches!(it.state, State::Alive | State::Suspect));
-        // The last node keeps the core, because nobody else could.
         if has_others && !view.left {
+            check_partitions(&this).await?;
+            // The last node keeps the core, because nobody else could.
             consensus::give_up_membership(&this.coordination).await?;
         }
         this.handle.leave().await.ok_or(Stopping)?;
@@ -100,6 +102,14 @@ pub async fn leave(this: Node) -> Result<types::Left, Failure> {
     });
     let Ok(left) = tokio::time::timeout(ANSWER_MAX, leaving).await else { return Ok(types::Left::default()) };
     left.map_err(|_| Stopping)?
+}
+
+/// A partition without a majority can move no replica, and the others may need this node's vote.
+async fn check_partitions(this: &Node) -> Result<(), Failure> {
+    let (_, own) = this.inbox.with_partitions(|partitions| partitions.evacuation()).await.ok_or(Stopping)?;
+    let text = "a partition on this node has no majority, so its replica cannot move. Bring the missing \
+                nodes back or forget them, then leave again; see `signalbox partition list`";
+    if own.iter().all(PartitionView::has_majority) { Ok(()) } else { Err(fail(StatusCode::CONFLICT, text)) }
 }
 
 pub async fn forget(this: &Node, node: &str) -> Result<types::Forgotten, Failure> {

@@ -127,6 +127,8 @@ pub enum Upkeep {
     },
     /// A migration goes on without this node.
     NoImport(NodeId),
+    /// Drops the will of the connection with this key and generation.
+    Withdraw(u64, u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -84,6 +84,8 @@ pub enum Tell {
     Taken(PartitionId, u64),
     Probe(Probe),
     Sessions(u64, Query),
+    /// The clients of the will guards with these keys have connected to this node.
+    Returned(Vec<u64>),
 }
 
 /// Asks whether the receivers have room for a message of this size.

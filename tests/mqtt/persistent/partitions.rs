@@ -22,6 +22,9 @@ fn an_operator_pauses_the_balancer_and_moves_a_replica() {
     begin(node, "meter", "a").disconnect();
     publish(node, "a", &["moved"]);
     await_healthy(node);
+    eventually("no link is broken", || {
+        run(node, &["cluster", "status"]).filter(|it| !it.contains("broken link"))
+    });
     run(node, &["partition", "pause"]).unwrap();
     assert!(run(&cluster.nodes[3], &["partition", "list"]).is_some());
     cluster.nodes[3].await_metric("signalbox_partition_balancer_paused", |paused| paused == 1.0);

@@ -1,6 +1,6 @@
 //! Wills of persistent sessions, and wills for them.
 
-use super::{attach, begin, expect, publish, restart, resume, text};
+use super::{attach, begin, expect, kill, publish, restart, resume, text};
 use crate::mqtt::fixture::{cluster, node};
 use crate::mqtt::flow::pipeline;
 use codec::mqtt::{Connect, Message, Notice, Packet, Qos, Subscribe, Version};
@@ -62,6 +62,22 @@ fn wills_are_queued_and_survive_a_killed_node() {
     wills.sort();
     assert_eq!(wills, ["at once", "clean", "delayed"]);
     publish(&node, "state", &["no more"]);
+    expect(&mut watcher, &["no more"]);
+}
+
+#[test]
+fn a_dead_node_publishes_the_wills_of_clean_sessions_unless_their_clients_have_returned() {
+    let mut cluster = cluster(3, "[mqtt]\nstand_in_after = \"3s\"\n[partitions]\ncount = 1");
+    let mut watcher = begin(&cluster.nodes[1], "watcher", "state");
+    let ids = ["without will", "persistent", "stays away"];
+    let _devices = ids.map(|id| attach(&cluster.nodes[0], &with_will(hello(Version::V5, id), 0)));
+    // Its answer follows those that say that the wills are stored.
+    begin(&cluster.nodes[0], "barrier", "other");
+    kill(&mut cluster.nodes[0]);
+    let _returned = [hello(Version::V5, ids[0]), persistent(Version::V5, ids[1])]
+        .map(|it| attach(&cluster.nodes[2], &it));
+    expect(&mut watcher, &["stays away"]);
+    publish(&cluster.nodes[2], "state", &["no more"]);
     expect(&mut watcher, &["no more"]);
 }
 

@@ -176,6 +176,7 @@ impl Inbox {
             (Up::Request { connection, number, request }, _) => {
                 self.on_request(shard, connection, number, request);
             }
+            (Up::Returned(_), _) => {}
             (Up::Handed { ticket, outcomes }, _) => self.on_handed(ticket, outcomes),
         }
     }

@@ -313,6 +313,9 @@ impl Gateway {
                 && self.attachments.iter().all(is_serving)
                 && self.partitions.disk_error().is_none();
             self.shards.update(&mut self.routes, !are_all_listed, is_available);
+            if self.attachments.primary().is_some() && !self.presence.alive.is_empty() {
+                self.shards.ask_for_returns();
+            }
         } else {
             self.routes.news.clear();
         }

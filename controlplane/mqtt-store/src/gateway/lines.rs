@@ -49,6 +49,8 @@ pub struct Pending {
     /// Of a deposit, once it is routed.
     pub route: Option<Route>,
     pub is_refused: bool,
+    /// Its shard may have missed persistent groups that want it.
+    pub lacks_groups: bool,
 }
 
 #[derive(Default)]
@@ -112,7 +114,7 @@ impl Gateway {
         for &Resumed { connection, delivered } in connections {
             self.lines.insert(Line { shard: shard.0, connection }, LineState::new(Kind::Unplaced, delivered));
         }
-        self.shards.greet(shard, epoch);
+        self.shards.greet(shard, epoch, connections.is_empty());
         self.to_resume.insert(shard);
     }
 
@@ -147,11 +149,15 @@ impl Gateway {
             .lines
             .iter()
             .filter(|(_, it)| !it.pending.is_empty() || matches!(it.kind, Kind::Closing { .. }));
-        for line in busy.map(|(line, _)| *line).collect::<Vec<_>>() {
+        // A will goes before the messages of its client's next connection.
+        let mut busy: Vec<_> = busy.map(|(line, state)| (!state.is_closing(), *line)).collect();
+        busy.sort_unstable();
+        for (_, line) in busy {
             self.repeat_requests(line, &new);
         }
         self.retry_openings();
         self.repeat_tasks(&new);
+        self.tell_returns(&new);
         self.unblock();
     }
 

@@ -7,6 +7,7 @@ mod lines;
 mod opening;
 mod operators;
 mod requests;
+mod returns;
 mod room;
 mod routes;
 mod shards;
@@ -49,6 +50,7 @@ pub struct Gateway {
     /// Openings that a shard has repeated on a new uplink, while the first try is still being closed.
     reopenings: BTreeMap<Line, Open>,
     hands: events::Hands,
+    returns: returns::Returns,
     operators: operators::Operators,
     exporting: Option<exporting::Exporting>,
     wants_set: bool,
@@ -98,6 +100,7 @@ impl Gateway {
             openings,
             reopenings: BTreeMap::new(),
             hands,
+            returns: returns::Returns::default(),
             operators,
             exporting: None,
             wants_set: false,
@@ -177,6 +180,7 @@ impl Gateway {
             Up::Synced(number) => self.shards.confirm(shard, number),
             Up::Open { connection, open } => self.open(line(connection), *open),
             Up::Request { connection, number, request } => self.request(line(connection), number, request),
+            Up::Returned(key) => self.returns.push(self.partitions.now(), key),
             Up::Handed { ticket, outcomes } => self.handed(ticket, &outcomes),
         }
     }
@@ -185,6 +189,7 @@ impl Gateway {
     pub fn turn(&mut self) {
         self.take_events();
         self.tend_openings();
+        self.tell_returns(&[]);
         self.tend_room();
         self.tend_export();
         self.tend_operators();

@@ -29,7 +29,14 @@ impl Gateway {
             // A close that was sent before the line was open comes again.
             _ if state.pending.back().is_some_and(|last| last.number >= number) => {}
             _ => {
-                state.pending.push_back(Pending { number, request, route: None, is_refused: false });
+                let lacks_groups = self.shards.lacks_groups(line.shard);
+                state.pending.push_back(Pending {
+                    number,
+                    request,
+                    route: None,
+                    is_refused: false,
+                    lacks_groups,
+                });
                 if self.touched.last() != Some(&line) {
                     self.touched.push(line);
                 }
@@ -133,7 +140,12 @@ impl Gateway {
     }
 
     fn route(&mut self, line: Line, state: &mut LineState, at: usize) {
-        let Pending { number, request: Request::Deposit(deposit), route: None, is_refused: false } =
+        if let Pending { request: Request::Deposit(deposit), lacks_groups: true, route: None, .. } =
+            &mut state.pending[at]
+        {
+            self.routes.add_groups(deposit);
+        }
+        let Pending { number, request: Request::Deposit(deposit), route: None, is_refused: false, .. } =
             &state.pending[at]
         else {
             return;

@@ -3,7 +3,7 @@
 use base::ids::RealmId;
 use base::pattern::PatternMap;
 use foldhash::HashMap;
-use model::inbox::Interest;
+use model::inbox::{Deposit, Interest, Share};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,6 +111,19 @@ impl Routes {
     pub fn matching(&self, realm: RealmId, uri: &str, places: &mut Places) {
         if let Some(patterns) = self.filters.get(&realm) {
             patterns.for_each_match(uri, |_, _, marks| places.extend(marks.iter().map(|(place, _)| *place)));
+        }
+    }
+
+    /// Has the queues of the matching groups get a deposit, where it names no member.
+    pub fn add_groups(&self, deposit: &mut Deposit) {
+        for interest in self.groups.keys() {
+            if let Interest::Filter { realm, policy, pattern, group: Some(group) } = interest
+                && (*realm == deposit.realm && deposit.qos > 0)
+                && deposit.uri.as_ref().is_some_and(|uri| base::uri::matches(pattern, *policy, uri))
+                && deposit.shares.iter().all(|share| share.group != *group)
+            {
+                deposit.shares.push(Share { group: group.clone(), member: None });
+            }
         }
     }
 

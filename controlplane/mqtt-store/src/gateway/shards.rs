@@ -22,6 +22,8 @@ pub struct Shards {
     serial_last: u64,
     sync_last: u64,
     wants_everything: bool,
+    /// The last update with an incomplete list.
+    incomplete_last: u64,
     is_available: bool,
 }
 
@@ -31,6 +33,9 @@ pub struct Shard {
     /// The partitions that have answered it. None: all have.
     pub resumed: Option<BTreeSet<Place>>,
     has_list: bool,
+    reports_returns: bool,
+    /// It is new, and has confirmed no complete list so far.
+    lacks_groups: bool,
     confirmed: u64,
 }
 
@@ -40,10 +45,20 @@ impl Shards {
         *self = Self { is_current, silent_since: Some(now), serial_last, sync_last, ..Self::default() };
     }
 
-    pub fn greet(&mut self, shard: ShardId, epoch: u64) {
+    pub fn greet(&mut self, shard: ShardId, epoch: u64, is_new: bool) {
         (self.epoch, self.silent_since, self.serial_last) = (Some(epoch), None, self.serial_last + 1);
         let resumed = Some(BTreeSet::new());
-        self.shards.insert(shard, Shard { serial: self.serial_last, resumed, has_list: false, confirmed: 0 });
+        self.shards.insert(
+            shard,
+            Shard {
+                serial: self.serial_last,
+                resumed,
+                has_list: false,
+                reports_returns: false,
+                lacks_groups: is_new,
+                confirmed: 0,
+            },
+        );
     }
 
     pub fn epoch(&self) -> Option<u64> {
@@ -52,6 +67,12 @@ impl Shards {
 
     pub fn is_greeted(&self, shard: ShardId) -> bool {
         self.shards.contains_key(&shard)
+    }
+
+    /// Whether a shard serves clients although it may not know all persistent groups.
+    pub fn lacks_groups(&self, shard: u8) -> bool {
+        self.incomplete_last > 0
+            && self.shards.get(&ShardId(shard)).is_some_and(|it| it.lacks_groups && it.confirmed > 0)
     }
 
     pub fn have_list(&self) -> bool {
@@ -104,6 +125,7 @@ impl Shards {
             return;
         }
         self.sync_last += 1;
+        self.incomplete_last = if wants_everything { self.sync_last } else { self.incomplete_last };
         for shard in self.shards.keys().copied().collect::<Vec<_>>() {
             let has_list =
                 self.shards.get_mut(&shard).is_some_and(|it| std::mem::replace(&mut it.has_list, true));
@@ -125,12 +147,24 @@ impl Shards {
         }
     }
 
+    pub fn ask_for_returns(&mut self) {
+        let unasked = self.shards.iter_mut().filter(|(_, shard)| self.is_current && !shard.reports_returns);
+        for (id, shard) in unasked {
+            shard.reports_returns = true;
+            self.down_bytes += weight(&Down::WantsReturns);
+            self.downs.push_back((*id, Down::WantsReturns));
+        }
+    }
+
     pub fn sync_last(&self) -> u64 {
         self.sync_last
     }
 
     pub fn confirm(&mut self, shard: ShardId, number: u64) {
-        self.shards.get_mut(&shard).into_iter().for_each(|shard| shard.confirmed = number);
+        if let Some(shard) = self.shards.get_mut(&shard) {
+            (shard.confirmed, shard.lacks_groups) =
+                (number, shard.lacks_groups && number <= self.incomplete_last);
+        }
     }
 
     /// The last update that all shards have in force.

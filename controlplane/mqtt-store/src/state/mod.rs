@@ -225,6 +225,13 @@ impl Partition {
                 }
                 return session::WINDOW_MESSAGES_MAX / 4;
             }
+            Upkeep::Withdraw(key, generation) => {
+                let session = self
+                    .sessions
+                    .get_mut(&key)
+                    .filter(|it| it.holder.as_ref().is_some_and(|it| it.generation == generation));
+                session.into_iter().for_each(|session| session.set_will(core, None));
+            }
             Upkeep::NoImport(node) => self.migration.give_up(node),
         }
         0

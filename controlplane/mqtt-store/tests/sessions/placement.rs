@@ -95,6 +95,24 @@ fn the_replicas_on_a_disk_that_keeps_failing_are_replaced() {
 }
 
 #[test]
+fn an_old_disk_and_a_node_that_lags_do_not_outvote_the_one_that_has_everything() {
+    for seed in 0..8 {
+        let mut cluster = Cluster::new(seed, 3, settings(1));
+        (0..8).for_each(|at| cluster.absent_subscriber(0, &at.to_string(), "t"));
+        cluster.run(1_000);
+        let old = cluster.nodes[0].log.copy();
+        cluster.kill(2);
+        assert_eq!(cluster.publish(1, "t", &["1"]), 1);
+        cluster.kill(0);
+        cluster.nodes[0].log = old;
+        cluster.run(2_000);
+        cluster.heal();
+        cluster.run(5_000);
+        assert_eq!(cluster.sum(|it| it.queued), 8, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_node_that_has_met_nobody_opens_no_session() {
     let mut cluster = Cluster::prepared(1, 3, settings(1), |cluster| cluster.isolate(0));
     assert_eq!(cluster.is_present(0, open("a")), Err(Reason::Minority));

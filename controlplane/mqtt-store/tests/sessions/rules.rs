@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::script::{EXPIRY_S, GROUP, REALM, body, deposit, filter, open, settings};
-use model::inbox::{Delivery, Deposit, Filter, Open, Reason, Request, Share, Will, client_key};
+use model::inbox::{Delivery, Deposit, Filter, Interest, Open, Reason, Request, Share, Will, client_key};
 use mqtt_store::{Settings, WhenFull};
 use std::time::Duration;
 
@@ -353,4 +353,22 @@ fn a_crowd_moves_at_once_and_shares_one_payload_in_each_partition() {
     cluster.run(2_000);
     assert_eq!(cluster.sum(|it| it.queued), count);
     assert_eq!(cluster.view(0).iter().map(|view| view.bytes).sum::<u64>(), 4 * 300_000);
+}
+
+#[test]
+fn a_group_gets_the_messages_of_a_new_shard_that_could_not_know_it_yet() {
+    let mut cluster = Cluster::prepared(1, 4, settings(1), |cluster| cluster.partition_settings.count = 1);
+    cluster.absent_subscriber(0, "a", GROUP);
+    let view = cluster.view(0).remove(0);
+    let spare = cluster.nodes.iter().position(|node| !view.has_replica_on(node.id)).unwrap();
+    (0..4).for_each(|at| cluster.kill(at));
+    cluster.start(spare);
+    cluster.run(4_000);
+    assert!(cluster.nodes[spare].shard.interests.contains(&Interest::Everything));
+    let outbox = cluster.connect(spare, open(""));
+    cluster.request(outbox, Request::Deposit(deposit(GROUP, "job")));
+    cluster.run(100);
+    cluster.heal();
+    assert_eq!(cluster.answer(outbox), Some(true));
+    assert_eq!(cluster.sum(|it| it.queued), 1);
 }

@@ -78,7 +78,7 @@ impl Shard {
         match down {
             Down::Interest(interest, true) => assert!(self.interests.insert(interest)),
             Down::Interest(interest, false) => assert!(self.interests.remove(&interest)),
-            Down::Available(_) => {}
+            Down::Available(_) | Down::WantsReturns => {}
             Down::Sync(number) => self.ups.push_back(Up::Synced(number)),
             Down::Hand { ticket, group, messages, .. } => {
                 let outcome =

@@ -117,6 +117,11 @@ impl<M: Machine> Restore<M> {
         self.machines.values().map(|(_, machine)| machine)
     }
 
+    /// The number of partitions that the backup has a replica of, and that of all.
+    pub fn coverage(&self) -> (usize, usize) {
+        (self.machines.len(), self.sets.keys().map(|set| usize::from(set.count())).sum())
+    }
+
     /// Makes `node` the only voter. Partitions of which the backup has no replica begin empty.
     pub fn finish(mut self, node: NodeId) -> io::Result<()> {
         let Some(mut log) = self.log else { return Ok(()) };

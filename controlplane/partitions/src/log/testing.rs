@@ -24,7 +24,7 @@ pub struct State {
     pub read_bytes: usize,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct File {
     pub cached: Vec<u8>,
     durable: Vec<u8>,
@@ -47,6 +47,13 @@ impl SimDisk {
 
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no test goes on after a panic")
+    }
+
+    /// Another disk with the present contents.
+    pub fn copy(&self) -> Self {
+        let copy = Self::new(0);
+        copy.state().files.clone_from(&self.state().files);
+        copy
     }
 
     pub fn lose_power(&self) {

@@ -44,6 +44,8 @@ pub struct Replica<M> {
     leadership: Option<Leadership>,
     election_at: Instant,
     election_attempts: u32,
+    /// Campaigns that it has left to others since it last had a leader.
+    deferrals: u32,
     /// The node of the last leader or candidate, which the roster may not have yet.
     last_sender: (MemberId, NodeId),
     stored: HardState,
@@ -119,6 +121,7 @@ impl<M: Machine> Replica<M> {
             leadership: None,
             election_at: cx.now,
             election_attempts: 0,
+            deferrals: 0,
             last_sender: Default::default(),
             stored,
             term_barrier,
@@ -188,6 +191,7 @@ impl<M: Machine> Replica<M> {
         let after = self.engine.position();
         if after.leader == Some(from.0) && term == after.hard.term {
             (self.election_at, self.election_attempts) = (cx.now + cx.settings.election_timeout, 0);
+            self.deferrals = 0;
         } else if (after.hard.term, after.hard.vote) != (before.hard.term, before.hard.vote) {
             self.await_votes(cx);
         }
@@ -285,6 +289,9 @@ impl<M: Machine> Replica<M> {
             return;
         } else if self.engine.position().leader.is_some() {
             self.forget_leader(cx);
+        } else if self.deferrals < DEFERRALS_MAX && self.may_be_outdated(cx) {
+            self.deferrals += 1;
+            self.plan_election(cx.now + HURRY, HURRY);
         } else {
             // A node that is about to stop leads only if nobody else will.
             let is_reluctant = cx.peers.own.intent.is_stopping && self.election_attempts < 2;
@@ -295,6 +302,25 @@ impl<M: Machine> Replica<M> {
             self.await_votes(cx);
         }
         self.follow_role(cx);
+    }
+
+    /// Whether another voter has a later log, or may be about to say so. Raft does not need this, but a node
+    /// that was set back to an old disk could else form a majority with one that lags, and overwrite the only
+    /// good log.
+    fn may_be_outdated(&self, cx: Context<'_>) -> bool {
+        let (own, peers) = (self.engine.position(), cx.peers);
+        let is_new = |node: &NodeId| peers.duration(cx.now, *node) < MEETING_TIME;
+        self.state.placement.roster.voters().filter(|voter| voter.node != peers.node).any(|voter| match peers
+            .status(voter.node)
+        {
+            Some(status) => status.report(self.id).is_some_and(|it| {
+                let last = it.figures.last;
+                it.member == voter.id
+                    && peers.is_fit(voter.node)
+                    && (last.term, last.index) > (own.last_term, own.last_index)
+            }),
+            None => peers.up.iter().any(is_new),
+        })
     }
 
     fn tend_repairs(&mut self, cx: Context<'_>) {
@@ -465,6 +491,9 @@ impl<M: Machine> Replica<M> {
 
 /// The longest wait before a campaign once the leader is known to be gone.
 const HURRY: Duration = Duration::from_millis(150);
+/// Nodes that come up together are all linked within this time.
+const MEETING_TIME: Duration = Duration::from_secs(1);
+const DEFERRALS_MAX: u32 = 20;
 const ATTEMPTS_COUNTED_MAX: u32 = 10;
 const HELD_MAX: usize = 65_536;
 /// About 2 ms.

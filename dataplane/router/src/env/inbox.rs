@@ -31,6 +31,11 @@ impl InboxChannel {
         self.pipe.waiting_bytes() == 0
     }
 
+    /// For messages that no limit on requests bounds.
+    pub fn has_room(&self) -> bool {
+        self.pipe.waiting_bytes() < WAITING_BYTES_MAX
+    }
+
     /// Queues a request, or drops it if there is no uplink.
     pub fn send(&mut self, request: &impl Serialize) {
         if self.is_linked() {
@@ -67,3 +72,5 @@ impl InboxChannel {
         Some(FeedUp::Send { link, message: ToControl::Frame(Up::Inbox { shard, packet: packet? }) })
     }
 }
+
+const WAITING_BYTES_MAX: usize = 64 << 20;

@@ -28,6 +28,7 @@ pub struct Lines {
     deposited_topics: BTreeMap<Slot, u64>,
     /// See [`Down::Available`](model::inbox::Down::Available).
     pub is_available: bool,
+    pub wants_returns: bool,
     /// The line of publishers that have no persistent session.
     common: Option<u64>,
     last_line: u64,

@@ -73,12 +73,13 @@ impl Routes {
         }
     }
 
-    /// Drops the entries that the latest list has not named.
+    /// Drops the entries that the latest list has not named, unless it says that some are not known yet.
     pub fn end_interests(&mut self) {
-        if std::mem::replace(&mut self.interests.is_complete, true) {
+        let latest = self.interests.list;
+        if self.interests.is_complete || self.interests.others.get(&Interest::Everything) == Some(&latest) {
             return;
         }
-        let latest = self.interests.list;
+        self.interests.is_complete = true;
         self.interests.clients.retain(|_, list| *list == latest);
         for (interest, list) in std::mem::take(&mut self.interests.others) {
             self.take_interest(interest, list == latest);

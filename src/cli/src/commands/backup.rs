@@ -60,8 +60,9 @@ pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bo
     if !with_consensus && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
         text += "locks and the raft store are not restored; if no other node has them, add --consensus\n";
     }
-    if !with_mqtt && count_sessions(file, &summary).is_ok_and(|count| count > 0) {
-        text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n";
+    match describe_sessions(file, &summary).unwrap_or_default() {
+        sessions if with_mqtt || sessions.is_empty() => text += &sessions,
+        _ => text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n",
     }
     Ok(text)
 }
@@ -104,8 +105,8 @@ fn read_sessions(file: &Path) -> Result<Records, OperatorError> {
     Ok(records)
 }
 
-/// Counts the MQTT sessions of the backup's node.
-fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> {
+/// Empty if the backup has none.
+fn describe_sessions(file: &Path, summary: &Summary) -> Output {
     let (node, records) =
         (NodeId(summary.node.into_bytes()), inbox_file::without_checksums(read_sessions(file)?));
     let owned =
@@ -113,16 +114,21 @@ fn count_sessions(file: &Path, summary: &Summary) -> Result<u64, OperatorError> 
     let damaged =
         |error| OperatorError::Refused(format!("MQTT sessions in {} are damaged: {error}", file.display()));
     let partitions = read_partitions(file, None).map_err(damaged)?;
-    Ok(owned + partitions.machines().map(|partition| partition.session_count() as u64).sum::<u64>())
+    let sessions =
+        owned + partitions.machines().map(|partition| partition.session_count() as u64).sum::<u64>();
+    Ok(match partitions.coverage() {
+        (has, all) if has < all => {
+            format!("MQTT sessions: {sessions}, in {has} of the cluster's {all} partitions\n")
+        }
+        _ if sessions == 0 => String::new(),
+        _ => format!("MQTT sessions: {sessions}\n"),
+    })
 }
 
 pub fn verify(file: &Path) -> Output {
     let summary = backup::verify(file).map_err(refused)?;
     let log = if read_consensus(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
-    let sessions = match count_sessions(file, &summary)? {
-        0 => String::new(),
-        count => format!("MQTT sessions: {count}\n"),
-    };
+    let sessions = describe_sessions(file, &summary)?;
     Ok(format!("{}: {}{log}{sessions}", file.display(), show(&summary)))
 }
 

@@ -63,8 +63,12 @@ fn leave_with_progress(config: &Config) -> Result<Left, OperatorError> {
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
 pub fn forget(config: &Config, node: Uuid) -> Output {
+    let lacking = partitions::count_without_majority(config);
     call(config, ForgetNode { node: node.to_string() })?;
-    Ok(format!("node {node} forgotten by this node; others may still list it\n"))
+    let note = "partitions had no majority. Each goes on with what its survivors have, once all its absent \
+                voters are forgotten";
+    let note = if lacking > 0 { format!("{lacking} {note}\n") } else { String::new() };
+    Ok(format!("node {node} forgotten by this node; others may still list it\n{note}"))
 }
 
 /// A node that is in no cluster only says so.
@@ -108,7 +112,7 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
         None if cluster.without.is_empty() => "yes".to_owned(),
         None => format!("yes, without the state of {}", cluster.without.join(", ")),
     };
-    let links = broken_links(&nodes);
+    let links = broken_links(nodes.iter().filter(|node| node.id != cluster.local));
     let mut states: Vec<(NodeState, usize)> = vec![];
     for node in nodes {
         match states.iter_mut().find(|(state, _)| *state == node.state) {
@@ -155,8 +159,8 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
 }
 
 /// The live nodes without a working link to this one.
-fn broken_links(nodes: &[Node]) -> Vec<String> {
-    let live = nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect));
+fn broken_links<'a>(others: impl Iterator<Item = &'a Node>) -> Vec<String> {
+    let live = others.filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect));
     let text = |node: &Node| match node.peer.as_ref()? {
         Peer { detour_through: Some(helper), .. } => {
             Some(format!("to {}; Raft traffic goes through {helper}", node.id))

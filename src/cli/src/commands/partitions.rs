@@ -4,7 +4,7 @@ use crate::commands::{Output, call, lines, send, show_bytes};
 use model::config::Config;
 use procedures::Procedure;
 use procedures::table::PartitionList;
-use procedures::types::{Partition, PartitionReplica, Partitions};
+use procedures::types::{Partition, PartitionHealth, PartitionReplica, Partitions};
 use std::collections::BTreeMap;
 
 pub fn list(config: &Config, json: bool) -> Output {
@@ -21,6 +21,11 @@ pub fn replicas_left(config: &Config) -> Option<String> {
     let (count, bytes) =
         (partitions.len(), show_bytes(partitions.iter().map(|partition| partition.bytes).sum()));
     (count > 0).then(|| format!("replicas left on this node: {count}, with {bytes}"))
+}
+
+pub fn count_without_majority(config: &Config) -> usize {
+    let all = call(config, PartitionList {}).unwrap_or_default().partitions;
+    all.iter().filter(|partition| partition.health == PartitionHealth::Unavailable).count()
 }
 
 fn show(all: &Partitions) -> String {
@@ -44,20 +49,20 @@ fn show(all: &Partitions) -> String {
 }
 
 fn row(partition: &Partition) -> Vec<String> {
-    let name = |node: &Option<String>| node.as_deref().map_or("-", short).to_owned();
     let followers = partition.replicas.iter().filter(|it| Some(&it.node) != partition.leader.as_ref());
     let followers = followers.map(follower).collect::<Vec<_>>().join(", ");
     let (from, to) = (&partition.moving_from, &partition.moving_to);
     vec![
         partition.id.clone(),
         partition.health.to_string(),
-        name(&partition.leader),
+        partition.leader.as_deref().map_or("-", short).to_owned(),
         if followers.is_empty() { "-".to_owned() } else { followers },
         show_bytes(partition.bytes),
-        if from.is_some() || to.is_some() {
-            format!("{} to {}", name(from), name(to))
-        } else {
-            String::new()
+        match (from, to) {
+            (Some(from), Some(to)) => format!("{} to {}", short(from), short(to)),
+            (Some(from), None) => format!("removing {}", short(from)),
+            (None, Some(to)) => format!("waiting for {}", short(to)),
+            (None, None) => String::new(),
         },
     ]
 }

@@ -6,6 +6,7 @@ mod deliveries;
 mod forwarding;
 mod hands;
 mod pages;
+mod returns;
 mod watchers;
 
 use crate::command::{Command, Limits, Upkeep};
@@ -39,6 +40,7 @@ pub struct Alive {
 pub struct Leading {
     watchers: watchers::Watchers,
     hands: hands::Hands,
+    returns: returns::Returns,
     trays: BTreeMap<partitions::PartitionId, forwarding::Tray>,
     /// Since when the new connection of each session has waited for the will of the last one.
     will_waits: BTreeMap<u64, Instant>,
@@ -137,6 +139,7 @@ impl Partition {
             Tell::HasShards(has_shards) => self.leading.hands.set_shards(node, has_shards),
             Tell::Handed { ticket, members, is_over } => self.leading.hands.answer(ticket, members, is_over),
             Tell::Taken(target, through) => self.leading.trays.entry(target).or_default().set_taken(through),
+            Tell::Returned(keys) => self.note_returned(node, &keys),
             Tell::Probe(probe) => self.leading.probes.push_back((node, probe)),
             Tell::Sessions(ticket, query) => {
                 let sessions = self.list(self.leading.node, &query);
@@ -151,6 +154,7 @@ impl Partition {
         if self.core.limits != facts.limits {
             turn.propose(|_| Upkeep::Configure(facts.limits));
         }
+        self.withdraw_wills(&mut turn);
         self.watch_nodes(facts, &mut turn);
         if !self.migration.is_running() {
             self.tend_timers(&mut turn);

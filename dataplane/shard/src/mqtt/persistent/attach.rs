@@ -32,6 +32,7 @@ pub(crate) fn attach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot)
     // The backlog keeps to `mqtt.inflight_max`. As the inbox's window it would cost a flush for so few.
     let window = if mqtt.version.is_v5() { mqtt.receive_max.min(WINDOW_MAX) } else { WINDOW_MAX };
     cx.env.lines.open(Some(slot), Open { realm, client, user, clean_start, expiry_s, window, will });
+    guards::report_return(cx, slot);
 }
 
 /// The name of a client's session in the inbox. Each user has client ids of its own.

@@ -3,13 +3,15 @@
 //! CONNACK waits a moment for that: the will of an earlier connection on a dead node then comes first. A
 //! clean session never depends on the inbox. Without it, the will is stored later.
 
+use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
 use crate::mqtt::persistent::{attach, stored_wills};
 use crate::mqtt::{WithMqtt, client_of, connect, ending};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use identity::Slot;
-use model::inbox::{Open, Reason as Cause, WILL_GUARD};
+use model::inbox::{Open, Reason as Cause, Up, WILL_GUARD, client_key};
+use router::context::Context;
 use std::time::Duration;
 
 /// Accepts a client with a clean session, once its will is stored.
@@ -17,7 +19,18 @@ pub(super) fn accept_guarded(sessions: &mut Sessions<impl WithMqtt>, slot: Slot)
     if guard(sessions, slot) {
         sessions.set_deadline(slot, STORING_TIME_MAX);
     } else {
+        report_return(&mut sessions.router.cx, slot);
         connect::accept(sessions, slot, false);
+    }
+}
+
+/// For a client that opens no guard now. The will that it has left on a dead node must not follow its
+/// messages.
+pub(super) fn report_return(cx: &mut Context<Conns>, slot: Slot) {
+    if cx.env.lines.wants_returns && cx.env.lines.channel.has_room() {
+        let realm = cx.routes.realms[cx.clients.session(slot).realm].id;
+        let key = client_key(realm, &[WILL_GUARD, &attach::stored_name(cx, slot)].concat());
+        cx.env.lines.channel.send(&Up::Returned(key));
     }
 }
 

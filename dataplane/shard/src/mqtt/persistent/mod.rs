@@ -44,6 +44,7 @@ struct Restoring {
 /// newer connection on another node.
 pub(crate) fn inbox_lost(sessions: &mut Sessions<impl WithMqtt>) {
     sessions.router.cx.env.lines.is_available = false;
+    sessions.router.cx.env.lines.wants_returns = false;
     for line in sessions.router.cx.env.lines.unopened() {
         line_closed(sessions, line, Cause::Interrupted);
     }
@@ -82,6 +83,7 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
             }
         }
         Down::Available(is_available) => cx.env.lines.set_available(is_available),
+        Down::WantsReturns => cx.env.lines.wants_returns = true,
         Down::Done { connection, number } => line_answered(sessions, connection, number, None),
         Down::Refused { connection, number } => {
             line_answered(sessions, connection, number.saturating_sub(1), None);
