@@ -16,6 +16,8 @@ pub struct Migration {
     /// The nodes without which the partition serves nobody, each with whether its sessions are here.
     awaited: BTreeMap<NodeId, bool>,
     active: BTreeSet<NodeId>,
+    /// The nodes that have named the epoch of their own data plane.
+    sure: BTreeSet<NodeId>,
     /// The id of each node's last complete export.
     done: BTreeMap<NodeId, u64>,
     /// Id and rank of the imported sessions, by key.
@@ -50,6 +52,16 @@ impl Migration {
         if !self.is_running() && self.imported_ms.abs_diff(now_ms) >= age_max_ms {
             (self.origins, self.groups, self.taken) = Default::default();
         }
+    }
+
+    /// A later state of a receiver may lack messages that an earlier one had taken, and never confirmed.
+    fn forget_taken(&mut self, receiver: u64) {
+        let streams = self.taken.range((receiver, 0)..=(receiver, u64::MAX)).filter(|_| self.is_running());
+        streams
+            .map(|(it, _)| *it)
+            .collect::<Vec<_>>()
+            .iter()
+            .for_each(|stream| _ = self.taken.remove(stream));
     }
 
     fn has_sessions_of(&self, node: NodeId) -> bool {
@@ -87,14 +99,17 @@ impl Partition {
                 self.import_message(*message)
             }
             Import::Common(holder) if migration.awaited.contains_key(&node) => {
-                if let Some(data_plane) = self.data_plane_of(&holder) {
-                    data_plane.commons.insert(holder.line, watermark(&holder));
+                if let Some(data_plane) = self.data_plane_of(&holder, holder.node == node) {
+                    // A line may have had several mailboxes.
+                    let known = data_plane.commons.entry(holder.line).or_default();
+                    *known = if known.last < holder.request_last { watermark(&holder) } else { *known };
                 }
             }
             Import::Group(id, rank, taken)
                 if migration.active.contains(&node) && migration.groups.get(&id) < Some(&rank) =>
             {
                 migration.groups.insert(id, rank);
+                migration.forget_taken(id);
                 migration.taken.extend(taken.into_iter().map(|(source, last)| ((id, source), last)));
             }
             Import::SessionsDone => {
@@ -117,8 +132,12 @@ impl Partition {
         }
     }
 
-    /// None: the holder's data plane has been replaced.
-    fn data_plane_of(&mut self, holder: &import::Holder) -> Option<&mut DataPlane> {
+    /// None: the holder's data plane has been replaced. `is_sure`: the holder's own node serves it, and so
+    /// knows that better than one with a copy.
+    fn data_plane_of(&mut self, holder: &import::Holder, is_sure: bool) -> Option<&mut DataPlane> {
+        if is_sure && self.migration.sure.insert(holder.node) {
+            self.set_data_plane(holder.node, Some(holder.epoch));
+        }
         let new = || DataPlane { epoch: holder.epoch, ..DataPlane::default() };
         Some(self.data_planes.entry(holder.node).or_insert_with(new)).filter(|it| it.epoch == holder.epoch)
     }
@@ -130,9 +149,7 @@ impl Partition {
             // Later, the session may have new messages.
             Some((id, _)) if self.migration.is_running() => {
                 self.discard(key);
-                let streams: Vec<_> =
-                    self.migration.taken.range((id, 0)..=(id, u64::MAX)).map(|(it, _)| *it).collect();
-                streams.iter().for_each(|stream| _ = self.migration.taken.remove(stream));
+                self.migration.forget_taken(id);
             }
             _ => {}
         }
@@ -143,7 +160,9 @@ impl Partition {
         }
         let holder = imported.holder.filter(|holder| {
             let is_free = !self.core.holders.contains_key(&(holder.node, holder.line));
-            self.migration.awaited.contains_key(&node) && is_free && self.data_plane_of(holder).is_some()
+            self.migration.awaited.contains_key(&node)
+                && is_free
+                && self.data_plane_of(holder, imported.is_owner && holder.node == node).is_some()
         });
         let core = &mut self.core;
         if let Some(session) = self.sessions.get_mut(&key) {

@@ -76,8 +76,9 @@ fn hunt(play: impl Fn(u64) + std::panic::RefUnwindSafe) {
         let (from, to) = range.split_once("..").expect("from..to");
         from.parse().expect("a number")..to.parse().expect("a number")
     });
+    let fails = |seed: &u64| catch_unwind(|| play(*seed)).is_err();
     let failed: Vec<u64> =
-        named.unwrap_or(0..8).filter(|seed| catch_unwind(|| play(*seed)).is_err()).collect();
+        named.unwrap_or(0..8).filter(fails).inspect(|seed| println!("seed {seed} fails")).collect();
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
