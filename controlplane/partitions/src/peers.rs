@@ -142,8 +142,9 @@ impl Peers {
 
     /// For how long a node has been up, or down. For ever, if it will not come back.
     pub fn duration(&self, now: Instant, node: NodeId) -> Duration {
-        let is_replaced = self.members.contains(&Member { node, is_replaced: true });
-        if (is_replaced || self.forgotten.contains(&node)) && self.status(node).is_none() {
+        let is_replaced =
+            || self.up.iter().filter_map(|it| self.status(*it)).any(|it| it.replaced.contains(&node));
+        if self.status(node).is_none() && (self.forgotten.contains(&node) || is_replaced()) {
             return Duration::MAX;
         }
         now.saturating_duration_since(self.others.get(&node).map_or(self.started, |peer| peer.since))

@@ -85,6 +85,8 @@ pub struct Status {
     pub failure_domain: String,
     pub intent: Intent,
     pub is_disk_failing: bool,
+    /// Nodes whose address a node with a new disk has taken. One that has started since never hears of them.
+    pub replaced: Vec<NodeId>,
     pub sets: Vec<SetId>,
     /// Sorted by partition.
     pub reports: Vec<Report>,

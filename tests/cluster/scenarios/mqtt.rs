@@ -144,7 +144,9 @@ fn mend(cluster: &mut Cluster, states: [State; 3]) {
 fn launch_with_mqtt(cluster: &mut Cluster) {
     for node in 0..3 {
         let path = cluster.nodes[node].config();
-        let listener = format!("[[listener]]\ntransport = \"mqtt\"\naddress = \"0.0.0.0:{PORT}\"\n");
+        let listener = format!(
+            "[mqtt]\nowner_wait = \"20s\"\n[[listener]]\ntransport = \"mqtt\"\naddress = \"0.0.0.0:{PORT}\"\n"
+        );
         std::fs::write(&path, std::fs::read_to_string(&path).expect("the file") + &listener)
             .expect("the file");
         cluster.launch(node);

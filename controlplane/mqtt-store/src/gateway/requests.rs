@@ -159,9 +159,6 @@ impl Gateway {
         route.targets.extend_from_slice(&route.shares);
         route.targets.sort_unstable();
         route.targets.dedup();
-        if state.is_closing() {
-            route.targets.retain(|place| !self.attachments[*place].is_down);
-        }
         let follows = || {
             state
                 .pending
@@ -174,6 +171,9 @@ impl Gateway {
             Kind::Session(_, claim) => claim.uses_outbox || deposit.packet.is_some() || follows(),
             _ => false,
         };
+        if state.is_closing() && !route.is_forwarded {
+            route.targets.retain(|place| !self.attachments[*place].is_down);
+        }
         // All receivers get a message, or none does.
         let needs_probe = self.settings.when_full == WhenFull::Refuse
             && deposit.qos > 0
@@ -204,7 +204,8 @@ impl Gateway {
     pub(super) fn refuse_stuck(&mut self, line: Line) {
         let Some(mut state) = self.lines.remove(&line) else { return };
         let is_closing = state.is_closing();
-        for route in state.pending.iter_mut().filter(|_| is_closing).flat_map(|pending| &mut pending.route) {
+        let routes = state.pending.iter_mut().flat_map(|pending| &mut pending.route);
+        for route in routes.filter(|route| is_closing && !route.is_forwarded) {
             route.targets.retain(|place| !self.attachments[*place].is_down);
             route.probes.iter_mut().for_each(|asked| asked.retain(|place| route.targets.contains(place)));
         }

@@ -141,7 +141,9 @@ impl<M: Machine> Partitions<M> {
     }
 
     pub fn set_members(&mut self, members: Vec<Member>) {
-        self.shared.peers.members = members;
+        let replaced: Vec<_> = members.iter().filter(|it| it.is_replaced).map(|it| it.node).collect();
+        self.statuses.has_news |= replaced != self.shared.peers.own.replaced;
+        (self.shared.peers.members, self.shared.peers.own.replaced) = (members, replaced);
         self.plan_soon();
     }
 
