@@ -67,7 +67,9 @@ impl Gateway {
 
     /// A node that has not heard of any partitions must first have heard the others.
     pub(super) fn knows_routes(&self) -> bool {
-        let has_heard = || self.presence.allows_set && self.partitions.are_all_known();
+        let has_heard = || {
+            self.presence.allows_set && self.partitions.are_all_known() && self.partitions.sets().is_empty()
+        };
         self.attachments.are_all_listed() && (self.attachments.primary().is_some() || has_heard())
     }
 

@@ -32,9 +32,9 @@ impl<M: Machine> Partitions<M> {
         peers.others.keys().filter_map(|&node| Some((node, peers.status(node)?.intent)))
     }
 
-    /// Whether every node that frames reach has told its status.
+    /// Whether every node that frames reach has told its status, and [`Self::sets`] has their sets.
     pub fn are_all_known(&self) -> bool {
-        self.shared.peers.are_all_known()
+        self.shared.peers.are_all_known() && self.sets.len() == self.sets().len()
     }
 
     /// The cluster's wall clock.
