@@ -20,6 +20,9 @@ pub struct Clients {
     events: VecDeque<(PartitionId, u64, Event)>,
 }
 
+/// With the leader that is to get it.
+type Receipt = (NodeId, Note);
+
 struct Client {
     leader: NodeId,
     /// Generation and term.
@@ -69,7 +72,7 @@ impl Clients {
     }
 
     /// The next event, and a receipt for its leader if one is due.
-    pub fn poll(&mut self) -> Option<(PartitionId, Event, Option<(NodeId, Note)>)> {
+    pub fn poll(&mut self) -> Option<(PartitionId, Event, Option<Receipt>)> {
         let (id, number, event) = self.events.pop_front()?;
         let mut receipt = None;
         match (&event, self.clients.get_mut(&id).filter(|client| client.number == number)) {

@@ -59,10 +59,9 @@ impl<M: Machine> Partitions<M> {
         let (cx, peers) = (self.shared.cx(), &self.shared.peers);
         let intents = || peers.up.iter().filter_map(|&node| Some(peers.status(node)?.intent));
         let founder = peers.up.iter().find(|node| peers.is_fit(**node));
-        if !(self.sets.is_empty() && founder == Some(&peers.node) && peers.are_all_known())
-            || !intents().any(|intent| intent.wants_set)
-            || !intents().all(|intent| intent.allows_set)
-        {
+        let is_founder = self.sets.is_empty() && founder == Some(&peers.node) && peers.are_all_known();
+        let is_agreed = intents().any(|it| it.wants_set) && intents().all(|it| it.allows_set);
+        if !is_founder || !is_agreed {
             return;
         }
         let set = SetId::new(cx.wall_ms, self.rng.u32(..), cx.settings.count);
