@@ -153,7 +153,7 @@ fn backlog(_: &Options) -> Result<()> {
         for id in 1..=SESSIONS as u16 {
             publisher.send(&Packet::Publish(Message {
                 id,
-                ..Message::new(&(id - 1).to_string(), [7; 1_024], Qos::One)
+                ..Message::new((id - 1).to_string(), [7; 1_024], Qos::One)
             }));
         }
         (1..=SESSIONS as u16).for_each(|id| _ = publisher.wait_for_ack(Kind::Puback, id));

@@ -53,7 +53,7 @@ fn three_nodes_grow_to_five_and_shrink_again_under_load() {
     };
     load.run(|| {
         load.await_received(load.allow_more(1_000));
-        (0..2).for_each(|_| _ = cluster.add_changed(|_| {}));
+        (0..2).for_each(|_| cluster.add());
         await_even(&cluster.nodes);
         for node in &cluster.nodes[3..] {
             load.allow_more(2_000);

@@ -11,14 +11,16 @@ use std::ops::Bound;
 
 #[derive(Default)]
 pub struct Index {
-    /// By the key of the session and a hash of the filter's text.
-    patterns: BTreeMap<RealmId, PatternMap<BTreeMap<(u64, u64), Wanted>>>,
+    patterns: BTreeMap<RealmId, PatternMap<Sessions>>,
     interests: BTreeMap<Interest, u32>,
     /// Interests that have appeared or vanished since the last look.
     pub news: Vec<(Interest, bool)>,
     /// An estimate of the memory that sessions, filters and wills take.
     pub table_bytes: u64,
 }
+
+/// By the key of the session and a hash of the filter's text.
+type Sessions = BTreeMap<(u64, u64), Wanted>;
 
 #[derive(Clone, Copy)]
 struct Wanted {

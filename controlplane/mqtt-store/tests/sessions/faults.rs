@@ -41,7 +41,8 @@ fn an_upgrade_from_0_1_0_loses_nothing() {
 
 #[test]
 fn the_checker_catches_planted_faults() {
-    let plants: [(&str, fn(&mut Cluster)); 3] = [
+    type Plant = fn(&mut Cluster);
+    let plants: [(&str, Plant); 3] = [
         ("lost for", |cluster| cluster.acknowledges_early = true),
         ("twice", |cluster| cluster.nodes[0].shard.mistake = Some(Mistake::RepeatsAsNew)),
         ("after", |cluster| cluster.nodes[0].shard.mistake = Some(Mistake::Swaps)),
